@@ -9,7 +9,7 @@ use crate::checkpoints::meta::CheckpointMeta;
 use crate::checkpoints::{CheckpointStore, database, meta::META_KEY};
 use crate::disk::StoreError;
 use crate::disk::double_buffered_file::DoubleBufferedFile;
-use crate::disk::syncer::{Synced, Syncer};
+use crate::disk::syncer::{PlantedBug, Synced, Syncer};
 use crate::types::{LogId, Membership};
 use relais_core::rows::Changes;
 use relais_protocol::codec;
@@ -256,6 +256,9 @@ impl CheckpointWriter {
             (state.database.clone(), state.meta.clone())
         };
         let database = match std::mem::replace(&mut self.spare, Spare::Missing) {
+            Spare::Outdated(..) if self.syncer().has_planted(PlantedBug::CheckpointInPlace) => {
+                return Ok((present, meta, Arc::default()));
+            }
             Spare::Outdated(database, meta, changes) => return Ok((database, meta, changes)),
             Spare::Origin(number) => {
                 present.sync_new(self.syncer())?;

@@ -59,6 +59,8 @@ pub enum PlantedBug {
     SkipFsync,
     /// Never syncs the vote state.
     SkipVoteFsync,
+    /// Writes each checkpoint over the newest one.
+    CheckpointInPlace,
     /// Fails at this durable step of a fork, as if the process were killed there. The first step is 1.
     DieInFork(u32),
 }
@@ -176,6 +178,11 @@ impl Syncer {
             Synced::Vote => &self.counters.vote_syncs,
             Synced::Checkpoint | Synced::NewestCheckpoint => &self.counters.ledger_syncs,
         }
+    }
+
+    /// Returns whether a test has switched this bug on.
+    pub(crate) fn has_planted(&self, bug: PlantedBug) -> bool {
+        self.mode.planted == bug
     }
 
     /// Starts or stops the count of durable steps, for [`PlantedBug::DieInFork`].

@@ -117,7 +117,7 @@ fn acknowledged_data_survives_power_cuts() {
 
 #[test]
 fn deliberate_bugs_are_found() {
-    for planted in [PlantedBug::SkipFsync, PlantedBug::SkipVoteFsync] {
+    for planted in [PlantedBug::SkipFsync, PlantedBug::SkipVoteFsync, PlantedBug::CheckpointInPlace] {
         let found = sweep(0..PLANTED_SEEDS, planted, &OperationCounts::default());
         let example = found.first().and_then(|why| why.lines().next());
         println!("{planted:?}: found in {} of {PLANTED_SEEDS} seeds: {example:?}", found.len());
