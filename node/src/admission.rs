@@ -120,7 +120,7 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> String {
 /// Returns the validity of a certificate that is issued now, in days.
 pub(crate) fn certificate_days(node: &Node) -> u32 {
     let now = node.clock.unix();
-    let all_renew = node.ledger.read().nodes_before(RENEWAL_SINCE, now).next().is_none();
+    let all_renew = node.ledger.read().check_rules(RENEWAL_SINCE, now).is_ok();
     if all_renew { CERTIFICATE_DAYS } else { LONG_CERTIFICATE_DAYS }
 }
 

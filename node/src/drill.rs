@@ -10,6 +10,7 @@
 //! - *Cut* cuts the connections to all other nodes for a while.
 
 use crate::node::Node;
+use crate::restart;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_api::DRILL_MS_MAX;
@@ -20,7 +21,6 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -33,9 +33,6 @@ pub(crate) const RESUME_COMMAND: &str = "__wake";
 const FAULT_DELAY: Duration = Duration::from_millis(100);
 /// Time for another node to accept a fault.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(3);
-
-/// Whether the process starts again once the node has stopped.
-static RESTART_REQUESTED: AtomicBool = AtomicBool::new(false);
 
 /// Injects faults for `relais drill`.
 pub(crate) struct Drills {
@@ -100,7 +97,7 @@ impl Drills {
 /// Ends all work of this process at once, and starts it again after `delay`. Returns only if that failed.
 #[must_use]
 fn kill_and_restart(delay: Duration) -> io::Error {
-    match std::env::current_exe() {
+    match restart::program() {
         Ok(program) => {
             let arguments = std::env::args_os().skip(1);
             Command::new(program).arg(RESTART_COMMAND).arg(delay.as_millis().to_string()).args(arguments).exec()
@@ -115,7 +112,7 @@ pub(crate) fn restart_main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(2);
     let delay_ms = number(arguments.next()).unwrap_or(0);
     std::thread::sleep(Duration::from_millis(delay_ms.min(DRILL_MS_MAX)));
-    start_again(arguments)
+    restart::start_again(arguments)
 }
 
 /// Stops this process for `duration`. Returns when it continues.
@@ -124,7 +121,7 @@ pub(crate) fn restart_main() -> ExitCode {
 /// The child process can't be started, or the signal is refused.
 fn pause(duration: Duration) -> io::Result<()> {
     let this_process = Pid::this();
-    let mut child = Command::new(std::env::current_exe()?)
+    let mut child = Command::new(restart::program()?)
         .args([RESUME_COMMAND, &this_process.to_string(), &duration.as_millis().to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -151,35 +148,13 @@ pub(crate) fn resume_main() -> ExitCode {
     }
 }
 
-/// Stops the node in order. [`restart_if_requested`] then starts it again.
+/// Stops the node in order, and then starts it again.
 ///
 /// # Errors
 /// The signal is refused.
 fn request_restart() -> io::Result<()> {
-    RESTART_REQUESTED.store(true, Ordering::Release);
+    restart::set_requested(true);
     Ok(kill(Pid::this(), Signal::SIGTERM)?)
-}
-
-/// Whether the node starts again in this process once it has stopped.
-pub(crate) fn is_restart_requested() -> bool {
-    RESTART_REQUESTED.load(Ordering::Acquire)
-}
-
-/// Starts the node again if a drill requested it. Called when the node has stopped.
-pub(crate) fn restart_if_requested() {
-    if is_restart_requested() {
-        let _ = start_again(std::env::args_os().skip(1));
-    }
-}
-
-/// Replaces this process by the node with these arguments. Returns only if that failed.
-fn start_again(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let error = match std::env::current_exe() {
-        Ok(program) => Command::new(program).args(arguments).exec(),
-        Err(error) => error,
-    };
-    crate::logging::print_error(&format!("cannot start again after a drill: {error}; start the node by hand"));
-    ExitCode::FAILURE
 }
 
 fn number(argument: Option<OsString>) -> Option<u64> {

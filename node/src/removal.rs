@@ -213,13 +213,7 @@ impl Removal {
     /// Nodes of earlier versions can't read the record of a removal. The removed node itself never gets it.
     fn check_versions(&self, node: NodeId) -> Result<(), String> {
         let ledger = self.node.ledger.read();
-        let old = ledger.nodes_before(REMOVAL_SINCE, self.node.clock.unix());
-        let old = old.filter(|row| row.id != node);
-        let old: Vec<String> = old.map(|row| format!("`{}` ({})", row.name, row.facts.version)).collect();
-        if old.is_empty() {
-            return Ok(());
-        }
-        Err(format!("nodes can only be removed when all run version 0.5.0 or later; upgrade {}", old.join(", ")))
+        ledger.check_rules_without(REMOVAL_SINCE, self.node.clock.unix(), |row| row.id == node)
     }
 
     /// Checks that a node is gone, or drained.

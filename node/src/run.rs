@@ -16,6 +16,7 @@ mod stop;
 mod worker;
 
 use crate::logging::print_error;
+use crate::restart;
 use crate::run::runtime::CoreRuntime;
 use relais_host::config::StartConfig;
 use relais_worker::executor::handler::Handlers;
@@ -58,10 +59,8 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
         Err(failed) => Err(failed),
     };
     match ended {
-        Ok((ending, data_dir)) => {
-            crate::drill::restart_if_requested();
-            ending.finish(&data_dir)
-        }
+        Ok(_) if restart::is_requested() => restart::start_again(std::env::args_os().skip(1)),
+        Ok((ending, data_dir)) => ending.finish(&data_dir),
         Err(StartFailed(reason)) => {
             print_error(&reason);
             ExitCode::FAILURE

@@ -26,7 +26,7 @@ use crate::removal::Removal;
 use crate::replica::Replica;
 use crate::status::Status;
 use crate::voters::Voters;
-use crate::webhooks;
+use crate::{upgrade, webhooks};
 use parking_lot::Mutex;
 use relais_host::data_dir::{DataDir, latest_damaged_journal};
 use relais_worker::output::Output;
@@ -189,6 +189,7 @@ impl Services {
         runtime.spawn(self.output.clone().remove_orphans());
         runtime.spawn(self.output.clone().enforce_quota());
         runtime.spawn(self.output.clone().copy_to_others());
+        runtime.spawn(upgrade::run(self.node.clone()));
         runtime.spawn(webhooks::deliver(
             self.node.clone(),
             self.client.clone(),

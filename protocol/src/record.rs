@@ -64,6 +64,12 @@ pub fn rules_of(version: &str) -> u16 {
     }
 }
 
+/// Returns the first version of the software that supports these rules.
+#[must_use]
+pub fn version_of(rules: u16) -> String {
+    format!("0.{rules}.0")
+}
+
 /// A journal entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {

@@ -374,6 +374,10 @@ impl DispatcherCore {
                     self.begin_retention(now.mono);
                     self.schedules.begin(ledger);
                     self.recorder.begin(now, *dispatcher_term, *before, *node, ledger);
+                    // Before the reports of the nodes: they replace the versions that the ledger knows.
+                    if let Some(record) = ledger.begin_upgrade() {
+                        self.batches.add_own(vec![record]);
+                    }
                 } else if self.dispatcher_term.is_some() {
                     self.depose(effects);
                 }

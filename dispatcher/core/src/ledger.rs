@@ -49,6 +49,7 @@ mod search;
 mod tables;
 mod tombstones;
 mod unique_keys;
+mod upgrade;
 mod webhooks;
 
 pub use check::Violation;

@@ -147,7 +147,7 @@ fn new_record(api: &Api, entry: AuditEntry, records: u32, others: u64) -> Record
 
 /// Returns whether all nodes can read the trail.
 fn is_supported(api: &Api) -> bool {
-    api.backend.ledger().nodes_before(RIGHTS_SINCE, api.backend.now()).next().is_none()
+    api.backend.ledger().check_rules(RIGHTS_SINCE, api.backend.now()).is_ok()
 }
 
 /// Adds an entry without changes in the journal.

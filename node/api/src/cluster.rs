@@ -5,6 +5,7 @@ pub(crate) mod certificates;
 pub(crate) mod failovers;
 pub(crate) mod recover;
 pub(crate) mod settings;
+pub(crate) mod upgrade;
 
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
@@ -26,6 +27,7 @@ pub(crate) struct ClusterView {
     reason: String,
     warnings: Vec<String>,
     backups: BackupsView,
+    upgrade: upgrade::UpgradeView,
     #[schema(value_type = schema::ClusterMode)]
     mode: String,
     epoch: u64,
@@ -68,12 +70,14 @@ pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
     let status = api.backend.cluster_status();
     let warnings = [status.warnings, api.warnings()].concat();
     let names = NodeNames::of(&api.backend.ledger());
+    let upgrade = upgrade::UpgradeView::of(&api.backend.ledger());
     Response::json(&ClusterView {
         id: status.id,
         name: status.name,
         status: status.status,
         reason: status.reason,
-        warnings: warnings,
+        warnings,
+        upgrade,
         backups: BackupsView {
             enabled: status.backups.enabled,
             last_at: status.backups.last_at.map(schema::Time),

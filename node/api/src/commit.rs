@@ -39,18 +39,12 @@ pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Commit
     Ok(committed)
 }
 
-/// Refuses the field at `pointer` while there are nodes of versions before `version`. `rules` is the first version of the
-/// rules that has the field.
-pub(crate) fn check_versions(api: &Api, rules: u16, version: &str, pointer: &str) -> Result<(), Problem> {
-    let ledger = api.backend.ledger();
-    let old = ledger.nodes_before(rules, api.backend.now());
-    let old: Vec<String> = old.map(|row| format!("`{}` ({})", row.name, row.facts.version)).collect();
-    if old.is_empty() {
-        return Ok(());
-    }
-    let detail = format!("is only supported when all nodes run version {version} or later; upgrade {}", old.join(", "));
-    let error = FieldError { pointer: pointer.to_owned(), detail };
-    Err(Problem::with_field_errors(ProblemKind::Conflict, vec![error]))
+/// Refuses the field at `pointer` while the cluster can't use it. `rules` is the first version of the rules that has it.
+pub(crate) fn check_rules(api: &Api, rules: u16, pointer: &str) -> Result<(), Problem> {
+    api.backend.ledger().check_rules(rules, api.backend.now()).map_err(|detail| {
+        let error = FieldError { pointer: pointer.to_owned(), detail };
+        Problem::with_field_errors(ProblemKind::Conflict, vec![error])
+    })
 }
 
 /// The job or group id that a submit brings along.

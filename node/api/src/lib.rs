@@ -56,7 +56,7 @@ pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
 pub use server::CertificateFiles;
 
 use crate::backend::Backend;
-use crate::cluster::{backup, certificates, failovers, recover, settings};
+use crate::cluster::{backup, certificates, failovers, recover, settings, upgrade};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use crate::http::route::Route;
@@ -241,6 +241,7 @@ async fn handle(api: &Arc<Api>, request: &Request) -> HandlerResult {
         Route::History => history::show(api, request),
         Route::Handover => cluster::hand_over(api, request).await,
         Route::Certificates => certificates::show(api, request).await,
+        Route::UpgradeFinish => upgrade::finish(api, request).await,
         Route::CaRotation => certificates::rotate(api, request).await,
         Route::Journal => recover::show(api, request),
         Route::Recover => recover::recover(api, request).await,

@@ -3,7 +3,7 @@
 
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::commit::{check_versions, commit, wait_until_applied};
+use crate::commit::{check_rules, commit, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -155,7 +155,7 @@ fn check_queues(api: &Api, role: TokenRole, queues: &[String]) -> Result<Vec<Que
         QueuePattern::parse(queue).map_err(|why| Problem::invalid_field(format!("/queues/{index}"), why))
     };
     let queues = queues.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
-    check_versions(api, RIGHTS_SINCE, "0.5.0", "/queues")?;
+    check_rules(api, RIGHTS_SINCE, "/queues")?;
     Ok(queues)
 }
 

@@ -1,10 +1,11 @@
-//! `relais cluster`: status, handover, failovers, settings and recovery of the cluster.
+//! `relais cluster`: status, handover, failovers, settings, upgrade and recovery of the cluster.
 
 mod failovers;
 mod recover;
 mod recover_local;
 mod rotate_ca;
 mod settings;
+mod upgrade;
 
 pub(crate) use rotate_ca::describe as describe_rotation;
 
@@ -115,6 +116,7 @@ Examples:
     /// Show the cluster settings
     #[command(after_help = "Example:\n  relais cluster settings -o json")]
     Settings,
+    Upgrade(upgrade::Upgrade),
 }
 
 impl Cluster {
@@ -133,6 +135,7 @@ impl Cluster {
             Command::Set { settings } => settings::run(printer, &client, &settings).await?,
             Command::Recover { lost, yes, .. } => recover::run(printer, &client, &lost, yes).await?,
             Command::RotateCa { no_wait } => rotate_ca::run(printer, &client, no_wait).await?,
+            Command::Upgrade(upgrade) => upgrade.run(printer, &client).await?,
             Command::Settings => settings::run(printer, &client, &[]).await?,
         }
         Ok(0)
@@ -154,6 +157,9 @@ async fn status(printer: Printer, client: &Client) -> Result<(), Failure> {
     table.field("reason", cluster.reason.as_deref().unwrap_or_default());
     for warning in &cluster.warnings {
         table.field("warning", warning);
+    }
+    if let Some(upgrade) = cluster.upgrade.as_ref().filter(|upgrade| !upgrade.finished) {
+        table.field("upgrade", &upgrade::describe(upgrade));
     }
     table.field("mode", &cluster.mode);
     table.field("dispatcher", cluster.dispatcher.as_deref().unwrap_or("none"));

@@ -203,12 +203,12 @@ impl Node {
     }
 }
 
-async fn post_action(client: &Client, name: &str, action: &str) -> Result<Response, Failure> {
+pub(crate) async fn post_action(client: &Client, name: &str, action: &str) -> Result<Response, Failure> {
     client.send(&Request::post(format!("{}:{action}", path(name)?), "{}")).await
 }
 
 /// Returns the API path of a node. Invalid names are refused here, because they could change the meaning of the path.
-fn path(name: &str) -> Result<String, Failure> {
+pub(crate) fn path(name: &str) -> Result<String, Failure> {
     let name: NodeName = name.parse().map_err(|error| Failure::Usage(format!("`{name}` {error}")))?;
     Ok(format!("/v1/nodes/{name}"))
 }

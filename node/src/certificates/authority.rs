@@ -83,11 +83,7 @@ impl Certificates {
         let _guard = self.rotation.lock().await;
         let rotation = {
             let ledger = self.node.ledger.read();
-            let old = ledger.nodes_before(RENEWAL_SINCE, self.node.clock.unix());
-            let old: Vec<String> = old.map(|row| format!("`{}` ({})", row.name, row.facts.version)).collect();
-            if !old.is_empty() {
-                return Err(format!("this needs version 0.5.0 or later on all nodes; upgrade {}", old.join(", ")));
-            }
+            ledger.check_rules(RENEWAL_SINCE, self.node.clock.unix())?;
             ledger.ca_rotation()
         };
         match rotation {

@@ -1,10 +1,10 @@
 //! Stops a node in order: hand the dispatcher role over, wait for jobs, leave the cluster, close the journal.
 
-use crate::drill;
 use crate::exit::Ending;
 use crate::node::Node;
 use crate::run::service_manager;
 use crate::run::start::Running;
+use crate::{restart, upgrade};
 use ::relais_journal;
 use relais_protocol::time::duration_text;
 use std::time::Duration;
@@ -21,14 +21,19 @@ const COPY_LIMIT: Duration = Duration::from_secs(1);
 const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 /// Time for the HTTP server, and for the journal, to close.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
+/// Time for the journal to close during an upgrade.
+const WAY_BACK_LIMIT: Duration = Duration::from_secs(30);
 
 /// Waits for a signal, then stops the node. After SIGTERM or SIGINT, running jobs may finish within the stop timeout;
 /// after SIGUSR1, they have as long as they need. A further SIGTERM or SIGINT kills them.
+/// SIGUSR2 is like SIGUSR1, but the node starts again in the same process.
 /// A node that has left the cluster for good stops by itself.
 pub(super) async fn run_until_end(mut node: Running) -> Ending {
-    let signals = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::user_defined1()].map(signal);
-    let [Ok(mut term), Ok(mut int), Ok(mut drain)] = signals else {
-        tracing::error!("cannot listen for SIGTERM, SIGINT and SIGUSR1");
+    let signals =
+        [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::user_defined1(), SignalKind::user_defined2()]
+            .map(signal);
+    let [Ok(mut term), Ok(mut int), Ok(mut drain), Ok(mut again)] = signals else {
+        tracing::error!("cannot listen for SIGTERM, SIGINT, SIGUSR1 and SIGUSR2");
         return std::future::pending().await;
     };
     if let Some(Err(error)) = node.spawner.take().map(|spawner| spawner.await_stop()) {
@@ -38,6 +43,10 @@ pub(super) async fn run_until_end(mut node: Running) -> Ending {
     let limit = tokio::select! {
         () = stop_signal(&mut term, &mut int) => Some(node.stop_timeout),
         _ = drain.recv() => None,
+        _ = again.recv() => {
+            restart::set_requested(true);
+            None
+        }
         ending = departure.requested() => {
             stop(node).await;
             return ending;
@@ -48,7 +57,7 @@ pub(super) async fn run_until_end(mut node: Running) -> Ending {
         None => tracing::info!("stopping as soon as the jobs that run here have ended; SIGTERM kills them"),
     }
     // For the service manager, a node that starts again in the same process has not stopped.
-    if !drill::is_restart_requested() {
+    if !restart::is_requested() {
         service_manager::stopping();
     }
     hand_over(&node).await;
@@ -57,7 +66,10 @@ pub(super) async fn run_until_end(mut node: Running) -> Ending {
     }
     tokio::select! {
         () = node.services.departure.clone().wait_for_jobs() => {}
-        () = stop_signal(&mut term, &mut int) => tracing::warn!("second stop signal; killing the jobs that run here"),
+        () = stop_signal(&mut term, &mut int) => {
+            restart::set_requested(false);
+            tracing::warn!("second stop signal; killing the jobs that run here");
+        }
         () = report_running_jobs(&node.services.node, limit) => {}
     }
     // What is left is copied after the next start.
@@ -119,13 +131,19 @@ async fn stop(node: Running) {
     services.node.election.goodbye();
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;
     let close = relais_journal::Journal::shutdown(&*journal);
-    let _ = timeout(CLOSE_LIMIT, close).await;
+    // The way back needs a closed journal, so the last checkpoint may take longer then.
+    let keeps_way_back = upgrade::needs_old_format(&services.node);
+    let is_closed = timeout(if keeps_way_back { WAY_BACK_LIMIT } else { CLOSE_LIMIT }, close).await.is_ok();
     net.close().await;
     if timeout(CLOSE_LIMIT, services.node.state_file.flush()).await.is_err() {
         tracing::warn!(
             "the node's state was not written in time; results that are not committed may be lost, and their jobs run \
              again"
         );
+    }
+    if keeps_way_back && is_closed {
+        service_manager::extend_stop();
+        upgrade::write_old_format(&services.node).await;
     }
     if let Some(system) = actix_rt::System::try_current() {
         system.stop();

@@ -23,6 +23,7 @@ mod spare;
 mod stops;
 mod surroundings;
 mod survival;
+mod upgrade;
 mod voters;
 mod witness;
 mod workers;

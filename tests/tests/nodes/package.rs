@@ -77,12 +77,18 @@ fn the_package_is_installed_started_upgraded_and_removed() {
     start_cluster(&machines, &wires);
     jobs_can_do_what_jobs_do(&machines[1]);
     an_upgrade_lets_jobs_finish(&machines[0], &machines[1]);
+    a_node_starts_again_within_its_service(&machines[1]);
     a_printed_unit_runs_where_it_was_printed(&machines[2]);
 
     machines[1].run("dpkg --remove relais");
     assert!(machines[1].run("id relais && ls /var/lib/relais/data").contains("journal"), "remove keeps data and user");
     machines[1].run("dpkg --purge relais; ! id relais");
     assert_eq!(machines[1].run(TRACES), clean, "purge leaves nothing");
+
+    machines[0].run("relais node remove n2 --yes");
+    machines[1].run("dpkg --install /tmp/relais_2.deb");
+    join(&machines[0], &machines[1..2]);
+    jobs_can_do_what_jobs_do(&machines[1]);
 }
 
 /// Starts the node of the first machine, and lets the others join it.
@@ -92,10 +98,15 @@ fn start_cluster(machines: &[Machine], wires: &Namespaces) {
     machines[0].run(&format!("echo 'listen = \"{listen}\"' >> /etc/relais/relais.toml"));
     // `systemctl` returns when the node serves.
     machines[0].run("systemctl enable --now relais && relais cluster status");
-    let join = machines[0].run("relais token create");
+    join(&machines[0], &machines[1..]);
+}
+
+/// Lets `others` join the cluster of `first`, and waits until it has three nodes.
+fn join(first: &Machine, others: &[Machine]) {
+    let join = first.run("relais token create");
     let words: Vec<&str> = join.split_whitespace().collect();
     let ["relais", "start", "--join", address, "--token", token] = words[..] else { panic!("{join}") };
-    for machine in &machines[1..] {
+    for machine in others {
         machine.run(&format!(
             "cd /etc/relais
              sed -i 's/^# join = .*/join = \"{address}\"/; s/^# token = .*/token = \"{token}\"/' relais.toml
@@ -104,9 +115,9 @@ fn start_cluster(machines: &[Machine], wires: &Namespaces) {
         ));
     }
     until("three nodes", LIMIT, || {
-        let nodes: Value = serde_json::from_str(&machines[0].run("relais nodes -o json")).expect("JSON");
+        let nodes: Value = serde_json::from_str(&first.run("relais nodes -o json")).expect("JSON");
         let online = nodes["nodes"].as_array()?.iter().filter(|node| node["status"] == "online").count();
-        (online == machines.len()).then_some(())
+        (online == 3).then_some(())
     });
 }
 
@@ -122,6 +133,18 @@ fn an_upgrade_lets_jobs_finish(client: &Machine, upgraded: &Machine) {
     assert!(upgraded.run("cat /etc/relais/relais.toml").contains("rl1."), "settings are kept");
     let job: Value = serde_json::from_str(&client.run(&format!("relais job -o json {job}"))).expect("JSON");
     assert_eq!((&job["state"], job["attempts"].as_array().map(Vec::len)), (&"succeeded".into(), Some(1)), "{job}");
+}
+
+/// `relais cluster upgrade` restarts nodes in this way.
+fn a_node_starts_again_within_its_service(machine: &Machine) {
+    let service = || machine.run("systemctl show --property MainPID,ActiveState relais");
+    let starts = || machine.run("grep -o '\"incarnation\": *[0-9]*' /var/lib/relais/data/node.json");
+    let before = (service(), starts());
+    machine.run("kill -USR2 $(systemctl show --property MainPID --value relais)");
+    until("the next start", LIMIT, || (starts() != before.1).then_some(()));
+    until("its API", LIMIT, || machine.run("relais cluster status || true").contains("running").then_some(()));
+    jobs_can_do_what_jobs_do(machine);
+    assert_eq!(service(), before.0);
 }
 
 /// Runs a job that needs rights which a service can easily lack.

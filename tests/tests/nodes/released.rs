@@ -11,7 +11,8 @@ use std::time::Duration;
 /// The time limit for each step. Replicas are compared once a minute.
 const LIMIT: Duration = Duration::from_secs(150);
 
-fn released() -> Option<PathBuf> {
+/// Returns the released program, or says that it is missing.
+pub(crate) fn program() -> Option<PathBuf> {
     let named = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from);
     if named.is_none() {
         println!("SKIPPED: RELAIS_RELEASED names no released program, so nothing was tried beside one");
@@ -78,7 +79,7 @@ impl Client<'_> {
 
 #[test]
 fn data_of_the_released_version_opens() {
-    let Some(released) = released() else { return };
+    let Some(released) = program() else { return };
     let _turn = TestPermit::exclusive();
     let options = Options { programs: vec![(0, released)], ..Options::default() };
     let mut cluster = Cluster::start(1, options);
@@ -130,6 +131,18 @@ fn data_of_the_released_version_opens() {
         assert!(includes(&after[part], &before[part]), "{part}: {}\n\nbefore: {}", after[part], before[part]);
     }
     assert!(!cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
+    // It goes back and forth without another node.
+    let token = client.token;
+    for program in [program(), None] {
+        assert!(cluster.nodes[0].stop(LIMIT).success());
+        cluster.nodes[0].program = program;
+        cluster.nodes[0].start();
+        cluster.until("a node that serves", |cluster| {
+            cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
+        });
+        assert!(includes(&Client { cluster: &cluster, token: token.clone() }.stored(), &before));
+    }
+    let client = Client { cluster: &cluster, token };
     client.json("POST", "/v1/queues/held:resume", &json!({}));
     cluster.until("the end of all that waited", |_| {
         let counts = client.json("GET", "/v1/jobs:count", &Value::Null);
@@ -140,7 +153,7 @@ fn data_of_the_released_version_opens() {
 /// In the released version an entry moves all due jobs, in this one only some. Every replica must use the same rules.
 #[test]
 fn nodes_of_both_versions_have_equal_ledgers() {
-    let Some(released) = released() else { return };
+    let Some(released) = program() else { return };
     let cluster = Cluster::start(3, Options { programs: vec![(2, released)], ..Options::default() });
     let at = cluster.now().plus(3_000).to_string();
     let due = vec![json!({"kind": "noop", "payload": {}, "run_at": at}); 5_000];
@@ -163,7 +176,7 @@ fn nodes_of_both_versions_have_equal_ledgers() {
 /// The released version can't read the record of a removal.
 #[test]
 fn nodes_are_removed_once_all_others_run_this_version() {
-    let Some(released) = released() else { return };
+    let Some(released) = program() else { return };
     let mut cluster = Cluster::start(3, Options { programs: vec![(2, released)], ..Options::default() });
     let remove = |cluster: &Cluster, name: &str| {
         let output = cluster.nodes[0].relais(&["node", "remove", name, "--force"]);

@@ -9,17 +9,13 @@
 //! wait for it. So each entry moves a limited number of jobs. The others stay due according to their rows, so a replica
 //! that restarts in between makes the same changes as the others.
 
-use super::{Ledger, NodeRow};
+use super::Ledger;
 use relais_protocol::job::{ErrorKind, Job, JobError};
-use relais_protocol::node::NodeState;
-use relais_protocol::record::{RULES, rules_of};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 
 /// The maximum number of jobs that an entry moves without a record of their own. This takes about 10 ms.
 pub(super) const MAX_TRANSITIONS: usize = 1_000;
-/// After this time, in ms, a node that is offline is not expected to return with its journal: one week.
-const AWAY_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// The first version of the rules with this limit. By earlier rules, an entry moves all jobs that are due.
 const LIMITED_SINCE: u16 = 2;
 
@@ -47,26 +43,6 @@ impl Ledger {
         let allowed = self.transitions_left > 0;
         self.transitions_left = self.transitions_left.saturating_sub(usize::from(allowed));
         allowed
-    }
-
-    /// Returns the newest version of the rules that every node supports. The dispatcher uses it for new entries.
-    /// Offline nodes count, too: they return with their journal and apply the entries that they missed. Nodes that are
-    /// away for longer start from a snapshot.
-    #[must_use]
-    pub fn rules(&self) -> u16 {
-        self.expected_nodes(self.head.now).map(|row| rules_of(&row.facts.version)).min().unwrap_or(RULES)
-    }
-
-    /// Returns the nodes that are there at `now`, or may return with their journal.
-    fn expected_nodes(&self, now: UnixMs) -> impl Iterator<Item = &NodeRow> {
-        let is_away = |row: &NodeRow| matches!(row.node_state, NodeState::Left | NodeState::Offline);
-        self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS)
-    }
-
-    /// Returns the nodes that prevent the use of version `rules`, because they don't support it. This works on a node
-    /// without a replica, too, which knows no ledger time: so the caller gives the time.
-    pub fn nodes_before(&self, rules: u16, now: UnixMs) -> impl Iterator<Item = &NodeRow> {
-        self.expected_nodes(now).filter(move |row| rules_of(&row.facts.version) < rules)
     }
 
     /// Returns the time of the next time-driven change. The dispatcher then proposes a `Tick`.

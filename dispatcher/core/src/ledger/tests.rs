@@ -32,6 +32,7 @@ mod schedules;
 mod scheduling_order;
 mod search;
 mod unique_keys;
+mod upgrade;
 mod webhooks;
 
 struct Fixture {

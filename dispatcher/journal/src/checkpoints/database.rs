@@ -40,7 +40,7 @@ pub(crate) const KEY_BYTES_MAX: usize = 400;
 const LOCK_TRIES: u32 = 100;
 const LOCK_WAIT: Duration = Duration::from_millis(50);
 /// The files that make up a database. Sled creates the others again.
-const FILES: [&str; 2] = ["conf", "db"];
+pub(crate) const FILES: [&str; 2] = ["conf", "db"];
 
 /// An open database.
 pub(crate) struct Database {

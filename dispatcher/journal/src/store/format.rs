@@ -74,7 +74,7 @@ pub(crate) fn write(dir: &Path) -> io::Result<()> {
     put(dir, FORMAT)
 }
 
-/// Writes any format. For tests.
+/// Writes any format.
 ///
 /// # Errors
 /// Any I/O error.

@@ -32,11 +32,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The key space of the frames.
-const FRAMES: KeySpace = KeySpace { main: b'l', overflow: b'L' };
+pub(super) const FRAMES: KeySpace = KeySpace { main: b'l', overflow: b'L' };
 /// The key of the entry before the first one.
-const BASE_KEY: &[u8] = b"m.base";
+pub(super) const BASE_KEY: &[u8] = b"m.base";
 /// The key of the last log id that was known to be committed.
-const COMMITTED_KEY: &[u8] = b"m.committed";
+pub(super) const COMMITTED_KEY: &[u8] = b"m.committed";
 /// The name for the copy of the log's database.
 const LOG_COPY: &str = "log.old";
 /// The size of the frames to write at a time.
@@ -70,7 +70,7 @@ pub(crate) fn finish(dir: &Path) -> io::Result<()> {
     remove(dir, &["ledger.mark", "log", "ledger", old_files::TAIL, LOG_COPY])
 }
 
-fn remove(dir: &Path, names: &[&str]) -> io::Result<()> {
+pub(super) fn remove(dir: &Path, names: &[&str]) -> io::Result<()> {
     for path in names.iter().map(|name| dir.join(name)) {
         let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         match removed {

@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A stopped store, and what it has acknowledged.
-struct Sample {
+pub(super) struct Sample {
     dir: tempfile::TempDir,
-    journal: PathBuf,
+    pub(super) journal: PathBuf,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     last: Index,
     term: u64,
 }
 
 /// A store with small and large entries, deleted rows, two checkpoints, and some entries after them.
-async fn sample() -> Sample {
+pub(super) async fn sample() -> Sample {
     let dir = tempfile::tempdir().unwrap();
     let network = InMemoryNetwork::new();
     let node = cluster(&network, dir.path(), 1).await.remove(0);
@@ -110,14 +110,14 @@ fn truncate_or_remove(rng: &mut Rng, dir: &Path) -> String {
     format!("{} truncated to {length}", path.display())
 }
 
-async fn open_store(dir: &Path) -> Result<Opened, OpenError> {
+pub(super) async fn open_store(dir: &Path) -> Result<Opened, OpenError> {
     let mut options = StoreOptions::new(dir, RaftId(1), Arc::new(|reason| panic!("fatal: {reason}")));
     options.open_limit = Duration::from_secs(20);
     open(options).await
 }
 
 /// Starts a journal on the store and checks that it has everything that was acknowledged.
-async fn is_complete(store: Store, sample: &Sample) -> bool {
+pub(super) async fn is_complete(store: Store, sample: &Sample) -> bool {
     let network = InMemoryNetwork::new();
     let state_machine = Arc::new(Map::default());
     let journal = RaftJournal::start(store, state_machine.clone(), network.link(RaftId(1))).await.unwrap();

@@ -1,6 +1,6 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{check_versions, commit_all, wait_until_applied};
+use crate::commit::{check_rules, commit_all, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
@@ -44,7 +44,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     let mut settings = api.backend.ledger().settings().clone();
     let keys = apply(&mut settings, &changes)?;
     if settings.refuse_plain_http && keys.contains(&"plain_http") {
-        check_versions(api, HTTPS_SINCE, "0.5.0", "/plain_http")?;
+        check_rules(api, HTTPS_SINCE, "/plain_http")?;
     }
     let records: Vec<Record> = keys
         .iter()

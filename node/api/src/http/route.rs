@@ -47,6 +47,7 @@ pub(crate) enum Route {
     Handover,
     Certificates,
     CaRotation,
+    UpgradeFinish,
     Settings,
     SettingsUpdate,
     Journal,
@@ -180,7 +181,7 @@ pub(crate) enum QueueAccess<'a> {
 }
 
 /// The number of routes; the size of tables with one row per route.
-pub(crate) const ROUTES: usize = 62;
+pub(crate) const ROUTES: usize = 63;
 
 impl Route {
     /// Finds the route of a request. `HEAD` counts as `GET`.
@@ -254,6 +255,7 @@ impl Route {
             ["cluster", "journal"] => match_method(method, [("GET", Self::Journal)]),
             ["cluster", "certificates"] => match_method(method, [("GET", Self::Certificates)]),
             ["cluster:rotate-ca"] => match_method(method, [("POST", Self::CaRotation)]),
+            ["cluster:finish-upgrade"] => match_method(method, [("POST", Self::UpgradeFinish)]),
             ["cluster:recover"] => match_method(method, [("POST", Self::Recover)]),
             ["cluster:handover"] => match_method(method, [("POST", Self::Handover)]),
             ["backup"] => match_method(method, [("POST", Self::Backup)]),
@@ -330,7 +332,7 @@ impl Route {
                 Permission::Submit
             }
             Self::NodeUpdate(_) | Self::NodeDrain(..) | Self::NodeDrill(_) | Self::NodeRemove(_) => Permission::Admin,
-            Self::Handover | Self::CaRotation | Self::Backup => Permission::Admin,
+            Self::Handover | Self::CaRotation | Self::UpgradeFinish | Self::Backup => Permission::Admin,
             Self::Settings | Self::SettingsUpdate | Self::Recover => Permission::Admin,
             Self::Tokens | Self::TokenCreate | Self::TokenRevoke(_) | Self::AuditTrail => Permission::Admin,
         }
@@ -365,7 +367,7 @@ impl Route {
             Self::NodeUpdate(_) | Self::NodeDrain(..) | Self::NodeDrill(_) | Self::NodeRemove(_) => {
                 QueueAccess::Refused
             }
-            Self::CaRotation | Self::Backup => QueueAccess::Refused,
+            Self::CaRotation | Self::UpgradeFinish | Self::Backup => QueueAccess::Refused,
             Self::QueueUpdate(_) | Self::QueuePause(..) | Self::QueuePurge(_) => QueueAccess::Refused,
             Self::Tokens | Self::TokenCreate | Self::TokenRevoke(_) | Self::AuditTrail => QueueAccess::Refused,
         }
@@ -418,6 +420,7 @@ impl Route {
             Self::Handover => (20, "/v1/cluster:handover"),
             Self::Certificates => (57, "/v1/cluster/certificates"),
             Self::CaRotation => (58, "/v1/cluster:rotate-ca"),
+            Self::UpgradeFinish => (62, "/v1/cluster:finish-upgrade"),
             Self::Tokens => (21, "/v1/tokens"),
             Self::TokenCreate => (22, "POST /v1/tokens"),
             Self::TokenRevoke(_) => (23, "/v1/tokens/{id}"),
@@ -492,6 +495,7 @@ impl Route {
                     | Self::LeaseAction(..)
                     | Self::NodeDrain(..)
                     | Self::Backup
+                    | Self::UpgradeFinish
                     | Self::QueuePause(..)
                     | Self::QueuePurge(_)
                     | Self::SchedulePause(..)

@@ -2,7 +2,7 @@
 //! the cluster can run.
 
 use crate::Api;
-use crate::commit::{check_versions, commit_all};
+use crate::commit::{check_rules, commit_all};
 use crate::http::problem::Problem;
 use crate::jobs::spec::NewFile;
 use relais_protocol::file::{FileHash, cut};
@@ -17,12 +17,12 @@ pub(crate) async fn commit_with_files(
     files: &[NewFile],
 ) -> Result<Committed, Problem> {
     if records.iter().filter_map(Record::new_job).any(JobSpec::names_user) {
-        check_versions(api, LIMITS_SINCE, "0.5.0", "/payload/user")?;
+        check_rules(api, LIMITS_SINCE, "/payload/user")?;
     }
     if files.is_empty() {
         return commit_all(api, records).await;
     }
-    check_versions(api, FILES_SINCE, "0.4.0", "/files")?;
+    check_rules(api, FILES_SINCE, "/files")?;
     // A node without a ledger does not know which files are stored. The first attempt to commit the jobs tells.
     if api.backend.has_ledger() {
         store(api, files, false).await?;

@@ -5,6 +5,7 @@ use crate::cluster::backup::BackupBody;
 use crate::cluster::certificates::CertificatesView;
 use crate::cluster::failovers::FailoverPage;
 use crate::cluster::recover::{JournalView, PlanView, RecoverBody, Recovered};
+use crate::cluster::upgrade::UpgradeView;
 use crate::cluster::{ClusterView, HandedOver, HandoverBody};
 use crate::events::EventData;
 use crate::history::HistoryView;
@@ -115,6 +116,13 @@ fn cluster() -> Vec<Operation> {
                  longer trust the old one. Every node has to take part. If a replacement is under way, nothing changes.",
             )
             .response(200, json(schema_of::<CertificatesView>()), "The replacement has begun.")
+            .problems(&[409]),
+        operation("POST", "/v1/cluster:finish-upgrade", "finishUpgrade", "Finish the upgrade of the cluster")
+            .details(
+                "The cluster uses the features of the new version from now on, and can't go back. All running nodes must \
+                 have that version. If the upgrade is finished already, nothing changes.",
+            )
+            .response(200, json(schema_of::<UpgradeView>()), "The state of the upgrade.")
             .problems(&[409]),
         operation("GET", "/v1/cluster/settings", "showSettings", "Show the settings of the cluster")
             .query(&[CONSISTENCY])

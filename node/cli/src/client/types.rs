@@ -116,6 +116,10 @@ pub(crate) struct Node {
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) draining: bool,
     #[serde(deserialize_with = "null_as_default")]
+    pub(crate) voter: bool,
+    /// `None` in lists, and if the node does not answer.
+    pub(crate) actors: Option<Vec<Value>>,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) labels: BTreeMap<String, String>,
 }
 
@@ -211,6 +215,8 @@ pub(crate) struct Cluster {
     pub(crate) warnings: Vec<String>,
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) backups: ScheduledBackups,
+    /// `None` from nodes before version 0.5.0.
+    pub(crate) upgrade: Option<Upgrade>,
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) mode: String,
     pub(crate) epoch: Option<u64>,
@@ -271,6 +277,15 @@ pub(crate) struct NodeCount {
     pub(crate) online: u64,
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) registered: u64,
+}
+
+/// The state of the last upgrade.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Upgrade {
+    pub(crate) finished: bool,
+    pub(crate) oldest_version: String,
+    pub(crate) finishes_at: Option<String>,
 }
 
 /// The scheduled backups of the cluster.

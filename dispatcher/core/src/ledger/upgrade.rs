@@ -1,0 +1,124 @@
+//! Which rules the cluster may use while its nodes are upgraded.
+//!
+//! A dispatcher that finds nodes of an earlier version stores which rules all nodes know. The cluster uses no newer ones
+//! until the upgrade is finished. So it can go back, even when all nodes run the new version.
+//!
+//! The state is in the table of the settings, under names that nobody can set. Nodes of earlier versions store it too, and
+//! ignore it.
+
+use super::{Ledger, NodeRow};
+use relais_protocol::node::NodeState;
+use relais_protocol::record::{RULES, Record, rules_of, version_of};
+use relais_protocol::time::UnixMs;
+
+/// The row with the newest rules that the cluster may use.
+const RULES_KEY: &str = "upgrade_rules";
+/// The row with the time since which all nodes know newer rules. It is a row of its own, so that a late change of it can't
+/// undo the end of an upgrade.
+const READY_KEY: &str = "upgrade_ready";
+/// After this time with the new version on all nodes, an upgrade is finished, in ms.
+const FINISH_AFTER_MS: u64 = 3_600_000;
+/// After this time, in ms, a node that is offline is not expected to return with its journal: one week.
+const AWAY_MAX_MS: u64 = 7 * 24 * 3_600_000;
+
+fn is_away(row: &NodeRow) -> bool {
+    matches!(row.node_state, NodeState::Left | NodeState::Offline)
+}
+
+fn setting(key: &str, value: String) -> Record {
+    Record::Setting { key: key.to_owned(), value }
+}
+
+impl Ledger {
+    /// Returns the newest version of the rules that every node supports, and that the last upgrade allows. The dispatcher
+    /// uses it for new entries. Offline nodes count, too: they return with their journal and apply the entries that they
+    /// missed. Nodes that are away for longer start from a snapshot.
+    #[must_use]
+    pub fn rules(&self) -> u16 {
+        let known = self.expected_nodes(self.head.now).map(|row| rules_of(&row.facts.version)).min();
+        known.unwrap_or(RULES).min(self.allowed_rules().unwrap_or(RULES))
+    }
+
+    /// Returns the rules that the last upgrade allows; `None` if there was none.
+    fn allowed_rules(&self) -> Option<u16> {
+        self.settings.get(RULES_KEY)?.value.parse().ok()
+    }
+
+    fn ready_since(&self) -> Option<UnixMs> {
+        self.settings.get(READY_KEY)?.value.parse().ok().map(UnixMs)
+    }
+
+    /// Returns the record with which a new dispatcher begins the first upgrade, if there are nodes of an earlier version.
+    pub(crate) fn begin_upgrade(&self) -> Option<Record> {
+        (self.allowed_rules().is_none() && self.rules() < RULES).then(|| setting(RULES_KEY, self.rules().to_string()))
+    }
+
+    /// Returns the record that finishes the upgrade, if all running nodes know newer rules. The others may never return,
+    /// and only a finished upgrade may be able to remove them. [`Ledger::check_rules`] still takes account of them.
+    #[must_use]
+    pub fn finish_upgrade(&self) -> Option<Record> {
+        let allowed = self.allowed_rules()?;
+        let known = self.nodes().filter(|row| !is_away(row)).map(|row| rules_of(&row.facts.version)).min()?;
+        (known > allowed).then(|| setting(RULES_KEY, known.to_string()))
+    }
+
+    /// Returns when the upgrade finishes by itself, if all running nodes have the new version.
+    #[must_use]
+    pub fn upgrade_finishes_at(&self) -> Option<UnixMs> {
+        self.finish_upgrade().and(self.ready_since()).map(|since| since.plus(FINISH_AFTER_MS))
+    }
+
+    /// Returns the record with the next step of the upgrade, if one is due.
+    #[must_use]
+    pub fn continue_upgrade(&self, now: UnixMs) -> Option<Record> {
+        match (self.finish_upgrade(), self.ready_since()) {
+            (None, None) => None,
+            (None, Some(_)) => Some(setting(READY_KEY, String::new())),
+            (Some(_), None) => Some(setting(READY_KEY, now.0.to_string())),
+            (Some(finish), Some(since)) => (now.since(since) >= FINISH_AFTER_MS).then_some(finish),
+        }
+    }
+
+    /// Returns the nodes that are there at `now`, or may return with their journal.
+    fn expected_nodes(&self, now: UnixMs) -> impl Iterator<Item = &NodeRow> {
+        self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS)
+    }
+
+    /// Checks that version `rules` may be used. This works on a node without a replica, too, which knows no ledger time:
+    /// so the caller gives the time.
+    ///
+    /// # Errors
+    /// A node does not know these rules, or the cluster may go back to a version that does not. The text says what to do.
+    pub fn check_rules(&self, rules: u16, now: UnixMs) -> Result<(), String> {
+        self.check_rules_without(rules, now, |_| false)
+    }
+
+    /// Like [`Ledger::check_rules`], but leaves out some nodes.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn check_rules_without(
+        &self,
+        rules: u16,
+        now: UnixMs,
+        is_left_out: impl Fn(&NodeRow) -> bool,
+    ) -> Result<(), String> {
+        let old = self.expected_nodes(now).filter(|row| rules_of(&row.facts.version) < rules && !is_left_out(row));
+        let old: Vec<String> = old.map(|row| format!("`{}` ({})", row.name, row.facts.version)).collect();
+        if !old.is_empty() {
+            return Err(format!(
+                "all nodes must run version {} or later; upgrade {}",
+                version_of(rules),
+                old.join(", ")
+            ));
+        }
+        match self.allowed_rules() {
+            Some(allowed) if allowed < rules => Err(format!(
+                "the cluster can still go back to version {}, which does not know this. The upgrade is finished when all \
+                 nodes have run the new version for an hour, or at once with `relais cluster upgrade --finish`",
+                version_of(allowed)
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! How far back the cluster can go, and the end of an upgrade.
+
+use crate::commit::{commit, wait_until_applied};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::{Api, audit, read, schema};
+use relais_core::ledger::Ledger;
+use relais_protocol::record::{RULES, version_of};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The state of the last upgrade.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Upgrade)]
+pub(crate) struct UpgradeView {
+    /// Whether the cluster uses all features of this node's version.
+    finished: bool,
+    /// The oldest version that nodes can run.
+    oldest_version: String,
+    /// When the upgrade finishes by itself; null if it is finished, or nodes of an earlier version run.
+    finishes_at: Option<schema::Time>,
+}
+
+impl UpgradeView {
+    pub(super) fn of(ledger: &Ledger) -> Self {
+        let rules = ledger.rules();
+        let finishes_at = ledger.upgrade_finishes_at().map(schema::Time);
+        Self { finished: rules == RULES, oldest_version: version_of(rules), finishes_at }
+    }
+}
+
+/// `POST /v1/cluster:finish-upgrade`. If the upgrade is finished already, nothing changes.
+pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
+    request.query.allow_only(&[])?;
+    read::refresh(api, false).await;
+    let record = api.backend.ledger().finish_upgrade();
+    if let Some(record) = record {
+        let (_, index) = commit(api, record).await?;
+        wait_until_applied(api, index).await;
+    } else {
+        let refused = |why| Problem::new(ProblemKind::Conflict, format!("the upgrade can't be finished: {why}"));
+        api.backend.ledger().check_rules(RULES, api.backend.now()).map_err(refused)?;
+        audit::nothing_changed();
+    }
+    Response::json(&UpgradeView::of(&api.backend.ledger()))
+}

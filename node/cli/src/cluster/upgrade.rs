@@ -1,0 +1,177 @@
+//! `relais cluster upgrade`: replaces the program of one node after the other, or finishes the upgrade.
+
+mod health;
+mod machine;
+
+use crate::client::{Client, Request, types};
+use crate::failure::{Failure, one_line};
+use crate::nodes::removal::drain_and_wait;
+use crate::nodes::{path, post_action};
+use crate::output::{Format, Printer};
+use health::retry;
+use machine::Machine;
+use relais_protocol::record::rules_of;
+use relais_protocol::time::parse_duration_ms;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The first rules whose nodes start again after SIGUSR2.
+const SIGNAL_SINCE: u16 = 5;
+/// Time for a change of the settings to reach a node.
+const SETTING_LIMIT: Duration = Duration::from_secs(10);
+
+/// Replace the program of all nodes, one after the other
+#[derive(clap::Args)]
+#[command(after_help = "\
+Each node finishes its jobs, gets the new program in place of its own, and starts again in the same
+process. The old program stays beside it as NAME.previous. The command stops at the first node that
+is not well. Run it again to continue, or with the old program to go back.
+
+The cluster can go back until the upgrade is finished. That happens when all nodes have run the new
+version for an hour, or with --finish. New features wait until then.
+
+Examples:
+  relais cluster upgrade --binary ./relais
+  relais cluster upgrade --binary ./relais --ssh 'ssh root@{node}'
+  relais cluster upgrade --finish")]
+pub(super) struct Upgrade {
+    /// The new program
+    #[arg(long, value_name = "FILE", required_unless_present = "finish")]
+    binary: Option<PathBuf>,
+    /// The command that reaches the machine of a node; {node} is its name [default: all nodes run here]
+    #[arg(long, value_name = "COMMAND", requires = "binary")]
+    ssh: Option<String>,
+    /// How long a node may take to stop, and to be well again
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration_ms)]
+    node_timeout: u64,
+    /// Use the features of the new version now; the cluster can't go back afterwards
+    #[arg(long)]
+    finish: bool,
+}
+
+impl Upgrade {
+    pub(super) async fn run(self, printer: Printer, client: &Client) -> Result<(), Failure> {
+        if let Some(binary) = &self.binary {
+            self.replace_all(printer, client, binary).await?;
+        }
+        if self.finish {
+            if state(client).await?.is_none() {
+                let reason = "the upgrade can't be finished: the node that responds runs a version before 0.5.0";
+                return Err(Failure::Local(format!("{reason}; upgrade all nodes with --binary first")));
+            }
+            client.send(&Request::post("/v1/cluster:finish-upgrade", String::new())).await?;
+        }
+        let response = client.send(&Request::get("/v1/cluster")).await?;
+        match (printer.format, response.json::<types::Cluster>()?.upgrade) {
+            (Format::Json | Format::Jsonl, _) => printer.json(&response),
+            (Format::Table, Some(upgrade)) => {
+                printer.line(&one_line(&format!("the upgrade is {}", describe(&upgrade))))
+            }
+            (Format::Table | Format::Quiet, _) => Ok(()),
+        }
+    }
+
+    async fn replace_all(&self, printer: Printer, client: &Client, binary: &Path) -> Result<(), Failure> {
+        let tell = |text: String| if printer.format == Format::Table { printer.line(&one_line(&text)) } else { Ok(()) };
+        let (absent, mut nodes): (Vec<_>, Vec<_>) =
+            health::nodes(client).await?.into_iter().partition(health::is_absent);
+        // So the role moves only once.
+        nodes.sort_by_key(|node| node.role.starts_with("dispatcher"));
+        let machines =
+            nodes.iter().map(|node| Machine::of(node, self.ssh.as_deref())).collect::<Result<Vec<_>, _>>()?;
+        for (node, machine) in nodes.iter().zip(machines) {
+            health::check_all(client, &nodes).await?;
+            let Some(version) = machine.copy(binary).await? else {
+                tell(format!("{} runs this program already", node.name))?;
+                continue;
+            };
+            let replaced = self.replace(printer, client, node, &machine, &version).await;
+            machine.clean_up().await;
+            replaced?;
+            tell(format!("{} runs version {version}", node.name))?;
+        }
+        absent.iter().try_for_each(|node| tell(format!("{} does not run; replace its program by hand", node.name)))
+    }
+
+    /// Restarts a node with the program that was copied to its machine.
+    async fn replace(
+        &self,
+        printer: Printer,
+        client: &Client,
+        node: &types::Node,
+        machine: &Machine,
+        version: &str,
+    ) -> Result<(), Failure> {
+        let (name, limit) = (&node.name, Duration::from_millis(self.node_timeout));
+        check_version(client, version).await?;
+        drain_and_wait(printer, client, name).await?;
+        let restarted = async {
+            // The jobs may have taken hours.
+            check_version(client, version).await?;
+            health::check_all(client, &[]).await?;
+            machine.install().await?;
+            if rules_of(node.version.as_deref().unwrap_or_default()) >= SIGNAL_SINCE {
+                machine.signal().await?;
+            } else {
+                machine.link_old_path().await?;
+                restart_by_drill(client, name, limit).await?;
+            }
+            machine.wait_for_restart(limit).await?;
+            health::wait_until_well(client, name, version, limit).await
+        };
+        restarted.await.map_err(|failure| {
+            Failure::Local(format!(
+                "the upgrade stopped at {name}: {failure}. See its log; a program that was replaced is kept as {}.previous. \
+                 When the node is well, run `relais node undrain {name}` and this command again",
+                machine.program()
+            ))
+        })?;
+        if !node.draining {
+            retry(limit, async || post_action(client, name, "undrain").await).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn state(client: &Client) -> Result<Option<types::Upgrade>, Failure> {
+    Ok(client.send(&Request::get("/v1/cluster")).await?.json::<types::Cluster>()?.upgrade)
+}
+
+/// Refuses a version that can't read the data of the cluster.
+async fn check_version(client: &Client, version: &str) -> Result<(), Failure> {
+    match state(client).await? {
+        Some(upgrade) if rules_of(version) < rules_of(&upgrade.oldest_version) => Err(Failure::Local(format!(
+            "the cluster can't go back to version {version}, because it has data of a newer one; use {} or later",
+            upgrade.oldest_version
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Earlier versions start again in the same process only for a drill. So drills are allowed for this one request.
+async fn restart_by_drill(client: &Client, name: &str, limit: Duration) -> Result<(), Failure> {
+    let before = client.send(&Request::get("/v1/cluster/settings")).await?.json::<Value>()?["drill"].take();
+    let set = |value: &Value| Request::patch("/v1/cluster/settings", json!({ "drill": value }).to_string());
+    let drill = Request::post(format!("{}:drill", path(name)?), json!({"fault": "restart"}).to_string());
+    client.send(&set(&json!("on"))).await?;
+    let restarted = retry(SETTING_LIMIT, async || client.send(&drill).await).await;
+    retry(limit, async || client.send(&set(&before)).await).await.map_err(|failure| {
+        Failure::Local(format!("{failure}. Drills are still allowed; run `relais cluster set drill=off`"))
+    })?;
+    restarted.map(drop)
+}
+
+/// Says whether the upgrade is finished, and what it waits for.
+pub(super) fn describe(upgrade: &types::Upgrade) -> String {
+    if upgrade.finished {
+        return "finished".to_owned();
+    }
+    let when = upgrade.finishes_at.as_ref().map(|at| format!("at {at}"));
+    format!(
+        "not finished: the cluster can go back to {}, and new features wait. It finishes {}, or with `relais cluster \
+         upgrade --finish`",
+        upgrade.oldest_version,
+        when.as_deref().unwrap_or("when all nodes have run the new version for an hour")
+    )
+}
