@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// Counts the words of `text`, with a pause of `pause_ms` before each. For trials, it fails as many attempts as
-/// `fail_times` says.
+/// `fail_times` says. An attempt skips the pauses that an earlier one has made.
 async fn count_words(call: Call) -> Handled {
     let text = call.payload["text"].as_str().ok_or_else(|| HandlerError::fatal("`text` is missing"))?;
     let pause = Duration::from_millis(call.payload["pause_ms"].as_u64().unwrap_or(0));
@@ -18,12 +18,17 @@ async fn count_words(call: Call) -> Handled {
         return Err(HandlerError::retryable(format!("attempt {} was to fail", call.attempt)));
     }
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
+    let paused: usize = call.checkpoint().map_or(Ok(0), str::parse)?;
     for (done, word) in text.split_whitespace().enumerate() {
+        *counts.entry(word).or_default() += 1;
+        if done < paused {
+            continue;
+        }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = call.cancelled() => return Err(HandlerError::retryable("told to stop")),
         }
-        *counts.entry(word).or_default() += 1;
+        call.save_checkpoint(&(done + 1).to_string())?;
         call.progress(&format!("{} words", done + 1));
     }
     Ok(json!({ "counts": counts, "fence": call.fence.0, "node": call.node }))

@@ -19,7 +19,7 @@ use relais_host::entropy;
 use relais_journal::Journal;
 use relais_protocol::ids::{Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
-use relais_protocol::message::{DrillFault, JournalSummary};
+use relais_protocol::message::{Call, DrillFault, JournalSummary, Reply};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::UnixMs;
 use relais_worker::output::{Chunk, Start, View};
@@ -124,6 +124,15 @@ impl Backend for ApiBackend {
         let work = self.on_runtime(self.0.client.clone().heartbeat(heartbeat));
         async move { work.await.unwrap_or_else(|| Err(ProposeFailed::NoDispatcher("the node is stopping".to_owned()))) }
             .boxed()
+    }
+
+    fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>> {
+        let inputs = self.0.inputs.clone();
+        let work = self.on_runtime(async move { inputs.ask(call).await });
+        async move {
+            work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())).map_err(ProposeFailed::NoDispatcher)
+        }
+        .boxed()
     }
 
     fn durability(&self) -> &'static str {

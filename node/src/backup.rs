@@ -17,11 +17,13 @@ pub(crate) use schedule::{is_overdue, warning};
 use crate::client::DispatcherClient;
 use crate::limits::Limits;
 use crate::node::Node;
+use crate::secret_keys::SecretKeys;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use relais_api::backend::BackupFailed;
 use relais_host::encryption::{Encryptor, PUBLIC_KEY_BYTES, encrypt_transfer};
+use relais_host::keyring::KEYS_FILE;
 use relais_journal::backup::{Manifest, write};
 use relais_journal::{Journal, RaftJournal};
 use relais_protocol::ids::Index;
@@ -43,6 +45,7 @@ const PART_BYTES: usize = 256 << 10;
 /// Writes backups.
 pub(crate) struct Backups {
     node: Arc<Node>,
+    keys: Arc<SecretKeys>,
     client: Arc<DispatcherClient>,
     limits: Arc<Limits>,
     /// Held while a backup is written. Each one takes a core and disk space.
@@ -56,8 +59,13 @@ fn local(what: &str, error: impl std::fmt::Display) -> BackupFailed {
 impl Backups {
     /// Creates the service. It does nothing until its methods are called.
     #[must_use]
-    pub(crate) fn new(node: Arc<Node>, client: Arc<DispatcherClient>, limits: Arc<Limits>) -> Arc<Self> {
-        Arc::new(Self { node, client, limits, writing: tokio::sync::Mutex::default() })
+    pub(crate) fn new(
+        node: Arc<Node>,
+        client: Arc<DispatcherClient>,
+        limits: Arc<Limits>,
+        keys: Arc<SecretKeys>,
+    ) -> Arc<Self> {
+        Arc::new(Self { node, keys, client, limits, writing: tokio::sync::Mutex::default() })
     }
 
     /// Returns a backup that only the owner of this public key can read.
@@ -84,6 +92,7 @@ impl Backups {
         let journal = journal.ok_or(BackupFailed::NoAuthority)?;
         let committed = self.client.clone().propose(vec![Record::Audit]).await?;
         wait_for_checkpoint(&journal, committed.index).await?;
+        self.keys.catch_up().await;
         let backups = self.clone();
         let written = tokio::task::spawn_blocking(move || backups.write_checkpoint(&journal, encrypt)).await;
         written.unwrap_or_else(|error| Err(local("the thread that writes it has ended", error)))
@@ -95,8 +104,13 @@ impl Backups {
         encrypt: impl FnOnce(Spool) -> io::Result<Encryptor<Spool>>,
     ) -> Result<File, BackupFailed> {
         let snapshot = journal.ledger_snapshot().ok_or_else(|| local("the journal", "it has no checkpoint"))?;
-        let authority =
+        let mut authority =
             authority_files(&self.node.folders.identity()).map_err(|error| local("the authority", error))?;
+        let keys = self
+            .keys
+            .for_backup()
+            .ok_or_else(|| local("the keys for secrets", "this node lacks some; use another voter"))?;
+        authority.insert(KEYS_FILE.to_owned(), keys);
         let manifest = Manifest {
             written_at: self.node.clock.unix(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -66,7 +66,7 @@ impl Inbound for NodeInbound {
                     Call::Propose(records) => encode(&services.client.propose_here(records).await),
                     _ => Err("this stream is only for records".to_owned()),
                 },
-                Purpose::Api => encode(&services.on_call(decode::<Call>(&request, CALL_BYTES_MAX)?).await),
+                Purpose::Api => encode(&services.on_call(from, decode::<Call>(&request, CALL_BYTES_MAX)?).await),
                 Purpose::Output => services.output.answer(&request).await,
                 Purpose::Relay => services.node.relay(request).await,
                 Purpose::Gossip => Err("gossip travels by datagram".to_owned()),
@@ -168,7 +168,7 @@ impl Services {
     }
 
     /// Answers a call of another node.
-    pub(crate) async fn on_call(self: Arc<Self>, call: Call) -> Reply {
+    pub(crate) async fn on_call(self: Arc<Self>, from: NodeId, call: Call) -> Reply {
         match call {
             Call::Propose(records) => self.client.propose_here(records).await,
             Call::ReadIndex => match self.client.read_index_here().await {
@@ -206,6 +206,13 @@ impl Services {
             Call::Known(jobs) => self.output.known_reply(&jobs).await,
             Call::FilePiece(file, index) => Reply::FilePiece(self.files.own_piece(file, index)),
             Call::RemoveNode { node, force, dry_run } => self.removal.clone().remove_here(node, force, dry_run).await,
+            call @ (Call::ExchangeKeys(_)
+            | Call::Seal(..)
+            | Call::RotateKey
+            | Call::AttemptInput(..)
+            | Call::Mask(..)
+            | Call::JobCheckpoints(_)
+            | Call::ConnectionUsers) => self.inputs.answer(from, call).await,
             Call::Retire => self.removal.clone().retire_here().await,
             Call::RemovedNodes => self.removal.removed_reply(),
             Call::Certificates => Reply::Certificates(Box::new(self.certificates.own())),

@@ -24,6 +24,7 @@ use relais_protocol::codec;
 use relais_protocol::ids::{Incarnation, Index, NodeId, RaftId};
 use relais_protocol::message::{CALL_BYTES_MAX, Call, Reply};
 use relais_protocol::node::{NodeFacts, NodeRow};
+use relais_protocol::record::{Outcome, Record, Refusal, split};
 use relais_protocol::time::Mono;
 use relais_transport::identity::Identity;
 use relais_transport::{CallError, Net, Purpose};
@@ -257,6 +258,19 @@ impl Node {
         tokio::time::sleep(until_tick(self.clock.mono(), interval)).await;
     }
 
+    /// Commits records, if this node is the dispatcher.
+    pub(crate) async fn commit_here(&self, records: Vec<Record>) -> Result<(), String> {
+        for part in split(records) {
+            let committed = self.dispatcher.propose(part).await;
+            if !committed
+                .is_ok_and(|committed| !committed.outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm)))
+            {
+                return Err("the dispatcher could not write to the journal".to_owned());
+            }
+        }
+        Ok(())
+    }
+
     /// Sends a call to another node. Returns `None` if no answer came.
     pub(crate) async fn call(&self, to: NodeId, call: &Call, limit: Duration) -> Option<Reply> {
         self.request(to, Purpose::Api, codec::encode(codec::FORMAT, call).into(), limit).await
@@ -313,6 +327,15 @@ impl Node {
         let (to, purpose, limit) = (NodeId(relayed.get_u32()), relayed.get_u8(), relayed.get_u32());
         let purpose = Purpose::from_byte(purpose).filter(|purpose| can_be_relayed(*purpose));
         let purpose = purpose.ok_or_else(|| "requests of this kind are not relayed".to_owned())?;
+        // The receiver would take this node for the caller, and answer with what only this node may know.
+        if purpose == Purpose::Api
+            && matches!(
+                codec::decode(codec::FORMAT, &relayed, CALL_BYTES_MAX),
+                Ok(Call::ExchangeKeys(_) | Call::AttemptInput(..))
+            )
+        {
+            return Err("calls for secrets are not relayed".to_owned());
+        }
         let transport = self.transport().ok_or_else(|| "the transport has not started".to_owned())?;
         let answer = transport.call(to, purpose, relayed, Duration::from_millis(u64::from(limit))).await;
         answer.map_err(|error| error.to_string())

@@ -16,6 +16,7 @@ use crate::failover::takeover::PairTakeover;
 use crate::forwarding::Forwarding;
 use crate::gossip::Gossip;
 use crate::job_files::JobFiles;
+use crate::job_inputs::JobInputs;
 use crate::limits::Limits;
 use crate::limits_watch::LimitsWatch;
 use crate::lost_journals::LostJournals;
@@ -24,6 +25,8 @@ use crate::output::JobOutput;
 use crate::progress::Progress;
 use crate::removal::Removal;
 use crate::replica::Replica;
+use crate::secret_keys::SecretKeys;
+use crate::secrets::Secrets;
 use crate::status::Status;
 use crate::voters::Voters;
 use crate::{upgrade, webhooks};
@@ -69,6 +72,8 @@ pub(crate) struct Services {
     pub output: Arc<JobOutput>,
     /// The files that travel with jobs.
     pub files: Arc<JobFiles>,
+    /// The secrets and checkpoints of jobs.
+    pub inputs: Arc<JobInputs>,
     /// The progress of running attempts.
     pub progress: Arc<Progress>,
     /// Forwards HTTP requests.
@@ -115,7 +120,8 @@ impl Services {
         let lost_journals = LostJournals::new(node.clone(), gossip.clone(), put_aside);
         let client = DispatcherClient::new(node.clone(), limits.clone(), replica.clone(), lost_journals.clone());
         let handover = Handover::new(node.clone(), client.clone());
-        let voters = Voters::new(node.clone());
+        let keys = SecretKeys::new(node.clone());
+        let voters = Voters::new(node.clone(), keys.clone());
         let departure = Departure::new(node.clone(), handover.clone());
         let removal = Removal::new(node.clone(), client.clone(), handover.clone(), voters.clone(), departure.clone());
         let output = JobOutput::new(node.clone(), client.clone(), replica.clone(), parts.output);
@@ -138,16 +144,17 @@ impl Services {
                 handover.clone(),
             ),
             takeover: PairTakeover::new(node.clone(), replica.clone(), voters.clone()),
-            rejoin: Rejoin::new(node.clone(), replica.clone()),
+            rejoin: Rejoin::new(node.clone(), replica.clone(), keys.clone()),
             recovery: Recovery::new(node.clone(), replica.clone(), lost_journals),
             admission: Admission::new(node.clone(), client.clone(), voters.clone(), removal.clone()),
             removal,
             departure,
             files: JobFiles::new(node.clone()),
+            inputs: JobInputs::new(node.clone(), client.clone(), Secrets::new(node.clone(), keys.clone())),
             progress: Progress::new(node.clone()),
             forwarding: Forwarding::new(node.clone(), client.clone(), replica.clone()),
             audit: ReplicaAudit::new(node.clone()),
-            backups: Backups::new(node.clone(), client.clone(), limits.clone()),
+            backups: Backups::new(node.clone(), client.clone(), limits.clone(), keys.clone()),
             copy_guard: CopyGuard::new(node.clone(), parts.is_moved),
             drills: Drills::new(node.clone()),
             certificates: Certificates::new(
@@ -181,6 +188,8 @@ impl Services {
         runtime.spawn(self.takeover.clone().run());
         runtime.spawn(self.rejoin.clone().run());
         runtime.spawn(self.gossip.clone().run());
+        runtime.spawn(self.inputs.secrets.keys.clone().run());
+        runtime.spawn(self.inputs.checkpoints.clone().run());
         runtime.spawn(self.audit.clone().run());
         runtime.spawn(self.backups.clone().run());
         runtime.spawn(self.clocks.clone().run());
@@ -195,6 +204,7 @@ impl Services {
             self.client.clone(),
             self.replica.clone(),
             self.progress.deliveries.clone(),
+            self.inputs.secrets.clone(),
         ));
     }
 }

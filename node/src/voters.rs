@@ -4,6 +4,7 @@ mod selection;
 
 use crate::election::ElectionView;
 use crate::node::{Node, failure_domain};
+use crate::secret_keys::SecretKeys;
 use crate::voters::selection::{Absences, Candidate, Members, Rules, Selection};
 use parking_lot::Mutex;
 use relais_host::data_dir::KnownPeer;
@@ -22,6 +23,7 @@ use tokio::time::timeout;
 /// Reconciles the voters with the settings and with the nodes that are up.
 pub(crate) struct Voters {
     node: Arc<Node>,
+    keys: Arc<SecretKeys>,
     /// Whether a voter that stops is being removed.
     pub(crate) is_removing_voter: AtomicBool,
     /// Voters that were removed because they stop, each with the run of its process.
@@ -44,9 +46,10 @@ impl Drop for Released<'_> {
 impl Voters {
     /// Creates the service. It does nothing until its methods are called.
     #[must_use]
-    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
+    pub(crate) fn new(node: Arc<Node>, keys: Arc<SecretKeys>) -> Arc<Self> {
         Arc::new(Self {
             node,
+            keys,
             is_removing_voter: AtomicBool::new(false),
             removed_voters: Mutex::default(),
             released: Mutex::default(),
@@ -166,6 +169,11 @@ impl Voters {
             log_failure(journal.add_learner(learner).await, "could not add a node to the journal");
         } else if selection.voters != status.voters || status.is_joint {
             tracing::info!(from = ?status.voters, to = ?selection.voters, "changing the voters");
+            let _no_new_key = self.keys.change.lock().await;
+            let spread = self.keys.spread(selection.voters.iter().map(|raft| raft.node()).collect()).await;
+            if spread.is_err() {
+                return log_failure(spread, "could not change the voters");
+            }
             // If a new voter does not catch up in time, the next run tries it again, or another node.
             let changed = tokio::time::timeout(CHANGE_LIMIT, journal.change_voters(selection.voters)).await;
             log_failure(changed.unwrap_or(Ok(())), "could not change the voters");

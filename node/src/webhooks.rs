@@ -16,12 +16,14 @@ pub(crate) use tries::DeliveryTries;
 use crate::client::DispatcherClient;
 use crate::node::Node;
 use crate::replica::Replica;
+use crate::secrets::Secrets;
 use crate::webhooks::delivery::{Delivery, Receipt};
 use relais_api::webhook_message;
 use relais_protocol::job::Job;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
+use relais_worker::executor::InputError;
 use relais_worker::http_client::{HttpClient, error_text};
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -47,6 +49,7 @@ struct WebhookSender {
     replica: Arc<Replica>,
     client: Arc<HttpClient>,
     tries: Arc<DeliveryTries>,
+    secrets: Arc<Secrets>,
     hosts: BTreeMap<String, usize>,
     in_progress: JoinSet<(Receipt, bool)>,
 }
@@ -57,12 +60,14 @@ pub(crate) async fn deliver(
     client: Arc<DispatcherClient>,
     replica: Arc<Replica>,
     tries: Arc<DeliveryTries>,
+    secrets: Arc<Secrets>,
 ) {
     let mut sender = WebhookSender {
         node,
         dispatcher: client,
         replica,
         client: Arc::new(HttpClient::new(Some(ANSWER_LIMIT))),
+        secrets,
         tries,
         hosts: BTreeMap::new(),
         in_progress: JoinSet::new(),
@@ -127,20 +132,25 @@ impl WebhookSender {
             }
         }
         for (job, webhook, host, body) in chosen {
-            self.send(&job, webhook, host, body);
+            self.send(job, webhook, host, body);
         }
     }
 
-    fn send(&mut self, job: &Job, webhook: Webhook, host: String, body: String) {
+    fn send(&mut self, job: Job, webhook: Webhook, host: String, body: String) {
         self.tries.begin(job.id, job.rerun);
         let since = job.notice.as_ref().map_or(UnixMs(0), |notice| notice.at);
-        let delivery =
+        let secrets = self.secrets.clone();
+        let mut delivery =
             Delivery { job: job.id, rerun: job.rerun, since, webhook, host, body, sent_at: self.node.clock.unix() };
         let (client, node, dispatcher) = (self.client.clone(), self.node.clone(), self.dispatcher.clone());
         self.in_progress.spawn(async move {
-            let receipt = match client.get().await {
-                Ok(client) => delivery.run(client).await,
-                Err(error) => delivery.failed(error_text(error)),
+            let receipt = match (secrets.of_webhook(&job, &delivery.webhook).await, client.get().await) {
+                (Ok(secret), Ok(client)) => {
+                    delivery.webhook.secret = secret;
+                    delivery.run(client).await
+                }
+                (Err(InputError::Refused(why) | InputError::Unavailable(why)), _) => delivery.failed(why),
+                (_, Err(error)) => delivery.failed(error_text(error)),
             };
             let is_done = commit_result(&node, dispatcher, &receipt).await;
             (receipt, is_done)

@@ -1,12 +1,14 @@
 //! The messages that heal a split pair: the rows that one side changed since the split.
 
 use crate::audit::AuditRow;
+use crate::definition::DefinitionRow;
 use crate::failover::Failover;
 use crate::file::FilePiece;
 use crate::group::{GroupInputs, GroupRow, GroupSpec};
 use crate::history::Stamp;
 use crate::ids::{DispatcherTerm, JobId, NodeId};
 use crate::job::{Job, KeyRow};
+use crate::job_checkpoint::JobCheckpointRow;
 use crate::node::{NodeRow, RemovedNode};
 use crate::queue::QueueRow;
 use crate::schedule::{FiringLog, ScheduleRow};
@@ -75,6 +77,10 @@ pub enum MergeRow {
     AuditEntry(Box<AuditRow>),
     /// A token that is limited to queues.
     LimitedToken(LimitedTokenRow),
+    /// A secret or a connection.
+    Definition(Box<DefinitionRow>),
+    /// The checkpoint of a job.
+    JobCheckpoint(Box<JobCheckpointRow>),
 }
 
 /// The id of a deleted row.

@@ -5,9 +5,11 @@ use crate::cluster::ClusterMetadata;
 use crate::file::FileHash;
 use crate::history::Lineage;
 use crate::ids::{DispatcherTerm, Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
+use crate::job_checkpoint::JobCheckpoint;
 use crate::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use crate::node::NodeFacts;
 use crate::record::{Finish, Outcomes, Record};
+use crate::secret::{Plaintext, SealedFor};
 use crate::spec::{OnDisconnect, Origin};
 use crate::time::{Mono, UnixMs};
 use bytes::Bytes;
@@ -353,6 +355,20 @@ pub enum Call {
     Certificates,
     /// Begins to replace the cluster's certificate authority, unless that is under way.
     RotateCa,
+    /// Gives the node these keys for secrets. If the caller is a voter, it gets those of the node.
+    ExchangeKeys(Plaintext),
+    /// Asks the dispatcher to seal values.
+    Seal(SealedFor, Vec<Plaintext>),
+    /// Asks the dispatcher to seal all secrets with a new key.
+    RotateKey,
+    /// Asks the dispatcher for the input of an attempt that runs on the caller, or on an external worker.
+    AttemptInput(JobId, Fence),
+    /// Asks the dispatcher to mask the secrets of a job in a text of its external worker.
+    Mask(JobId, Plaintext),
+    /// Passes on the latest checkpoints of jobs.
+    JobCheckpoints(Vec<JobCheckpoint>),
+    /// Asks the dispatcher how many running jobs use each connection.
+    ConnectionUsers,
 }
 
 /// A fault that a failover drill injects into a node.
@@ -441,6 +457,33 @@ pub enum Reply {
     Certificates(Box<NodeCertificates>),
     /// To `RotateCa`.
     RotatingCa,
+    /// To `ExchangeKeys`: the caller's keys are on the disk. Empty unless the caller is a voter.
+    Keys(Plaintext),
+    /// To `Seal`: one for each value.
+    Sealed(Vec<String>),
+    /// To `RotateKey`: the number of secrets that the new key seals.
+    KeyRotated(u32),
+    /// To `AttemptInput`: the input, or why the attempt must fail.
+    AttemptInput(Result<Box<AttemptInput>, String>),
+    /// To `Mask`.
+    Masked(String),
+    /// To `JobCheckpoints`.
+    Heard,
+    /// To `ConnectionUsers`.
+    ConnectionUsers(Vec<(String, u32)>),
+}
+
+/// The parts of an attempt that its order does not have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptInput {
+    /// The payload with all values in clear; `None` if the stored one has them.
+    pub payload: Option<Plaintext>,
+    /// The values of the named secrets in it.
+    pub secrets: Vec<Plaintext>,
+    /// The variables whose values go into files.
+    pub file_variables: Vec<String>,
+    /// The checkpoint with which the attempt begins.
+    pub checkpoint: Option<String>,
 }
 
 /// The state of a node's certificates. Certificate authorities (CAs) are identified by the SHA-256 hash of their

@@ -4,12 +4,14 @@
 
 use crate::audit::AuditRecord;
 use crate::codec;
+use crate::definition::{DefinitionChange, DefinitionId};
 use crate::failover::{Failover, FailoverReport};
 use crate::file::FilePiece;
 use crate::group::{GroupId, GroupSubmit};
 use crate::history::Takeover;
 use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
 use crate::job::{AttemptOutcome, JobError};
+use crate::job_checkpoint::JobCheckpoint;
 use crate::lease::{LeaseEnd, LeaseRequest};
 use crate::merge::{Merge, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
@@ -37,7 +39,7 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The newest version of the rules for applying a [`Batch`]. Since version 2, each entry moves a limited number of jobs
 /// whose time has come or that have ended, and the next entry continues. Since version 3, a wrong ledger time is
 /// corrected. Since version 4, jobs can have files. Since version 5, nodes can be removed and renew their
-/// certificates, there is an audit trail, and tokens can be limited to queues.
+/// certificates, there is an audit trail, tokens can be limited to queues, and jobs can have secrets and checkpoints.
 pub const RULES: u16 = 5;
 /// The first version of the rules with files of jobs.
 pub const FILES_SINCE: u16 = 4;
@@ -51,6 +53,10 @@ pub const HTTPS_SINCE: u16 = 5;
 pub const RIGHTS_SINCE: u16 = 5;
 /// The first version of the rules whose nodes limit the resources of jobs, and run them as other users.
 pub const LIMITS_SINCE: u16 = 5;
+/// The first version of the rules with secrets, sealed values, connections and copy jobs.
+pub const DEFINITIONS_SINCE: u16 = 5;
+/// The first version of the rules with checkpoints of jobs.
+pub const JOB_CHECKPOINTS_SINCE: u16 = 5;
 
 /// Returns the newest rules that a version of the software supports.
 #[must_use]
@@ -253,6 +259,32 @@ pub enum Record {
     AuditEntry(Box<AuditRecord>),
     /// Creates a token that is limited to queues. Requires rules 5 or later.
     LimitedTokenCreated(Box<LimitedToken>),
+    /// Sets or deletes a secret or a connection. This record and all below require rules 5 or later.
+    DefinitionChanged(Box<DefinitionChange>),
+    /// Notes that a job uses a secret or a connection.
+    DefinitionUsed(Box<DefinitionId>, JobId),
+    /// Replaces the sealed value of a secret by the same value under a newer key, unless it has changed meanwhile.
+    SecretResealed(Box<Reseal>),
+    /// Stores the checkpoint of a job, unless a newer one is stored.
+    JobCheckpoint(Box<JobCheckpoint>),
+    /// Notes that this attempt begins with the stored checkpoint. Earlier attempts can't change it any more.
+    JobResumed(JobId, Fence),
+    /// Like `Retry`, but forgets the job's checkpoint.
+    RetryFromStart {
+        /// The job.
+        job: JobId,
+    },
+}
+
+/// The value of a secret under two keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reseal {
+    /// The secret.
+    pub id: DefinitionId,
+    /// The stored text.
+    pub old: String,
+    /// The text that replaces it.
+    pub new: String,
 }
 
 /// Splits records into the batches in which they are proposed. An entry of the audit trail stays with the records before
@@ -278,6 +310,16 @@ impl Record {
             Self::Submit(submit) => Some(&submit.spec),
             Self::SubmitGroup(submit) => Some(&submit.spec),
             Self::ScheduleSet(set) => Some(&set.schedule.job),
+            _ => None,
+        }
+    }
+
+    /// Like [`Record::new_job`], to change the spec.
+    pub fn new_job_mut(&mut self) -> Option<&mut JobSpec> {
+        match self {
+            Self::Submit(submit) => Some(&mut submit.spec),
+            Self::SubmitGroup(submit) => Some(&mut submit.spec),
+            Self::ScheduleSet(set) => Some(&mut set.schedule.job),
             _ => None,
         }
     }

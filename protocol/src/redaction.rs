@@ -3,6 +3,7 @@
 //!
 //! Secrets in a job's output or arguments are not detected.
 
+use crate::definition::SecretRef;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -31,7 +32,7 @@ const HARMLESS: [&str; 13] = [
 ];
 
 /// The fields of a JSON object in their order, duplicates included.
-struct Fields<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+struct Fields<'a>(Vec<(String, &'a str)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Fields<'a> {
     fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
@@ -46,7 +47,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Fields<'a> {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut fields = Vec::new();
                 while let Some((name, value)) = map.next_entry::<String, &'de RawValue>()? {
-                    fields.push((Cow::Owned(name), value));
+                    fields.push((name, value.get()));
                 }
                 Ok(Fields(fields))
             }
@@ -60,40 +61,50 @@ fn is_harmless(name: &str) -> bool {
     HARMLESS.contains(&name.as_str()) || name.starts_with("lc_")
 }
 
-/// Returns the payload with its secret values replaced. The rest of the text does not change.
-pub fn redacted(payload: &str) -> Cow<'_, str> {
-    // Field names can contain escapes.
-    if !PRIVATE.iter().any(|name| payload.contains(name)) && !payload.contains("\\u") {
-        return Cow::Borrowed(payload);
-    }
-    let Ok(Fields(fields)) = serde_json::from_str::<Fields<'_>>(payload) else { return Cow::Borrowed(payload) };
-    let mut shown = String::new();
-    let mut from = 0;
-    let private = fields.iter().filter(|(name, _)| PRIVATE.contains(&&**name));
-    for value in private.flat_map(|(_, value)| hidden_of(value)) {
-        // `value` is a slice of `payload`, and the slices are in order.
-        let start = value.as_ptr() as usize - payload.as_ptr() as usize;
-        shown.push_str(&payload[from..start]);
-        shown.push_str(&format!("\"{HIDDEN}\""));
-        from = start + value.len();
-    }
-    if from == 0 {
-        return Cow::Borrowed(payload);
-    }
-    shown.push_str(&payload[from..]);
-    Cow::Owned(shown)
+/// Returns the names and the JSON texts of an object's fields; `None` if `json` is not an object.
+pub(crate) fn fields_of(json: &str) -> Option<Vec<(String, &str)>> {
+    serde_json::from_str::<Fields<'_>>(json).ok().map(|fields| fields.0)
 }
 
-/// Returns the values to redact in a private field.
-fn hidden_of(field: &RawValue) -> Vec<&str> {
-    let text = field.get();
-    match serde_json::from_str::<Fields<'_>>(text) {
-        Ok(Fields(fields)) => {
-            fields.into_iter().filter(|(name, _)| !is_harmless(name)).map(|(_, value)| value.get()).collect()
-        }
-        Err(_) if text == "null" => Vec::new(),
-        Err(_) => vec![text],
+/// Returns the JSON texts of the private values, as slices of the payload, in order. A reference to a named secret is not
+/// private.
+pub(crate) fn private_values(payload: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    // Field names can contain escapes.
+    if !PRIVATE.iter().any(|name| payload.contains(name)) && !payload.contains("\\u") {
+        return found;
     }
+    let is_private = |(name, value): &(String, &str)| !is_harmless(name) && SecretRef::parse(value).is_none();
+    for (_, field) in fields_of(payload).into_iter().flatten().filter(|(name, _)| PRIVATE.contains(&name.as_str())) {
+        match fields_of(field) {
+            Some(values) => found.extend(values.into_iter().filter(is_private).map(|(_, value)| value)),
+            None if field == "null" => {}
+            None => found.push(field),
+        }
+    }
+    found
+}
+
+/// Returns `text` with some parts replaced. The parts must be slices of `text`, in order.
+pub fn replaced<'a>(text: &'a str, parts: impl IntoIterator<Item = (&'a str, impl AsRef<str>)>) -> String {
+    let (mut result, mut from) = (String::new(), 0);
+    for (old, new) in parts {
+        let start = old.as_ptr() as usize - text.as_ptr() as usize;
+        result.push_str(&text[from..start]);
+        result.push_str(new.as_ref());
+        from = start + old.len();
+    }
+    result + &text[from..]
+}
+
+/// Returns the payload with its private values replaced. The rest of the text does not change.
+pub fn redacted(payload: &str) -> Cow<'_, str> {
+    let values = private_values(payload);
+    if values.is_empty() {
+        return Cow::Borrowed(payload);
+    }
+    let hidden = format!("\"{HIDDEN}\"");
+    Cow::Owned(replaced(payload, values.into_iter().map(|value| (value, &hidden))))
 }
 
 /// Returns the JSON pointer of a value that is [`HIDDEN`], if there is one. A client that submits a payload it has read

@@ -20,7 +20,9 @@ pub const DEPENDENCIES_MAX: usize = 1_000;
 pub const ATTEMPTS_MAX: u16 = 10_000;
 
 /// The kinds of jobs that every node can run.
-pub const BUILT_IN_KINDS: [&str; 3] = ["exec", "http", "noop"];
+pub const BUILT_IN_KINDS: [&str; 4] = ["exec", "http", "noop", COPY];
+/// The kind of jobs that copy data.
+pub const COPY: &str = "copy";
 
 /// Labels, by name.
 pub type Labels = BTreeMap<String, String>;

@@ -114,6 +114,7 @@ fn task(number: u64, output: &Output, work_dir: PathBuf) -> Task {
         extra_env: Vec::new(),
         work_dir,
         leased: false,
+        input: Default::default(),
         output: output.capture(job, 1),
         progress: None,
     }

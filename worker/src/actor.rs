@@ -368,6 +368,7 @@ impl WorkerActor {
             extra_env: origin::env_vars(order.job, order.origin.as_ref(), order.traced.as_deref()),
             work_dir: self.parts.work_dir.clone(),
             leased: order.on_disconnect == OnDisconnect::Stop,
+            input: Default::default(),
             output: self.parts.output.capture(order.job, order.fence.number()),
             progress: Some(self.handle.progress.begin((order.job, order.fence))),
         };

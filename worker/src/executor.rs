@@ -7,12 +7,14 @@
 mod exec;
 pub mod handler;
 mod http;
+mod input;
 mod noop;
 pub mod origin;
 pub mod payload;
 
 pub use exec::{Exec, FileStore, Grace, JobUsers, UserError, clear_work_folder};
 pub use http::Http;
+pub use input::{InputError, InputSource, TaskInput};
 pub use noop::Noop;
 
 use crate::output::{Capture, OutputSummary, Stream};
@@ -60,6 +62,8 @@ pub struct Task {
     pub output: Capture,
     /// Receives the progress, if anything needs it.
     pub progress: Option<ProgressSink>,
+    /// The parts that are not in the order. [`Executors::run`] fills them in.
+    pub input: TaskInput,
 }
 
 impl Task {
@@ -242,13 +246,14 @@ pub trait Executor: Send + Sync {
 pub struct Executors {
     kinds: BTreeMap<String, Arc<dyn Executor>>,
     clock: Clock,
+    source: Option<Arc<dyn InputSource>>,
 }
 
 impl Executors {
     /// Creates an empty set of executors.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
-        Self { kinds: BTreeMap::new(), clock }
+        Self { kinds: BTreeMap::new(), clock, source: None }
     }
 
     /// Creates the executors of the built-in kinds: `exec`, `http` and `noop`.
@@ -258,6 +263,12 @@ impl Executors {
             .with("exec", Arc::new(Exec::new(spawner, Arc::clone(&clock))))
             .with("http", Arc::new(Http::new(Arc::clone(&clock))))
             .with("noop", Arc::new(Noop::new(clock)))
+    }
+
+    /// Sets where attempts get their secrets and checkpoints. Without it, they have none.
+    #[must_use]
+    pub fn with_input(self, source: Arc<dyn InputSource>) -> Self {
+        Self { source: Some(source), ..self }
     }
 
     /// Adds or replaces the executor of a kind.
@@ -282,7 +293,10 @@ impl Executors {
     /// kills the attempt's processes.
     pub async fn run(&self, task: Task, stop: StopSignal) -> AttemptResult {
         if let Some(executor) = self.kinds.get(&task.kind) {
-            return Arc::clone(executor).run(task, stop).await;
+            return match &self.source {
+                Some(source) => input::run(source, Arc::clone(executor), &self.clock, task, stop).await,
+                None => Arc::clone(executor).run(task, stop).await,
+            };
         }
         let known: Vec<&str> = self.kinds().collect();
         let message = format!(

@@ -23,12 +23,14 @@ mod audit_trail;
 mod check;
 mod clock;
 mod cluster_metadata;
+mod definitions;
 mod dependencies;
 mod due;
 pub mod dump;
 mod files;
 mod groups;
 mod idempotency;
+mod job_checkpoints;
 mod job_table;
 mod jobs;
 mod leases;
@@ -74,11 +76,13 @@ use leases::Deadlines;
 use nodes::Nodes;
 use ready_queues::ReadyQueues;
 use relais_protocol::codec::{self, CodecError};
+use relais_protocol::definition::{DefinitionId, DefinitionRow};
 use relais_protocol::failover::{Failover, FailoverReport};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::{Lineage, Side, Takeover};
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Fence, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::JobPosition;
+use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::merge::Merged;
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcome, Outcomes, RULES, Record, Refusal};
 use relais_protocol::schedule::ScheduleName;
@@ -88,7 +92,7 @@ use relais_protocol::time::UnixMs;
 use relais_protocol::token::{LimitedTokenRow, TokenRow};
 use schedules::Schedules;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tombstones::Tombstones;
 use webhooks::PendingWebhooks;
@@ -223,6 +227,9 @@ pub struct Ledger {
     tokens: BTreeMap<u64, TokenRow>,
     limited_tokens: BTreeMap<u64, LimitedTokenRow>,
     audit_trail: AuditTrail,
+    definitions: BTreeMap<DefinitionId, DefinitionRow>,
+    /// The jobs that have a checkpoint.
+    job_checkpoints: BTreeSet<JobId>,
     settings: BTreeMap<String, SettingRow>,
     /// The parsed `settings`.
     typed_settings: Settings,
@@ -259,6 +266,8 @@ impl Ledger {
             tokens: BTreeMap::new(),
             limited_tokens: BTreeMap::new(),
             audit_trail: AuditTrail::default(),
+            definitions: BTreeMap::new(),
+            job_checkpoints: BTreeSet::new(),
             settings: BTreeMap::new(),
             typed_settings: Settings::default(),
             tombstones: Tombstones::default(),
@@ -398,6 +407,10 @@ impl Ledger {
         ledger.limited_tokens =
             tables::load_table(&*rows, tables::LIMITED_TOKEN, |row: &LimitedTokenRow| row.limited.token.id)?;
         ledger.audit_trail = AuditTrail::load(&*rows)?;
+        ledger.definitions = tables::load_table(&*rows, tables::DEFINITION, |row: &DefinitionRow| row.id.clone())?;
+        tables::each_row(&*rows, tables::JOB_CHECKPOINT, |row: JobCheckpointRow| {
+            ledger.job_checkpoints.insert(row.job);
+        })?;
         ledger.failovers = tables::load_table(&*rows, tables::FAILOVER, |f: &Failover| f.epoch)?;
         ledger.failover_reports =
             tables::load_table(&*rows, tables::FAILOVER_REPORT, |report: &FailoverReport| report.failover.epoch)?;

@@ -15,7 +15,7 @@ use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_protocol::authority::RotationStep;
 use relais_protocol::ids::{DispatcherTerm, Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
-use relais_protocol::message::{DrillFault, JournalSummary, NodeCertificates};
+use relais_protocol::message::{Call, DrillFault, JournalSummary, NodeCertificates, Reply};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::TokenRole;
@@ -380,6 +380,8 @@ pub trait Backend: Send + Sync + 'static {
     fn rotate_ca(&self) -> BoxFuture<'static, Result<(), String>>;
     /// Makes a node inject `fault` into itself for `for_ms`. Returns shortly before the fault begins.
     fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), String>>;
+    /// Sends a call about secrets or checkpoints to the dispatcher.
+    fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>>;
     /// The contents of this node's journal.
     fn holdings(&self) -> JournalSummary;
     /// The plan of a recovery without the voters in `lost`. Changes nothing.

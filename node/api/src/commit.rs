@@ -62,3 +62,8 @@ pub(crate) async fn wait_until_applied(api: &Api, index: Index) {
         drop(tokio::time::timeout(APPLY_TIME_MAX, api.backend.wait_until_current()).await);
     }
 }
+
+/// The problem if the dispatcher's reply does not belong to the call.
+pub(crate) fn unexpected_reply() -> Problem {
+    Problem::new(ProblemKind::Internal, "the dispatcher's reply does not belong to the call")
+}

@@ -9,6 +9,7 @@ pub(crate) mod files;
 pub(crate) mod groups;
 pub(crate) mod logs;
 pub(crate) mod progress;
+pub(crate) mod secrets;
 pub(crate) mod spec;
 pub(crate) mod submit;
 pub(crate) mod trace;
@@ -16,8 +17,8 @@ pub(crate) mod view;
 pub(crate) mod webhook;
 
 use crate::Api;
-use crate::commit::{commit, wait_until_applied};
-use crate::http::json::{self, EmptyBody};
+use crate::commit::{check_rules, commit, wait_until_applied};
+use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -28,7 +29,7 @@ use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
-use relais_protocol::record::{Outcome, Record};
+use relais_protocol::record::{JOB_CHECKPOINTS_SINCE, Outcome, Record};
 use relais_protocol::spec::{QueueName, split_label};
 use relais_protocol::state::StateName;
 use serde::{Deserialize, Serialize};
@@ -82,7 +83,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     }
     let durability = api.backend.durability();
     let mut progress = progress::of_all(api, &jobs).await;
-    let shown = |job| JobView::of(job, &names, durability);
+    let shown = |job| JobView::of(job, &names, durability).checkpoint(&api.backend.ledger());
     let page = Page {
         jobs: jobs.iter().map(|job| shown(job).progress(progress.remove(&job.id))).collect(),
         next_cursor: before.map(cursor),
@@ -253,12 +254,30 @@ pub(crate) async fn cancel(api: &Api, request: &Request, text: &str) -> HandlerR
     job_response(api, id, index, status).await
 }
 
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct RetryBody {
+    /// Forget the job's checkpoint.
+    from_start: Option<bool>,
+}
+
+impl RetryBody {
+    /// Reads a body, and returns the function that makes the record for a job.
+    pub(crate) fn read(api: &Api, body: &[u8]) -> Result<fn(JobId) -> Record, Problem> {
+        if json::read_optional::<Self>(body)?.from_start != Some(true) {
+            return Ok(|job| Record::Retry { job });
+        }
+        check_rules(api, JOB_CHECKPOINTS_SINCE, "/from_start")?;
+        Ok(|job| Record::RetryFromStart { job })
+    }
+}
+
 /// `POST /v1/jobs/{id}:retry`.
 pub(crate) async fn retry(api: &Api, request: &Request, text: &str) -> HandlerResult {
     request.query.allow_only(&[])?;
-    json::read_optional::<EmptyBody>(&request.body)?;
+    let record = RetryBody::read(api, &request.body)?;
     let id = resolve(api, text).await?;
-    let (_, index) = commit(api, Record::Retry { job: id }).await?;
+    let (_, index) = commit(api, record(id)).await?;
     job_response(api, id, index, StatusCode::OK).await
 }
 
@@ -282,7 +301,7 @@ async fn resolve(api: &Api, text: &str) -> Result<JobId, Problem> {
 pub(crate) async fn job_response(api: &Api, id: JobId, index: Index, status: StatusCode) -> HandlerResult {
     wait_until_applied(api, index).await;
     match read::current_job(api, id) {
-        Some((job, names)) => Response::json_with_status(status, &JobView::of(&job, &names, api.backend.durability())),
+        Some((job, names)) => Response::json_with_status(status, &JobView::shown(api, &job, &names)),
         None => Response::json_with_status(status, &serde_json::json!({ "id": id.to_string() })),
     }
 }
@@ -300,6 +319,5 @@ pub(crate) async fn show(api: &Api, request: &Request, text: &str) -> HandlerRes
         }
     }
     let progress = progress::of(api, &job).await;
-    Ok(Response::json(&JobView::of(&job, &names, api.backend.durability()).progress(progress))?
-        .with_staleness(freshness.stale_ms))
+    Ok(Response::json(&JobView::shown(api, &job, &names).progress(progress))?.with_staleness(freshness.stale_ms))
 }

@@ -29,6 +29,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
 
+mod input;
 mod request;
 
 pub(crate) use request::RawLeaseRequest;
@@ -54,7 +55,7 @@ pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
     request::check_kinds(api, &ask).await?;
     let granted = api.backend.lease(ask, wait).await?;
     wait_until_applied(api, granted.index).await?;
-    show(api, &granted)
+    show(api, &granted).await
 }
 
 /// Waits until this node has applied the new leases.
@@ -71,20 +72,20 @@ async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
     Ok(())
 }
 
-fn show(api: &Api, granted: &LeaseGrant) -> HandlerResult {
+async fn show(api: &Api, granted: &LeaseGrant) -> HandlerResult {
     let (jobs, names): (Vec<_>, NodeNames) = {
         let ledger = api.backend.ledger();
         let seen = |lease: &Lease| ledger.job(lease.job).map(|job| (*lease, job));
         (granted.leases.iter().filter_map(seen).collect(), NodeNames::of(&ledger))
     };
     let durability = api.backend.durability();
-    let view = |(lease, job)| LeaseView {
-        lease_id: id_text(lease),
-        fence: lease.fence.0,
-        expires_at: Time(lease.expires_at),
-        job: JobView::of(job, &names, durability).unredacted(job),
-    };
-    Response::json(&jobs.iter().map(|(lease, job)| view((lease, job))).collect::<Vec<_>>())
+    let inputs = futures::future::join_all(jobs.iter().map(|(lease, job)| input::of(api, job, lease.fence))).await;
+    let views = jobs.iter().zip(&inputs).filter_map(|((lease, job), input)| {
+        let job =
+            JobView::of(job, &names, durability).checkpoint(&api.backend.ledger()).unredacted(job, input.as_ref()?);
+        Some(LeaseView { lease_id: id_text(lease), fence: lease.fence.0, expires_at: Time(lease.expires_at), job })
+    });
+    Response::json(&views.collect::<Vec<_>>())
 }
 
 fn id_text(lease: &Lease) -> String {
@@ -133,6 +134,9 @@ fn check_fence(given: Option<u64>, fence: Fence) -> Result<(), Problem> {
 pub(crate) struct RawHeartbeat {
     #[schema(value_type = Option<Value>)]
     progress: Option<Value>,
+    /// Up to 4 KiB that the next attempt gets as `checkpoint` of its job. Other values than strings become JSON text.
+    #[schema(value_type = Option<Value>)]
+    checkpoint: Option<Box<RawValue>>,
     fence: Option<u64>,
 }
 
@@ -192,8 +196,13 @@ async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> HandlerR
     if progress.as_ref().is_some_and(|text| text.len() > PROGRESS_BYTES_MAX) {
         return Err(Problem::invalid_field("/progress", "is longer than 1 KiB"));
     }
+    let checkpoint =
+        raw.checkpoint.map(|json| serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()));
+    checkpoint.iter().try_for_each(|text| input::check_checkpoint(api, text))?;
+    let progress = input::masked(api, job, fence, progress).await?;
     match api.backend.heartbeat(LeaseHeartbeat { job, fence, progress }).await? {
         HeartbeatAnswer::Held { expires_at, cancel } => {
+            input::save_checkpoint(api, job, fence, checkpoint).await?;
             Response::json(&HeartbeatResponse { expires_at: Time(expires_at), cancel_requested: cancel })
         }
         HeartbeatAnswer::Over | HeartbeatAnswer::Busy => Err(lease_ended(job, fence)),
@@ -245,6 +254,7 @@ pub(crate) struct LeaseEnded {
 }
 
 async fn end_lease(api: &Api, job: JobId, fence: Fence, how: LeaseOutcome) -> HandlerResult {
+    let how = input::masked_outcome(api, job, fence, how).await?;
     let record = Record::LeaseEnd(Box::new(LeaseEnd { job, fence, how }));
     let mut committed = commit_all(api, vec![record]).await?;
     let state = match committed.outcomes.each.pop() {

@@ -28,6 +28,7 @@ mod audit;
 mod auth;
 mod cluster;
 mod commit;
+mod definitions;
 mod events;
 mod forwarding;
 mod history;
@@ -63,6 +64,7 @@ use crate::http::route::Route;
 use crate::jobs::{batch, bulk, explain, groups, logs, submit};
 use crate::nodes::{drill, remove, update};
 use actix_web::http::header::HeaderMap;
+use relais_protocol::definition::DefinitionKind;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -179,9 +181,13 @@ impl Api {
 /// Answers a request, or forwards it if it needs a ledger and this node has none. Checks the limits of the caller's token,
 /// and adds changes and refused requests to the audit trail.
 async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
-    // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token.
-    let is_limited_batch = request.route == Route::SubmitBatch && request.caller.is_limited();
-    if (!request.route.is_local() || is_limited_batch) && !api.backend.has_ledger() {
+    // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token, and
+    // whether the secrets of a batch exist.
+    let batch_needs_ledger = || {
+        request.route == Route::SubmitBatch
+            && (request.caller.is_limited() || jobs::secrets::may_name_any(&request.body))
+    };
+    if !api.backend.has_ledger() && (!request.route.is_local() || batch_needs_ledger()) {
         return forwarding::forward(api, &request).await;
     }
     let allowed = queue_access::check(api, &mut request).await;
@@ -256,6 +262,10 @@ async fn handle(api: &Arc<Api>, request: &Request) -> HandlerResult {
         Route::Tokens => tokens::list(api, request).await,
         Route::TokenCreate => tokens::create(api, request).await,
         Route::TokenRevoke(id) => tokens::revoke(api, request, id).await,
+        Route::Secrets => definitions::secrets::list(api, request).await,
+        Route::SecretPut(name) => definitions::secrets::set(api, request, name).await,
+        Route::SecretDelete(name) => definitions::delete(api, request, DefinitionKind::Secret.named(name)).await,
+        Route::KeyRotation => definitions::secrets::rotate_key(api, request).await,
         Route::Lease => leases::lease(api, request).await,
         Route::LeaseAction(id, action) => leases::act(api, request, id, *action).await,
         Route::Schedules => schedules::list(api, request).await,

@@ -6,6 +6,7 @@
 //! cluster.
 
 mod cluster;
+mod definitions;
 mod docs;
 mod jobs;
 mod operation;
@@ -87,7 +88,10 @@ pub(crate) fn action(method: &str, path: &str) -> Action {
 }
 
 pub(crate) fn operations() -> Vec<Operation> {
-    [jobs::operations(), queues::operations(), cluster::operations()].into_iter().flatten().collect()
+    [jobs::operations(), queues::operations(), definitions::operations(), cluster::operations()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn document() -> Value {
@@ -126,6 +130,8 @@ fn schemas(operations: &[Operation]) -> Map<String, Value> {
         schema_of::<schema::Id>(),
         schema_of::<schema::BatchResult>(),
         schema_of::<schema::ExecPayload>(),
+        schema_of::<schema::DefinitionName>(),
+        schema_of::<schema::TextOrSecret>(),
         schema_of::<schema::HttpPayload>(),
         schema_of::<schema::NoopPayload>(),
         schema_of::<schema::NodeName>(),

@@ -10,6 +10,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
 use crate::jobs::job_response;
+use crate::jobs::secrets::Names;
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
@@ -66,8 +67,12 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 /// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     request.query.allow_only(&[])?;
-    let (set, files) = spec::check(&request.body, name, api.backend.now())?;
+    let (mut set, files) = spec::check(&request.body, name, api.backend.now())?;
     queue_access::check_spec(api, &request.caller, &set.schedule.job)
+        .map_err(|problem| problem.with_pointer_prefix("/job"))?;
+    Names::of(api, &request.body)
+        .await
+        .check(&mut set.schedule.job)
         .map_err(|problem| problem.with_pointer_prefix("/job"))?;
     let name = set.schedule.name.clone();
     let is_known = api.backend.ledger().schedule(&name).is_some();

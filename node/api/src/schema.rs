@@ -159,16 +159,26 @@ schemas! {
                                      format.", "anyOf": [{"$ref": "#/components/schemas/ExecPayload"},
         {"$ref": "#/components/schemas/HttpPayload"}, {"$ref": "#/components/schemas/NoopPayload"},
         {"type": ["object", "array", "string", "number", "boolean"]}]});
+    DefinitionName = text("The name of a secret or a connection.", "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", "db-password");
+    TextOrSecret = json!({"description": "A text, or a named secret that stands for its value.", "anyOf": [
+        {"type": "string"},
+        {"type": "object", "required": ["secret"], "additionalProperties": false, "properties": {
+            "secret": {"$ref": "#/components/schemas/DefinitionName"},
+            "prefix": {"type": "string", "description": "Text in front of the value, such as `Bearer `."},
+            "file": {"type": "boolean", "description":
+                "The variable of an `exec` job gets the path of a file in memory, in place of the value."}}}]});
     ExecPayload = json!({"type": "object", "required": ["command"], "additionalProperties": false,
         "description": "The payload of the kind `exec`, which runs a program without a shell.",
         "properties": {
             "command": {"type": "array", "minItems": 1, "items": {"type": "string"}, "example": ["echo", "hello"],
                 "description": "The program and its arguments."},
-            "env": {"type": ["object", "null"], "additionalProperties": {"type": "string"},
+            "env": {"type": ["object", "null"],
+                "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"},
                 "description": "Additional environment variables. Names that begin with RELAIS_ are reserved."},
             "cwd": {"type": ["string", "null"], "pattern": "^/",
                 "description": "The working directory; by default a new private one."},
-            "stdin": {"type": ["string", "null"], "description": "The standard input of the program."},
+            "stdin": {"anyOf": [{"$ref": "#/components/schemas/TextOrSecret"}, {"type": "null"}],
+                "description": "The standard input of the program."},
             "background": {"type": ["string", "null"], "enum": ["kill", "keep", null], "description":
                 "What happens to processes that the program leaves running: `kill` (default), or `keep`."},
             "user": {"type": ["string", "null"], "minLength": 1, "example": "backup", "description":
@@ -180,7 +190,8 @@ schemas! {
             "method": {"type": ["string", "null"], "default": "GET",
                 "enum": ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", null]},
             "url": {"type": "string", "format": "uri", "description": "An http or https URL."},
-            "headers": {"type": ["object", "null"], "additionalProperties": {"type": "string"}},
+            "headers": {"type": ["object", "null"],
+                "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"}},
             "body": {"description": "A string is sent unchanged, any other value as JSON."}}});
     NoopPayload = json!({"type": "object", "additionalProperties": false,
         "description": "The payload of the kind `noop`, which does nothing. It is useful for tests and benchmarks.",

@@ -45,7 +45,7 @@ Example:
     #[command(after_help = "\
 The lines are {\"entry\": …} in the order of the log, then {\"table\": …, \"row\": …} with the
 ledger as of the last checkpoint. Hashes of tokens and keys are removed. The values of environment
-variables and headers of jobs are removed too, unless you give --with-values.
+variables and headers of jobs; sealed ones stay sealed are removed too, unless you give --with-values.
 
 Example:
   relais journal export --data-dir ./relais-data --file journal.jsonl")]

@@ -11,6 +11,7 @@
 
 mod args;
 mod client;
+mod definitions;
 mod failure;
 mod output;
 mod piped_input;
@@ -37,6 +38,7 @@ mod nodes;
 mod queues;
 mod restore;
 mod schedules;
+mod secrets;
 mod start;
 mod submit;
 mod token;
@@ -92,6 +94,7 @@ enum Command {
     Retry(actions::Retry),
     Wait(wait::Wait),
     Schedules(schedules::Schedules),
+    Secrets(secrets::Secrets),
     Nodes(nodes::Nodes),
     Node(nodes::Node),
     Leave(leave::Leave),
@@ -161,6 +164,7 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Retry(retry) => retry.run().await,
         Command::Wait(wait) => wait.run().await,
         Command::Schedules(schedules) => schedules.run().await,
+        Command::Secrets(secrets) => secrets.run().await,
         Command::Nodes(nodes) => nodes.run().await,
         Command::Node(node) => node.run().await,
         Command::Leave(leave) => leave.run().await,

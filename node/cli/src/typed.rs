@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use std::ffi::OsString;
 
 /// The first words of a line, and the words that replace them.
-const ALIASES: [(&[&str], &[&str]); 26] = [
+const ALIASES: [(&[&str], &[&str]); 27] = [
     (&["status"], &["cluster", "status"]),
     (&["info"], &["cluster", "status"]),
     (&["ps"], &["jobs"]),
@@ -31,6 +31,7 @@ const ALIASES: [(&[&str], &[&str]); 26] = [
     (&["schedules", "list"], &["schedules", "ls"]),
     (&["schedule", "list"], &["schedules", "ls"]),
     (&["schedule"], &["schedules"]),
+    (&["secret"], &["secrets"]),
     (&["tokens"], &["token", "ls"]),
     (&["version"], &["--version"]),
 ];

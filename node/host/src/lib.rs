@@ -6,6 +6,7 @@ pub mod config;
 pub mod data_dir;
 pub mod encryption;
 pub mod entropy;
+pub mod keyring;
 pub mod metrics;
 pub mod network;
 pub mod new_file;

@@ -12,6 +12,7 @@
 
 use crate::node::Node;
 use crate::replica::Replica;
+use crate::secret_keys::SecretKeys;
 use relais_journal::{Fork, Journal, Role};
 use relais_protocol::codec;
 use relais_protocol::history::{Stamp, common_point};
@@ -30,14 +31,15 @@ use tokio::time::{sleep, timeout};
 /// Returns this node to a higher history.
 pub(crate) struct Rejoin {
     node: Arc<Node>,
+    keys: Arc<SecretKeys>,
     replica: Arc<Replica>,
 }
 
 impl Rejoin {
     /// Creates the service. It does nothing until its methods are called.
     #[must_use]
-    pub(crate) fn new(node: Arc<Node>, replica: Arc<Replica>) -> Arc<Self> {
-        Arc::new(Self { node, replica })
+    pub(crate) fn new(node: Arc<Node>, replica: Arc<Replica>, keys: Arc<SecretKeys>) -> Arc<Self> {
+        Arc::new(Self { node, keys, replica })
     }
 }
 
@@ -113,6 +115,8 @@ impl Rejoin {
         let (rejoin, path) = (self.clone(), file.clone());
         let written = tokio::task::spawn_blocking(move || rejoin.export(&path, from, since)).await;
         let chunks = written.map_err(|e| e.to_string())?.map_err(|e| format!("the export can't be written: {e}"))?;
+        // The rows may be sealed with a key that only this side has.
+        self.keys.spread([dispatcher].into()).await?;
         let merged = self.send_export(dispatcher, &file).await?;
         std::fs::rename(&file, file.with_extension("done")).map_err(|e| format!("the export can't be renamed: {e}"))?;
         tracing::warn!(chunks, jobs = merged.jobs, duplicates = merged.duplicates, aliases = merged.aliases,

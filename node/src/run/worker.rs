@@ -54,7 +54,7 @@ pub(super) fn start_worker(
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock)).with_files(files);
             let exec = exec.with_control_groups(limits.groups).with_users(limits.users);
             let standard = Executors::standard(Arc::clone(&clock), spawner.clone()).with("exec", Arc::new(exec));
-            own.fold(standard, |all, (kind, executor)| all.with(kind, executor))
+            own.fold(standard.with_input(services.inputs.clone()), |all, (kind, executor)| all.with(kind, executor))
         }
         None => Executors::new(clock),
     };

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod cancel;
+mod checkpoints;
 mod executors;
 mod files;
 mod groups;
@@ -17,6 +18,7 @@ mod queued;
 mod queues;
 mod retries;
 mod schedules;
+mod secrets;
 mod story;
 mod trace;
 mod webhooks;

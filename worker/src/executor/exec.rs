@@ -42,7 +42,7 @@ use tokio::net::unix::pipe;
 /// How long to wait for remaining output after the process has ended. Only a process that escaped its group could still
 /// write.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the progress file is read.
+/// How often the files for progress and checkpoint are read.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// When a service, a container or the machine is stopped, all processes get a signal, in any order. The node may notice
 /// it this much later than the job.
@@ -247,7 +247,7 @@ impl Exec {
         let mut terminated = false;
         let mut timeout = pin!(timeout(task.timeout_ms));
         let mut grace = pin!(tokio::time::sleep(Duration::MAX));
-        let mut progress = pin!(watch_progress(Arc::clone(files), task.progress.clone()));
+        let mut progress = pin!(watch_files(files, task));
         loop {
             let newly = tokio::select! {
                 // If the process has already ended, that takes precedence over any reason to stop it.
@@ -293,19 +293,35 @@ impl Executor for Exec {
     }
 }
 
-/// Passes on each change of the progress file. Never returns.
-async fn watch_progress(files: Arc<AttemptFiles>, sink: Option<ProgressSink>) -> std::convert::Infallible {
-    let Some(sink) = sink else { return std::future::pending().await };
-    let mut last = None;
+/// Passes on each change of the progress file and of the checkpoint file. Never returns.
+async fn watch_files(files: &Arc<AttemptFiles>, task: &Task) -> std::convert::Infallible {
+    let (mut last_progress, mut last_checkpoint) = (None, task.input.checkpoint.clone());
+    let mut has_warned = false;
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
-        let files = Arc::clone(&files);
-        let now = tokio::task::spawn_blocking(move || files.progress()).await.ok().flatten();
-        if let Some(text) = now.clone().filter(|_| now != last) {
-            sink(text);
-            last = now;
+        let files = Arc::clone(files);
+        let read = tokio::task::spawn_blocking(move || (files.progress(), files.checkpoint())).await;
+        let Ok((progress, checkpoint)) = read else { continue };
+        pass_on(progress, &mut last_progress, task.progress.as_ref());
+        match checkpoint {
+            Ok(text) => pass_on(text, &mut last_checkpoint, task.input.save_checkpoint.as_ref()),
+            Err(why) if !std::mem::replace(&mut has_warned, true) => ignore_checkpoint(task, &why).await,
+            Err(_) => {}
         }
     }
+}
+
+/// Passes on a text that differs from the last one.
+fn pass_on(text: Option<String>, last: &mut Option<String>, sink: Option<&ProgressSink>) {
+    if text != *last
+        && let Some((text, sink)) = text.zip(sink)
+    {
+        sink(last.insert(text).clone());
+    }
+}
+
+async fn ignore_checkpoint(task: &Task, why: &str) {
+    write_message(&task.output, &format!("ignored the checkpoint file: {why}")).await;
 }
 
 fn not_prepared(error: &prepare::PrepareError) -> AttemptStatus {
@@ -397,16 +413,23 @@ fn killed_processes(left: &LeftRunning) -> Option<String> {
         .then(|| format!("killed {} {processes} that the command left running: {first}{more}; {next_step}", left.count))
 }
 
-/// Reads the progress and result files, adds the reason of a failure, and removes all files of the attempt.
+/// Reads progress, checkpoint and result, adds the reason of a failure, and removes all files of the attempt.
 async fn clean_up(
     files: Arc<AttemptFiles>,
     reason: impl FnOnce() -> Option<String> + Send + 'static,
     task: &Task,
     status: &mut AttemptStatus,
 ) {
-    let left = tokio::task::spawn_blocking(move || (files.progress(), files.result(), reason(), files.remove())).await;
-    let Ok((progress, result, reason, removed)) = left else { return };
+    let left = tokio::task::spawn_blocking(move || {
+        (files.progress(), files.checkpoint(), files.result(), reason(), files.remove())
+    })
+    .await;
+    let Ok((progress, checkpoint, result, reason, removed)) = left else { return };
     status.progress = progress;
+    match checkpoint {
+        Ok(text) => pass_on(text, &mut None, task.input.save_checkpoint.as_ref()),
+        Err(why) => ignore_checkpoint(task, &why).await,
+    }
     if let (Some((ErrorType::Exit | ErrorType::Spawn, message)), Some(reason)) = (&mut status.error, reason) {
         message.push_str(&format!("; {reason}"));
     }

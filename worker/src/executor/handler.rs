@@ -6,10 +6,11 @@
 
 use super::{
     AttemptResult, AttemptStatus, Clock, ErrorType, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task,
-    timeout, wait_for_stop,
+    TaskInput, timeout, wait_for_stop,
 };
 use futures::future::{BoxFuture, FutureExt};
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use relais_protocol::lease::{PROGRESS_BYTES_MAX, RESULT_BYTES_MAX};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ pub struct Call {
     pub node: String,
     cancelled: watch::Receiver<bool>,
     progress: Option<ProgressSink>,
+    input: TaskInput,
 }
 
 impl Call {
@@ -67,6 +69,26 @@ impl Call {
         if let Some(sink) = &self.progress {
             sink(text[..end].to_owned());
         }
+    }
+
+    /// Returns the checkpoint that an earlier attempt of the job has saved.
+    #[must_use]
+    pub fn checkpoint(&self) -> Option<&str> {
+        self.input.checkpoint.as_deref()
+    }
+
+    /// Saves a checkpoint for the next attempt. The call is cheap and does not wait: see `docs/checkpoints.md`.
+    ///
+    /// # Errors
+    /// The text is longer than 4 KiB.
+    pub fn save_checkpoint(&self, text: &str) -> Result<(), HandlerError> {
+        if text.len() > CHECKPOINT_BYTES_MAX {
+            return Err(HandlerError::fatal("the checkpoint is longer than 4 KiB; save only the position of the work"));
+        }
+        if let Some(save) = &self.input.save_checkpoint {
+            save(text.to_owned());
+        }
+        Ok(())
     }
 }
 
@@ -170,6 +192,7 @@ impl Handler {
             node: task.node_name.clone(),
             cancelled,
             progress: task.progress.clone(),
+            input: task.input.clone(),
         };
         let mut work = HandlerTask(self.runtime.spawn((self.function)(call)));
         let (stopped, status) = tokio::select! {

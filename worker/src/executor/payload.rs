@@ -93,6 +93,9 @@ pub struct NoopPayload {
     pub fail_times: u16,
 }
 
+const MISPLACED_SECRET: &str = "must be a string. A secret can stand in `env`, `headers` and `stdin`, as {\"secret\": \
+                                \"name\"} with the optional fields `prefix` and `file`";
+
 fn invalid<T>(pointer: impl Into<String>, message: impl Into<String>) -> Result<T, PayloadError> {
     Err(PayloadError { pointer: pointer.into(), message: message.into() })
 }
@@ -152,6 +155,7 @@ fn text<'a>(value: &'a Value, pointer: &str) -> Result<&'a str, PayloadError> {
         None if value.is_number() || value.is_boolean() => {
             invalid(pointer, format!("must be a string; write it in quotes: \"{value}\""))
         }
+        None if value.get("secret").is_some() => invalid(pointer, MISPLACED_SECRET),
         None => invalid(pointer, "must be a string"),
     }
 }

@@ -3,6 +3,7 @@
 use super::quota::SegmentStore;
 use super::writer::StreamWriter;
 use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View};
+use crate::mask::Mask;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
 use std::io;
@@ -48,10 +49,24 @@ struct State {
     stderr: StreamWriter,
     tail: Vec<u8>,
     problem: Option<String>,
+    mask: Option<Mask>,
+    /// The last bytes of stdout and of stderr, while they may be the beginning of a secret.
+    pending: [Vec<u8>; 2],
 }
 
 impl State {
-    fn write(&mut self, stream: Stream, data: &[u8]) {
+    fn write(&mut self, stream: Stream, data: &[u8], has_ended: bool) {
+        let Some(mask) = &self.mask else { return self.store(stream, data) };
+        let pending = &mut self.pending[usize::from(stream == Stream::Stderr)];
+        pending.extend_from_slice(data);
+        let masked = mask.stream(pending, has_ended);
+        self.store(stream, &masked);
+    }
+
+    fn store(&mut self, stream: Stream, data: &[u8]) {
+        if data.is_empty() {
+            return;
+        }
         let kept = data.len().min(TAIL_BYTES);
         let over = (self.tail.len() + kept).saturating_sub(TAIL_BYTES);
         self.tail.drain(..over);
@@ -90,11 +105,16 @@ impl Capture {
         store.begin(key);
         let segments = |stream| StreamWriter::new(folder.clone(), key.1, stream, limits, store.clone());
         let (stdout, stderr) = (segments(Stream::Stdout), segments(Stream::Stderr));
-        let state = State { stdout, stderr, tail: Vec::new(), problem: None };
+        let state = State { stdout, stderr, tail: Vec::new(), problem: None, mask: None, pending: Default::default() };
         let (lengths, _) = watch::channel(OutputLengths { running: true, ..OutputLengths::default() });
         live.lock().insert(key, lengths.clone());
         let turn = tokio::sync::Mutex::new(());
         Self { state: Arc::new(Mutex::new(state)), lengths, live, key, store: store.clone(), turn }
+    }
+
+    /// Masks secrets in all later output.
+    pub fn mask(&self, mask: Mask) {
+        self.state.lock().mask = Some(mask);
     }
 
     /// Stores some output.
@@ -108,7 +128,7 @@ impl Capture {
         let lengths = self.lengths.clone();
         let written = tokio::task::spawn_blocking(move || {
             let mut state = state.lock();
-            state.write(stream, &data);
+            state.write(stream, &data, false);
             lengths.send_replace(state.lengths());
             data
         });
@@ -153,6 +173,11 @@ impl Capture {
     #[must_use]
     pub fn finish(self) -> OutputSummary {
         let mut state = self.state.lock();
+        if state.mask.is_some() {
+            state.write(Stream::Stdout, &[], true);
+            state.write(Stream::Stderr, &[], true);
+            self.lengths.send_replace(state.lengths());
+        }
         let lengths = state.lengths();
         OutputSummary {
             tail: std::mem::take(&mut state.tail),

@@ -73,6 +73,7 @@ impl Node {
             extra_env: Vec::new(),
             work_dir: self.work(),
             leased: false,
+            input: Default::default(),
             output: self.output.capture(job, 1),
             progress: None,
         }

@@ -254,6 +254,7 @@ fn adds_work(record: &Record) -> bool {
         Record::Submit(_)
             | Record::SubmitGroup(_)
             | Record::Retry { .. }
+            | Record::RetryFromStart { .. }
             | Record::ScheduleSet(_)
             | Record::ScheduleTriggered { .. }
             | Record::ScheduleFired(_)

@@ -63,6 +63,12 @@ impl Ledger {
             Record::NodeRemoved(node) => self.remove_node(node),
             Record::AuditEntry(record) => self.add_audit_entry(*record, before),
             Record::LimitedTokenCreated(limited) => self.create_limited_token(*limited),
+            Record::DefinitionChanged(change) => self.change_definition(*change),
+            Record::DefinitionUsed(id, job) => self.note_definition_use(&id, job),
+            Record::SecretResealed(reseal) => self.reseal_secret(*reseal),
+            Record::JobCheckpoint(checkpoint) => self.set_job_checkpoint(*checkpoint),
+            Record::JobResumed(job, fence) => self.resume_job(job, fence),
+            Record::RetryFromStart { job } => self.retry_from_start(job),
         }
     }
 

@@ -6,12 +6,14 @@ use super::unique_keys::UniqueRow;
 use super::{Head, Ledger, LoadError, Violation, tables};
 use crate::rows::Rows;
 use relais_protocol::audit::AuditRow;
+use relais_protocol::definition::DefinitionRow;
 use relais_protocol::failover::Failover;
 use relais_protocol::file::FileHash;
 use relais_protocol::group::{GroupInputs, GroupRow, GroupSpec};
 use relais_protocol::history::Lineage;
 use relais_protocol::ids::Index;
 use relais_protocol::job::{Job, KeyRow};
+use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::merge::Tombstone;
 use relais_protocol::node::{NodeRow, RemovedNode};
 use relais_protocol::queue::{QueueRow, QueueUsage};
@@ -53,6 +55,8 @@ enum Typed {
     File(FileHash, FileRow),
     AuditEntry(Box<AuditRow>),
     LimitedToken(LimitedTokenRow),
+    Definition(Box<DefinitionRow>),
+    JobCheckpoint(JobCheckpointRow),
 }
 
 /// Decodes the row under `key`. Returns `None` for rows of an index, and for the contents of files.
@@ -91,6 +95,8 @@ pub fn dump(key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, LoadError> {
         }
         Some(&tables::AUDIT_ENTRY) => Typed::AuditEntry(tables::decode_row(key, row)?),
         Some(&tables::LIMITED_TOKEN) => Typed::LimitedToken(tables::decode_row(key, row)?),
+        Some(&tables::DEFINITION) => Typed::Definition(tables::decode_row(key, row)?),
+        Some(&tables::JOB_CHECKPOINT) => Typed::JobCheckpoint(tables::decode_row(key, row)?),
         _ if key == tables::HEAD => Typed::Head(tables::decode_row(key, row)?),
         _ if key == tables::CLOCK => Typed::Clock(tables::decode_row(key, row)?),
         _ => return Ok(None),

@@ -184,6 +184,7 @@ impl Ledger {
         self.remove_unique_key(&job);
         self.pending_webhooks.remove(id);
         self.jobs.delete(id);
+        self.delete_job_checkpoint(id);
         self.release_files(&job.spec);
         self.dependencies.remove_parent(id);
         self.add_tombstone(TombstoneId::Job { job: id, rerun: job.rerun });

@@ -45,6 +45,8 @@ fn correct_merged_row(row: &mut MergeRow, error: ClockError, since: Stamp) {
             log.settled = log.settled.min(now);
         }
         MergeRow::AuditEntry(row) => row.at = row.at.min(now),
+        MergeRow::Definition(row) => row.updated_at = row.updated_at.min(now),
+        MergeRow::JobCheckpoint(row) => row.at = row.at.min(now),
         MergeRow::Setting(_)
         | MergeRow::Token(_)
         | MergeRow::LimitedToken(_)
@@ -124,6 +126,8 @@ impl Ledger {
             MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),
             MergeRow::RemovedNode(row) => self.merge_removed_node(row),
             MergeRow::AuditEntry(row) => self.merge_audit_row(*row),
+            MergeRow::Definition(row) => self.merge_definition(*row),
+            MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
             MergeRow::LimitedToken(row) => self.merge_limited_token(row, since, merged),
         }
     }
@@ -235,6 +239,7 @@ impl Ledger {
                 self.ready_queues.count(&own.spec.queue, Some(own.state.name()), None);
                 self.remove_unique_key(&own);
                 self.jobs.delete(job);
+                self.delete_job_checkpoint(job);
                 self.release_files(&own.spec);
                 self.dependencies.job_deleted(job);
                 merged.jobs += 1;

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The maximum number of attempts in a job's row. The oldest are dropped.
-const ATTEMPTS_KEPT: usize = 50;
+pub(super) const ATTEMPTS_KEPT: usize = 50;
 
 impl Ledger {
     /// Fills the free slots. Takes the jobs from the queue that was served least, in scheduling order, and puts each on

@@ -204,12 +204,7 @@ impl Ledger {
     /// Returns the order to start an attempt, or `None` if it is not running.
     #[must_use]
     pub fn start_order(&self, id: JobId, fence: Fence) -> Option<StartOrder> {
-        // Running jobs are always in memory.
-        let job = self.jobs.in_memory(id)?;
-        let JobState::Running { node, fence: current, .. } = job.state else { return None };
-        if current != fence {
-            return None;
-        }
+        let (job, node) = self.running_job(id, fence)?;
         let options = job.spec.options();
         let knows_limits = |node| self.node(node).is_some_and(|row| rules_of(&row.facts.version) >= LIMITS_SINCE);
         let limits = Limits::of(&options.requires).filter(|_| job.spec.kind == "exec" && knows_limits(node));
@@ -224,6 +219,14 @@ impl Ledger {
             origin: options.origin.clone(),
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),
         })
+    }
+
+    /// Returns a job and its node, if this attempt of it runs. This reads nothing from the disk.
+    #[must_use]
+    pub fn running_job(&self, id: JobId, attempt: Fence) -> Option<(&Job, NodeId)> {
+        let job = self.jobs.in_memory(id)?;
+        let JobState::Running { node, fence, .. } = job.state else { return None };
+        (fence == attempt).then_some((job, node))
     }
 
     /// Returns whether the cancellation of a running job was requested.

@@ -187,6 +187,7 @@ impl Ledger {
                 self.release_files(&job.spec);
             }
             self.jobs.delete(candidate.id);
+            self.delete_job_checkpoint(candidate.id);
             self.dependencies.remove_parent(candidate.id);
             self.events.push(Event::Forgotten(candidate.id));
         }

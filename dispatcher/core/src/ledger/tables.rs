@@ -58,6 +58,10 @@ pub(super) const FILE_EXPIRY: u8 = b'z';
 /// Entries of the audit trail, by id. Tokens that are limited to queues, by id.
 pub(super) const AUDIT_ENTRY: u8 = b'A';
 pub(super) const LIMITED_TOKEN: u8 = b'T';
+/// Secrets and connections, by kind and name.
+pub(super) const DEFINITION: u8 = b'D';
+/// Checkpoints of jobs, by job.
+pub(super) const JOB_CHECKPOINT: u8 = b'C';
 
 /// The maximum size of a row, in bytes. A job with its payload, result and messages is always smaller.
 const ROW_BYTES_MAX: usize = 16 << 20;

@@ -1,6 +1,8 @@
 //! Checks of single fields, for the validation of request bodies.
 
+use crate::http::json::escaped;
 use crate::http::problem::FieldError;
+use relais_protocol::spec::{LABELS_MAX, Labels};
 
 /// The errors that the validation of a body has found so far.
 pub(crate) type FieldErrors = Vec<FieldError>;
@@ -40,4 +42,26 @@ pub(crate) fn one_of<T: Copy + Default>(
     let names: Vec<String> = known.iter().map(|(name, _)| format!("`{name}`")).collect();
     push(errors, pointer, &format!("must be {}", names.join(" or ")));
     T::default()
+}
+
+/// The maximum length of a label's key and of its value, in characters.
+const LABEL_CHARS_MAX: usize = 200;
+
+/// Checks labels.
+pub(crate) fn labels(labels: Option<Labels>, pointer: &str, errors: &mut FieldErrors) -> Labels {
+    let labels = labels.unwrap_or_default();
+    if labels.len() > LABELS_MAX {
+        push(errors, pointer, "has more than 16 labels");
+    }
+    for (key, value) in labels.iter().take(LABELS_MAX) {
+        let fits = |text: &str| text.chars().count() <= LABEL_CHARS_MAX && !text.chars().any(char::is_control);
+        if key.is_empty() || key.contains([':', '=']) || !fits(key) {
+            let detail = "a label's key must have 1 to 200 characters, without `:`, `=` and control characters";
+            push(errors, &format!("{pointer}/{}", escaped(key)), detail);
+        } else if !fits(value) {
+            let detail = "a label's value must have at most 200 characters, without control characters";
+            push(errors, &format!("{pointer}/{}", escaped(key)), detail);
+        }
+    }
+    labels
 }

@@ -71,6 +71,10 @@ pub(crate) enum Route {
     ScheduleFirings(String),
     Lease,
     LeaseAction(String, LeaseAction),
+    Secrets,
+    SecretPut(String),
+    SecretDelete(String),
+    KeyRotation,
 }
 
 /// An action on a lease.
@@ -181,7 +185,7 @@ pub(crate) enum QueueAccess<'a> {
 }
 
 /// The number of routes; the size of tables with one row per route.
-pub(crate) const ROUTES: usize = 63;
+pub(crate) const ROUTES: usize = 67;
 
 impl Route {
     /// Finds the route of a request. `HEAD` counts as `GET`.
@@ -261,6 +265,12 @@ impl Route {
             ["backup"] => match_method(method, [("POST", Self::Backup)]),
             ["tokens"] => match_method(method, [("GET", Self::Tokens), ("POST", Self::TokenCreate)]),
             ["tokens", id] if !id.is_empty() => match_method(method, [("DELETE", Self::TokenRevoke((*id).to_owned()))]),
+            ["secrets"] => match_method(method, [("GET", Self::Secrets)]),
+            ["secrets:rotate-key"] => match_method(method, [("POST", Self::KeyRotation)]),
+            ["secrets", name] if !name.is_empty() => {
+                let name = || (*name).to_owned();
+                match_method(method, [("PUT", Self::SecretPut(name())), ("DELETE", Self::SecretDelete(name()))])
+            }
             ["leases"] => match_method(method, [("POST", Self::Lease)]),
             ["leases", name] => match name.rsplit_once(':').map(|(id, word)| (id, LeaseAction::parse(word))) {
                 Some((id, Some(verb))) => match_method(method, [("POST", Self::LeaseAction(id.to_owned(), verb))]),
@@ -314,6 +324,8 @@ impl Route {
             Self::Page(_) | Self::Live | Self::Ready | Self::Authority => Permission::None,
             Self::OpenApi | Self::Docs | Self::Problems => Permission::None,
             Self::Metrics => Permission::Metrics,
+            Self::Secrets => Permission::Read,
+            Self::SecretPut(_) | Self::SecretDelete(_) | Self::KeyRotation => Permission::Admin,
             Self::JobEvents(_) | Self::JobResult(_) | Self::Group(_) | Self::Events => Permission::Read,
             Self::Version | Self::Jobs | Self::JobCount | Self::Job(_) | Self::JobLogs(_) | Self::JobExplain(_) => {
                 Permission::Read
@@ -358,6 +370,7 @@ impl Route {
                 QueueAccess::Schedule(name)
             }
             Self::Queue(name) => QueueAccess::Queue(name),
+            Self::Secrets | Self::SecretPut(_) | Self::SecretDelete(_) | Self::KeyRotation => QueueAccess::Refused,
             Self::Submit | Self::SubmitBatch | Self::Lease => QueueAccess::Filtered,
             Self::Jobs | Self::JobCount | Self::JobsCancel | Self::JobsRetry => QueueAccess::Filtered,
             Self::Queues | Self::Schedules | Self::Events | Self::Failovers => QueueAccess::Filtered,
@@ -420,7 +433,7 @@ impl Route {
             Self::Handover => (20, "/v1/cluster:handover"),
             Self::Certificates => (57, "/v1/cluster/certificates"),
             Self::CaRotation => (58, "/v1/cluster:rotate-ca"),
-            Self::UpgradeFinish => (62, "/v1/cluster:finish-upgrade"),
+            Self::UpgradeFinish => (66, "/v1/cluster:finish-upgrade"),
             Self::Tokens => (21, "/v1/tokens"),
             Self::TokenCreate => (22, "POST /v1/tokens"),
             Self::TokenRevoke(_) => (23, "/v1/tokens/{id}"),
@@ -445,6 +458,10 @@ impl Route {
             Self::ScheduleDelete(_) => (39, "DELETE /v1/schedules/{name}"),
             Self::ScheduleTrigger(_) => (40, "/v1/schedules/{name}:trigger"),
             Self::SchedulePause(..) => (41, "/v1/schedules/{name}:pause"),
+            Self::Secrets => (62, "/v1/secrets"),
+            Self::SecretPut(_) => (63, "PUT /v1/secrets/{name}"),
+            Self::SecretDelete(_) => (64, "DELETE /v1/secrets/{name}"),
+            Self::KeyRotation => (65, "/v1/secrets:rotate-key"),
             Self::Lease => (46, "/v1/leases"),
             Self::LeaseAction(..) => (47, "/v1/leases/{id}:verb"),
             Self::ScheduleFirings(_) => (42, "/v1/schedules/{name}/firings"),
@@ -511,6 +528,8 @@ impl Route {
             Self::SubmitBatch => 16 << 20,
             // A result of 64 KiB and the JSON around it.
             Self::LeaseAction(..) => 128 << 10,
+            // A value of 64 KiB, with every character escaped.
+            Self::SecretPut(_) => 512 << 10,
             _ => 64 << 10,
         }
     }

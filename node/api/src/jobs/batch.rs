@@ -10,7 +10,8 @@ use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::http::warning::Warning;
 use crate::jobs::advice::Reviewer;
-use crate::jobs::files::commit_with_files;
+use crate::jobs::files::commit_sealed;
+use crate::jobs::secrets::{self, Names};
 use crate::jobs::spec::{self, BatchReferences, NewFile, ValidSpec};
 use crate::jobs::submit::record;
 use crate::jobs::trace;
@@ -66,9 +67,10 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
     let jobs_max = if atomic { ATOMIC_JOBS_MAX } else { JOBS_MAX };
-    let mut batch = parse(api, request, jobs_max)?;
+    let mut batch = parse(api, request, &Names::of(api, &request.body).await, jobs_max)?;
     references::resolve(&mut batch);
     batch.review(api, &request.caller);
+    secrets::seal(api, &mut batch.records).await?;
     if atomic {
         return submit_atomic(api, batch).await;
     }
@@ -85,7 +87,7 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>, files: &[NewFile]) 
         return Ok(Vec::new());
     }
     let count = records.len();
-    let committed = commit_with_files(api, records, files).await?;
+    let committed = commit_sealed(api, records, files).await?;
     if committed.outcomes.each.len() == count {
         return Ok(committed.outcomes.each);
     }
@@ -93,7 +95,7 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>, files: &[NewFile]) 
     Err(Problem::new(ProblemKind::Internal, detail))
 }
 
-fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Batch, Problem> {
+fn parse(api: &Api, request: &Request, names: &Names<'_>, jobs_max: usize) -> Result<Batch, Problem> {
     let items = items(&request.body, request.ndjson, jobs_max)?;
     let (records, indexes) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
     let mut batch = Batch { records, items: indexes, ..Batch::default() };
@@ -101,6 +103,7 @@ fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Batch, Problem
         let key = item_key(request, batch.items.len());
         let valid = spec::check(item, key);
         let valid = valid.and_then(|valid| queue_access::check_spec(api, &request.caller, &valid.spec).map(|()| valid));
+        let valid = valid.and_then(|mut valid| names.check(&mut valid.spec).map(|()| valid));
         batch.push(api, request, valid);
     }
     Ok(batch)

@@ -8,7 +8,7 @@ use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::jobs::{CancelBody, FILTER_PARAMETERS, each_match, filter};
+use crate::jobs::{CancelBody, FILTER_PARAMETERS, RetryBody, each_match, filter};
 use crate::read::{self, NodeNames};
 use crate::{Api, audit};
 use relais_protocol::ids::JobId;
@@ -57,9 +57,12 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     let known: Vec<&str> = FILTER_PARAMETERS.iter().copied().chain(["dry_run", "all"]).collect();
     query.allow_only(&known)?;
     let dry_run = query.boolean("dry_run")?;
-    let reason = match action {
-        BulkAction::Cancel => json::read_optional::<CancelBody>(&request.body)?.reason()?,
-        BulkAction::Retry => json::read_optional::<json::EmptyBody>(&request.body).map(|_| String::new())?,
+    let record: Box<dyn Fn(JobId) -> Record + Send + Sync> = match action {
+        BulkAction::Cancel => {
+            let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
+            Box::new(move |job| Record::Cancel { job, reason: reason.clone() })
+        }
+        BulkAction::Retry => Box::new(RetryBody::read(api, &request.body)?),
     };
     // An empty value is often an unset variable, and would select all jobs.
     let has_filter = FILTER_PARAMETERS.iter().any(|name| query.all(name).any(|value| !value.is_empty()));
@@ -86,17 +89,10 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
         return Response::json(&outcome);
     }
     for part in ids.chunks(JOBS_AN_ENTRY) {
-        let records = part.iter().map(|id| record(action, *id, &reason)).collect();
+        let records = part.iter().map(|id| record(*id)).collect();
         count(&commit_all(api, records).await?.outcomes.each, &mut outcome)?;
     }
     Response::json(&outcome)
-}
-
-fn record(action: BulkAction, job: JobId, reason: &str) -> Record {
-    match action {
-        BulkAction::Cancel => Record::Cancel { job, reason: reason.to_owned() },
-        BulkAction::Retry => Record::Retry { job },
-    }
 }
 
 fn count(outcomes: &[Outcome], total: &mut BulkOutcome) -> Result<(), Problem> {

@@ -4,18 +4,25 @@
 use crate::Api;
 use crate::commit::{check_rules, commit_all};
 use crate::http::problem::Problem;
+use crate::jobs::secrets;
 use crate::jobs::spec::NewFile;
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::record::{Committed, FILES_SINCE, LIMITS_SINCE, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
 use std::collections::BTreeMap;
 
-/// Commits records that submit jobs with these files, as [`commit_all`] does.
+/// Seals and commits records that submit jobs with these files, as [`commit_all`] does.
 pub(crate) async fn commit_with_files(
     api: &Api,
-    records: Vec<Record>,
+    mut records: Vec<Record>,
     files: &[NewFile],
 ) -> Result<Committed, Problem> {
+    secrets::seal(api, &mut records).await?;
+    commit_sealed(api, records, files).await
+}
+
+/// Like [`commit_with_files`], for records that are sealed already.
+pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
     if records.iter().filter_map(Record::new_job).any(JobSpec::names_user) {
         check_rules(api, LIMITS_SINCE, "/payload/user")?;
     }

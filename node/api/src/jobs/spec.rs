@@ -180,7 +180,7 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         push(errors, "/payload", TOO_LONG);
         return None;
     }
-    let value: Value = match serde_json::from_str(text) {
+    let mut value: Value = match serde_json::from_str(text) {
         Ok(value) => value,
         Err(error) => {
             push(errors, "/payload", &unreadable(&error));
@@ -188,6 +188,16 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         }
     };
     let kind = raw.kind.as_ref().map(|kind| &*kind.0)?;
+    for named in relais_protocol::secret::references(text) {
+        let pointer = named.pointer();
+        if named.reference.file && (kind, named.field.as_str()) != ("exec", "env") {
+            push(errors, &format!("{pointer}/file"), "is only valid in `env` of an `exec` job; remove it");
+        }
+        // The checks of the kind see a text here, as its executor will.
+        if let Some(place) = value.pointer_mut(&pointer["/payload".len()..]) {
+            *place = named.reference.prefix.into();
+        }
+    }
     if rules::kind_error(kind).is_none()
         && let Err(wrong) = relais_worker::executor::payload::check(kind, &value)
     {

@@ -6,6 +6,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::http::warning::Warning;
 use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
+use crate::jobs::secrets::Names;
 use crate::jobs::spec::{self, ValidSpec};
 use crate::jobs::view::JobView;
 use crate::jobs::{groups, progress, trace};
@@ -63,6 +64,7 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     let wait = request.query.wait()?;
     let mut valid = spec::check_single(&request.body, request.key.clone())?;
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
+    Names::of(api, &request.body).await.check(&mut valid.spec)?;
     trace::store(&mut valid.spec, request.trace.as_ref());
     let mut warnings = std::mem::take(&mut valid.warnings);
     Reviewer::new(api, &request.caller).review(&valid.spec, &mut warnings);
@@ -116,7 +118,7 @@ async fn respond_now(api: &Api, outcome: &SubmitOutcome, minimal: bool, warnings
     match current_job(api, outcome.id) {
         Some((job, names)) => Response::json_with_status(
             status,
-            &JobView::of(&job, &names, api.backend.durability()).deduplicated(outcome.deduplicated).warnings(warnings),
+            &JobView::shown(api, &job, &names).deduplicated(outcome.deduplicated).warnings(warnings),
         ),
         None => outcome.summary(api, status, warnings),
     }
@@ -129,7 +131,7 @@ async fn respond_at_end(api: &Api, outcome: &SubmitOutcome, wait: Duration, warn
         Some((job, names)) => {
             let status = if job.state.is_terminal() { outcome.status() } else { StatusCode::ACCEPTED };
             let progress = progress::of(api, &job).await;
-            let view = JobView::of(&job, &names, api.backend.durability()).progress(progress);
+            let view = JobView::shown(api, &job, &names).progress(progress);
             Response::json_with_status(status, &view.deduplicated(outcome.deduplicated).warnings(warnings))
         }
         None => outcome.summary(api, StatusCode::ACCEPTED, warnings),

@@ -6,12 +6,15 @@ pub(crate) use template::{
     ConcurrencyView, JobTemplateView, RequiresView, RetryView, UniqueView, on_disconnect, placement, retry,
 };
 
+use crate::Api;
 use crate::http::warning::Warning;
 use crate::read::NodeNames;
 use crate::schema::{self, Duration, Id, Time};
+use relais_core::ledger::Ledger;
 use relais_protocol::file::JobFile;
 use relais_protocol::group::GroupId;
 use relais_protocol::job::{Attempt, Ending, Job, JobError};
+use relais_protocol::message::AttemptInput;
 use relais_protocol::redaction;
 use relais_protocol::spec::{Dependency, JobSpec, Labels, Origin, StartTime};
 use relais_protocol::state::JobState;
@@ -76,6 +79,9 @@ pub(crate) struct JobView<'a> {
     fence: Option<u64>,
     exit_code: Option<i32>,
     progress: Option<Cow<'a, str>>,
+    /// The newest checkpoint in the journal, and when it was stored. The next attempt begins with it.
+    checkpoint: Option<String>,
+    checkpoint_at: Option<Time>,
     #[schema(value_type = Option<Value>)]
     result: Option<&'a RawValue>,
     error: Option<ErrorView<'a>>,
@@ -189,6 +195,8 @@ struct AttemptView<'a> {
     signal: Option<i32>,
     error: Option<ErrorView<'a>>,
     progress: Option<&'a str>,
+    /// The first 200 bytes of the checkpoint with which the attempt began.
+    resumed_from: Option<String>,
     output_tail: Option<Cow<'a, str>>,
 }
 
@@ -262,6 +270,7 @@ fn attempt<'a>(attempt: &'a Attempt, names: &NodeNames) -> AttemptView<'a> {
         signal: end.and_then(|end| end.signal),
         error: end.and_then(|end| end.error.as_ref()).map(error),
         progress: end.and_then(|end| end.progress.as_deref()),
+        resumed_from: None,
         output_tail: end.map(|end| String::from_utf8_lossy(&end.output_tail)),
     }
 }
@@ -288,6 +297,11 @@ fn ending(one: &Ending) -> EndingView<'_> {
 }
 
 impl<'a> JobView<'a> {
+    /// The view of `job` in a response. The caller must not hold the ledger.
+    pub(crate) fn shown(api: &Api, job: &'a Job, names: &NodeNames) -> Self {
+        Self::of(job, names, api.backend.durability()).checkpoint(&api.backend.ledger())
+    }
+
     /// The view of `job`. `durability` says how many disks hold it now.
     pub(crate) fn of(job: &'a Job, names: &NodeNames, durability: &'static str) -> Self {
         let options = job.spec.options();
@@ -350,6 +364,8 @@ impl<'a> JobView<'a> {
             alias_of: job.alias_of.map(Id),
             notify: options.notify.as_ref().map(|webhook| NotifyView::of(webhook, job.notice.as_deref())),
             replaced_by: job.replaced_by.map(Id),
+            checkpoint: None,
+            checkpoint_at: None,
             deduplicated: None,
             warnings: Vec::new(),
         }
@@ -364,9 +380,22 @@ impl<'a> JobView<'a> {
         self
     }
 
-    /// Includes the whole payload, for the worker that runs the job.
-    pub(crate) fn unredacted(mut self, job: &'a Job) -> Self {
-        self.payload = Cow::Borrowed(stored_json(&job.spec.payload));
+    /// Adds the job's checkpoint, and where its attempts began.
+    pub(crate) fn checkpoint(mut self, ledger: &Ledger) -> Self {
+        let Some(row) = ledger.job_checkpoint(self.id.0) else { return self };
+        for attempt in &mut self.attempts {
+            attempt.resumed_from =
+                row.resumed.iter().find(|(fence, _)| fence.0 == attempt.fence).map(|(_, text)| text.clone());
+        }
+        self.checkpoint_at = row.text.is_some().then_some(Time(row.at));
+        self.checkpoint = row.text;
+        self
+    }
+
+    /// Includes the whole payload and the checkpoint, for the worker that runs the job.
+    pub(crate) fn unredacted(mut self, job: &'a Job, input: &'a AttemptInput) -> Self {
+        self.payload = Cow::Borrowed(stored_json(input.payload.as_ref().map_or(&job.spec.payload, |opened| &opened.0)));
+        self.checkpoint.clone_from(&input.checkpoint);
         self
     }
 

@@ -21,7 +21,7 @@ pub fn message(job: &Job, ledger: &Ledger, durability: &'static str) -> String {
     let message = Message {
         kind: format!("job.{}", job.state.name().as_str()),
         timestamp: job.finished_at.map(Time),
-        data: JobView::of(job, &NodeNames::of(ledger), durability),
+        data: JobView::of(job, &NodeNames::of(ledger), durability).checkpoint(ledger),
     };
     serde_json::to_string(&message).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
 //! The operations on jobs and groups.
 
-use crate::http::json::EmptyBody;
+use crate::jobs::RetryBody;
 use crate::jobs::bulk::BulkOutcome;
 use crate::jobs::events::JobEvents;
 use crate::jobs::explain::Explanation;
@@ -85,7 +85,7 @@ fn changes() -> Vec<Operation> {
         operation("POST", "/v1/jobs:retry", "retryJobs", "Retry all jobs that match a filter")
             .query(&FILTER)
             .query(&[DRY_RUN, ALL])
-            .optional_request_body(schema_of::<EmptyBody>())
+            .optional_request_body(schema_of::<RetryBody>())
             .response(200, tally(), "The number of retried jobs."),
         operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete an ended job")
             .no_content("The job is deleted.")
@@ -96,7 +96,7 @@ fn changes() -> Vec<Operation> {
             .response(202, job(), "The job is running; its worker will stop it.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry an ended job")
-            .optional_request_body(schema_of::<EmptyBody>())
+            .optional_request_body(schema_of::<RetryBody>())
             .response(200, job(), "The job is queued again.")
             .problems(&[409, 422]),
     ]

@@ -239,6 +239,7 @@ pub(crate) fn in_path(path: &str) -> Vec<Parameter> {
         _ if path.starts_with("/v1/leases/") => parameter("id", "The `lease_id` of the lease.", any_text),
         _ if path.starts_with("/v1/queues/") => parameter("name", "The name of a queue.", || named("QueueName")),
         _ if path.starts_with("/v1/nodes/") => parameter("name", "The name of a node.", || named("NodeName")),
+        _ if path.starts_with("/v1/secrets/") => parameter("name", "The name of a secret.", || named("DefinitionName")),
         // The name of a schedule has the same format as the name of a queue.
         _ => parameter("name", "The name of a schedule.", || named("QueueName")),
     };

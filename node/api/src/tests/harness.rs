@@ -16,7 +16,7 @@ use relais_protocol::authority::RotationStep;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId, RaftId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::lease::{HeartbeatAnswer, Lease, LeaseGrant, LeaseHeartbeat, LeaseRequest};
-use relais_protocol::message::{DrillFault, JournalSummary, LogPosition, NodeCertificates};
+use relais_protocol::message::{Call, DrillFault, JournalSummary, LogPosition, NodeCertificates, Reply};
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::{BATCH_RECORDS_MAX, Batch, Committed, Finish, Outcome, Outcomes, RULES, Record};
 use relais_protocol::time::UnixMs;
@@ -346,6 +346,18 @@ impl Backend for TestNode {
             nodes: vec![(NodeId(1), Some(own)), (NodeId(2), None)],
         };
         async move { status }.boxed()
+    }
+
+    fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>> {
+        // This node has no keys. The tests of secrets run on real clusters.
+        let reply = match call {
+            Call::Seal(_, values) => {
+                Ok(Reply::Sealed(vec![relais_protocol::secret::SEALED_PREFIX.to_owned(); values.len()]))
+            }
+            Call::RotateKey => Ok(Reply::KeyRotated(0)),
+            _ => Err(ProposeFailed::NoDispatcher("this node has no inputs of jobs".to_owned())),
+        };
+        async move { reply }.boxed()
     }
 
     fn rotate_ca(&self) -> BoxFuture<'static, Result<(), String>> {

@@ -31,6 +31,7 @@ pub(crate) struct Job {
     pub(crate) finished_at: Option<String>,
     pub(crate) exit_code: Option<i64>,
     pub(crate) progress: Value,
+    pub(crate) checkpoint: Option<String>,
     pub(crate) result: Value,
     pub(crate) error: Option<JobError>,
     pub(crate) cancel_requested: Option<Value>,
@@ -87,6 +88,7 @@ pub(crate) struct Attempt {
     pub(crate) signal: Value,
     pub(crate) error: Option<JobError>,
     pub(crate) output_tail: Option<String>,
+    pub(crate) resumed_from: Option<String>,
 }
 
 /// A row of `GET /v1/nodes`.

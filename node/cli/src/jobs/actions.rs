@@ -47,6 +47,9 @@ pub(crate) struct Retry {
     ids: Vec<JobRef>,
     #[command(flatten)]
     bulk: BulkSelection,
+    /// Forget the checkpoints of the jobs
+    #[arg(long)]
+    from_start: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -97,11 +100,11 @@ impl Cancel {
 
 impl Retry {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let body = if self.from_start { json!({ "from_start": true }) } else { json!({}) };
         if self.bulk.is_selected(&self.ids)? {
-            return self.bulk.run(&self.options, "retry", "{}".to_owned()).await;
+            return self.bulk.run(&self.options, "retry", body.to_string()).await;
         }
-        for_each_id(&self.options, &self.ids, "retry", &json!({}), |_, job| format!("{} is {}", job.id, job.state))
-            .await
+        for_each_id(&self.options, &self.ids, "retry", &body, |_, job| format!("{} is {}", job.id, job.state)).await
     }
 }
 

@@ -73,6 +73,7 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
         table.field("cancel", "requested, but the job still runs");
     }
     table.field("progress", &text(&job.progress));
+    table.field("checkpoint", job.checkpoint.as_deref().unwrap_or_default().trim());
     table.field("result", &text(&job.result));
     table.field("webhook", &job.notify.as_ref().map(|notify| webhook(&notify.webhook, now)).unwrap_or_default());
     table.print()?;
@@ -99,10 +100,11 @@ fn webhook(webhook: &types::Webhook, now: Option<UnixMs>) -> String {
 }
 
 fn print_attempts(printer: Printer, job: &types::Job, response: &Response) -> Result<(), Failure> {
-    let mut table =
-        Table::new(printer, &["ATTEMPT", "NODE", "EPOCH", "OUTCOME", "EXIT", "STARTED", "DURATION", "ERROR"]);
+    let columns = ["ATTEMPT", "NODE", "EPOCH", "OUTCOME", "EXIT", "STARTED", "DURATION", "ERROR", "RESUMED FROM"];
+    let shown = columns.len() - usize::from(job.attempts.iter().all(|attempt| attempt.resumed_from.is_none()));
+    let mut table = Table::new(printer, &columns[..shown]);
     for attempt in &job.attempts {
-        table.row([
+        let cells = [
             attempt.number.to_string(),
             attempt.node.clone().unwrap_or_else(|| "-".to_owned()),
             attempt.epoch.map_or_else(|| "-".to_owned(), |n| n.to_string()),
@@ -111,7 +113,9 @@ fn print_attempts(printer: Printer, job: &types::Job, response: &Response) -> Re
             relative_time(attempt.started_at.as_deref(), response.date),
             elapsed(attempt.started_at.as_deref(), attempt.finished_at.as_deref(), response.date),
             attempt.error.as_ref().map(ToString::to_string).unwrap_or_default(),
-        ]);
+            attempt.resumed_from.as_deref().unwrap_or("-").trim().to_owned(),
+        ];
+        table.row(&cells[..shown]);
     }
     table.print()
 }

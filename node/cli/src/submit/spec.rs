@@ -4,6 +4,7 @@
 
 use super::start_time::StartTime;
 use crate::args::label;
+use crate::definitions::secret_for;
 use crate::failure::Failure;
 use relais_protocol::group::MEMBERS_MAX;
 use relais_protocol::size::{bytes_text, parse_bytes, parse_cores};
@@ -37,6 +38,12 @@ pub(crate) struct JobOptions {
     /// Set an environment variable of the command
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
+    /// Set an environment variable to the value of a secret from `relais secrets`
+    #[arg(long, value_name = "NAME=SECRET", value_parser = secret_for)]
+    secret: Vec<(String, String)>,
+    /// Like --secret, but the variable has the path of a file in memory with the value
+    #[arg(long, value_name = "NAME=SECRET", value_parser = secret_for)]
+    secret_file: Vec<(String, String)>,
     /// Add a label, by which you can find the job
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
@@ -174,7 +181,12 @@ impl JobOptions {
     pub(crate) fn to_json(&self, command: &[String]) -> Result<Value, Failure> {
         let mut payload = Map::new();
         payload.insert("command".to_owned(), json!(command));
-        put_pairs(&mut payload, "env", &self.env);
+        let mut env: Map<String, Value> = self.env.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
+        env.extend(self.secret.iter().map(|(name, secret)| (name.clone(), json!({ "secret": secret }))));
+        env.extend(
+            self.secret_file.iter().map(|(name, secret)| (name.clone(), json!({ "secret": secret, "file": true }))),
+        );
+        put_object(&mut payload, "env", env);
         put(&mut payload, "cwd", self.cwd.as_deref());
         put(&mut payload, "user", self.user.as_deref());
         put(&mut payload, "background", self.background.as_deref());

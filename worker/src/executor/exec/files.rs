@@ -1,9 +1,12 @@
-//! The files of one attempt in the node's work folder: its private folder, its progress file and its result file.
+//! The files of one attempt in the node's work folder: its private folder, and files for progress, result and
+//! checkpoint.
 //!
 //! ```text
 //!   <work>/<job>-<fence>/          private folder, mode 0700; only if the job has no `cwd`
 //!          <job>-<fence>.progress  written by the job, optional
 //!          <job>-<fence>.result    written by the job, optional
+//!        <job>-<fence>.checkpoint  that of the attempt before, then written by the job; optional
+//!        <job>-<fence>.secrets     link to a folder in memory with secrets as files; optional
 //! ```
 //!
 //! Other users can't reach that folder. If a job runs as another user, its files are in the folder for temporary files:
@@ -11,15 +14,16 @@
 //! ```text
 //!   <work>/<job>-<fence>                    link to the next one, so that it is removed after a crash
 //!   $TMPDIR/relais-<job>-<fence>/folder/    private folder, owned by the user of the job
-//!                               /progress, /result
+//!                               /progress, /result, /checkpoint
 //! ```
 //!
 //! The files of a job are not trusted: links are not followed, pipes don't block, and sizes are limited.
 
 use super::users::JobUser;
 use crate::spawner::RunAs;
+use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
@@ -29,6 +33,8 @@ const RESULT_BYTES_MAX: usize = 64 * 1024;
 const PROGRESS_BYTES_MAX: usize = 1024;
 /// How the names of folders outside of the work folder begin.
 const OUTSIDE_PREFIX: &str = "relais-";
+/// A folder whose files are in memory.
+pub(super) const MEMORY_FOLDER: &str = "/dev/shm";
 
 /// The reasons why a result file is ignored.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +55,10 @@ pub(super) struct AttemptFiles {
     pub(super) progress: PathBuf,
     /// The value of `RELAIS_RESULT_FILE`.
     pub(super) result: PathBuf,
+    /// The value of `RELAIS_CHECKPOINT_FILE`.
+    pub(super) checkpoint: PathBuf,
+    /// The folder with secrets and the link to it, once they exist.
+    secrets: Vec<PathBuf>,
     /// Set if the job runs as another user.
     outside: Option<Outside>,
 }
@@ -71,6 +81,8 @@ impl AttemptFiles {
         let files = Self {
             progress: work.join(format!("{name}.progress")),
             result: work.join(format!("{name}.result")),
+            checkpoint: work.join(format!("{name}.checkpoint")),
+            secrets: Vec::new(),
             folder: private.then_some(folder),
             outside: None,
         };
@@ -94,6 +106,8 @@ impl AttemptFiles {
         let files = Self {
             progress: folder.join("progress"),
             result: folder.join("result"),
+            checkpoint: folder.join("checkpoint"),
+            secrets: Vec::new(),
             folder: private.then(|| folder.join("folder")),
             outside: Some(Outside { user, folder: folder.clone(), link: link.clone() }),
         };
@@ -109,17 +123,17 @@ impl AttemptFiles {
         self.outside.as_ref().map(|outside| &outside.user)
     }
 
-    /// Gives the private folder with all that is in it, and empty files for progress and result, to the user of the job.
+    /// Gives the private folder with all that is in it, and the other files of the attempt, to the user of the job.
     ///
     /// # Errors
     /// If a file can't be created or given away.
     pub(super) fn give_to_user(&self) -> io::Result<()> {
         let Some(JobUser { run_as, .. }) = self.user() else { return Ok(()) };
-        for file in [&self.progress, &self.result] {
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
+        for file in [&self.progress, &self.result, &self.checkpoint] {
+            OpenOptions::new().append(true).create(true).mode(0o600).open(file)?;
             give(file, run_as)?;
         }
-        self.folder.as_ref().map_or(Ok(()), |folder| give(folder, run_as))
+        self.folder.iter().chain(self.secrets.first()).try_for_each(|folder| give(folder, run_as))
     }
 
     /// Returns the trimmed content of the progress file. Returns `None` if it is empty, missing, or not a regular file.
@@ -127,6 +141,40 @@ impl AttemptFiles {
         let bytes = read_plain(&self.progress, PROGRESS_BYTES_MAX).ok()??;
         let text = String::from_utf8_lossy(&bytes).trim().to_owned();
         (!text.is_empty()).then_some(text)
+    }
+
+    /// Returns the content of the checkpoint file, unless it is empty or missing.
+    ///
+    /// # Errors
+    /// Says why the content can't be used.
+    pub(super) fn checkpoint(&self) -> Result<Option<String>, String> {
+        let bytes = read_plain(&self.checkpoint, CHECKPOINT_BYTES_MAX + 1)
+            .map_err(|error| format!("it can't be read: {error}"))?;
+        let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
+        if bytes.len() > CHECKPOINT_BYTES_MAX {
+            return Err("it is longer than 4 KiB; write only the position of the work".to_owned());
+        }
+        String::from_utf8(bytes).map(Some).map_err(|_| "it is not UTF-8 text; write other data in base64".to_owned())
+    }
+
+    /// Writes the checkpoint with which the attempt begins.
+    pub(super) fn write_checkpoint(&self, text: &str) -> io::Result<()> {
+        write_new(&self.checkpoint, text)
+    }
+
+    /// Moves values into files in memory, and replaces each of them by the path of its file.
+    pub(super) fn write_secrets(&mut self, work: &Path, name: &str, values: Vec<&mut String>) -> io::Result<()> {
+        let name = format!("{name}.secrets");
+        let (folder, link) = (Path::new(MEMORY_FOLDER).join(format!("{OUTSIDE_PREFIX}{name}")), work.join(name));
+        DirBuilder::new().mode(0o700).create(&folder)?;
+        self.secrets = vec![folder.clone(), link.clone()];
+        symlink(&folder, link)?;
+        for (number, value) in values.into_iter().enumerate() {
+            let file = folder.join(number.to_string());
+            write_new(&file, value)?;
+            *value = file.to_string_lossy().into_owned();
+        }
+        Ok(())
     }
 
     /// Returns the JSON text of the result, if there is one.
@@ -149,10 +197,14 @@ impl AttemptFiles {
     /// # Errors
     /// If something can't be removed, even after it was made writable.
     pub(super) fn remove(&self) -> io::Result<()> {
+        self.secrets.iter().try_for_each(|path| remove_tree(path))?;
         if let Some(Outside { folder, link, .. }) = &self.outside {
             return remove_tree(folder).and_then(|()| remove_tree(link));
         }
-        self.folder.iter().chain([&self.progress, &self.result]).try_for_each(|path| remove_tree(path))
+        self.folder
+            .iter()
+            .chain([&self.progress, &self.result, &self.checkpoint])
+            .try_for_each(|path| remove_tree(path))
     }
 }
 
@@ -190,6 +242,10 @@ pub fn clear_work_folder(work: &Path) -> io::Result<usize> {
         count += 1;
     }
     Ok(count)
+}
+
+fn write_new(path: &Path, text: &str) -> io::Result<()> {
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
 }
 
 fn make_folder(path: &Path) -> io::Result<()> {

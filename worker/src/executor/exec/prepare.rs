@@ -1,9 +1,9 @@
 //! Prepares an attempt of an `exec` job: finds the program, creates files and pipes, and explains what is missing.
 
-use super::super::Task;
 use super::super::origin::is_trace_var;
 use super::super::payload::{Background, ExecPayload, string_bytes_max};
-use super::files::AttemptFiles;
+use super::super::{Task, TaskInput};
+use super::files::{AttemptFiles, MEMORY_FOLDER};
 use super::program::{ProgramError, find_program};
 use super::users::{JobUser, JobUsers, UserError};
 use crate::control_groups::GroupSpec;
@@ -89,6 +89,7 @@ pub(super) struct AttemptContext {
     users: Arc<JobUsers>,
     /// The user that the job names.
     user: Option<String>,
+    input: TaskInput,
 }
 
 impl AttemptContext {
@@ -109,6 +110,7 @@ impl AttemptContext {
             own_env,
             users: Arc::clone(users),
             user: user.map(str::to_owned),
+            input: task.input.clone(),
         }
     }
 
@@ -125,6 +127,20 @@ impl AttemptContext {
             Some(user) => AttemptFiles::make_outside(&self.work, &self.name, private, user),
         };
         made.map_err(|source| self.no_files(source))
+    }
+
+    /// Writes the files with the checkpoint and with secrets.
+    fn write_input(&self, files: &mut AttemptFiles, env: &mut [(String, String)]) -> Result<(), PrepareError> {
+        if let Some(text) = &self.input.checkpoint {
+            files.write_checkpoint(text).map_err(|source| self.no_files(source))?;
+        }
+        if self.input.file_variables.is_empty() {
+            return Ok(());
+        }
+        let values =
+            env.iter_mut().filter(|(name, _)| self.input.file_variables.contains(name)).map(|(_, value)| value);
+        let failed = |source| PrepareError::CreateFiles { work: MEMORY_FOLDER.into(), node: self.node.clone(), source };
+        files.write_secrets(&self.work, &self.name, values.collect()).map_err(failed)
     }
 
     fn no_files(&self, source: io::Error) -> PrepareError {
@@ -147,7 +163,7 @@ pub(super) struct PreparedProcess {
 /// # Errors
 /// Says what is missing, on which node, and what to do.
 pub(super) fn prepare(
-    payload: ExecPayload,
+    mut payload: ExecPayload,
     node_env: &NodeEnv,
     context: &AttemptContext,
     placed: Option<AttemptFiles>,
@@ -156,8 +172,9 @@ pub(super) fn prepare(
     if let Some(cwd) = &payload.cwd {
         check_folder(cwd, &context.node)?;
     }
-    let files = placed.map_or_else(|| context.make_files(payload.cwd.is_none()), Ok)?;
-    let started = open(payload, node_env, context, &files);
+    let mut files = placed.map_or_else(|| context.make_files(payload.cwd.is_none()), Ok)?;
+    let started =
+        context.write_input(&mut files, &mut payload.env).and_then(|()| open(payload, node_env, context, &files));
     match started {
         Ok((start, stdout, stderr)) => {
             Ok(PreparedProcess { start: ProcessSpec { group, ..start }, stdout, stderr, files })
@@ -239,7 +256,11 @@ fn environment(
         .chain(files.user().into_iter().flat_map(user_variables))
         .chain(named)
         .chain(own.cloned())
-        .chain([file("RELAIS_PROGRESS_FILE", &files.progress), file("RELAIS_RESULT_FILE", &files.result)]);
+        .chain([
+            file("RELAIS_PROGRESS_FILE", &files.progress),
+            file("RELAIS_RESULT_FILE", &files.result),
+            file("RELAIS_CHECKPOINT_FILE", &files.checkpoint),
+        ]);
     let by_key: std::collections::BTreeMap<String, String> = all.collect();
     by_key.into_iter().collect()
 }

@@ -12,7 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// The order of the tables. Removed nodes come first, so that nothing is placed on them. Nodes come before the attempts
 /// that run on them. Tombstones and keys come before jobs, so that no deleted job or alias is placed. Groups come before
 /// their members, and files before the jobs that need them.
-pub(in crate::ledger) const TABLES: [u8; 16] = [
+pub(in crate::ledger) const TABLES: [u8; 18] = [
     tables::REMOVED_NODE,
     tables::NODE,
     tables::SETTING,
@@ -20,6 +20,7 @@ pub(in crate::ledger) const TABLES: [u8; 16] = [
     tables::TOKEN,
     tables::LIMITED_TOKEN,
     tables::AUDIT_ENTRY,
+    tables::DEFINITION,
     tables::FAILOVER,
     tables::TOMBSTONE,
     tables::IDEMPOTENCY_KEY,
@@ -28,6 +29,7 @@ pub(in crate::ledger) const TABLES: [u8; 16] = [
     tables::GROUP_INPUTS,
     tables::GROUP,
     tables::JOB,
+    tables::JOB_CHECKPOINT,
     tables::SCHEDULE,
 ];
 
@@ -127,6 +129,16 @@ impl Ledger {
             tables::AUDIT_ENTRY => {
                 let after = parse_key(after).map(|bytes| AuditId(u128::from_be_bytes(bytes)));
                 self.export_audit_rows(since, after, |key, row| chunk.push(key, MergeRow::AuditEntry(Box::new(row))))
+            }
+            tables::DEFINITION => {
+                let mut rows = self.changed_definitions(since).filter(|(key, _)| Some(key.as_slice()) > after);
+                rows.all(|(key, row)| chunk.push(key, MergeRow::Definition(Box::new(row.clone()))))
+            }
+            tables::JOB_CHECKPOINT => {
+                let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(JobId(u128::from_be_bytes(bytes))));
+                let rows = self.job_checkpoints.range((from, Unbounded)).filter_map(|job| self.job_checkpoint(*job));
+                rows.filter(|row| row.changed > since)
+                    .all(|row| chunk.push(row.job.0.to_be_bytes().to_vec(), MergeRow::JobCheckpoint(Box::new(row))))
             }
             tables::FAILOVER => {
                 let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(Epoch(u64::from_be_bytes(bytes))));

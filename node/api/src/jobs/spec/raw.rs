@@ -186,9 +186,10 @@ pub(crate) struct RawWebhook<'a> {
     #[schema(required = true, value_type = String, format = "uri", max_length = 2048)]
     #[serde(borrow)]
     pub(crate) url: Option<Text<'a>>,
-    #[schema(value_type = Option<String>, min_length = 1, max_length = 256)]
+    /// 1 to 256 characters, or a named secret.
+    #[schema(value_type = Option<schema::TextOrSecret>)]
     #[serde(borrow)]
-    pub(crate) secret: Option<Text<'a>>,
+    pub(crate) secret: Option<&'a RawValue>,
 }
 
 /// The number of jobs in a group, or an input for each of them.

@@ -1,16 +1,17 @@
 //! Checks of the fields of a job spec, and their defaults.
 
-use crate::http::fields::{FieldErrors, bounded, one_of, push};
-use crate::http::json::escaped;
+use crate::http::fields::{FieldErrors, bounded, labels, one_of, push};
 use crate::jobs::spec::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique, Text};
 use crate::jobs::spec::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::webhook_signature::SigningKey;
+use relais_protocol::definition::SecretRef;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::queue::CONCURRENCY_MAX;
+use relais_protocol::secret::NAMED_PREFIX;
 use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
 use relais_protocol::spec::{
-    ATTEMPTS_MAX, Concurrency, Dependency, Jitter, JobOptions, JobSpec, LABELS_MAX, Labels, NAME_CHARS_MAX, OnConflict,
-    OnDisconnect, OnLost, Placement, QueueName, Requires, RetryPolicy, StartTime, Unique,
+    ATTEMPTS_MAX, Concurrency, Dependency, Jitter, JobOptions, JobSpec, NAME_CHARS_MAX, OnConflict, OnDisconnect,
+    OnLost, Placement, QueueName, Requires, RetryPolicy, StartTime, Unique,
 };
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
@@ -20,8 +21,6 @@ use serde_json::value::RawValue;
 
 /// The maximum number of items in `non_retryable`.
 const NON_RETRYABLE_MAX: usize = 64;
-/// The maximum length of a label's key and of its value, in characters.
-const LABEL_CHARS_MAX: usize = 200;
 /// The maximum of `backoff_coefficient`.
 const BACKOFF_MAX: f64 = 1_000.0;
 
@@ -199,24 +198,6 @@ fn non_retryable(conditions: Option<&[Text<'_>]>, errors: &mut FieldErrors) -> V
 const ERROR_KINDS: [ErrorKind; 6] =
     [ErrorKind::Exit, ErrorKind::Signal, ErrorKind::Timeout, ErrorKind::Spawn, ErrorKind::Http, ErrorKind::Worker];
 
-pub(crate) fn labels(labels: Option<Labels>, pointer: &str, errors: &mut FieldErrors) -> Labels {
-    let labels = labels.unwrap_or_default();
-    if labels.len() > LABELS_MAX {
-        push(errors, pointer, "has more than 16 labels");
-    }
-    for (key, value) in labels.iter().take(LABELS_MAX) {
-        let fits = |text: &str| text.chars().count() <= LABEL_CHARS_MAX && !text.chars().any(char::is_control);
-        if key.is_empty() || key.contains([':', '=']) || !fits(key) {
-            let detail = "a label's key must have 1 to 200 characters, without `:`, `=` and control characters";
-            push(errors, &format!("{pointer}/{}", escaped(key)), detail);
-        } else if !fits(value) {
-            let detail = "a label's value must have at most 200 characters, without control characters";
-            push(errors, &format!("{pointer}/{}", escaped(key)), detail);
-        }
-    }
-    labels
-}
-
 fn metadata(metadata: Option<&RawValue>, errors: &mut FieldErrors) -> String {
     let Some(metadata) = metadata else { return String::new() };
     let text = metadata.get();
@@ -323,7 +304,16 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
     if let Some(wrong) = url_error(&url.0) {
         push(errors, "/notify/webhook/url", &wrong);
     }
-    let secret = raw.0.secret.as_ref().map(|secret| secret.0.to_string());
+    let secret = raw.0.secret.and_then(|json| {
+        let named = SecretRef::parse(json.get()).filter(|named| named.prefix.is_empty() && !named.file);
+        let secret = named
+            .map(|named| format!("{NAMED_PREFIX}{}", named.secret))
+            .or_else(|| serde_json::from_str(json.get()).ok());
+        if secret.is_none() {
+            push(errors, "/notify/webhook/secret", "must be a string, or {\"secret\": \"name\"}");
+        }
+        secret
+    });
     if let Some(wrong) = secret.as_deref().and_then(secret_error) {
         push(errors, "/notify/webhook/secret", &wrong);
     }

@@ -1,0 +1,153 @@
+//! The parts that secrets and connections have in common: names, versions, and who may use them.
+
+pub(crate) mod secrets;
+
+use crate::commit::{check_rules, commit, wait_until_applied};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::schema::{self, Id, Time};
+use crate::{Api, read, spelling};
+use actix_web::http::StatusCode;
+use bytes::Bytes;
+use relais_core::ledger::Ledger;
+use relais_protocol::definition::{
+    DEFINITIONS_MAX, Definition, DefinitionChange, DefinitionId, DefinitionRow, check_name,
+};
+use relais_protocol::queue::QueuePattern;
+use relais_protocol::record::{DEFINITIONS_SINCE, Record};
+use relais_protocol::spec::Labels;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The maximum number of queues to which a definition can be limited.
+const QUEUES_MAX: usize = 64;
+
+/// A secret or a connection, without its content.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Definition)]
+pub(crate) struct DefinitionView {
+    name: String,
+    /// Grows with each change.
+    version: u64,
+    /// The queues whose jobs may use it; empty for all.
+    #[schema(value_type = Vec<schema::QueuePattern>)]
+    queues: Vec<QueuePattern>,
+    /// The labels that a node needs to use it.
+    #[schema(value_type = schema::Labels)]
+    nodes: Labels,
+    updated_at: Time,
+    last_used_at: Option<Time>,
+    /// The job that used it last.
+    last_used_by: Option<Id>,
+}
+
+impl DefinitionView {
+    fn of((row, definition): (&DefinitionRow, &Definition)) -> Self {
+        Self {
+            name: row.id.name.clone(),
+            version: row.version,
+            queues: definition.queues.clone(),
+            nodes: definition.nodes.clone(),
+            updated_at: Time(row.updated_at),
+            last_used_at: row.last_use.map(|(at, _)| Time(at)),
+            last_used_by: row.last_use.map(|(_, job)| Id(job)),
+        }
+    }
+}
+
+/// Says that a definition does not exist, and what to do.
+pub(crate) fn missing(ledger: &Ledger, id: &DefinitionId) -> String {
+    let names = ledger.definitions(id.kind).map(|(row, _)| row.id.name.as_str());
+    match (check_name(&id.name), id.kind.as_str()) {
+        // The text may be the value of a secret, in the wrong place.
+        (Err(why), kind) => format!("this is not the name of a {kind}: {why}"),
+        (Ok(()), kind) => match spelling::nearest(&id.name, names) {
+            Some(near) => format!("there is no {id}; did you mean `{near}`?"),
+            None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
+        },
+    }
+}
+
+fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
+    if queues.len() > QUEUES_MAX {
+        return Err(Problem::invalid_field(
+            "/queues",
+            format!("has more than {QUEUES_MAX} items; use patterns like `etl-*`"),
+        ));
+    }
+    let parse = |(index, queue): (usize, &String)| {
+        QueuePattern::parse(queue).map_err(|why| Problem::invalid_field(format!("/queues/{index}"), why))
+    };
+    queues.iter().enumerate().map(parse).collect()
+}
+
+fn check_nodes(labels: Labels) -> Result<Labels, Problem> {
+    let mut errors = Vec::new();
+    let labels = crate::http::fields::labels(Some(labels), "/nodes", &mut errors);
+    if errors.is_empty() { Ok(labels) } else { Err(Problem::invalid_fields(errors)) }
+}
+
+/// A change of a definition that is being prepared.
+struct Change {
+    id: DefinitionId,
+    version: u64,
+    before: Option<Definition>,
+}
+
+impl Change {
+    /// Looks up the current version.
+    async fn begin(api: &Api, id: DefinitionId) -> Result<Self, Problem> {
+        check_name(&id.name).map_err(|why| Problem::new(ProblemKind::InvalidRequest, why))?;
+        if read::refresh(api, false).await.stale_ms.is_some() {
+            let detail =
+                "there is no dispatcher to confirm the current version. Nothing was changed; try again in a moment";
+            return Err(Problem::new(ProblemKind::NoDispatcher, detail));
+        }
+        check_rules(api, DEFINITIONS_SINCE, "")?;
+        let ledger = api.backend.ledger();
+        let before = ledger.definition(&id).map(|(_, definition)| definition.clone());
+        Ok(Self { version: ledger.next_version(&id), id, before })
+    }
+
+    async fn commit(&self, api: &Api, content: Option<Definition>) -> Result<(), Problem> {
+        let change = DefinitionChange { id: self.id.clone(), version: self.version, content };
+        let (_, index) = commit(api, Record::DefinitionChanged(Box::new(change))).await?;
+        wait_until_applied(api, index).await;
+        Ok(())
+    }
+
+    /// Stores the new content. Returns the status of the response, and the definition.
+    async fn set(self, api: &Api, content: Definition) -> Result<(StatusCode, DefinitionView), Problem> {
+        if self.before.is_none() && api.backend.ledger().definitions(self.id.kind).count() >= DEFINITIONS_MAX {
+            let detail = format!(
+                "the cluster has {DEFINITIONS_MAX} {}s, which is the limit; delete some",
+                self.id.kind.as_str()
+            );
+            return Err(Problem::new(ProblemKind::Conflict, detail));
+        }
+        self.commit(api, Some(content.clone())).await?;
+        let Self { id, version, before } = self;
+        let last_use = api.backend.ledger().definition(&id).and_then(|(row, _)| row.last_use);
+        let row = DefinitionRow {
+            id,
+            version,
+            content: None,
+            updated_at: api.backend.now(),
+            last_use,
+            changed: Default::default(),
+        };
+        Ok((if before.is_some() { StatusCode::OK } else { StatusCode::CREATED }, DefinitionView::of((&row, &content))))
+    }
+}
+
+/// `DELETE /v1/secrets/{name}` and `DELETE /v1/connections/{name}`.
+pub(crate) async fn delete(api: &Api, request: &Request, id: DefinitionId) -> HandlerResult {
+    request.query.allow_only(&[])?;
+    let change = Change::begin(api, id).await?;
+    if change.before.is_none() {
+        return Err(Problem::new(ProblemKind::NotFound, missing(&api.backend.ledger(), &change.id)));
+    }
+    change.commit(api, None).await?;
+    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+}

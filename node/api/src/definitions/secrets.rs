@@ -1,0 +1,96 @@
+//! `/v1/secrets`: sets and lists secrets. No route returns a value.
+
+use super::{Change, DefinitionView, parse_queues};
+use crate::commit::{check_rules, unexpected_reply};
+use crate::http::json::{self, EmptyBody};
+use crate::http::problem::Problem;
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::{Api, read, schema};
+use relais_protocol::definition::{Definition, DefinitionKind};
+use relais_protocol::message::{Call, Reply};
+use relais_protocol::record::DEFINITIONS_SINCE;
+use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
+use relais_protocol::spec::Labels;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+#[schema(as = SecretSpec)]
+pub(crate) struct RawSecret {
+    /// Up to 64 KiB of text.
+    // Any JSON is read, because the error for a wrong type would quote the value.
+    #[schema(value_type = String, min_length = 1)]
+    value: Value,
+    /// The queues whose jobs may use it; empty for all. If it is omitted, a secret keeps its queues.
+    #[schema(value_type = Option<Vec<schema::QueuePattern>>, max_items = 64)]
+    queues: Option<Vec<String>>,
+    /// The labels that a node needs to get it. If it is omitted, a secret keeps its labels.
+    #[schema(value_type = Option<schema::Labels>)]
+    nodes: Option<Labels>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct SecretPage {
+    secrets: Vec<DefinitionView>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KeyRotation {
+    /// The number of secrets that the new key seals.
+    secrets: u32,
+}
+
+/// `GET /v1/secrets`.
+pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    request.query.allow_only(&["consistency"])?;
+    let freshness = read::refresh(api, request.query.is_local_read()?).await;
+    let secrets = api.backend.ledger().definitions(DefinitionKind::Secret).map(DefinitionView::of).collect();
+    Ok(Response::json(&SecretPage { secrets })?.with_staleness(freshness.stale_ms))
+}
+
+fn check_value(value: Value) -> Result<Plaintext, &'static str> {
+    match value {
+        Value::String(text) if text.is_empty() => Err("is empty; is the variable or file from which it comes set?"),
+        Value::String(text) if text.len() > VALUE_BYTES_MAX => {
+            Err("is longer than 64 KiB; store only the key to the data")
+        }
+        Value::String(text) if text.contains('\0') => Err("contains a NUL character; write binary data in base64"),
+        Value::String(text) => Ok(Plaintext(text)),
+        _ => Err("must be a string; write it in quotes"),
+    }
+}
+
+/// `PUT /v1/secrets/{name}`.
+pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
+    request.query.allow_only(&[])?;
+    if !request.body.trim_ascii_start().starts_with(b"{") {
+        return Err(Problem::invalid_field("", "must be an object like {\"value\": \"…\"}"));
+    }
+    let raw: RawSecret = json::read(&request.body)?;
+    let value = check_value(raw.value).map_err(|why| Problem::invalid_field("/value", why))?;
+    let queues = raw.queues.map(parse_queues).transpose()?;
+    let nodes = raw.nodes.map(super::check_nodes).transpose()?;
+    let change = Change::begin(api, DefinitionKind::Secret.named(name)).await?;
+    let seal = Call::Seal(SealedFor::Secret(name.to_owned(), change.version), vec![value]);
+    let Reply::Sealed(sealed) = api.backend.ask_dispatcher(seal).await? else { return Err(unexpected_reply()) };
+    // A new password must not open a secret to everybody.
+    let (old_queues, old_nodes) = change.before.clone().map(|old| (old.queues, old.nodes)).unwrap_or_default();
+    let secret =
+        Definition { text: sealed.concat(), queues: queues.unwrap_or(old_queues), nodes: nodes.unwrap_or(old_nodes) };
+    let (status, view) = change.set(api, secret).await?;
+    Response::json_with_status(status, &view)
+}
+
+/// `POST /v1/secrets:rotate-key`.
+pub(crate) async fn rotate_key(api: &Api, request: &Request) -> HandlerResult {
+    request.query.allow_only(&[])?;
+    json::read_optional::<EmptyBody>(&request.body)?;
+    check_rules(api, DEFINITIONS_SINCE, "")?;
+    match api.backend.ask_dispatcher(Call::RotateKey).await? {
+        Reply::KeyRotated(secrets) => Response::json(&KeyRotation { secrets }),
+        _ => Err(unexpected_reply()),
+    }
+}

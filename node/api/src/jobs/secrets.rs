@@ -1,0 +1,95 @@
+//! Secrets in submitted jobs: checks the named ones, and seals the private values before the journal gets them.
+
+use crate::commit::{check_rules, unexpected_reply};
+use crate::http::problem::{FieldError, Problem, ProblemKind};
+use crate::read::{self, Freshness};
+use crate::{Api, definitions};
+use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
+use relais_protocol::message::{Call, Reply};
+use relais_protocol::record::{DEFINITIONS_SINCE, Record};
+use relais_protocol::secret::{SealedFor, references};
+use relais_protocol::spec::JobSpec;
+use relais_protocol::webhook::Webhook;
+
+/// Returns whether a request body may name a secret or a connection. This is cheap.
+pub(crate) fn may_name_any(body: &[u8]) -> bool {
+    str::from_utf8(body).is_ok_and(|text| text.contains("\"secret\"") || text.contains("\"copy\""))
+}
+
+/// Checks the secrets and connections that the jobs of a request name.
+pub(crate) struct Names<'a> {
+    api: &'a Api,
+    freshness: Option<Freshness>,
+}
+
+impl<'a> Names<'a> {
+    /// Waits until the ledger is current, if the jobs in this body need it.
+    pub(crate) async fn of(api: &'a Api, body: &[u8]) -> Self {
+        Self { api, freshness: if may_name_any(body) { Some(read::refresh(api, false).await) } else { None } }
+    }
+
+    /// Refuses a job that may not use what it names. Limits the job to the nodes that may.
+    pub(crate) fn check(&self, spec: &mut JobSpec) -> Result<(), Problem> {
+        let named: Vec<_> =
+            references(&spec.payload).into_iter().map(|one| (one.pointer(), one.reference.secret)).collect();
+        for (pointer, name) in named {
+            self.require(spec, &DefinitionKind::Secret.named(&name), &pointer)?;
+        }
+        if let Some(name) = spec.options().notify.as_ref().and_then(Webhook::secret_name) {
+            self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/secret")?;
+        }
+        match spec.options.as_mut().and_then(|options| options.on_complete.as_mut()) {
+            Some(follows) => self.check(follows).map_err(|problem| problem.with_pointer_prefix("/on_complete")),
+            None => Ok(()),
+        }
+    }
+
+    fn find(&self, spec: &JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
+        check_rules(self.api, DEFINITIONS_SINCE, pointer)?;
+        let ledger = self.api.backend.ledger();
+        let Some((_, definition)) = ledger.definition(id) else {
+            let problem = Problem::invalid_field(pointer, definitions::missing(&ledger, id));
+            return Err(self.freshness.into_iter().fold(problem, |problem, freshness| freshness.not_found(problem)));
+        };
+        definition.check_queue(id, &spec.queue).map_err(|why| forbidden(pointer, why))?;
+        Ok(definition.clone())
+    }
+
+    /// Like [`Names::find`], and adds the labels of the definition to those that the job requires.
+    fn require(&self, spec: &mut JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
+        let definition = self.find(spec, id, pointer)?;
+        for (key, value) in &definition.nodes {
+            let labels = &mut spec.options.get_or_insert_default().requires.labels;
+            if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| other != value) {
+                let why =
+                    format!("the {id} is only for nodes with {key}={value}, but the job also needs {key}={other}");
+                return Err(forbidden(pointer, why));
+            }
+        }
+        Ok(definition)
+    }
+}
+
+fn forbidden(pointer: &str, detail: String) -> Problem {
+    Problem::with_field_errors(ProblemKind::Forbidden, vec![FieldError { pointer: pointer.to_owned(), detail }])
+}
+
+/// Seals the private values of all new jobs. They stay in clear while some node could not open them.
+pub(crate) async fn seal(api: &Api, records: &mut [Record]) -> Result<(), Problem> {
+    let mut values = Vec::new();
+    let mut collect = |value| {
+        values.push(value);
+        None
+    };
+    records.iter_mut().filter_map(Record::new_job_mut).for_each(|spec| spec.seal(&mut collect));
+    if values.is_empty() || check_rules(api, DEFINITIONS_SINCE, "").is_err() {
+        return Ok(());
+    }
+    let count = values.len();
+    let mut sealed = match api.backend.ask_dispatcher(Call::Seal(SealedFor::Job, values)).await? {
+        Reply::Sealed(sealed) if sealed.len() == count => sealed.into_iter(),
+        _ => return Err(unexpected_reply()),
+    };
+    records.iter_mut().filter_map(Record::new_job_mut).for_each(|spec| spec.seal(&mut |_| sealed.next()));
+    Ok(())
+}

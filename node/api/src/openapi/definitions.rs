@@ -1,0 +1,31 @@
+//! The operations on secrets and connections.
+
+use crate::definitions::DefinitionView;
+use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage};
+use crate::http::json::EmptyBody;
+use crate::openapi::operation::Content::Json;
+use crate::openapi::operation::{Operation, operation};
+use crate::openapi::parameter::CONSISTENCY;
+use crate::openapi::type_schema::schema_of;
+
+pub(crate) fn operations() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/secrets", "listSecrets", "List all secrets").query(&[CONSISTENCY]).response(
+            200,
+            Json(schema_of::<SecretPage>()),
+            "The secrets, without their values.",
+        ),
+        operation("PUT", "/v1/secrets/{name}", "setSecret", "Create a secret, or change its value")
+            .request_body(schema_of::<RawSecret>())
+            .response(201, Json(schema_of::<DefinitionView>()), "The secret is created.")
+            .response(200, Json(schema_of::<DefinitionView>()), "Attempts that start from now on get the new value.")
+            .problems(&[409]),
+        operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
+            .no_content("The secret is deleted. Attempts that need it fail.")
+            .problems(&[409]),
+        operation("POST", "/v1/secrets:rotate-key", "rotateSecretKey", "Seal all secrets with a new key")
+            .optional_request_body(schema_of::<EmptyBody>())
+            .response(200, Json(schema_of::<KeyRotation>()), "The new key is in use.")
+            .problems(&[409]),
+    ]
+}

@@ -1,0 +1,106 @@
+//! The parts that `relais secrets` and `relais connections` have in common.
+
+use crate::client::{Client, Request};
+use crate::failure::Failure;
+use crate::output::humanize::relative_time;
+use crate::output::table::Table;
+use crate::output::{Format, Printer};
+use relais_protocol::definition::{DefinitionKind, check_name};
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// A secret or a connection in a response.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Definition {
+    name: String,
+    version: u64,
+    queues: Vec<String>,
+    nodes: BTreeMap<String, String>,
+    updated_at: Option<String>,
+    last_used_at: Option<String>,
+    last_used_by: Option<String>,
+}
+
+/// Parses the name of a secret or a connection.
+pub(crate) fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.to_owned()).map_err(str::to_owned)
+}
+
+/// Parses `KEY=SECRET`.
+pub(crate) fn secret_for(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, secret)) if !key.is_empty() => Ok((key.to_owned(), name(secret)?)),
+        _ => Err("write KEY=SECRET, with the name of a secret from `relais secrets ls`".to_owned()),
+    }
+}
+
+fn or_all(items: &[String]) -> String {
+    if items.is_empty() { "all".to_owned() } else { items.join(", ") }
+}
+
+/// Prints all definitions of a kind.
+pub(crate) async fn list(printer: Printer, client: &Client, kind: DefinitionKind) -> Result<(), Failure> {
+    let plural = format!("{}s", kind.as_str());
+    let response = client.send(&Request::get(format!("/v1/{plural}"))).await?;
+    let rows: Vec<Definition> = response.rows(&plural)?;
+    match printer.format {
+        Format::Json => return printer.json(&response),
+        Format::Jsonl => return printer.json_rows(&response, &plural),
+        Format::Quiet => return rows.iter().try_for_each(|row| printer.line(&row.name)),
+        Format::Table if rows.is_empty() => {
+            printer.note(&format!("no {plural}; `relais {plural} set` creates one"));
+            return Ok(());
+        }
+        Format::Table => {}
+    }
+    let mut table = Table::new(printer, &["NAME", "VERSION", "QUEUES", "NODES", "CHANGED", "LAST USED", "BY JOB"]);
+    for row in rows {
+        let nodes: Vec<String> = row.nodes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        table.row([
+            row.name,
+            row.version.to_string(),
+            or_all(&row.queues),
+            or_all(&nodes),
+            relative_time(row.updated_at.as_deref(), response.date),
+            relative_time(row.last_used_at.as_deref(), response.date),
+            row.last_used_by.unwrap_or_else(|| "-".to_owned()),
+        ]);
+    }
+    table.print()
+}
+
+/// Creates or changes a definition.
+pub(crate) async fn set(
+    printer: Printer,
+    client: &Client,
+    kind: DefinitionKind,
+    name: &str,
+    body: &Value,
+) -> Result<(), Failure> {
+    let response = client.send(&Request::put(format!("/v1/{}s/{name}", kind.as_str()), body.to_string())).await?;
+    match printer.format {
+        Format::Json | Format::Jsonl => printer.json(&response),
+        Format::Quiet => printer.line(name),
+        Format::Table => printer.line(&format!("{name} is set, version {}", response.json::<Definition>()?.version)),
+    }
+}
+
+/// Deletes definitions.
+pub(crate) async fn delete(
+    printer: Printer,
+    client: &Client,
+    kind: DefinitionKind,
+    names: &[String],
+) -> Result<(), Failure> {
+    for name in names {
+        client.send(&Request::delete(format!("/v1/{}s/{name}", kind.as_str()))).await?;
+        match printer.format {
+            Format::Json | Format::Jsonl => {}
+            Format::Quiet => printer.line(name)?,
+            Format::Table => printer.line(&format!("{name} is deleted; attempts that need it will fail"))?,
+        }
+    }
+    Ok(())
+}

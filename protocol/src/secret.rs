@@ -1,0 +1,215 @@
+//! Secrets in jobs: references to named secrets, and the sealed form of private values.
+//!
+//! ```text
+//! submitted   "env": {"A": "one", "B": "two", "C": {"secret": "db"}}
+//! stored      "env": {"A": "relais-sealed:…", "B": 0, "C": {"secret": "db"}}
+//! opened      "env": {"A": "one", "B": "two", "C": "the value of db"}
+//! ```
+//!
+//! All private values of a payload are sealed together, as a JSON array in the place of the first one. The rest of the
+//! text does not change. This module has no keys: `relais_host::keyring` seals and opens.
+
+use crate::definition::SecretRef;
+use crate::redaction::{PRIVATE, fields_of, private_values, replaced};
+use crate::spec::JobSpec;
+use crate::webhook::Webhook;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::fmt;
+
+/// The most bytes in the value of a secret.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+/// How sealed text begins.
+pub const SEALED_PREFIX: &str = "relais-sealed:";
+/// How the stored secret of a webhook begins if it is a named secret. The name follows.
+pub const NAMED_PREFIX: &str = "relais-secret:";
+/// The name of the setting with the [`CurrentKey`]. Users can't see or change it.
+pub const KEY_SETTING: &str = "secret_key";
+
+/// Text that debug output must not show.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plaintext(pub String);
+
+impl fmt::Debug for Plaintext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Plaintext(…)")
+    }
+}
+
+/// The place for which a value is sealed. It can't be opened for another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SealedFor {
+    /// The private values of a job, or the secret of its webhook.
+    Job,
+    /// A named secret, and its version.
+    Secret(String, u64),
+}
+
+/// The key that seals new values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CurrentKey {
+    /// Its id.
+    pub id: u64,
+    /// How many nodes had been removed when it was created. If there are more now, one of them may have the key.
+    pub removed_nodes: usize,
+}
+
+impl CurrentKey {
+    /// Reads the text that `Display` writes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (id, removed_nodes) = text.split_once(' ')?;
+        Some(Self { id: id.parse().ok()?, removed_nodes: removed_nodes.parse().ok()? })
+    }
+}
+
+impl fmt::Display for CurrentKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.id, self.removed_nodes)
+    }
+}
+
+/// A reference, and its place in a payload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacedRef<'a> {
+    /// The reference.
+    pub reference: SecretRef,
+    /// The field of the payload.
+    pub field: String,
+    /// The name of the variable or header.
+    pub key: Option<String>,
+    /// Its JSON text: a slice of the payload.
+    pub json: &'a str,
+}
+
+impl PlacedRef<'_> {
+    /// Returns its JSON pointer in the job.
+    #[must_use]
+    pub fn pointer(&self) -> String {
+        let key = self.key.as_ref().map(|key| format!("/{}", key.replace('~', "~0").replace('/', "~1")));
+        format!("/payload/{}{}", self.field, key.unwrap_or_default())
+    }
+}
+
+/// Returns the references in `env`, `headers` and `stdin` of a payload, in order. This is cheap if there are none.
+#[must_use]
+pub fn references(payload: &str) -> Vec<PlacedRef<'_>> {
+    let mut found = Vec::new();
+    if !payload.contains("\"secret\"") {
+        return found;
+    }
+    for (field, value) in fields_of(payload).unwrap_or_default() {
+        let mut add = |key, json| {
+            found.extend(SecretRef::parse(json).map(|reference| PlacedRef {
+                reference,
+                field: field.clone(),
+                key,
+                json,
+            }));
+        };
+        if field == "stdin" {
+            add(None, value);
+        } else if PRIVATE.contains(&field.as_str()) {
+            fields_of(value).unwrap_or_default().into_iter().for_each(|(key, json)| add(Some(key), json));
+        }
+    }
+    found
+}
+
+/// Returns the text that is sealed for a payload; `None` if it has no private values.
+#[must_use]
+pub fn text_to_seal(payload: &str) -> Option<Plaintext> {
+    let values = private_values(payload);
+    (!values.is_empty()).then(|| Plaintext(format!("[{}]", values.join(","))))
+}
+
+/// Returns the payload with `sealed` in place of its private values.
+#[must_use]
+pub fn with_sealed(payload: &str, sealed: &str) -> String {
+    let first = format!("\"{sealed}\"");
+    replaced(
+        payload,
+        private_values(payload).into_iter().zip([first.as_str()].into_iter().chain(std::iter::repeat("0"))),
+    )
+}
+
+/// Returns the sealed text in a stored payload. This is cheap if there is none.
+#[must_use]
+pub fn sealed_in(payload: &str) -> Option<&str> {
+    let first = *payload.contains(SEALED_PREFIX).then(|| private_values(payload))?.first()?;
+    Some(first.trim_matches('"')).filter(|text| text.starts_with(SEALED_PREFIX))
+}
+
+/// Returns the payload as it was submitted; `None` if `opened` does not belong to it.
+#[must_use]
+pub fn with_opened(payload: &str, opened: &Plaintext) -> Option<String> {
+    let (places, values) = (private_values(payload), serde_json::from_str::<Vec<&RawValue>>(&opened.0).ok()?);
+    (places.len() == values.len())
+        .then(|| replaced(payload, places.into_iter().zip(values.into_iter().map(RawValue::get))))
+}
+
+/// Returns whether a worker can't use this stored payload before the dispatcher has opened it.
+#[must_use]
+pub fn needs_opening(payload: &str) -> bool {
+    sealed_in(payload).is_some() || !references(payload).is_empty()
+}
+
+impl Webhook {
+    /// Returns the name of its secret, if that is a named one.
+    #[must_use]
+    pub fn secret_name(&self) -> Option<&str> {
+        self.secret.as_deref()?.strip_prefix(NAMED_PREFIX)
+    }
+}
+
+impl JobSpec {
+    /// Calls `seal` for each private text of this job and of its `on_complete` job. If it returns a sealed text, that
+    /// takes the place of the private one.
+    pub fn seal(&mut self, seal: &mut impl FnMut(Plaintext) -> Option<String>) {
+        if let Some(sealed) = text_to_seal(&self.payload).and_then(&mut *seal) {
+            self.payload = with_sealed(&self.payload, &sealed);
+        }
+        let Some(options) = &mut self.options else { return };
+        if let Some(webhook) = options.notify.as_mut().filter(|webhook| webhook.secret_name().is_none())
+            && let Some(sealed) = webhook.secret.clone().map(Plaintext).and_then(&mut *seal)
+        {
+            webhook.secret = Some(sealed);
+        }
+        if let Some(follows) = &mut options.on_complete {
+            follows.seal(seal);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redaction::redacted;
+
+    #[test]
+    fn an_opened_payload_is_the_submitted_one_byte_for_byte() {
+        for payload in [
+            r#"{ "n": 899999999999999990, "env": {"TZ": "UTC", "A": "hush", "R": {"secret": "db"}, "A" : "h\u0075sh"}}"#,
+            r#"{"headers": ["hush"], "env": {"deep": {"x": "hush"}}}"#,
+            r#"{"env": {"A": "relais-sealed:hush"}}"#,
+            r#"{"env": {"secret": "hush"}}"#,
+        ] {
+            let text = text_to_seal(payload).unwrap();
+            let stored = with_sealed(payload, "relais-sealed:x");
+            assert!(!stored.contains("hush"), "{stored}");
+            assert_eq!(sealed_in(&stored), Some("relais-sealed:x"));
+            assert_eq!(redacted(&stored), redacted(payload));
+            assert_eq!(with_opened(&stored, &text).as_deref(), Some(payload));
+        }
+        assert_eq!(text_to_seal(r#"{"env": {"TZ": "UTC", "R": {"secret": "db"}}}"#), None);
+    }
+
+    #[test]
+    fn references_count_only_where_a_value_may_stand() {
+        let payload = r#"{"body": {"secret": "no"}, "env": {"a/b": {"secret": "one"}, "secret": "no", "L": ["no"]},
+            "stdin": {"secret": "two"}, "headers": {"H": {"secret": "no", "other": 1}}}"#;
+        let found: Vec<_> =
+            references(payload).iter().map(|one| format!("{} {}", one.pointer(), one.reference.secret)).collect();
+        assert_eq!(found, ["/payload/env/a~1b one", "/payload/stdin two"]);
+    }
+}
