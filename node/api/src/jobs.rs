@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod bulk;
 pub(crate) mod events;
 pub(crate) mod explain;
+pub(crate) mod fields;
 pub(crate) mod files;
 pub(crate) mod groups;
 pub(crate) mod logs;
@@ -22,6 +23,7 @@ use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
+use crate::jobs::fields::Fields;
 use crate::jobs::view::JobView;
 use crate::read::{self, NodeNames};
 use actix_web::http::StatusCode;
@@ -43,10 +45,10 @@ pub(crate) const FILTER_PARAMETERS: [&str; 11] =
 const SUBMITTED_BY_CALLER: &str = "@me";
 /// The number of rows to read before releasing the lock on the ledger, because the node can't apply journal entries
 /// meanwhile. A large row counts as several.
-pub(crate) const ROWS_PER_READ: usize = 2_000;
+const ROWS_PER_READ: usize = 500;
 /// The maximum number of such reads for one page, and the maximum weight of its jobs ([`Job::weight`]), about 64 MiB. A
 /// page that reaches a limit is short, and its cursor continues.
-const READS_MAX: usize = 25;
+const READS_MAX: usize = 100;
 const PAGE_WEIGHT_MAX: usize = 16_000;
 /// The maximum length of the reason for a cancellation, in characters.
 const REASON_CHARS_MAX: usize = 500;
@@ -61,9 +63,12 @@ pub(crate) struct Page<'a> {
 /// `GET /v1/jobs`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
-    let known: Vec<&str> = FILTER_PARAMETERS.iter().copied().chain(["cursor", "limit", "consistency"]).collect();
+    let known: Vec<&str> =
+        FILTER_PARAMETERS.iter().copied().chain(["cursor", "limit", "fields", "consistency"]).collect();
     query.allow_only(&known)?;
     let limit = query.integer("limit", 1, 500)?.unwrap_or(50) as usize;
+    let fields = Fields::of(query)?;
+    let has_payload = fields.as_ref().is_none_or(Fields::need_payload);
     let mut before = query.one("cursor")?.map(read_cursor).transpose()?;
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
@@ -72,9 +77,18 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     // The counts by state show this without reading any job.
     let is_empty = matches_nothing(&api.backend.ledger().counts(), &filter);
     before = before.filter(|_| !is_empty);
-    for _ in 0..if is_empty { 0 } else { READS_MAX } {
-        let (found, next) = api.backend.ledger().list(&filter, before, limit - jobs.len(), ROWS_PER_READ);
-        jobs.extend(found);
+    for read in 0..if is_empty { 0 } else { READS_MAX } {
+        let (found, next) = match read {
+            // Most lists need only this one.
+            0 => api.backend.ledger().list(&filter, before, limit, ROWS_PER_READ),
+            _ => read_on(api, &filter, before, limit - jobs.len()).await?,
+        };
+        jobs.extend(found.into_iter().map(|mut job| {
+            if !has_payload {
+                job.spec.payload = String::new();
+            }
+            job
+        }));
         before = next;
         let weight: usize = jobs.iter().map(Job::weight).sum();
         if before.is_none() || jobs.len() == limit || weight > PAGE_WEIGHT_MAX {
@@ -88,7 +102,22 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         jobs: jobs.iter().map(|job| shown(job).progress(progress.remove(&job.id))).collect(),
         next_cursor: before.map(cursor),
     };
-    Ok(Response::json(&page)?.with_staleness(freshness.stale_ms))
+    let response = match fields {
+        Some(fields) => fields.page(&page.jobs, page.next_cursor.as_deref())?,
+        None => Response::json(&page)?,
+    };
+    Ok(response.with_staleness(freshness.stale_ms))
+}
+
+/// Reads the next rows of a long search.
+async fn read_on(
+    api: &Api,
+    filter: &JobFilter,
+    before: Option<JobId>,
+    limit: usize,
+) -> Result<(Vec<Job>, Option<JobId>), Problem> {
+    let (backend, filter) = (api.backend.clone(), filter.clone());
+    read::in_turn(api, move || backend.ledger().list(&filter, before, limit, ROWS_PER_READ)).await
 }
 
 /// Returns whether there is no job in any of the requested states.
@@ -162,17 +191,15 @@ pub(crate) struct Counts {
 }
 
 /// Calls `visit` for each matching job, newest first.
-pub(crate) async fn each_match(api: &Api, filter: &JobFilter, mut visit: impl FnMut(&Job)) {
+pub(crate) async fn each_match(api: &Api, filter: &JobFilter, mut visit: impl FnMut(&Job)) -> Result<(), Problem> {
     let mut before = None;
     loop {
-        let (found, next) = api.backend.ledger().list(filter, before, usize::MAX, ROWS_PER_READ);
+        let (found, next) = read_on(api, filter, before, usize::MAX).await?;
         found.iter().for_each(&mut visit);
         before = next;
         if before.is_none() {
-            return;
+            return Ok(());
         }
-        // Other tasks can use the ledger between two pages.
-        tokio::task::yield_now().await;
     }
 }
 
@@ -192,7 +219,7 @@ pub(crate) async fn count(api: &Api, request: &Request) -> HandlerResult {
     let names = NodeNames::of(&api.backend.ledger());
     let filter = filter(request, &names)?;
     let groups = if FILTER_PARAMETERS.iter().any(|name| request.query.all(name).next().is_some()) {
-        count_matching(api, &filter, by_queue).await
+        count_matching(api, &filter, by_queue).await?
     } else {
         count_all(&api.backend.ledger(), &request.caller, by_queue)
     };
@@ -213,14 +240,14 @@ fn count_all(ledger: &Ledger, caller: &Caller, by_queue: bool) -> BTreeMap<Strin
     StateName::ALL.iter().zip(counts).map(|(state, count)| (state.as_str().to_owned(), count)).collect()
 }
 
-async fn count_matching(api: &Api, filter: &JobFilter, by_queue: bool) -> BTreeMap<String, u64> {
+async fn count_matching(api: &Api, filter: &JobFilter, by_queue: bool) -> Result<BTreeMap<String, u64>, Problem> {
     let mut groups = BTreeMap::new();
     if !by_queue {
         groups.extend(StateName::ALL.iter().map(|state| (state.as_str().to_owned(), 0)));
     }
     let name = |job: &Job| if by_queue { job.spec.queue.to_string() } else { job.state.name().as_str().to_owned() };
-    each_match(api, filter, |job| *groups.entry(name(job)).or_default() += 1).await;
-    groups
+    each_match(api, filter, |job| *groups.entry(name(job)).or_default() += 1).await?;
+    Ok(groups)
 }
 
 #[derive(Debug, Default, Deserialize, ToSchema)]

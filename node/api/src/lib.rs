@@ -108,6 +108,8 @@ pub struct Api {
     request_metrics: metrics::RequestMetrics,
     body_memory: http::body::BodyMemory,
     refusals: audit::Refusals,
+    /// Held by the long read whose turn it is.
+    long_reads: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Checks whether the API may listen on `addr`. Other addresses than loopback need an API token or `insecure`.
@@ -148,6 +150,7 @@ impl Api {
             request_metrics: metrics::RequestMetrics::default(),
             body_memory: http::body::BodyMemory::default(),
             refusals: audit::Refusals::default(),
+            long_reads: Arc::default(),
         })
     }
 

@@ -37,6 +37,20 @@ pub(crate) async fn refresh(api: &Api, local: bool) -> Freshness {
     Freshness { stale_ms: Some(api.backend.response_metadata().staleness_ms), may_miss_objects: !local }
 }
 
+/// Does a piece of a long read on another thread. All long reads of a node take turns, so together they use one core at
+/// most, and no thread that serves requests.
+pub(crate) async fn in_turn<T: Send + 'static>(
+    api: &Api,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let turn = api.long_reads.clone().lock_owned().await;
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    done.await.map_err(|error| Problem::new(ProblemKind::Internal, format!("the read was aborted: {error}")))
+}
+
 impl Freshness {
     /// Returns `problem`, or "no dispatcher" if the object may exist without this node knowing it.
     pub(crate) fn not_found(self, problem: Problem) -> Problem {

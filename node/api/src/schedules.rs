@@ -16,7 +16,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use bytes::Bytes;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 
 /// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found".
@@ -26,16 +26,35 @@ fn parse_name(text: &str) -> Result<ScheduleName, Problem> {
 
 /// `GET /v1/schedules`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
+    request.query.allow_only(&["cursor", "limit", "consistency"])?;
+    let limit = request.query.integer("limit", 1, SCHEDULES_MAX as u64)?.map_or(SCHEDULES_MAX, |limit| limit as usize);
+    let after = request.query.one("cursor")?.unwrap_or_default().to_owned();
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let now = api.backend.now();
-    // Copied, because computing the next times takes longer than the lock on the ledger should be held.
-    let ledger = api.backend.ledger();
-    let rows = ledger.schedules().filter(|(row, _)| request.caller.may_use(row.schedule.job.queue.as_str()));
-    let rows: Vec<_> = rows.map(|(row, log)| (row.clone(), log.clone())).collect();
-    drop(ledger);
-    let schedules = rows.iter().map(|(row, log)| ScheduleView::of(row, log, now)).collect();
-    Ok(Response::json(&SchedulePage { schedules })?.with_staleness(freshness.stale_ms))
+    let (backend, caller) = (api.backend.clone(), request.caller.clone());
+    let page = move || {
+        let is_listed = |schedule: &&Schedule| {
+            schedule.name.as_str() > after.as_str() && caller.may_use(schedule.job.queue.as_str())
+        };
+        let mut names: Vec<_> = backend
+            .ledger()
+            .schedules()
+            .map(|(row, _)| &row.schedule)
+            .filter(is_listed)
+            .take(limit + 1)
+            .map(|schedule| schedule.name.clone())
+            .collect();
+        let next_cursor = (names.len() > limit).then(|| names[limit - 1].to_string());
+        names.truncate(limit);
+        // Copied one by one, because the node can't apply journal entries while the ledger is held.
+        let copy = |name| backend.ledger().schedule(name).map(|(row, log)| (row.clone(), log.clone()));
+        let (rows, now) = (names.iter().filter_map(copy).collect::<Vec<_>>(), backend.now());
+        let rows = rows.iter().filter(|(row, _)| is_listed(&&row.schedule));
+        Response::json(&SchedulePage {
+            schedules: rows.map(|(row, log)| ScheduleView::of(row, log, now)).collect(),
+            next_cursor,
+        })
+    };
+    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/schedules/{name}`.

@@ -55,15 +55,15 @@ impl Ledger {
         self.process_due();
         self.ready_queues.end_throttling(self.head.now);
         let mut granted = Vec::new();
-        while granted.len() < usize::from(ask.max)
-            && let Some(queue) = self.ready_queues.next_queue_of(&ask.queues)
-        {
-            match self.grant_next_of(&queue, ask) {
-                Some(lease) => granted.push(lease),
-                None => self.ready_queues.skip(&queue),
-            }
-        }
-        self.ready_queues.unskip_all();
+        self.serve_queues(
+            &ask.queues,
+            |_, requires| ask.takes(requires),
+            |ledger, queue| {
+                let lease = (granted.len() < usize::from(ask.max)).then(|| ledger.grant_next_of(queue, ask))?;
+                granted.extend(lease);
+                Some(lease.is_some())
+            },
+        );
         Outcome::Leased(granted)
     }
 

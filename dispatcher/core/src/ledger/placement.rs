@@ -9,6 +9,7 @@ use super::{Event, Ledger};
 use relais_protocol::ids::{Fence, Incarnation, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, ExternalWorker, Job};
 use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::queue::QueuePattern;
 use relais_protocol::size::{cores_text, rough_bytes_text};
 use relais_protocol::spec::{QueueName, Requires};
 use relais_protocol::state::JobState;
@@ -18,7 +19,47 @@ use std::sync::Arc;
 /// The maximum number of attempts in a job's row. The oldest are dropped.
 pub(super) const ATTEMPTS_KEPT: usize = 50;
 
+/// After this many queues without a job that fits, the others are found by the requirements of their jobs.
+const SKIPPED_MAX: usize = 16;
+/// The first version of the rules that does so. Skipped queues count for the fair share, so passes can differ.
+const BY_CLASS_SINCE: u16 = 5;
+
 impl Ledger {
+    /// Lets the selected queues start jobs in fair order. `start` starts a job of a queue, and returns whether there was
+    /// one, or `None` if no more jobs are wanted. `fits` is false for requirements with which no job can start.
+    pub(super) fn serve_queues(
+        &mut self,
+        patterns: &[QueuePattern],
+        fits: impl Fn(&Self, &Requires) -> bool,
+        mut start: impl FnMut(&mut Self, &QueueName) -> Option<bool>,
+    ) {
+        let (mut skipped, mut turns) = (0, None::<BTreeSet<(u64, QueueName)>>);
+        loop {
+            if turns.is_none() && skipped >= SKIPPED_MAX && self.entry_rules >= BY_CLASS_SINCE {
+                let queues = self.ready_queues.with_class(patterns, |requires| fits(self, requires));
+                turns = Some(queues.filter_map(|name| self.ready_queues.turn_of(name)).collect());
+            }
+            let next = match &mut turns {
+                // A start in one queue can hold another one, by a concurrency key.
+                Some(turns) => std::iter::from_fn(|| turns.pop_first())
+                    .map(|(_, name)| name)
+                    .find(|name| self.ready_queues.turn_of(name).is_some()),
+                None => self.ready_queues.next_queue_of(patterns),
+            };
+            let Some(queue) = next else { break };
+            match (start(self, &queue), &mut turns) {
+                (None, _) => break,
+                (Some(true), Some(turns)) => turns.extend(self.ready_queues.turn_of(&queue)),
+                (Some(true), None) => {}
+                (Some(false), _) => {
+                    self.ready_queues.skip(&queue);
+                    skipped += 1;
+                }
+            }
+        }
+        self.ready_queues.unskip_all();
+    }
+
     /// Fills the free slots. Takes the jobs from the queue that was served least, in scheduling order, and puts each on
     /// the best suitable node. If the first job of a resource class fits nowhere, the other classes can still start
     /// jobs.
@@ -26,14 +67,11 @@ impl Ledger {
         self.ready_queues.end_throttling(self.head.now);
         // The free capacity only shrinks during this loop, so a class that does not fit once will not fit later.
         let mut too_large = BTreeSet::new();
-        while self.nodes.free_slots() > 0
-            && let Some(queue) = self.ready_queues.next_queue()
-        {
-            if !self.place_next_of(&queue, &mut too_large) {
-                self.ready_queues.skip(&queue);
-            }
-        }
-        self.ready_queues.unskip_all();
+        self.serve_queues(
+            &[],
+            |ledger, requires| ledger.nodes.has_room(requires),
+            |ledger, queue| (ledger.nodes.free_slots() > 0).then(|| ledger.place_next_of(queue, &mut too_large)),
+        );
     }
 
     /// Starts the first job of a queue that fits on a node. Returns whether there was one.

@@ -32,7 +32,7 @@ pub(super) use queue::Queue;
 use concurrency_keys::ConcurrencyKeys;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
-use relais_protocol::queue::{PASS_PER_SLOT, QueuePattern, QueueRow, QueueUsage};
+use relais_protocol::queue::{PASS_PER_SLOT, QueuePattern, QueueRow, QueueUsage, selects};
 use relais_protocol::spec::{Concurrency, QueueName, Requires};
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
@@ -47,6 +47,8 @@ pub(super) struct ReadyQueues {
     ready: BTreeSet<(u64, QueueName)>,
     /// Ready queues without a job that fits, until the end of the current placement.
     skipped: Vec<QueueName>,
+    /// The queues that have queued jobs with each set of requirements.
+    by_class: BTreeMap<Arc<Requires>, BTreeSet<QueueName>>,
     /// The pass of the queue that was served last while others were ready, too.
     virtual_time: u64,
     /// The queues that used up their rate, by the time at which they may start jobs again.
@@ -66,6 +68,10 @@ fn expiry(job: &Job) -> Option<UnixMs> {
         JobState::Blocked | JobState::Scheduled { .. } | JobState::Queued | JobState::Retrying { .. }
     );
     job.spec.options().expires_at.filter(|_| waits)
+}
+
+fn has_wildcard(patterns: &[QueuePattern]) -> bool {
+    patterns.iter().any(|pattern| pattern.as_str().ends_with('*'))
 }
 
 /// Returns whether a pattern that ends with `*` matches the name.
@@ -122,6 +128,9 @@ impl ReadyQueues {
         let key = job.spec.options().concurrency.as_ref();
         let (aging_ms, is_at_limit) = (self.aging_ms, key.is_some_and(|key| self.concurrency_keys.is_at_limit(key)));
         let new_group = self.queue_mut(name).enqueue(job, is_at_limit, aging_ms);
+        if let Some(class) = &new_group {
+            self.by_class.entry(class.clone()).or_default().insert(name.clone());
+        }
         if let (Some(key), Some(class)) = (key, new_group) {
             self.concurrency_keys.add_group(key, name, class);
         }
@@ -133,6 +142,14 @@ impl ReadyQueues {
         let name = &job.spec.queue;
         let Some(queue) = self.queues.get_mut(name) else { return };
         let emptied = queue.dequeue(job, self.aging_ms);
+        if let Some(class) = emptied.as_ref().filter(|class| !queue.has_class(class))
+            && let Some(queues) = self.by_class.get_mut(class)
+        {
+            queues.remove(name);
+            if queues.is_empty() {
+                self.by_class.remove(class);
+            }
+        }
         if let (Some(key), Some(class)) = (&job.spec.options().concurrency, emptied) {
             self.concurrency_keys.remove_group(key, name, class);
         }
@@ -191,18 +208,29 @@ impl ReadyQueues {
         }
     }
 
-    /// Returns the queue to serve next.
-    pub(super) fn next_queue(&self) -> Option<QueueName> {
-        self.ready.first().map(|(_, name)| name.clone())
+    /// Returns the place of a queue in the order of service, if it can start a job.
+    pub(super) fn turn_of(&self, name: &QueueName) -> Option<(u64, QueueName)> {
+        Some((self.queues.get(name)?.ready_pass?, name.clone()))
+    }
+
+    /// Returns the selected queues with jobs whose requirements match. A queue may come more than once.
+    pub(super) fn with_class(
+        &self,
+        patterns: &[QueuePattern],
+        matches: impl Fn(&Requires) -> bool,
+    ) -> impl Iterator<Item = &QueueName> {
+        let queues = self.by_class.iter().filter(move |(class, _)| matches(class)).flat_map(|(_, queues)| queues);
+        queues.filter(move |name| selects(patterns, name.as_str()))
     }
 
     /// Returns the queue to serve next out of those that `patterns` select, or out of all queues if there are none.
     pub(super) fn next_queue_of(&self, patterns: &[QueuePattern]) -> Option<QueueName> {
         if patterns.is_empty() {
-            return self.next_queue();
+            return self.ready.first().map(|(_, name)| name.clone());
         }
         let named = self.named(patterns).filter_map(|(name, queue)| Some((queue.ready_pass?, name)));
-        let matching = self.ready.iter().find(|(_, name)| matches_start(patterns, name));
+        let matching =
+            has_wildcard(patterns).then(|| self.ready.iter().find(|(_, name)| matches_start(patterns, name))).flatten();
         let matching = matching.map(|(pass, name)| (*pass, name));
         named.chain(matching).min().map(|(_, name)| name.clone())
     }
@@ -220,9 +248,11 @@ impl ReadyQueues {
         limit: usize,
         matches: impl Fn(&Requires) -> bool,
     ) -> usize {
-        let named = self.named(patterns).filter(|(_, queue)| queue.can_start()).map(|(_, queue)| queue);
-        let ready = self.ready.iter().filter(|(_, name)| patterns.is_empty() || matches_start(patterns, name));
-        let queues = named.chain(ready.filter_map(|(_, name)| self.queues.get(name)));
+        let are_named = !patterns.is_empty() && !has_wildcard(patterns);
+        let named = are_named.then(|| self.named(patterns).map(|(name, _)| name));
+        let (found, mut seen) = ((!are_named).then(|| self.with_class(patterns, &matches)), BTreeSet::new());
+        let names = named.into_iter().flatten().chain(found.into_iter().flatten()).filter(|name| seen.insert(*name));
+        let queues = names.filter_map(|name| self.queues.get(name)).filter(|queue| queue.can_start());
         queues.flat_map(|queue| queue.jobs_matching(&matches)).take(limit).count()
     }
 

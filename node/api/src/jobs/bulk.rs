@@ -80,7 +80,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
         filter.states = action.states();
     }
     let mut ids = Vec::new();
-    each_match(api, &filter, |job| ids.push(job.id)).await;
+    each_match(api, &filter, |job| ids.push(job.id)).await?;
     // Oldest first, so that parents are retried before their children.
     ids.reverse();
     let mut outcome = BulkOutcome { matched: ids.len(), dry_run, ..BulkOutcome::default() };

@@ -4,6 +4,7 @@ use crate::jobs::RetryBody;
 use crate::jobs::bulk::BulkOutcome;
 use crate::jobs::events::JobEvents;
 use crate::jobs::explain::Explanation;
+use crate::jobs::fields::JobFieldsPage;
 use crate::jobs::groups::{GroupDetails, GroupSubmitted};
 use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
 use crate::jobs::spec::RawSpec;
@@ -12,7 +13,7 @@ use crate::jobs::view::JobView;
 use crate::jobs::{CancelBody, Counts, Page};
 use crate::openapi::operation::{Content, Operation, operation};
 use crate::openapi::parameter::{
-    ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY, IDEMPOTENCY_KEY,
+    ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY, IDEMPOTENCY_KEY,
     LAST_EVENT_ID, LIMIT, OFFSET, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
 };
 use crate::openapi::type_schema::schema_of;
@@ -65,8 +66,12 @@ fn lists() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/jobs", "listJobs", "List jobs, newest first")
             .query(&FILTER)
-            .query(&[CURSOR, LIMIT, CONSISTENCY])
-            .response(200, Content::Json(schema_of::<Page<'_>>()), "A page of jobs."),
+            .query(&[CURSOR, LIMIT, FIELDS, CONSISTENCY])
+            .response(
+                200,
+                Content::AnyOf(vec![schema_of::<Page<'_>>(), schema_of::<JobFieldsPage<'_>>()]),
+                "A page of jobs.",
+            ),
         operation("GET", "/v1/jobs:count", "countJobs", "Count jobs")
             .query(&FILTER)
             .query(&[GROUP_BY, CONSISTENCY])

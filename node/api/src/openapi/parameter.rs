@@ -95,6 +95,11 @@ pub(crate) const LIMIT: Parameter = parameter(
     "The maximum number of jobs per page.",
     || json!({"type": "integer", "minimum": 1, "maximum": 500, "default": 50}),
 );
+pub(crate) const FIELDS: Parameter =
+    parameter("fields", "Return only `id` and these fields of each job, such as `state,name`.", any_text);
+pub(crate) const SCHEDULE_LIMIT: Parameter =
+    parameter("limit", "The maximum number of schedules per page; all by default.", || number(1, 10_000));
+pub(crate) const SCHEDULE_CURSOR: Parameter = parameter("cursor", "The `next_cursor` of the previous page.", any_text);
 pub(crate) const QUEUE_LIMIT: Parameter = parameter(
     "limit",
     "Show only this number of queues: first those with a job that no node fits, then those with the most jobs.",

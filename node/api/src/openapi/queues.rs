@@ -7,7 +7,7 @@ use crate::leases::{
     HeartbeatResponse, LeaseEnded, LeaseView, RawComplete, RawFail, RawHeartbeat, RawLeaseRequest, RawRelease,
 };
 use crate::openapi::operation::{Content, Operation, operation};
-use crate::openapi::parameter::{CONSISTENCY, QUEUE_LIMIT, QUEUE_NAME};
+use crate::openapi::parameter::{CONSISTENCY, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT};
 use crate::openapi::type_schema::{TypeSchema, schema_of};
 use crate::queues::{PurgedView, QueuePage, QueueRow, RawQueue};
 use crate::schedules::spec::{RawPreview, RawSchedule};
@@ -51,11 +51,9 @@ fn queues() -> Vec<Operation> {
 fn schedules() -> Vec<Operation> {
     let schedule = || json(schema_of::<ScheduleView<'_>>());
     vec![
-        operation("GET", "/v1/schedules", "listSchedules", "List all schedules").query(&[CONSISTENCY]).response(
-            200,
-            json(schema_of::<SchedulePage<'_>>()),
-            "All schedules, with their next five times.",
-        ),
+        operation("GET", "/v1/schedules", "listSchedules", "List all schedules")
+            .query(&[SCHEDULE_CURSOR, SCHEDULE_LIMIT, CONSISTENCY])
+            .response(200, json(schema_of::<SchedulePage<'_>>()), "All schedules, with their next five times."),
         operation("POST", "/v1/schedules:preview", "previewSchedule", "Show what a cron expression means")
             .request_body(schema_of::<RawPreview>())
             .response(200, json(schema_of::<PreviewView<'_>>()), "The times in words, and the next ten."),

@@ -34,6 +34,10 @@ pub(crate) struct PreviewView<'a> {
 #[schema(as = SchedulePage)]
 pub(crate) struct SchedulePage<'a> {
     pub(crate) schedules: Vec<ScheduleView<'a>>,
+    /// Continues the list; only if `limit` has cut it.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_cursor: Option<String>,
 }
 
 /// A schedule.

@@ -101,3 +101,27 @@ async fn jobs_are_counted_by_state_and_queue() {
     let by_queue = server.get("/v1/jobs:count?group_by=queue").await.json();
     assert_eq!(by_queue, json!({"total": 3, "groups": {"default": 2, "q2": 1}}));
 }
+
+#[actix_web::test]
+async fn a_list_has_only_the_wanted_fields() {
+    let server = TestServer::with_slots(0);
+    let id = server.job(NOOP).await;
+    assert_eq!(server.get("/v1/jobs?fields=state").await.json()["jobs"], json!([{"id": id, "state": "queued"}]));
+    assert_eq!(server.get("/v1/jobs?fields=payload").await.json()["jobs"], json!([{"id": id, "payload": {}}]));
+    assert!(server.get("/v1/jobs?fields=state,staet").await.problem(400).to_string().contains("`staet`"));
+}
+
+#[actix_web::test]
+async fn schedules_have_pages() {
+    let server = TestServer::with_slots(0);
+    let body = format!(r#"{{"cron": "@daily", "job": {NOOP}}}"#);
+    for name in ["c", "a", "b"] {
+        super::audit::with(&server, "", "PUT", &format!("/v1/schedules/{name}"), &body).await;
+    }
+    for (query, names, next) in [("limit=2", "ab", Some("b")), ("limit=1&cursor=b", "c", None), ("", "abc", None)] {
+        let page = server.get(&format!("/v1/schedules?{query}")).await.json();
+        let listed: String =
+            page["schedules"].as_array().unwrap().iter().filter_map(|one| one["name"].as_str()).collect();
+        assert_eq!((listed.as_str(), page["next_cursor"].as_str()), (names, next));
+    }
+}

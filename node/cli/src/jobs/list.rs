@@ -9,7 +9,9 @@ use crate::output::humanize::{elapsed, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_protocol::time::UnixMs;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 /// Longer titles are cut off.
 const MAX_TITLE_LENGTH: usize = 40;
@@ -36,10 +38,16 @@ pub(crate) struct Jobs {
     options: ClientOptions,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Page {
+    jobs: Vec<Box<RawValue>>,
+    next_cursor: Option<String>,
+}
+
 impl Jobs {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
-        let response = self.options.client()?.send(&Request::get(self.path())).await?;
+        let response = self.fetch().await?;
         match printer.format {
             Format::Json => printer.json(&response)?,
             Format::Jsonl => printer.json_rows(&response, "jobs")?,
@@ -53,11 +61,28 @@ impl Jobs {
         Ok(0)
     }
 
-    fn path(&self) -> String {
+    /// Returns one page, or several joined: a node ends a page early when it has searched for long.
+    async fn fetch(&self) -> Result<Response, Failure> {
+        let (client, limit) = (self.options.client()?, usize::from(self.limit));
+        let mut response = client.send(&Request::get(self.path(limit, self.cursor.as_deref()))).await?;
+        let Ok(mut all) = response.json::<Page>() else { return Ok(response) };
+        while all.jobs.len() < limit
+            && let Some(cursor) = &all.next_cursor
+        {
+            let next: Page =
+                client.send(&Request::get(self.path(limit - all.jobs.len(), Some(cursor)))).await?.json()?;
+            all.jobs.extend(next.jobs);
+            all.next_cursor = next.next_cursor;
+            response.body = serde_json::to_vec(&all).map_err(|error| Failure::unexpected_response(&error))?.into();
+        }
+        Ok(response)
+    }
+
+    fn path(&self, limit: usize, cursor: Option<&str>) -> String {
         let mut query = Query::new();
-        query.append_pair("limit", &self.limit.to_string());
+        query.append_pair("limit", &limit.to_string());
         self.filter.append(&mut query);
-        if let Some(cursor) = &self.cursor {
+        if let Some(cursor) = cursor {
             query.append_pair("cursor", cursor);
         }
         query.path("/v1/jobs")

@@ -136,6 +136,11 @@ impl Queue {
         Some((*key, requires.clone()))
     }
 
+    /// Returns whether a queued job has these requirements.
+    pub(super) fn has_class(&self, requires: &Requires) -> bool {
+        self.classes.contains_key(requires)
+    }
+
     /// Returns the jobs of all matching resource classes that can start one.
     pub(super) fn jobs_matching(&self, matches: &impl Fn(&Requires) -> bool) -> impl Iterator<Item = JobId> {
         let classes = self.heads.values().filter(move |requires| matches(requires));

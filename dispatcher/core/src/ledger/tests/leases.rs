@@ -318,3 +318,30 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn queues_whose_jobs_nobody_takes_are_not_visited_and_change_no_order() {
+    let leased = |blocked: u128| {
+        let mut fixture = Fixture::new(1);
+        let requires = Requires { labels: [("gpu".into(), "yes".into())].into(), ..Requires::default() };
+        let options = JobOptions { requires, ..JobOptions::default() };
+        fixture.apply_all((0..blocked).map(|id| external(&format!("a{id}"), 50, 100 + id, options.clone())).collect());
+        fixture.apply_all(
+            (0..9).map(|id| external(["x", "y", "z"][id as usize / 3], 50, id + 1, JobOptions::default())).collect(),
+        );
+        let (ask, mut visited) = (asks(8, &[]), 0);
+        fixture.ledger.serve_queues(
+            &[],
+            |_, requires| ask.takes(requires),
+            |_, _| {
+                visited += 1;
+                Some(false)
+            },
+        );
+        assert!(visited < 20, "{visited}");
+        assert_eq!(fixture.ledger.count_leasable(&ask, 100), 9);
+        let Outcome::Leased(leases) = fixture.apply(Record::Lease(Box::new(ask))) else { panic!("no leases") };
+        leases.into_iter().map(|(job, _)| job.0).collect::<Vec<_>>()
+    };
+    assert_eq!([leased(0), leased(1_000)], [[1, 4, 7, 2, 5, 8, 3, 6]; 2]);
+}
