@@ -1,0 +1,319 @@
+//! The payload of a copy job.
+
+use crate::bandwidth::Timetable;
+use crate::connection::{self, Connection, Service};
+use crate::filter::{Filter, Moment};
+use crate::json::{Field, Invalid, Parsed};
+use crate::path;
+use relais_protocol::size::parse_bytes;
+use serde_json::Value;
+
+/// What a copy job does.
+#[derive(Clone, Debug)]
+pub struct CopySpec {
+    /// The source.
+    pub from: End,
+    /// Which files of the source count.
+    pub filter: Filter,
+    /// The target.
+    pub to: End,
+    /// What happens to the files.
+    pub mode: Mode,
+    /// What happens if the target has a file already.
+    pub existing: Existing,
+    /// How each copied file is verified.
+    pub verify: Verify,
+    /// Where files go in the target.
+    pub layout: Layout,
+    /// Which problems don't fail the job.
+    pub skip: Skip,
+    /// The guard of `sync`.
+    pub delete: Delete,
+    /// What the copy may use.
+    pub limits: Limits,
+    shards: u32,
+    /// Whether the job only reports what it would do.
+    pub dry_run: bool,
+}
+
+/// A source or a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    /// A path in a connection.
+    Connection {
+        /// The name of the connection.
+        name: String,
+        /// The path below its root.
+        path: String,
+    },
+    /// An absolute path on the node.
+    Local(String),
+    /// A file on a web server.
+    Url(String),
+}
+
+/// The field `mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Copies files.
+    Copy,
+    /// Also deletes the files that only the target has.
+    Sync,
+    /// Also deletes each file from the source.
+    Move,
+    /// Compares, and changes nothing.
+    Check,
+}
+
+/// The field `existing`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    /// Replaces a file that differs.
+    Update,
+    /// Keeps the file.
+    Skip,
+    /// Always replaces the file.
+    Overwrite,
+    /// Keeps the file, and fails if it differs.
+    Refuse,
+}
+
+/// The field `verify`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verify {
+    /// Uses the store's checksums, and reads back where it has none.
+    Checksum,
+    /// Always reads back.
+    ReadBack,
+    /// Compares only the size.
+    Size,
+}
+
+/// The field `layout`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Keeps the folders.
+    Keep,
+    /// Puts all files into one folder.
+    Flatten,
+}
+
+/// The field `skip`.
+#[derive(Clone, Debug)]
+pub struct Skip {
+    /// The problems for which a file is skipped.
+    pub when: Vec<SkipReason>,
+    /// The most files that a shard may skip.
+    pub max: Option<u32>,
+}
+
+/// A problem with one file of the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SkipReason {
+    /// It is gone.
+    Missing,
+    /// It may not be read.
+    Forbidden,
+    /// It keeps changing.
+    Changed,
+    /// Its name is unsafe, or the target can't store it.
+    BadName,
+}
+
+/// The field `delete`.
+#[derive(Clone, Debug)]
+pub struct Delete {
+    /// The most files that may be deleted.
+    pub max: DeleteMax,
+    /// The folder below the target that receives deleted files.
+    pub keep_in: Option<String>,
+    /// Whether a source without files may empty the target.
+    pub allow_empty_source: bool,
+}
+
+/// The field `delete.max`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum DeleteMax {
+    /// A number of files.
+    Files(u64),
+    /// A share of the target's files.
+    Percent(f64),
+}
+
+/// The field `limits`.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// How many files a shard copies at a time.
+    pub files: u32,
+    /// The bandwidth of all shards together.
+    pub bandwidth: Timetable,
+    /// The memory of a shard, in bytes.
+    pub memory: u64,
+}
+
+impl End {
+    /// Returns the name of the connection, if the end has one.
+    #[must_use]
+    pub fn connection(&self) -> Option<&str> {
+        match self {
+            Self::Connection { name, .. } => Some(name),
+            Self::Local(_) | Self::Url(_) => None,
+        }
+    }
+
+    fn parse(field: &Field, known: &[&str]) -> Parsed<Self> {
+        if let Some(name) = ["query", "table", "format"].into_iter().find(|name| field.has(name)) {
+            return Err(field.get(name).invalid("copy jobs don't support tables; export the table to a file first"));
+        }
+        field.only(known)?;
+        if let Some(url) = field.optional("url", |f| f.parsed(path::url))? {
+            if field.has("connection") || field.has("path") {
+                return Err(field.get("url").invalid("`url` excludes `connection` and `path`; remove it or them"));
+            }
+            return Ok(Self::Url(url));
+        }
+        let Some(name) = field.optional("connection", connection::name)? else {
+            return field.required("path", |f| f.parsed(path::absolute)).map(Self::Local);
+        };
+        Ok(Self::Connection { name, path: field.optional("path", |f| f.parsed(path::relative))?.unwrap_or_default() })
+    }
+}
+
+impl CopySpec {
+    /// Parses the payload of a job.
+    ///
+    /// # Errors
+    /// If a field is unknown, missing or wrong, or fields contradict each other.
+    pub fn parse(value: &Value) -> Result<Self, Invalid> {
+        let root = Field::root(value);
+        root.only(&[
+            "from", "to", "mode", "existing", "verify", "layout", "skip", "delete", "limits", "shards", "dry_run",
+        ])?;
+        let modes = [("copy", Mode::Copy), ("sync", Mode::Sync), ("move", Mode::Move), ("check", Mode::Check)];
+        let policies = [
+            ("update", Existing::Update),
+            ("skip", Existing::Skip),
+            ("overwrite", Existing::Overwrite),
+            ("refuse", Existing::Refuse),
+        ];
+        let checks = [("checksum", Verify::Checksum), ("read_back", Verify::ReadBack), ("size", Verify::Size)];
+        let spec = Self {
+            from: root.required("from", |f| {
+                End::parse(f, &["connection", "path", "url", "include", "exclude", "modified"])
+            })?,
+            filter: Filter::parse(&root.get("from"))?,
+            to: root.required("to", |f| End::parse(f, &["connection", "path"]))?,
+            mode: root.get("mode").choice_or_first(&modes)?,
+            existing: root.get("existing").choice_or_first(&policies)?,
+            verify: root.get("verify").choice_or_first(&checks)?,
+            layout: root.get("layout").choice_or_first(&[("keep", Layout::Keep), ("flatten", Layout::Flatten)])?,
+            skip: skip(&root.get("skip"))?,
+            delete: delete(&root.get("delete"))?,
+            limits: limits(&root.get("limits"))?,
+            shards: root.optional("shards", |f| f.number(1..=256))?.unwrap_or(1),
+            dry_run: root.optional("dry_run", Field::flag)?.unwrap_or(false),
+        };
+        if root.has("delete") && spec.mode != Mode::Sync {
+            return Err(Invalid::new(
+                "/delete",
+                "`delete` applies only to the mode sync; remove it or change the mode",
+            ));
+        }
+        if spec.layout == Layout::Flatten && spec.mode == Mode::Sync {
+            return Err(Invalid::new(
+                "/layout",
+                "the mode sync keeps the folders; remove `layout` or use the mode copy",
+            ));
+        }
+        spec.check_connections(None, None)?;
+        Ok(spec)
+    }
+
+    /// Checks that the connections of the two ends can do what the copy asks for.
+    ///
+    /// # Errors
+    /// If the copy would write, list or delete on a web server.
+    pub fn check_connections(&self, from: Option<&Connection>, to: Option<&Connection>) -> Result<(), Invalid> {
+        let is_http = |end: Option<&Connection>| end.is_some_and(|end| matches!(end.service, Service::Http(_)));
+        if is_http(to) {
+            return Err(Invalid::new("/to/connection", "an http connection is read-only; choose another target"));
+        }
+        if (is_http(from) || matches!(self.from, End::Url(_))) && matches!(self.mode, Mode::Sync | Mode::Move) {
+            return Err(Invalid::new("/mode", "a web server can't list or delete files; use the mode copy or check"));
+        }
+        Ok(())
+    }
+
+    /// Returns the names of the connections that the copy uses, each once.
+    #[must_use]
+    pub fn connections(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = self.from.connection().into_iter().chain(self.to.connection()).collect();
+        names.dedup();
+        names
+    }
+
+    /// Returns over how many jobs the files are spread.
+    #[must_use]
+    pub fn shards(&self) -> u32 {
+        self.shards
+    }
+
+    /// Returns the memory limit of each shard, in bytes.
+    #[must_use]
+    pub fn memory(&self) -> u64 {
+        self.limits.memory
+    }
+
+    /// Returns whether the copy needs the time of its last success.
+    #[must_use]
+    pub fn is_incremental(&self) -> bool {
+        self.filter.since == Some(Moment::LastSuccess)
+    }
+}
+
+fn skip(field: &Field) -> Parsed<Skip> {
+    field.only(&["when", "max"])?;
+    let reasons = [
+        ("missing", SkipReason::Missing),
+        ("forbidden", SkipReason::Forbidden),
+        ("changed", SkipReason::Changed),
+        ("bad_name", SkipReason::BadName),
+    ];
+    Ok(Skip {
+        when: field.optional("when", |f| f.list(|f| f.choice(&reasons)))?.unwrap_or_default(),
+        max: field.optional("max", |f| f.number(0..=u32::MAX))?,
+    })
+}
+
+fn delete(field: &Field) -> Parsed<Delete> {
+    field.only(&["max", "keep_in", "allow_empty_source"])?;
+    let max = |text: &str| {
+        let max = match text.strip_suffix('%') {
+            Some(share) => share.trim().parse().ok().filter(|n| (0.0..=100.0).contains(n)).map(DeleteMax::Percent),
+            None => text.parse().ok().map(DeleteMax::Files),
+        };
+        max.ok_or_else(|| format!("{text:?} is not a number or share of files; write it like 100 or \"5%\""))
+    };
+    let folder = |text: &str| match text.split('/').next() {
+        Some(first) if !first.is_empty() && !first.contains('{') => path::relative(text),
+        _ => Err("the path must begin with a fixed folder below the target; write it like .trash/{date}".to_owned()),
+    };
+    Ok(Delete {
+        max: field.optional("max", |f| f.parsed(max))?.unwrap_or(DeleteMax::Percent(50.0)),
+        keep_in: field.optional("keep_in", |f| f.parsed(folder))?,
+        allow_empty_source: field.optional("allow_empty_source", Field::flag)?.unwrap_or(false),
+    })
+}
+
+fn limits(field: &Field) -> Parsed<Limits> {
+    field.only(&["files", "bandwidth", "time_zone", "memory"])?;
+    let memory = |text: &str| match parse_bytes(text).map_err(|problem| format!("{text:?} {problem}"))? {
+        bytes if (96 << 20..=64 << 30).contains(&bytes) => Ok(bytes),
+        _ => Err("the memory limit is out of range; give 96MiB to 64GiB".to_owned()),
+    };
+    Ok(Limits {
+        files: field.optional("files", |f| f.number(1..=64))?.unwrap_or(16),
+        bandwidth: Timetable::parse(field)?,
+        memory: field.optional("memory", |f| f.parsed(memory))?.unwrap_or(192 << 20),
+    })
+}

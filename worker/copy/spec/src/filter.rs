@@ -1,0 +1,86 @@
+//! Which files a copy takes: patterns for their names, and a window for their times.
+
+use crate::json::{Field, Parsed};
+use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
+use relais_protocol::time::{UnixMs, parse_duration_ms};
+
+/// The fields `include`, `exclude` and `modified` of a source.
+#[derive(Clone, Debug)]
+pub struct Filter {
+    include: GlobSet,
+    exclude: GlobSet,
+    /// The copy takes files that were modified at or after this moment.
+    pub since: Option<Moment>,
+    /// The copy takes files that were modified before this moment.
+    pub until: Option<Moment>,
+}
+
+/// One end of the window `modified`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// A fixed time.
+    At(UnixMs),
+    /// So many milliseconds before the job was submitted.
+    Ago(u64),
+    /// The last successful run of the schedule.
+    LastSuccess,
+}
+
+impl Filter {
+    pub(crate) fn parse(from: &Field) -> Parsed<Self> {
+        let modified = from.get("modified");
+        modified.only(&["since", "until"])?;
+        let since = modified.optional("since", |f| f.parsed(moment))?;
+        let until = modified.optional("until", |f| f.parsed(moment))?;
+        let is_wrong = match (since, until) {
+            (Some(Moment::At(since)), Some(Moment::At(until))) => since >= until,
+            (Some(Moment::Ago(since)), Some(Moment::Ago(until))) => since <= until,
+            _ => until == Some(Moment::LastSuccess),
+        };
+        if is_wrong {
+            return Err(modified.get("until").invalid("the window can't end here; give a time or age after `since`"));
+        }
+        let set = |name| from.optional(name, patterns).map(Option::unwrap_or_default);
+        Ok(Self { include: set("include")?, exclude: set("exclude")?, since, until })
+    }
+
+    /// Returns whether the patterns take the file with this path below the source's folder.
+    #[must_use]
+    pub fn takes(&self, name: &str) -> bool {
+        (self.include.is_empty() || self.include.is_match(name)) && !self.exclude.is_match(name)
+    }
+
+    /// Returns whether the patterns exclude a folder with all that is in it.
+    #[must_use]
+    pub fn excludes_folder(&self, name: &str) -> bool {
+        self.exclude.is_match(format!("{name}/"))
+    }
+}
+
+fn moment(text: &str) -> Result<Moment, String> {
+    if text == "last_success" {
+        return Ok(Moment::LastSuccess);
+    }
+    let moment = parse_duration_ms(text).map(Moment::Ago).or_else(|_| UnixMs::parse_rfc3339(text).map(Moment::At));
+    moment.map_err(|problem| format!("{problem}; an age such as 24h and last_success work, too"))
+}
+
+/// As in `.gitignore`, a pattern without an inner slash matches at any depth, and a folder stands for its content.
+fn patterns(field: &Field) -> Parsed<GlobSet> {
+    let globs = |text: &str| {
+        let core = text.trim_matches('/');
+        if core.is_empty() || text.len() > 1_000 || text.matches('{').count() > 20 {
+            return Err("the pattern is empty or too long; write it like **/*.csv".to_owned());
+        }
+        let start = if text.trim_end_matches('/').contains('/') { "" } else { "**/" };
+        let ends: &[&str] = if text.ends_with('/') { &["/**"] } else { &["", "/**"] };
+        let glob = |end| GlobBuilder::new(&format!("{start}{core}{end}")).literal_separator(true).build();
+        let globs: Result<Vec<_>, _> = ends.iter().map(glob).collect();
+        globs.map_err(|error| format!("{text:?} is not a pattern ({}); write it like **/*.csv", error.kind()))
+    };
+    let mut set = GlobSetBuilder::new();
+    for glob in field.list(|f| f.parsed(globs))?.into_iter().flatten() {
+        set.add(glob);
+    }
+    set.build().map_err(|_| field.invalid("the patterns are too complex; use fewer or shorter ones"))
+}

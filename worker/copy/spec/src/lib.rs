@@ -1,0 +1,19 @@
+//! Connections and payloads of copy jobs. The API validates them with this crate, and the engine reads them with it.
+
+mod bandwidth;
+mod connection;
+mod copy;
+mod filter;
+mod json;
+mod path;
+mod task;
+#[cfg(test)]
+mod tests;
+
+pub use bandwidth::Timetable;
+pub use connection::{Azure, Connection, Http, KeyId, S3, Secret, Service, Sftp};
+pub use copy::{CopySpec, Delete, DeleteMax, End, Existing, Layout, Limits, Mode, Skip, SkipReason, Verify};
+pub use filter::{Filter, Moment};
+pub use json::Invalid;
+pub use path::{check_name, expand};
+pub use task::{CopyTask, Secrets, Task, TestTask};

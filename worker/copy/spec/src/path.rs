@@ -1,0 +1,69 @@
+//! Paths, URLs and the placeholders in them.
+
+use relais_protocol::time::UnixMs;
+
+/// Checks that a relative path stays below its folder and is safe to print.
+///
+/// # Errors
+/// Returns what is wrong with it, as the rest of a sentence that begins with "the name".
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    // A backslash separates folders on Windows servers and in Azure.
+    if name.split('/').any(|part| part.is_empty() || part == ".") || name.split(['/', '\\']).any(|part| part == "..") {
+        Err("has a part that is empty, `.` or `..`")
+    } else if name.contains(char::is_control) {
+        Err("has a control character")
+    } else if name.contains(char::REPLACEMENT_CHARACTER) {
+        Err("is not valid UTF-8")
+    } else if name.len() > 4_000 {
+        Err("is longer than 4000 bytes")
+    } else {
+        Ok(())
+    }
+}
+
+/// Replaces `{date}`, `{year}`, `{month}`, `{day}` and `{time}` with the values of `time` in UTC.
+#[must_use]
+pub fn expand(path: &str, time: UnixMs) -> String {
+    let text = time.rfc3339().replace(':', "");
+    [("{date}", 0..10), ("{year}", 0..4), ("{month}", 5..7), ("{day}", 8..10), ("{time}", 11..17)]
+        .into_iter()
+        .fold(path.to_owned(), |path, (name, range)| path.replace(name, text.get(range).unwrap_or_default()))
+}
+
+/// Parses a path below a root. It drops a slash at the start, and keeps one at the end.
+pub(crate) fn relative(text: &str) -> Result<String, String> {
+    let path = text.strip_prefix('/').unwrap_or(text);
+    if !path.is_empty() {
+        check_name(path.strip_suffix('/').unwrap_or(path))
+            .map_err(|problem| format!("the path {problem}; write it like folder/file"))?;
+    }
+    Ok(path.to_owned())
+}
+
+pub(crate) fn absolute(text: &str) -> Result<String, String> {
+    if !text.starts_with('/') {
+        return Err("the path is not absolute; begin it with /".to_owned());
+    }
+    Ok(format!("/{}", relative(text)?))
+}
+
+pub(crate) fn url(text: &str) -> Result<String, String> {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
+    let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    if host.contains('@') {
+        return Err("the URL contains credentials; keep them in a secret that a connection names".to_owned());
+    }
+    let is_host = !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || "-._:[]".contains(c));
+    if !is_host || text.contains(char::is_control) {
+        return Err("this is not an HTTP URL; write it like https://example.org/path".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+/// Parses a URL that paths are appended to. It drops a slash at the end.
+pub(crate) fn endpoint(text: &str) -> Result<String, String> {
+    if text.contains(['?', '#']) {
+        return Err("an endpoint has no query; remove the part from `?` or `#` on".to_owned());
+    }
+    url(text.trim_end_matches('/'))
+}

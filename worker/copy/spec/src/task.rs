@@ -1,0 +1,51 @@
+//! The input of the engine. It holds the values of secrets, so its types don't implement `Debug`.
+
+use relais_protocol::time::UnixMs;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The values of secrets by their names.
+pub type Secrets = BTreeMap<String, String>;
+
+/// What the engine reads from its standard input, as JSON.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Task {
+    /// Runs one attempt of a copy.
+    Copy(CopyTask),
+    /// Tests whether this node can read a connection.
+    Test(TestTask),
+}
+
+/// One attempt of one shard of a copy.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct CopyTask {
+    /// The payload of the job.
+    pub payload: Value,
+    /// The connections that the payload names.
+    pub connections: BTreeMap<String, Value>,
+    /// The secrets that the connections name.
+    pub secrets: Secrets,
+    /// The id of the job.
+    pub job_id: String,
+    /// The fencing token of the attempt.
+    pub fence: u64,
+    /// The number of this shard, from 0.
+    pub shard_index: u32,
+    /// The number of shards; 1 if the copy is not spread.
+    pub shard_count: u32,
+    /// When the job was submitted. It must be the same for all shards and attempts.
+    pub submitted_at: UnixMs,
+    /// When the last successful run was submitted. Its end would miss the files that changed while it ran.
+    pub last_success: Option<UnixMs>,
+}
+
+/// The test of a connection.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct TestTask {
+    /// The connection.
+    pub connection: Value,
+    /// The secrets that it names.
+    pub secrets: Secrets,
+}

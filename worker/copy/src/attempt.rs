@@ -1,0 +1,58 @@
+//! One attempt of a copy: it runs the job, reports while it runs, and cleans up after it.
+
+use crate::checkpoint::Checkpoint;
+use crate::ends::Ends;
+use crate::error::{Error, Kind, Result};
+use crate::host;
+use crate::job::Job;
+use crate::report::Report;
+use crate::transfer::{Buffers, Transfer};
+use relais_copy_spec::{CopySpec, CopyTask};
+use std::cell::RefCell;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) async fn run(task: CopyTask) -> Result<()> {
+    let mut cancel = signal(SignalKind::terminate())?;
+    let spec = CopySpec::parse(&task.payload)?;
+    if task.shard_index >= task.shard_count {
+        return Err(Kind::Fatal.because("the shard's index is not below the number of shards; submit the copy again"));
+    }
+    let checkpoint = Checkpoint::load();
+    let ends = Ends::open(&task, &spec, checkpoint.resumes()).await?;
+    let (checkpoint, report) = (&RefCell::new(checkpoint), &RefCell::new(Report::default()));
+    let transfer = Transfer {
+        source: &*ends.source,
+        reading: &ends.reading,
+        target: &*ends.target,
+        writing: &ends.writing,
+        verify: spec.verify,
+        buffers: &Buffers::within(spec.memory()),
+        report,
+        checkpoint,
+    };
+    let job = Job::new(&task, &spec, &ends, transfer);
+    let tell = || {
+        checkpoint.borrow_mut().save();
+        report.borrow_mut().show_progress(ends.meter.passed());
+    };
+    let keep_telling = async {
+        loop {
+            tell();
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        _ = cancel.recv() => Err(Kind::Cancelled.because("the copy was stopped; run it again to copy the rest")),
+        never = keep_telling => never,
+        result = job.run() => result,
+    };
+    if job.writes() {
+        ends.target.sweep(result.as_ref().is_err_and(|error| error.kind == Kind::Failed)).await;
+    }
+    tell();
+    result.and(host::write(host::RESULT, &report.borrow().result(spec.dry_run)).map_err(Error::scratch))
+}

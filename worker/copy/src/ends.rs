@@ -1,0 +1,164 @@
+//! Opens the source and the target of a task.
+
+use crate::error::{Error, Kind, Result};
+use crate::store::azure::Container;
+use crate::store::folders::Folders;
+use crate::store::http::Site;
+use crate::store::local::Local;
+use crate::store::s3::Bucket;
+use crate::store::sftp::Remote;
+use crate::store::{Settings, Source, Store, as_folder, short_hash, split};
+use crate::throttle::Throttle;
+use percent_encoding::percent_decode_str;
+use relais_copy_spec::{self as spec, Connection, CopySpec, CopyTask, Http, Service, TestTask, Verify, expand};
+use relais_protocol::time::UnixMs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TEST_TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(crate) struct Ends {
+    pub(crate) source: Arc<dyn Source>,
+    /// The source again, unless it is a web server.
+    pub(crate) source_store: Option<Arc<dyn Store>>,
+    pub(crate) source_path: String,
+    /// The name that the source has in a target folder, if it is one file.
+    pub(crate) file_name: String,
+    pub(crate) reading: Arc<Throttle>,
+    pub(crate) target: Arc<dyn Store>,
+    pub(crate) target_path: String,
+    pub(crate) writing: Arc<Throttle>,
+    /// The one of the two throttles that shows the progress best.
+    pub(crate) meter: Arc<Throttle>,
+}
+
+/// An end before it is opened.
+struct Place {
+    connection: Option<(String, Connection)>,
+    service: Service,
+    path: String,
+}
+
+impl Place {
+    fn of(end: &spec::End, task: &CopyTask) -> Result<Self> {
+        Ok(match end {
+            spec::End::Connection { name, path } => {
+                let missing =
+                    || Kind::Fatal.because(format!("there is no connection {name}; run `relais connections set`"));
+                let connection = Connection::parse(task.connections.get(name).ok_or_else(missing)?)?;
+                let (service, path) = (connection.service.clone(), expand(path, task.submitted_at));
+                Self { connection: Some((name.clone(), connection)), service, path }
+            }
+            spec::End::Local(path) => {
+                let path = without_links(&expand(path, task.submitted_at)).trim_start_matches('/').to_owned();
+                Self { connection: None, service: Service::File("/".to_owned()), path }
+            }
+            spec::End::Url(url) => {
+                let http = Http { endpoint: expand(url, task.submitted_at), login: None, token: None };
+                Self { connection: None, service: Service::Http(http), path: String::new() }
+            }
+        })
+    }
+
+    fn connection(&self) -> Option<&Connection> {
+        self.connection.as_ref().map(|(_, connection)| connection)
+    }
+
+    fn is_local(&self) -> bool {
+        matches!(self.service, Service::File(_))
+    }
+}
+
+/// Resolves the symbolic links in the part of a plain path that exists. The user has named those.
+fn without_links(path: &str) -> String {
+    let resolve = |above: &Path| {
+        Some(format!(
+            "{}/{}",
+            above.canonicalize().ok()?.to_str()?,
+            Path::new(path).strip_prefix(above).ok()?.to_str()?
+        ))
+    };
+    let resolved = Path::new(path).ancestors().find_map(resolve).unwrap_or_else(|| path.to_owned());
+    if path.ends_with('/') { as_folder(&resolved) } else { resolved.trim_end_matches('/').to_owned() }
+}
+
+impl Ends {
+    pub(crate) async fn open(task: &CopyTask, spec: &CopySpec, resumes: Option<UnixMs>) -> Result<Self> {
+        let (from, to) = (Place::of(&spec.from, task)?, Place::of(&spec.to, task)?);
+        spec.check_connections(from.connection(), to.connection())?;
+        let settings = |place: &Place| Settings {
+            secrets: task.secrets.clone(),
+            timeout: place.connection().map_or(Connection::TIMEOUT, |connection| connection.timeout),
+            verify: spec.verify,
+            owner: short_hash(&format!("{} {}", task.job_id, task.shard_index)),
+            fence: task.fence,
+            resumes,
+        };
+        let throttle = |place: &Place, has_job_limit: bool| {
+            let connection = place.connection.clone().map(|(name, connection)| (name, connection.bandwidth));
+            Arc::new(Throttle::new(
+                connection,
+                has_job_limit.then(|| (spec.limits.bandwidth.clone(), task.shard_count)),
+            ))
+        };
+        // The limit of the job holds where the network is.
+        let (reading, writing) = (throttle(&from, !from.is_local()), throttle(&to, !to.is_local() || from.is_local()));
+        let meter = if to.is_local() && !from.is_local() { reading.clone() } else { writing.clone() };
+        let (source, source_store) = open(&from.service, settings(&from), &reading).await.map_err(Error::of_source)?;
+        let (_, target) = open(&to.service, settings(&to), &writing).await.map_err(Error::of_target)?;
+        let file_name = match (&spec.from, &from.service) {
+            (spec::End::Local(path), _) => expand(split(path).1, task.submitted_at),
+            (_, Service::Http(http)) if from.path.is_empty() => {
+                let path = http.endpoint.split(['?', '#']).next().unwrap_or_default();
+                split(&percent_decode_str(path).decode_utf8_lossy()).1.to_owned()
+            }
+            _ => split(&from.path).1.to_owned(),
+        };
+        let target = target.expect("a web server was refused as the target");
+        Ok(Self {
+            source,
+            source_store,
+            source_path: from.path,
+            file_name,
+            reading,
+            target,
+            target_path: to.path,
+            writing,
+            meter,
+        })
+    }
+}
+
+async fn open(
+    service: &Service,
+    settings: Settings,
+    throttle: &Arc<Throttle>,
+) -> Result<(Arc<dyn Source>, Option<Arc<dyn Store>>)> {
+    let store: Arc<dyn Store> = match service {
+        Service::File(path) => Arc::new(Folders::new(Local::open(path)?, settings)),
+        Service::Sftp(server) => Arc::new(Folders::new(Remote::new(server, settings.clone()), settings)),
+        Service::S3(s3) => Arc::new(Bucket::open(s3, settings).await?),
+        Service::Azure(azure) => Arc::new(Container::open(azure, settings).await?),
+        Service::Http(http) => return Ok((Arc::new(Site::open(http, &settings, throttle.clone()).await?), None)),
+    };
+    Ok((store.clone(), Some(store)))
+}
+
+/// Checks that this node can list the root of a connection. It writes nothing.
+pub(crate) async fn test(task: TestTask) -> Result<()> {
+    let Connection { service, timeout, .. } = Connection::parse(&task.connection)?;
+    let settings = Settings {
+        secrets: task.secrets,
+        timeout,
+        verify: Verify::Size,
+        owner: String::new(),
+        fence: 0,
+        resumes: None,
+    };
+    let (source, _) = open(&service, settings, &Arc::default()).await?;
+    tokio::time::timeout(TEST_TIMEOUT, source.check("")).await.map_err(|_| {
+        Kind::Failed
+            .because(format!("the store gave no valid answer in {TEST_TIMEOUT:?}; check its address and the firewalls"))
+    })?
+}

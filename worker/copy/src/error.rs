@@ -1,0 +1,128 @@
+//! Errors, by what can be done about them.
+
+use relais_copy_spec::{Invalid, SkipReason};
+use std::io::{self, ErrorKind};
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Missing,
+    Forbidden,
+    /// The file is not the one that was listed.
+    Changed,
+    BadName,
+    /// Something in the target is in the way.
+    Conflict,
+    /// What was written is wrong or gone. The file starts again.
+    Damaged,
+    /// The request is repeated.
+    Transient,
+    /// No connection could be made.
+    Unreachable,
+    Full,
+    /// The attempt ends, but another one may succeed.
+    Failed,
+    /// No attempt can succeed.
+    Fatal,
+    Cancelled,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Error {
+    pub(crate) kind: Kind,
+    /// The cause and the next step.
+    pub(crate) message: String,
+}
+
+impl Kind {
+    pub(crate) fn because(self, message: impl Into<String>) -> Error {
+        Error { kind: self, message: message.into() }
+    }
+
+    pub(crate) fn skip_reason(self) -> Option<(SkipReason, &'static str)> {
+        match self {
+            Self::Missing => Some((SkipReason::Missing, "missing")),
+            Self::Forbidden => Some((SkipReason::Forbidden, "forbidden")),
+            Self::Changed => Some((SkipReason::Changed, "changed")),
+            Self::BadName => Some((SkipReason::BadName, "bad_name")),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn retry_can_help(self) -> bool {
+        !matches!(self, Self::Forbidden | Self::BadName | Self::Conflict | Self::Fatal)
+    }
+}
+
+impl Error {
+    pub(crate) fn changed() -> Self {
+        Kind::Changed.because("the file changed while it was read; copy it when nothing writes to it")
+    }
+
+    pub(crate) fn damaged() -> Self {
+        Kind::Damaged.because("the target holds other bytes than were sent; check its disk and the network")
+    }
+
+    pub(crate) fn not_a_folder(name: &str) -> Self {
+        Kind::Conflict
+            .because(format!("{name:?} is a file or a symbolic link, not a folder; remove it or use another path"))
+    }
+
+    pub(crate) fn about(self, subject: &str) -> Self {
+        self.kind.because(format!("{subject}: {}", self.message))
+    }
+
+    /// Marks an error as the target's. The `skip` policy must not take it for a problem of the source.
+    pub(crate) fn of_target(self) -> Self {
+        let kind = match self.kind {
+            Kind::Missing | Kind::Changed => Kind::Damaged,
+            Kind::Forbidden => Kind::Fatal,
+            kind => kind,
+        };
+        kind.because(self.message).about("target")
+    }
+
+    pub(crate) fn of_source(self) -> Self {
+        self.about("source")
+    }
+
+    /// Describes an error of a temporary file.
+    pub(crate) fn scratch(error: impl Into<io::Error>) -> Self {
+        Kind::Failed.because(format!("a temporary file failed: {}; check the node's disk", error.into()))
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        let (kind, next) = match error.kind() {
+            ErrorKind::NotFound => (Kind::Missing, "check the path, and that this node sees it"),
+            ErrorKind::PermissionDenied => (Kind::Forbidden, "give the job's user access"),
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (Kind::Full, "free some space and retry the job"),
+            ErrorKind::InvalidFilename => (Kind::BadName, "shorten the name"),
+            ErrorKind::IsADirectory => (Kind::Conflict, "remove the folder or rename the file"),
+            _ => (Kind::Failed, "check the disk or the mount"),
+        };
+        kind.because(format!("{error}; {next}"))
+    }
+}
+
+impl From<rustix::io::Errno> for Error {
+    fn from(error: rustix::io::Errno) -> Self {
+        io::Error::from(error).into()
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(invalid: Invalid) -> Self {
+        Kind::Fatal.because(invalid.to_string())
+    }
+}
+
+/// Turns the error of something missing into `None`.
+pub(crate) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind == Kind::Missing => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,57 @@
+//! The engine of copy jobs. It runs as a child process of the node, like the command of an `exec` job.
+//!
+//! An [`attempt`] opens its two [`ends`], each a [`store`]. The [`plan`] pairs their files, and the [`survey`] checks
+//! it. The [`job`] decides for each file, and a [`transfer`] moves its bytes.
+
+mod attempt;
+mod checkpoint;
+mod ends;
+mod error;
+mod host;
+mod job;
+mod listing;
+mod plan;
+mod report;
+mod store;
+mod survey;
+mod throttle;
+mod transfer;
+
+use error::{Error, Kind, Result};
+use relais_copy_spec::Task;
+use std::process::ExitCode;
+
+const NICE: i32 = 10;
+
+/// Runs the [`Task`] on standard input. Call it outside of any async runtime.
+///
+/// After a failure, the last line of standard error is the message. The exit code is then 1 if a retry can help, and 2
+/// if not.
+#[must_use]
+pub fn main() -> ExitCode {
+    let Err(error) = run() else { return ExitCode::SUCCESS };
+    eprintln!("{}", report::printable(&error.message));
+    ExitCode::from(if error.kind.retry_can_help() { 1 } else { 2 })
+}
+
+fn run() -> Result<()> {
+    // The parser's message could quote a secret.
+    let task = serde_json::from_reader(std::io::stdin().lock())
+        .map_err(|_| Kind::Fatal.because("standard input holds no task; start a copy with `relais copy`"))?;
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    // The node comes first. Threads and `ssh` inherit this.
+    if rustix::process::getpriority_process(None)? < NICE {
+        let _ = rustix::process::setpriority_process(None, NICE);
+    }
+    // Jobs start with 077, which would hide new folders from those who use the files.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let result = match task {
+        Task::Copy(task) => runtime.block_on(Box::pin(attempt::run(task))),
+        Task::Test(task) => runtime
+            .block_on(ends::test(task))
+            .and_then(|()| host::write(host::RESULT, &serde_json::json!({"ok": true})).map_err(Error::scratch)),
+    };
+    runtime.shutdown_background();
+    result
+}

@@ -1,0 +1,171 @@
+//! Lists both ends, and pairs their files in a fixed order.
+
+use crate::ends::Ends;
+use crate::error::{Error, Kind, Result, if_present};
+use crate::listing::{Key, Listing};
+use crate::store::{Entry, Store, Type, Visitor, as_folder, split};
+use relais_copy_spec::{CopySpec, Layout, check_name};
+
+#[derive(Default)]
+pub(crate) struct Plan {
+    sources: Listing,
+    targets: Listing,
+    pub(crate) source_folder: String,
+    pub(crate) target_folder: String,
+    /// Whether the target takes names that differ only by case for the same.
+    pub(crate) ignores_case: bool,
+}
+
+/// A name in the target's folder, and what the two ends have for it.
+pub(crate) struct Pair {
+    pub(crate) key: Key,
+    pub(crate) source: Option<Entry>,
+    pub(crate) target: Option<Entry>,
+    /// Whether an earlier file of the source goes to the same name.
+    pub(crate) collides: bool,
+}
+
+struct Collector<'a> {
+    spec: &'a CopySpec,
+    folder: &'a str,
+    is_source: bool,
+    listing: &'a mut Listing,
+    has_seen_any: bool,
+}
+
+impl Collector<'_> {
+    fn is_trash(&self, name: &str) -> bool {
+        self.spec.delete.keep_in.as_ref().is_some_and(|trash| trash.split('/').next() == name.split('/').next())
+    }
+}
+
+impl Visitor for Collector<'_> {
+    fn enters(&self, folder: &str) -> bool {
+        folder
+            .strip_prefix(self.folder)
+            .is_some_and(|name| !self.is_trash(name) && !self.spec.filter.excludes_folder(name))
+    }
+
+    fn visit(&mut self, entry: Entry) -> Result<()> {
+        self.has_seen_any = true;
+        let Some(name) = entry.name.strip_prefix(self.folder).map(str::to_owned) else { return Ok(()) };
+        let is_flat = self.spec.layout == Layout::Flatten;
+        let is_taken = match entry.kind {
+            _ if is_flat && !self.is_source => true,
+            Type::File => !self.is_trash(&name) && self.spec.filter.takes(&name),
+            _ => self.enters(&entry.name),
+        };
+        // No request can safely name a file of the target that has a bad name, so it is left alone.
+        if is_taken && (self.is_source || check_name(&name).is_ok()) {
+            let flattens = is_flat && self.is_source && entry.kind == Type::File;
+            self.listing.add(if flattens { split(&name).1 } else { &name }, entry)?;
+        }
+        Ok(())
+    }
+}
+
+fn names_folder(path: &str) -> bool {
+    split(path).1.is_empty()
+}
+
+/// Returns the path that the source gets in the target, if it is one file.
+async fn target_of_file(ends: &Ends) -> Result<String> {
+    let path = &ends.target_path;
+    ends.target.check(split(path).0).await?;
+    if !names_folder(path) {
+        if if_present(ends.target.stat(path).await)?.is_none_or(|found| found.kind != Type::Folder) {
+            return Ok(path.clone());
+        }
+        ends.target.check(&as_folder(path)).await?;
+    }
+    check_name(&ends.file_name)
+        .map_err(|_| Kind::Fatal.because("the source has no file name; end the path with one"))?;
+    Ok(as_folder(path) + &ends.file_name)
+}
+
+impl Plan {
+    /// Makes the plan. `may_be_moved` says that another shard or attempt may have moved the whole source already.
+    pub(crate) async fn make(ends: &Ends, spec: &CopySpec, may_be_moved: bool) -> Result<Self> {
+        let path = &ends.source_path;
+        let Some(store) = &ends.source_store else {
+            return Self::of_file(ends, spec, ends.source.stat(path).await.map_err(Error::of_source)?).await;
+        };
+        if !names_folder(path) {
+            match store.stat(path).await {
+                Ok(file) if file.kind == Type::File => return Self::of_file(ends, spec, file).await,
+                Err(error) if error.kind == Kind::Failed => return Err(error.of_source()),
+                Err(error) if error.kind == Kind::Missing && may_be_moved => {
+                    let name = target_of_file(ends).await.map_err(Error::of_target)?;
+                    if ends.target.stat(&name).await.is_ok_and(|found| found.kind == Type::File) {
+                        return Ok(Self::default());
+                    }
+                }
+                // A listing gives the better error, because the answer to HEAD has no body.
+                _ => {}
+            }
+        }
+        Self::of_folder(ends, &**store, spec, may_be_moved).await
+    }
+
+    async fn of_file(ends: &Ends, spec: &CopySpec, file: Entry) -> Result<Self> {
+        let path = target_of_file(ends).await.map_err(Error::of_target)?;
+        if ends.source_store.as_ref().is_some_and(|store| store.address() + &file.name == ends.target.address() + &path)
+        {
+            return Err(overlap());
+        }
+        let (folder, name) = split(&path);
+        let mut plan =
+            Self { source_folder: split(&file.name).0.to_owned(), target_folder: folder.to_owned(), ..Self::default() };
+        if spec.filter.takes(&ends.file_name) {
+            plan.sources.add(name, file)?;
+            if let Some(found) = if_present(ends.target.stat(&path).await).map_err(Error::of_target)? {
+                plan.targets.add(name, found)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn of_folder(ends: &Ends, store: &dyn Store, spec: &CopySpec, may_be_moved: bool) -> Result<Self> {
+        let (source_folder, target_folder) = (as_folder(&ends.source_path), as_folder(&ends.target_path));
+        let (from, to) = (store.address() + &source_folder, ends.target.address() + &target_folder);
+        let inner = to.strip_prefix(&from).or_else(|| from.strip_prefix(&to));
+        if inner.is_some_and(|inner| inner.is_empty() || !spec.filter.excludes_folder(inner.trim_end_matches('/'))) {
+            return Err(overlap());
+        }
+        let (mut sources, mut targets) = (Listing::default(), Listing::default());
+        let collector =
+            |folder, is_source, listing| Collector { spec, folder, is_source, listing, has_seen_any: false };
+        let about_source = |error: Error| error.about(&format!("source {}", from.trim_end_matches('/')));
+        let mut found = collector(&source_folder, true, &mut sources);
+        store.list(&source_folder, &mut found).await.map_err(about_source)?;
+        if !found.has_seen_any && !names_folder(&ends.source_path) && !may_be_moved {
+            // In an object store, a mistyped name looks like an empty folder.
+            store.stat(&ends.source_path).await.map_err(about_source)?;
+        }
+        let listed = ends.target.list(&target_folder, &mut collector(&target_folder, false, &mut targets)).await;
+        if_present(listed).map_err(Error::of_target)?;
+        Ok(Self { sources, targets, source_folder, target_folder, ignores_case: false })
+    }
+
+    pub(crate) fn pairs(&self) -> Result<impl Iterator<Item = Result<Pair>>> {
+        let (mut sources, mut targets) = (self.sources.cursor()?, self.targets.cursor()?);
+        let order = |a: &Key, b: &Key| if self.ignores_case { a.folded.cmp(&b.folded) } else { a.cmp(b) };
+        let mut last: Option<Key> = None;
+        let mut next = move || {
+            let order_of_heads = sources.peek().zip(targets.peek()).map(|(source, target)| order(source, target));
+            let (source_key, source) =
+                if order_of_heads.is_none_or(|order| order.is_le()) { sources.pop()? } else { None }.unzip();
+            let (target_key, target) =
+                if order_of_heads.is_none_or(|order| order.is_ge()) { targets.pop()? } else { None }.unzip();
+            Ok(source_key.or(target_key).map(|key| {
+                let collides = last.replace(key.clone()).is_some_and(|last| order(&last, &key).is_eq());
+                Pair { key, source, target, collides }
+            }))
+        };
+        Ok(std::iter::from_fn(move || next().transpose()))
+    }
+}
+
+pub(crate) fn overlap() -> Error {
+    Kind::Fatal.because("the source and the target overlap; choose another target, or exclude the inner folder")
+}

@@ -1,0 +1,232 @@
+//! Azure Blob Storage. A large file is a list of blocks whose ids name the job and the version of the source.
+//!
+//! Azure has no request that removes uncommitted blocks. It drops them with the next commit, or after a week.
+
+use super::web::{self, Auth, Request, Web, header, http_time, unquoted};
+use super::{Entry, PART, Proof, Settings, Source, Store, Type, Upload, Visitor, as_folder};
+use crate::error::{Error, Kind, Result, if_present};
+use crate::throttle::Throttle;
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http::Method;
+use object_store::azure::{AzureAccessKey, AzureCredential, split_sas};
+use relais_copy_spec::{Azure, Verify};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The metadata that names the version of the source.
+const STAMP: &str = "x-ms-meta-relaissource";
+const BLOCKS_MAX: u64 = 50_000;
+
+pub(crate) struct Container {
+    web: Web,
+    url: String,
+    root: String,
+    owner: String,
+    /// Azure refuses a blob or block that does not match its MD5.
+    proof: Proof,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Page {
+    blobs: Blobs,
+    #[serde(default)]
+    next_marker: String,
+}
+
+#[derive(Deserialize)]
+struct Blobs {
+    #[serde(default, rename = "Blob")]
+    all: Vec<Blob>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Blob {
+    name: String,
+    properties: Properties,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Properties {
+    #[serde(rename = "Content-Length")]
+    size: u64,
+    #[serde(rename = "Last-Modified")]
+    modified: String,
+    etag: String,
+    #[serde(default)]
+    resource_type: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct BlockList {
+    uncommitted_blocks: Blocks,
+}
+
+#[derive(Default, Deserialize)]
+struct Blocks {
+    #[serde(default, rename = "Block")]
+    all: Vec<Block>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Block {
+    name: String,
+}
+
+impl Container {
+    pub(crate) async fn open(azure: &Azure, settings: Settings) -> Result<Self> {
+        let wrong =
+            |field| Kind::Fatal.because(format!("the secret of `{field}` is malformed; copy it from Azure again"));
+        let credential = match (&azure.access_key, &azure.sas_token) {
+            (Some(key), _) => Some(AzureCredential::AccessKey(
+                AzureAccessKey::try_new(&settings.token(key)?).map_err(|_| wrong("access_key"))?,
+            )),
+            (_, Some(sas)) => {
+                Some(AzureCredential::SASToken(split_sas(&settings.token(sas)?).map_err(|_| wrong("sas_token"))?))
+            }
+            _ => None,
+        };
+        Ok(Self {
+            web: Web::new(Auth::Azure(credential, azure.account.clone()), &settings).await?,
+            url: azure.url.clone(),
+            root: as_folder(&azure.path),
+            proof: if settings.verify == Verify::Size { Proof::Size } else { Proof::Md5 },
+            owner: settings.owner,
+        })
+    }
+
+    fn request(&self, method: Method, key: &str) -> Request {
+        Request::new(method, &self.url, key).header("x-ms-version", "2023-11-03")
+    }
+
+    fn blob(&self, method: Method, name: &str) -> Request {
+        self.request(method, &format!("{}{name}", self.root))
+    }
+
+    async fn page(&self, folder: &str, marker: &str, size: &str) -> Result<Page> {
+        let request = self.request(Method::GET, "").query("restype", "container").query("comp", "list");
+        let request = request.query_if_set("prefix", &format!("{}{folder}", self.root));
+        self.web.xml(request.query_if_set("marker", marker).query("maxresults", size)).await
+    }
+}
+
+#[async_trait]
+impl Source for Container {
+    async fn check(&self, folder: &str) -> Result<()> {
+        self.page(folder, "", "1").await.map(drop)
+    }
+
+    async fn stat(&self, name: &str) -> Result<Entry> {
+        let headers = self.web.send(self.blob(Method::HEAD, name)).await?;
+        let kind = if header(&headers, "x-ms-meta-hdi_isfolder") == "true" { Type::Folder } else { Type::File };
+        Ok(Entry { kind, ..web::entry(name, &headers) })
+    }
+
+    async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
+        self.web.read(self.blob(Method::GET, &file.name), file, range, throttle).await
+    }
+}
+
+#[async_trait]
+impl Store for Container {
+    fn address(&self) -> String {
+        format!("{}/{}", self.url, self.root)
+    }
+
+    fn check_name(&self, name: &str) -> std::result::Result<(), &'static str> {
+        if self.root.chars().chain(name.chars()).count() > 1_024 {
+            Err("is longer than the 1024 characters that Azure allows")
+        } else if name.contains('\\') || name.split('/').any(|part| part.ends_with('.')) {
+            Err("has a backslash or ends with a dot, which Azure would change")
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
+        let mut marker = String::new();
+        loop {
+            let page = self.page(folder, &marker, "1000").await?;
+            for Blob { name, properties: Properties { size, modified, etag, resource_type } } in page.blobs.all {
+                let is_folder = resource_type == "directory" || (size == 0 && name.ends_with('/'));
+                if !is_folder && let Some(name) = name.strip_prefix(&self.root) {
+                    let (modified, tag) = (http_time(&modified), unquoted(&etag));
+                    visitor.visit(Entry { name: name.to_owned(), size, modified, tag, ..Entry::default() })?;
+                }
+            }
+            if page.next_marker.is_empty() {
+                return Ok(());
+            }
+            marker = page.next_marker;
+        }
+    }
+
+    async fn is_copy(&self, own: &Entry, source: &Entry) -> Result<bool> {
+        let headers = if_present(self.web.send(self.blob(Method::HEAD, &own.name)).await)?;
+        Ok(headers.is_some_and(|headers| header(&headers, STAMP) == source.stamp()))
+    }
+
+    async fn put(&self, name: &str, source: &Entry, data: Bytes, throttle: &Arc<Throttle>) -> Result<Proof> {
+        let request = self.blob(Method::PUT, name).header("x-ms-blob-type", "BlockBlob").header(STAMP, source.stamp());
+        self.web.upload(request, data, throttle).await.map(|_| self.proof)
+    }
+
+    fn part_size(&self, file_size: u64) -> u64 {
+        PART.max(file_size.div_ceil(BLOCKS_MAX))
+    }
+
+    async fn begin<'a>(&'a self, name: &'a str, source: &'a Entry) -> Result<Box<dyn Upload + 'a>> {
+        let request = self.blob(Method::GET, name).query("comp", "blocklist").query("blocklisttype", "uncommitted");
+        let list: BlockList = if_present(self.web.xml(request).await)?.unwrap_or_default();
+        let stored = list.uncommitted_blocks.all.into_iter().map(|block| block.name).collect();
+        Ok(Box::new(BlockUpload { container: self, name, source, stored }))
+    }
+
+    async fn delete(&self, name: &str) -> Result<()> {
+        if_present(self.web.send(self.blob(Method::DELETE, name)).await).map(drop)
+    }
+}
+
+struct BlockUpload<'a> {
+    container: &'a Container,
+    name: &'a str,
+    source: &'a Entry,
+    stored: BTreeSet<String>,
+}
+
+impl BlockUpload<'_> {
+    fn block_id(&self, part: u64) -> String {
+        BASE64_STANDARD.encode(format!("{}{}{part:04x}", self.container.owner, self.source.stamp()))
+    }
+}
+
+#[async_trait]
+impl Upload for BlockUpload<'_> {
+    fn has(&self, part: u64) -> bool {
+        self.stored.contains(&self.block_id(part))
+    }
+
+    async fn write(&self, part: u64, data: Bytes, throttle: &Arc<Throttle>) -> Result<()> {
+        let request = self.container.blob(Method::PUT, self.name).query("comp", "block");
+        self.container.web.upload(request.query("blockid", &self.block_id(part)), data, throttle).await.map(drop)
+    }
+
+    async fn finish(&self) -> Result<Proof> {
+        let Self { container, name, source, .. } = *self;
+        let mut list = "<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>".to_owned();
+        for part in 0..source.size.div_ceil(container.part_size(source.size)) {
+            list += &format!("<Latest>{}</Latest>", self.block_id(part));
+        }
+        let request = container.blob(Method::PUT, name).query("comp", "blocklist").header(STAMP, source.stamp());
+        container.web.send(request.body(list + "</BlockList>")).await?;
+        if container.stat(name).await?.size == source.size { Ok(container.proof) } else { Err(Error::damaged()) }
+    }
+}
