@@ -4,6 +4,7 @@
 //! of its attempt. So values in clear travel only to the node on which the attempt runs at that moment.
 
 use crate::client::{DispatcherClient, HOLD_LIMIT};
+use crate::copy_tasks;
 use crate::job_checkpoints::JobCheckpoints;
 use crate::node::Node;
 use crate::secrets::Secrets;
@@ -14,6 +15,7 @@ use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::needs_opening;
+use relais_protocol::spec::COPY;
 use relais_worker::executor::{InputError, InputSource};
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +99,7 @@ impl JobInputs {
                 Err(InputError::Refused(why)) => Ok(Reply::AttemptInput(Err(why))),
                 Err(InputError::Unavailable(why)) => Err(why),
             },
+            Call::ConnectionUsers => Ok(Reply::ConnectionUsers(copy_tasks::connection_users(&self.node.ledger.read()))),
             Call::Mask(job, text) => {
                 let job = self.node.ledger.read().job(job);
                 match job {
@@ -119,8 +122,13 @@ impl JobInputs {
         let ((job, node), order) =
             running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
         let mut access = self.secrets.access(&job, Some(node));
-        let input =
-            if needs_opening(&order.payload) { access.open(order.payload).await? } else { AttemptInput::default() };
+        let input = if job.spec.kind == COPY {
+            copy_tasks::input(&self.node, &mut access, fence).await?
+        } else if needs_opening(&order.payload) {
+            access.open(order.payload).await?
+        } else {
+            AttemptInput::default()
+        };
         let records = [access.records(), self.checkpoints.resume(id, fence)].concat();
         self.node.commit_here(records).await.map_err(InputError::Unavailable)?;
         Ok(AttemptInput { checkpoint: self.node.ledger.read().job_checkpoint(id).and_then(|row| row.text), ..input })

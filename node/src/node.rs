@@ -125,6 +125,10 @@ pub(crate) struct Counters {
     pub forwarded: AtomicU64,
     /// Comparisons of replicas.
     pub audits: AtomicU64,
+    /// Bytes that the successful copies of this node have written.
+    pub copied_bytes: AtomicU64,
+    /// Their files.
+    pub copied_files: AtomicU64,
     /// Comparisons that found a difference.
     pub disagreements: AtomicU64,
     /// Time from proposing an entry until a majority has it and it is applied here.
@@ -139,6 +143,8 @@ impl Default for Counters {
             stale_orders: AtomicU64::default(),
             forwarded: AtomicU64::default(),
             audits: AtomicU64::default(),
+            copied_bytes: AtomicU64::default(),
+            copied_files: AtomicU64::default(),
             disagreements: AtomicU64::default(),
             commit_seconds: Histogram::with_opts(options).expect("a valid name and rising bounds"),
         }

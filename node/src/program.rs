@@ -48,7 +48,7 @@ impl Program {
         F: Fn(Call) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Handled> + Send + 'static,
     {
-        let is_taken = BUILT_IN_KINDS.contains(&kind) || [EXTERNAL, "copy"].contains(&kind);
+        let is_taken = BUILT_IN_KINDS.contains(&kind) || kind == EXTERNAL;
         assert!(
             is_valid_kind(kind) && !is_taken,
             "`{kind}` can't be the name of a custom kind; use a name such as `resize-image`"
@@ -63,6 +63,7 @@ impl Program {
         let first = std::env::args_os().nth(1);
         match first.as_deref().and_then(|argument| argument.to_str()) {
             Some("__spawner") => relais_worker::spawner::main(),
+            Some(crate::copy_tasks::ENGINE_COMMAND) => relais_copy::main(),
             Some(crate::drill::RESTART_COMMAND) => crate::drill::restart_main(),
             Some(crate::drill::RESUME_COMMAND) => crate::drill::resume_main(),
             _ => relais_cli::main(|config| crate::run::run(config, &self.handlers)),

@@ -1,5 +1,6 @@
 //! The parts that secrets and connections have in common: names, versions, and who may use them.
 
+pub(crate) mod connections;
 pub(crate) mod secrets;
 
 use crate::commit::{check_rules, commit, wait_until_applied};

@@ -269,6 +269,12 @@ async fn handle(api: &Arc<Api>, request: &Request) -> HandlerResult {
         Route::SecretPut(name) => definitions::secrets::set(api, request, name).await,
         Route::SecretDelete(name) => definitions::delete(api, request, DefinitionKind::Secret.named(name)).await,
         Route::KeyRotation => definitions::secrets::rotate_key(api, request).await,
+        Route::Connections => definitions::connections::list(api, request).await,
+        Route::Connection(name) => definitions::connections::one(api, request, name).await,
+        Route::ConnectionPut(name) => definitions::connections::set(api, request, name).await,
+        Route::ConnectionDelete(name) => {
+            definitions::delete(api, request, DefinitionKind::Connection.named(name)).await
+        }
         Route::Lease => leases::lease(api, request).await,
         Route::LeaseAction(id, action) => leases::act(api, request, id, *action).await,
         Route::Schedules => schedules::list(api, request).await,

@@ -160,6 +160,15 @@ schemas! {
         {"$ref": "#/components/schemas/HttpPayload"}, {"$ref": "#/components/schemas/NoopPayload"},
         {"type": ["object", "array", "string", "number", "boolean"]}]});
     DefinitionName = text("The name of a secret or a connection.", "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", "db-password");
+    ConnectionSpec = json!({"type": "object", "required": ["type"],
+        "description": "A store for copy jobs. Each type has more fields: see the manual. Credentials are named secrets.",
+        "example": {"type": "file", "path": "/srv/export"},
+        "properties": {
+            "type": {"type": "string", "enum": ["file", "s3", "azure", "http", "sftp"]},
+            "nodes": {"$ref": "#/components/schemas/Labels"},
+            "queues": {"type": "array", "items": {"$ref": "#/components/schemas/QueuePattern"}}}});
+    Connection = json!({"description": "A connection with its settings.", "allOf": [
+        {"$ref": "#/components/schemas/Definition"}, {"$ref": "#/components/schemas/ConnectionSpec"}]});
     TextOrSecret = json!({"description": "A text, or a named secret that stands for its value.", "anyOf": [
         {"type": "string"},
         {"type": "object", "required": ["secret"], "additionalProperties": false, "properties": {

@@ -24,7 +24,9 @@ mod bench;
 mod cluster;
 mod completions;
 mod config;
+mod connections;
 mod context;
+mod copy;
 mod dev;
 mod doctor;
 mod drill;
@@ -94,6 +96,8 @@ enum Command {
     Retry(actions::Retry),
     Wait(wait::Wait),
     Schedules(schedules::Schedules),
+    Copy(Box<copy::CopyData>),
+    Connections(connections::Connections),
     Secrets(secrets::Secrets),
     Nodes(nodes::Nodes),
     Node(nodes::Node),
@@ -164,6 +168,8 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Retry(retry) => retry.run().await,
         Command::Wait(wait) => wait.run().await,
         Command::Schedules(schedules) => schedules.run().await,
+        Command::Copy(copy) => copy.run().await,
+        Command::Connections(connections) => connections.run().await,
         Command::Secrets(secrets) => secrets.run().await,
         Command::Nodes(nodes) => nodes.run().await,
         Command::Node(node) => node.run().await,

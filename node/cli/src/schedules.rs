@@ -187,25 +187,30 @@ impl Set {
             }
         }
         let response = client.send(&Request::put(format!("/v1/schedules/{}", self.schedule), body.to_string())).await?;
-        if matches!(printer.format, Format::Json | Format::Jsonl) {
-            return printer.json(&response);
-        }
-        let (name, schedule) = (&self.schedule, response.json::<Schedule>()?);
-        match schedule.next.first() {
-            _ if printer.format == Format::Quiet => printer.line(name)?,
-            _ if schedule.paused => {
-                printer.line(&format!("{name} is paused; resume it with `relais schedules resume {name}`"))?;
-            }
-            Some(next) => {
-                printer.line(&format!("{name} runs next at {next}"))?;
-                printer.note(&format!("it runs {}", schedule.description));
-            }
-            // The node that responded does not know the schedule yet.
-            None if schedule.cron.is_empty() => printer.line(&format!("{name} is set"))?,
-            None => printer.line(&format!("{name} never runs: its cron expression has no future time"))?,
-        }
-        print_warnings(printer, &schedule.warnings)
+        print_set(printer, &self.schedule, &response)
     }
+}
+
+/// Prints a schedule that was just set.
+pub(crate) fn print_set(printer: Printer, name: &str, response: &Response) -> Result<(), Failure> {
+    if matches!(printer.format, Format::Json | Format::Jsonl) {
+        return printer.json(response);
+    }
+    let schedule: Schedule = response.json()?;
+    match schedule.next.first() {
+        _ if printer.format == Format::Quiet => printer.line(name)?,
+        _ if schedule.paused => {
+            printer.line(&format!("{name} is paused; resume it with `relais schedules resume {name}`"))?;
+        }
+        Some(next) => {
+            printer.line(&format!("{name} runs next at {next}"))?;
+            printer.note(&format!("it runs {}", schedule.description));
+        }
+        // The node that responded does not know the schedule yet.
+        None if schedule.cron.is_empty() => printer.line(&format!("{name} is set"))?,
+        None => printer.line(&format!("{name} never runs: its cron expression has no future time"))?,
+    }
+    print_warnings(printer, &schedule.warnings)
 }
 
 /// Prints warnings to standard error.
@@ -272,7 +277,7 @@ async fn trigger(printer: Printer, client: &Client, name: &str) -> Result<(), Fa
     }
 }
 
-fn schedule_name(text: &str) -> Result<String, String> {
+pub(crate) fn schedule_name(text: &str) -> Result<String, String> {
     relais_protocol::schedule::ScheduleName::parse(text).map(|name| name.to_string())
 }
 

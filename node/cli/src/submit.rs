@@ -190,6 +190,20 @@ impl Submit {
     }
 }
 
+/// Submits a job or a group, and prints its warnings. Returns the ids of its jobs.
+pub(crate) async fn submit_spec(client: &Client, spec: &Value) -> Result<Vec<String>, Failure> {
+    let response = client.send(&Request::post("/v1/jobs", spec.to_string()).idempotency_key(random_key()?)).await?;
+    Warnings::of(&response.body).print(None);
+    let Some(group) = SubmittedGroup::from_response(&response) else {
+        let job = job_id(&response)?;
+        LastSubmit { job: job.clone(), group: None }.remember(client);
+        return Ok(vec![job]);
+    };
+    LastSubmit { job: group.first_id.clone(), group: Some(group.id.clone()) }.remember(client);
+    let members = client.send(&Request::get(format!("/v1/jobs?group={}&limit=500", group.id))).await?;
+    Ok(members.rows::<types::Job>("jobs")?.into_iter().rev().map(|job| job.id).collect())
+}
+
 /// A job that must end first.
 #[derive(Clone, Debug)]
 struct Dependency {

@@ -1,12 +1,14 @@
 //! Starts the worker: its executors, including those of custom handlers, and its actor.
 
 use crate::actors::{NodeOfWorker, unreported_ends};
+use crate::copy_executor::CopyExecutor;
 use crate::exit::give_up;
 use crate::job_files::WorkerFiles;
 use crate::services::Services;
 use crate::supervisor;
 use crate::supervisor::Shutdown;
 use parking_lot::Mutex;
+use relais_protocol::spec::COPY;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::core::{Worker, WorkerConfig};
@@ -52,8 +54,10 @@ pub(super) fn start_worker(
             let own = custom.iter().flat_map(|custom| custom.handlers.executors(&clock, custom.runtime));
             let files = Arc::new(WorkerFiles(services.files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock)).with_files(files);
-            let exec = exec.with_control_groups(limits.groups).with_users(limits.users);
-            let standard = Executors::standard(Arc::clone(&clock), spawner.clone()).with("exec", Arc::new(exec));
+            let exec = Arc::new(exec.with_control_groups(limits.groups).with_users(limits.users));
+            let copy =
+                Arc::new(CopyExecutor { node: node.clone(), exec: exec.clone(), inputs: services.inputs.clone() });
+            let standard = Executors::standard(Arc::clone(&clock), spawner.clone()).with("exec", exec).with(COPY, copy);
             own.fold(standard.with_input(services.inputs.clone()), |all, (kind, executor)| all.with(kind, executor))
         }
         None => Executors::new(clock),

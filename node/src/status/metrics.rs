@@ -204,6 +204,16 @@ impl Status {
             return;
         }
         page.counter(
+            "relais_copied_bytes_total",
+            "Bytes that successful copy jobs on this node have copied.",
+            read(&self.node.counters.copied_bytes),
+        );
+        page.counter(
+            "relais_copied_files_total",
+            "Files that successful copy jobs on this node have copied.",
+            read(&self.node.counters.copied_files),
+        );
+        page.counter(
             "relais_replicas_compared_total",
             "Comparisons of a replica's rows with this dispatcher's.",
             read(&self.node.counters.audits),

@@ -263,3 +263,13 @@ fn the_audit_trail_is_exported_page_by_page() {
     let table = run(&[&node], &["audit", "--limit", "2"]).out;
     assert!(table.starts_with("TIME") && table.contains("30s ago") && table.lines().count() == 3, "{table}");
 }
+
+#[test]
+fn a_search_continues_after_empty_pages() {
+    let node = FakeNode::new(|number, _| match number {
+        0 | 1 => Reply::json(200, json!({"jobs": [], "next_cursor": format!("c{number}")})),
+        _ => Reply::json(200, json!({"jobs": [{"id": "0abc"}], "next_cursor": null})),
+    });
+    assert_eq!(run(&[&node], &["jobs", "--label", "a=b", "-o", "quiet"]).out, "0abc\n");
+    assert!(node.requests()[2].path.ends_with("cursor=c1"));
+}

@@ -35,6 +35,7 @@ pages! {
     checkpoints: "docs/checkpoints.md",
     configuration: "docs/configuration.md",
     contributing: "docs/contributing.md",
+    copy: "docs/copy.md",
     deployment: "docs/deployment.md",
     guarantees: "docs/guarantees.md",
     handlers: "docs/handlers.md",

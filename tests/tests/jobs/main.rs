@@ -3,6 +3,7 @@
 mod attempts;
 mod cancel;
 mod checkpoints;
+mod copy;
 mod executors;
 mod files;
 mod groups;

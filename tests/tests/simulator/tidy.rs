@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The packages, by the folder of their source files.
-const PACKAGES: [&str; 12] = [
+const PACKAGES: [&str; 14] = [
     "protocol/src",
     "dispatcher/core/src",
     "dispatcher/journal/src",
     "dispatcher/src",
     "worker/src",
+    "worker/copy/src",
+    "worker/copy/spec/src",
     "node/host/src",
     "node/transport/src",
     "node/api/src",

@@ -12,6 +12,17 @@ globalThis.location = new URL("http://node/");
 const server = await createServer({ root, configFile: `${root}/vite.config.js`, logLevel: "error", server: { middlewareMode: true, hmr: false, ws: false }, appType: "custom", optimizeDeps: { noDiscovery: true } });
 
 const tests = {
+  async secretsAndCopiesSurviveTheForm() {
+    const { build, like } = await server.ssrLoadModule("/src/views/submit/spec.ts");
+    const rest = { name: null, queue: "default", priority: 50, timeout: null, labels: {}, retry: { max_attempts: 1 }, requires: { slots: 1, cpu: null, memory: null } };
+    const payloads = {
+      exec: { command: ["sh", "-c", "true"], env: { A: { secret: "db", file: true }, TZ: "null" }, stdin: { secret: "db" } },
+      copy: { from: { connection: "a", path: "x:y/", include: ["*.csv"], exclude: ["tmp/**"] }, to: { path: "/srv" }, mode: "sync", delete: { max: "5%" }, dry_run: true, shards: 2 },
+    };
+    for (const [kind, payload] of Object.entries(payloads)) {
+      assert.deepEqual(build(like({ ...rest, kind, payload, exact: { payload: JSON.stringify(payload) } })), { spec: { kind, payload }, errors: {} });
+    }
+  },
   async json() {
     const { members, pretty, Raw, write } = await server.ssrLoadModule("/src/json.ts");
     const text = '{"b": {"9":1, "1": [899999999999999990, 1.10, -0, 1e400], "a\\"}": "},{\\\\"}, "a": [ ], "__proto__": {}, "b2":null, "n": 12345678901234567890}';

@@ -75,6 +75,10 @@ pub(crate) enum Route {
     SecretPut(String),
     SecretDelete(String),
     KeyRotation,
+    Connections,
+    Connection(String),
+    ConnectionPut(String),
+    ConnectionDelete(String),
 }
 
 /// An action on a lease.
@@ -185,7 +189,7 @@ pub(crate) enum QueueAccess<'a> {
 }
 
 /// The number of routes; the size of tables with one row per route.
-pub(crate) const ROUTES: usize = 67;
+pub(crate) const ROUTES: usize = 71;
 
 impl Route {
     /// Finds the route of a request. `HEAD` counts as `GET`.
@@ -271,6 +275,16 @@ impl Route {
                 let name = || (*name).to_owned();
                 match_method(method, [("PUT", Self::SecretPut(name())), ("DELETE", Self::SecretDelete(name()))])
             }
+            ["connections"] => match_method(method, [("GET", Self::Connections)]),
+            ["connections", name] if !name.is_empty() => {
+                let name = || (*name).to_owned();
+                let all = [
+                    ("GET", Self::Connection(name())),
+                    ("PUT", Self::ConnectionPut(name())),
+                    ("DELETE", Self::ConnectionDelete(name())),
+                ];
+                match_method(method, all)
+            }
             ["leases"] => match_method(method, [("POST", Self::Lease)]),
             ["leases", name] => match name.rsplit_once(':').map(|(id, word)| (id, LeaseAction::parse(word))) {
                 Some((id, Some(verb))) => match_method(method, [("POST", Self::LeaseAction(id.to_owned(), verb))]),
@@ -324,7 +338,8 @@ impl Route {
             Self::Page(_) | Self::Live | Self::Ready | Self::Authority => Permission::None,
             Self::OpenApi | Self::Docs | Self::Problems => Permission::None,
             Self::Metrics => Permission::Metrics,
-            Self::Secrets => Permission::Read,
+            Self::Secrets | Self::Connections | Self::Connection(_) => Permission::Read,
+            Self::ConnectionPut(_) | Self::ConnectionDelete(_) => Permission::Admin,
             Self::SecretPut(_) | Self::SecretDelete(_) | Self::KeyRotation => Permission::Admin,
             Self::JobEvents(_) | Self::JobResult(_) | Self::Group(_) | Self::Events => Permission::Read,
             Self::Version | Self::Jobs | Self::JobCount | Self::Job(_) | Self::JobLogs(_) | Self::JobExplain(_) => {
@@ -371,6 +386,9 @@ impl Route {
             }
             Self::Queue(name) => QueueAccess::Queue(name),
             Self::Secrets | Self::SecretPut(_) | Self::SecretDelete(_) | Self::KeyRotation => QueueAccess::Refused,
+            Self::Connections | Self::Connection(_) | Self::ConnectionPut(_) | Self::ConnectionDelete(_) => {
+                QueueAccess::Refused
+            }
             Self::Submit | Self::SubmitBatch | Self::Lease => QueueAccess::Filtered,
             Self::Jobs | Self::JobCount | Self::JobsCancel | Self::JobsRetry => QueueAccess::Filtered,
             Self::Queues | Self::Schedules | Self::Events | Self::Failovers => QueueAccess::Filtered,
@@ -462,6 +480,10 @@ impl Route {
             Self::SecretPut(_) => (63, "PUT /v1/secrets/{name}"),
             Self::SecretDelete(_) => (64, "DELETE /v1/secrets/{name}"),
             Self::KeyRotation => (65, "/v1/secrets:rotate-key"),
+            Self::Connections => (70, "/v1/connections"),
+            Self::Connection(_) => (67, "/v1/connections/{name}"),
+            Self::ConnectionPut(_) => (68, "PUT /v1/connections/{name}"),
+            Self::ConnectionDelete(_) => (69, "DELETE /v1/connections/{name}"),
             Self::Lease => (46, "/v1/leases"),
             Self::LeaseAction(..) => (47, "/v1/leases/{id}:verb"),
             Self::ScheduleFirings(_) => (42, "/v1/schedules/{name}/firings"),

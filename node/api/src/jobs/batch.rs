@@ -18,7 +18,6 @@ use crate::jobs::trace;
 use crate::{Api, queue_access};
 use actix_web::http::StatusCode;
 use relais_protocol::codec;
-use relais_protocol::group::GroupSize;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
@@ -170,12 +169,8 @@ fn too_many(jobs_max: usize) -> Problem {
 impl Batch {
     fn push(&mut self, api: &Api, request: &Request, valid: Result<ValidSpec, Problem>) {
         match valid {
-            Ok(valid) if valid.array.is_some() => {
-                let pointer = if valid.array.is_some_and(|array| array.size == GroupSize::EveryNode) {
-                    "/placement"
-                } else {
-                    "/array"
-                };
+            Ok(ValidSpec { array: Some(array), spec, .. }) => {
+                let pointer = array.pointer(&spec);
                 let detail = "creates a group of jobs, which a batch can't contain; submit it with POST /v1/jobs";
                 self.items.push(Err(Problem::invalid_field(pointer, detail)));
             }

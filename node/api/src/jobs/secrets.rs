@@ -1,14 +1,16 @@
-//! Secrets in submitted jobs: checks the named ones, and seals the private values before the journal gets them.
+//! Secrets in submitted jobs: checks those that they name, also through connections, and seals the private values
+//! before the journal gets them.
 
 use crate::commit::{check_rules, unexpected_reply};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::read::{self, Freshness};
 use crate::{Api, definitions};
+use relais_copy_spec::{Connection, Invalid, Payload};
 use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{DEFINITIONS_SINCE, Record};
 use relais_protocol::secret::{SealedFor, references};
-use relais_protocol::spec::JobSpec;
+use relais_protocol::spec::{COPY, JobSpec};
 use relais_protocol::webhook::Webhook;
 
 /// Returns whether a request body may name a secret or a connection. This is cheap.
@@ -35,6 +37,9 @@ impl<'a> Names<'a> {
         for (pointer, name) in named {
             self.require(spec, &DefinitionKind::Secret.named(&name), &pointer)?;
         }
+        if spec.kind == COPY {
+            self.check_copy(spec)?;
+        }
         if let Some(name) = spec.options().notify.as_ref().and_then(Webhook::secret_name) {
             self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/secret")?;
         }
@@ -42,6 +47,28 @@ impl<'a> Names<'a> {
             Some(follows) => self.check(follows).map_err(|problem| problem.with_pointer_prefix("/on_complete")),
             None => Ok(()),
         }
+    }
+
+    fn check_copy(&self, spec: &mut JobSpec) -> Result<(), Problem> {
+        check_rules(self.api, DEFINITIONS_SINCE, "/kind")?;
+        let copy = match Payload::parse(&spec.payload).map_err(invalid)? {
+            Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
+            Payload::Copy(copy) => copy,
+        };
+        let from =
+            copy.from.connection().map(|name| self.connection(spec, name, "/payload/from/connection")).transpose()?;
+        let to = copy.to.connection().map(|name| self.connection(spec, name, "/payload/to/connection")).transpose()?;
+        copy.check_connections(from.as_ref(), to.as_ref()).map_err(invalid)
+    }
+
+    /// Requires a connection and its secrets.
+    fn connection(&self, spec: &mut JobSpec, name: &str, pointer: &str) -> Result<Connection, Problem> {
+        let stored = self.require(spec, &DefinitionKind::Connection.named(name), pointer)?;
+        let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
+        for secret in connection.secrets() {
+            self.require(spec, &DefinitionKind::Secret.named(secret), pointer)?;
+        }
+        Ok(connection)
     }
 
     fn find(&self, spec: &JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
@@ -68,6 +95,10 @@ impl<'a> Names<'a> {
         }
         Ok(definition)
     }
+}
+
+fn invalid(wrong: Invalid) -> Problem {
+    Problem::invalid_field(format!("/payload{}", wrong.pointer), wrong.detail)
 }
 
 fn forbidden(pointer: &str, detail: String) -> Problem {

@@ -204,6 +204,12 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         push(errors, &wrong.pointer, &wrong.message);
         return None;
     }
+    if kind == relais_protocol::spec::COPY
+        && let Err(wrong) = relais_copy_spec::Payload::parse(text)
+    {
+        push(errors, &format!("/payload{}", wrong.pointer), &wrong.detail);
+        return None;
+    }
     if let Some(pointer) = relais_protocol::redaction::placeholder_in(&value) {
         push(errors, &pointer, "is a redacted value from an API response; replace it with the real value");
         return None;

@@ -1,12 +1,14 @@
 //! The operations on secrets and connections.
 
 use crate::definitions::DefinitionView;
+use crate::definitions::connections::ConnectionPage;
 use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage};
 use crate::http::json::EmptyBody;
 use crate::openapi::operation::Content::Json;
 use crate::openapi::operation::{Operation, operation};
 use crate::openapi::parameter::CONSISTENCY;
 use crate::openapi::type_schema::schema_of;
+use crate::schema::{Connection, ConnectionSpec};
 
 pub(crate) fn operations() -> Vec<Operation> {
     vec![
@@ -26,6 +28,22 @@ pub(crate) fn operations() -> Vec<Operation> {
         operation("POST", "/v1/secrets:rotate-key", "rotateSecretKey", "Seal all secrets with a new key")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, Json(schema_of::<KeyRotation>()), "The new key is in use.")
+            .problems(&[409]),
+        operation("GET", "/v1/connections", "listConnections", "List all connections").query(&[CONSISTENCY]).response(
+            200,
+            Json(schema_of::<ConnectionPage>()),
+            "The connections.",
+        ),
+        operation("GET", "/v1/connections/{name}", "showConnection", "Show a connection")
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<Connection>()), "The connection."),
+        operation("PUT", "/v1/connections/{name}", "setConnection", "Create or replace a connection")
+            .request_body(schema_of::<ConnectionSpec>())
+            .response(201, Json(schema_of::<Connection>()), "The connection is created.")
+            .response(200, Json(schema_of::<Connection>()), "The connection is replaced.")
+            .problems(&[409]),
+        operation("DELETE", "/v1/connections/{name}", "deleteConnection", "Delete a connection")
+            .no_content("The connection is deleted. Attempts that need it fail.")
             .problems(&[409]),
     ]
 }

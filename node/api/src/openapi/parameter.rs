@@ -245,6 +245,9 @@ pub(crate) fn in_path(path: &str) -> Vec<Parameter> {
         _ if path.starts_with("/v1/queues/") => parameter("name", "The name of a queue.", || named("QueueName")),
         _ if path.starts_with("/v1/nodes/") => parameter("name", "The name of a node.", || named("NodeName")),
         _ if path.starts_with("/v1/secrets/") => parameter("name", "The name of a secret.", || named("DefinitionName")),
+        _ if path.starts_with("/v1/connections/") => {
+            parameter("name", "The name of a connection.", || named("DefinitionName"))
+        }
         // The name of a schedule has the same format as the name of a queue.
         _ => parameter("name", "The name of a schedule.", || named("QueueName")),
     };

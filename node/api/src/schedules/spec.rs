@@ -129,10 +129,10 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<(JobSpec, Ve
     };
     let (spec, files) = match spec::check_single(text.get().as_bytes(), None) {
         Ok(checked) => {
-            if checked.array.is_some() {
+            if let Some(array) = &checked.array {
                 push(
                     errors,
-                    "/job/array",
+                    &format!("/job{}", array.pointer(&checked.spec)),
                     "is not supported, because a schedule submits a single job; use a job that submits the group",
                 );
             }

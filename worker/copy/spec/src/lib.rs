@@ -6,6 +6,7 @@ mod copy;
 mod filter;
 mod json;
 mod path;
+mod payload;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -16,4 +17,5 @@ pub use copy::{CopySpec, Delete, DeleteMax, End, Existing, Layout, Limits, Mode,
 pub use filter::{Filter, Moment};
 pub use json::Invalid;
 pub use path::{check_name, expand};
+pub use payload::Payload;
 pub use task::{CopyTask, Secrets, Task, TestTask};

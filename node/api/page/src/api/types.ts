@@ -89,6 +89,7 @@ export interface Attempt {
   signal: number | null;
   error: JobError | null;
   progress: string | null;
+  resumed_from?: string | null;
   output_tail: string | null;
 }
 
@@ -123,6 +124,7 @@ export interface Job {
   fence: number | null;
   exit_code: number | null;
   progress: string | null;
+  checkpoint?: string | null;
   result: unknown;
   error: JobError | null;
   cancel_requested: { at: string; reason: string } | null;

@@ -5,6 +5,7 @@
 import { signal } from "@preact/signals";
 import { ask, words } from "../api/client";
 import type { Job, JobPage, JobState } from "../api/types";
+import { type CopyPayload, endText } from "../copy_job";
 import type { Happened } from "./link";
 
 /** What is kept of a job. */
@@ -194,7 +195,8 @@ export function testOf(job: Pick<Job, "kind" | "queue" | "labels">): Row["test"]
 
 /** A job without a name is known by what it does. */
 export function described(job: Pick<Job, "kind" | "payload">): string {
-  const payload = job.payload as { command?: string[]; url?: string; method?: string } | null;
+  const payload = job.payload as { command?: string[]; url?: string; method?: string } & CopyPayload | null;
+  if (job.kind === "copy" && payload?.from && payload.to) return `${endText(payload.from)} → ${endText(payload.to)}`.slice(0, 120);
   if (job.kind === "exec" && Array.isArray(payload?.command)) return payload.command.join(" ").slice(0, 120);
   if (job.kind === "http" && payload?.url) return `${payload.method ?? "GET"} ${payload.url}`.slice(0, 120);
   return job.kind;

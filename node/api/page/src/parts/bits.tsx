@@ -6,6 +6,7 @@ import { useSignal } from "@preact/signals";
 import { now } from "../api/client";
 import type { JobState, NodeStatus } from "../api/types";
 import { moment, relative, shareOf, span } from "../format";
+import { progressText } from "../copy_job";
 
 export type Tone = "ok" | "warn" | "bad" | "busy" | "calm";
 
@@ -108,7 +109,8 @@ export function Meter({ part, whole, label }: { part: number; whole: number; lab
 }
 
 /** The progress that a job reports: its text, with a bar if it names a share. */
-export function Progress({ text }: { text: string }) {
+export function Progress({ text: reported }: { text: string }) {
+  const text = progressText(reported);
   const share = shareOf(text);
   return <span class="progress">{share !== null && <Meter part={share} whole={1} label={`${Math.round(share * 100)} % done`} />}<span class="clip">{text}</span></span>;
 }

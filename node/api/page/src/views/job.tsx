@@ -102,6 +102,7 @@ export function JobView({ id }: { id: string }) {
       <section class="panel why" aria-label="Explanation">
         <p><b>Why: </b>{why.value?.why ?? "…"}</p>
         {one.progress && <p class="job-progress"><b>Progress: </b><Progress text={one.progress} /></p>}
+        {one.checkpoint && <p class="job-progress"><b>Checkpoint: </b><span class="progress"><span class="clip">{one.checkpoint}</span></span></p>}
         {one.group && <GroupProgress id={one.group} index={one.array?.index ?? null} />}
       </section>
       <Panel title="Attempts" id="attempts"><Attempts job={one} forgotten={story.value?.forgotten_attempts ?? 0} /></Panel>
@@ -214,7 +215,7 @@ function AttemptRow({ one }: { one: Attempt }) {
   return (
     <tr>
       <th scope="row">{one.number}</th>
-      <td>{where(one)}</td>
+      <td>{where(one)}{one.resumed_from && <small>resumed from {one.resumed_from.slice(0, 40)}</small>}</td>
       <td><Badge word={one.outcome ?? "running"} />{one.error && <small>{one.error.message}</small>}</td>
       <td>{one.signal !== null ? `signal ${one.signal}` : (one.exit_code ?? "–")}</td>
       <td><time dateTime={one.started_at} title={moment(one.started_at)}>{instant(one.started_at)}</time></td>

@@ -148,6 +148,7 @@ export function What(parts: Parts) {
     <div class="stack">
       <Choice {...parts} name="kind" label="Kind">
         <option value="exec">exec: run a command</option><option value="http">http: send a request</option>
+        <option value="copy">copy: copy files</option>
         <option value="noop">noop: do nothing, for tests</option><option value="external">external: for external workers</option>
         <option value="other">another kind</option>
       </Choice>
@@ -157,7 +158,7 @@ export function What(parts: Parts) {
           <label class="check"><input type="checkbox" checked={now.shell} onChange={(event) => change("shell", event.currentTarget.checked)} /> Run in a shell (sh -c)</label>
           <details><summary>Environment, folder, standard input</summary>
             <div class="stack">
-              <Field {...parts} name="env" label="Environment: KEY=VALUE on each line" lines={3} />
+              <Field {...parts} name="env" label="Environment: KEY=VALUE on each line" hint={'PGPASSWORD={"secret": "db-password"}'} lines={3} />
               <Field {...parts} name="cwd" label="Folder" hint="a new private folder" />
               <Field {...parts} name="stdin" label="Standard input" lines={2} />
             </div>
@@ -170,6 +171,18 @@ export function What(parts: Parts) {
           <Field {...parts} name="url" label="URL" hint="https://example.org/hook" />
           <Field {...parts} name="headers" label="Headers: one on each line, such as Accept: text/csv" lines={2} />
           <Field {...parts} name="body" label="Body" lines={3} />
+        </>
+      )}
+      {now.kind === "copy" && (
+        <>
+          <Field {...parts} name="from" label="Source: CONNECTION:PATH, a path on the node, or a URL" hint="share:export/" />
+          <Field {...parts} name="to" label="Target" hint="lake:orders/{date}/" />
+          <Choice {...parts} name="mode" label="Mode">
+            <option value="copy">copy new and changed files</option><option value="sync">sync: also delete files that the source lacks</option>
+            <option value="move">move: delete them from the source</option><option value="check">check: only compare</option>
+          </Choice>
+          <Field {...parts} name="include" label="Only these files: one pattern on each line" hint="**/*.csv" lines={2} />
+          <label class="check"><input type="checkbox" checked={now.dryRun} onChange={(event) => change("dryRun", event.currentTarget.checked)} /> Dry run: only say what would be done</label>
         </>
       )}
       {now.kind === "noop" && <div class="fields"><Field {...parts} name="sleep" label="Duration" hint="0s" /><Field {...parts} name="failTimes" label="Failing attempts" hint="0" /></div>}

@@ -1,11 +1,12 @@
-//! Specs that create more than one job: `array`, `placement: every` and `on_complete`.
+//! Specs that create more than one job: `array`, `placement: every`, the `shards` of a copy, and `on_complete`.
 
 use crate::http::fields::{FieldErrors, bounded, push};
 use crate::http::problem::FieldError;
 use crate::jobs::spec::raw::{RawArray, RawSpec};
 use crate::jobs::spec::{ValidSpec, check};
+use relais_copy_spec::Payload;
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
-use relais_protocol::spec::StartTime;
+use relais_protocol::spec::{COPY, JobSpec, StartTime};
 use relais_worker::executor::payload::check_array_input;
 use serde::Serialize;
 
@@ -23,9 +24,24 @@ pub(crate) struct Array {
     pub(crate) max_failures: Option<u32>,
 }
 
+impl Array {
+    /// Returns the JSON pointer of the field that makes a group of this spec.
+    pub(crate) fn pointer(&self, spec: &JobSpec) -> &'static str {
+        match self.size {
+            GroupSize::EveryNode => "/placement",
+            _ if spec.kind == COPY && spec.payload.contains("\"shards\"") => "/payload/shards",
+            _ => "/array",
+        }
+    }
+}
+
 /// The group that the spec creates, if any. Fields that a group can't have are errors.
 pub(crate) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Array> {
     let every = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every");
+    let shards = shards(raw);
+    if shards.is_some() && (every || raw.array.is_some()) {
+        push(errors, "/payload/shards", "already creates an array; remove it, or `array` and `placement: every`");
+    }
     let array = match (&raw.array, every) {
         (Some(_), true) => {
             push(errors, "/placement", "`every` already creates one job per node; remove it or `array`");
@@ -36,7 +52,7 @@ pub(crate) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Array>
             array_of(&array.0, kind, errors)?
         }
         (None, true) => Array { size: GroupSize::EveryNode, first: 0, max_failures: None },
-        (None, false) => return None,
+        (None, false) => Array { size: GroupSize::Count(shards?), first: 0, max_failures: None },
     };
     if raw.unique.is_some() {
         let detail = "is only valid for a single job. To submit a group only once, use an Idempotency-Key";
@@ -53,6 +69,15 @@ pub(crate) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Array>
         );
     }
     Some(array)
+}
+
+/// Returns the number of shards, if the job is a copy with several.
+fn shards(raw: &RawSpec<'_>) -> Option<u32> {
+    raw.kind.as_ref().filter(|kind| kind.0 == COPY)?;
+    match Payload::parse(raw.payload?.get()) {
+        Ok(Payload::Copy(copy)) if copy.shards > 1 => Some(copy.shards),
+        _ => None,
+    }
 }
 
 fn array_of(raw: &RawArray<'_>, kind: &str, errors: &mut FieldErrors) -> Option<Array> {

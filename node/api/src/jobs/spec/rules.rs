@@ -26,15 +26,9 @@ const BACKOFF_MAX: f64 = 1_000.0;
 
 /// Returns why `kind` is invalid, if it is.
 pub(crate) fn kind_error(kind: &str) -> Option<String> {
-    match kind {
-        "copy" => Some("`copy` is not supported by this version".to_owned()),
-        _ if is_valid_kind(kind) => None,
-        _ => Some(
-            "must be exec, http, noop, external, or a kind that one of your nodes offers: 1 to 64 characters of a-z \
-             0-9 . _ -, beginning with a letter"
-                .to_owned(),
-        ),
-    }
+    let text = "must be exec, http, noop, copy, external, or a kind that one of your nodes offers: 1 to 64 characters of \
+                a-z 0-9 . _ -, beginning with a letter";
+    (!is_valid_kind(kind)).then(|| text.to_owned())
 }
 
 /// Returns whether `text` is a valid name for a kind of job. The ledger checks whether a node offers the kind.

@@ -1,6 +1,7 @@
 // The job spec from the form, and its errors. Pure. The API checks everything again; this shows errors while typing.
 
 import type { ExactJob } from "../../api/types";
+import { type CopyEnd, type CopyPayload, endText, parseEnd } from "../../copy_job";
 import { isDuration } from "../../format";
 import { pretty, Raw } from "../../json";
 
@@ -16,6 +17,13 @@ export interface Form {
   url: string;
   headers: string;
   body: string;
+  from: string;
+  to: string;
+  mode: string;
+  include: string;
+  dryRun: boolean;
+  /** The JSON of the copy that the form was filled from, for the fields that it does not show. */
+  copyModel: string;
   sleep: string;
   failTimes: string;
   payload: string;
@@ -37,6 +45,7 @@ export interface Form {
 export const BLANK: Form = {
   kind: "exec", otherKind: "", shell: true, command: "", env: "", cwd: "", stdin: "",
   method: "GET", url: "", headers: "", body: "", sleep: "", failTimes: "", payload: "{}",
+  from: "", to: "", mode: "copy", include: "", dryRun: false, copyModel: "{}",
   name: "", queue: "", priority: "", start: "now", delay: "", at: "", timeout: "", attempts: "", labels: "",
   slots: "", cpu: "", memory: "", key: "",
 };
@@ -52,6 +61,7 @@ export interface Built {
 const PLACES: readonly [RegExp, keyof Form][] = [
   [/^\/payload\/command/, "command"], [/^\/payload\/env/, "env"], [/^\/payload\/cwd/, "cwd"], [/^\/payload\/stdin/, "stdin"],
   [/^\/payload\/method/, "method"], [/^\/payload\/url/, "url"], [/^\/payload\/headers/, "headers"], [/^\/payload\/body/, "body"],
+  [/^\/payload\/from\/include/, "include"], [/^\/payload\/from/, "from"], [/^\/payload\/to/, "to"],
   [/^\/payload\/sleep/, "sleep"], [/^\/payload\/fail_times/, "failTimes"], [/^\/payload/, "payload"], [/^\/kind/, "otherKind"],
   [/^\/name/, "name"], [/^\/queue/, "queue"], [/^\/priority/, "priority"], [/^\/delay/, "delay"], [/^\/run_at/, "at"],
   [/^\/timeout/, "timeout"], [/^\/retry/, "attempts"], [/^\/labels/, "labels"], [/^\/requires\/cpu/, "cpu"],
@@ -60,6 +70,7 @@ const PLACES: readonly [RegExp, keyof Form][] = [
 
 export function placeOf(pointer: string, form: Form): keyof Form | null {
   const found = PLACES.find(([pattern]) => pattern.test(pointer))?.[1] ?? null;
+  if (found === "payload" && form.kind === "copy") return null;
   return found === "otherKind" && form.kind !== "other" ? null : found;
 }
 
@@ -101,6 +112,21 @@ function pairs(text: string, mark: string): { made: Record<string, string>; wron
   return { made, wrong: null };
 }
 
+/** A value that is written as `{"secret": "name"}` names a secret. */
+function textOrSecret(text: string): unknown {
+  try {
+    const value = JSON.parse(text) as Record<string, unknown>;
+    const isSecret = typeof value["secret"] === "string" && Object.keys(value).every((key) => ["secret", "prefix", "file"].includes(key));
+    return isSecret ? value : text;
+  } catch {
+    return text;
+  }
+}
+
+function withSecrets(values: Record<string, string>): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(values).map(([key, text]) => [key, textOrSecret(text)]));
+}
+
 function whole(text: string, least: number, most: number): number | null {
   return /^\d+$/.test(text) && Number(text) >= least && Number(text) <= most ? Number(text) : null;
 }
@@ -117,6 +143,7 @@ export function build(form: Form): Built {
 function payloadOf(form: Form, errors: Errors): unknown {
   if (form.kind === "exec") return execOf(form, errors);
   if (form.kind === "http") return httpOf(form, errors);
+  if (form.kind === "copy") return copyOf(form, errors);
   if (form.kind === "noop") {
     const payload: Record<string, unknown> = {};
     duration(form, "sleep", (text) => (payload["sleep"] = text), errors);
@@ -143,11 +170,24 @@ function execOf(form: Form, errors: Errors): Record<string, unknown> {
   const own = Object.keys(env.made).find((name) => name.startsWith("RELAIS_"));
   if (env.wrong !== null) errors.env = `“${env.wrong}” is not KEY=VALUE`;
   else if (own !== undefined) errors.env = `${own} is reserved: Relais sets it`;
-  else if (form.env.trim() !== "") payload["env"] = env.made;
+  else if (form.env.trim() !== "") payload["env"] = withSecrets(env.made);
   if (form.cwd !== "" && !form.cwd.startsWith("/")) errors.cwd = "must be an absolute path, or nothing for a private folder";
   else if (form.cwd !== "") payload["cwd"] = form.cwd;
-  if (form.stdin !== "") payload["stdin"] = form.stdin;
+  if (form.stdin !== "") payload["stdin"] = textOrSecret(form.stdin);
   return payload;
+}
+
+function copyOf(form: Form, errors: Errors): Record<string, unknown> {
+  const end = (field: "from" | "to"): CopyEnd | null => {
+    const found = parseEnd(form[field].trim());
+    if (found === null) errors[field] = "must be CONNECTION:PATH, an absolute path or a URL";
+    return found;
+  };
+  const { delete: guard, ...model } = JSON.parse(form.copyModel) as CopyPayload;
+  const { connection: _connection, path: _path, url: _url, include: _include, ...filters } = model.from ?? {};
+  const include = form.include.split("\n").map((line) => line.trim()).filter((line) => line !== "");
+  const from = { ...end("from"), ...filters, ...(include.length > 0 && { include }) };
+  return { ...model, ...(form.mode === "sync" && guard && { delete: guard }), from, to: end("to"), mode: form.mode, dry_run: form.dryRun };
 }
 
 function httpOf(form: Form, errors: Errors): Record<string, unknown> {
@@ -156,7 +196,7 @@ function httpOf(form: Form, errors: Errors): Record<string, unknown> {
   if (form.method !== "GET") payload["method"] = form.method;
   const headers = pairs(form.headers, ":");
   if (headers.wrong !== null) errors.headers = `“${headers.wrong}” is not Name: value`;
-  else if (form.headers.trim() !== "") payload["headers"] = headers.made;
+  else if (form.headers.trim() !== "") payload["headers"] = withSecrets(headers.made);
   if (form.body !== "") payload["body"] = form.body;
   return payload;
 }
@@ -216,9 +256,15 @@ function number(form: Form, field: "failTimes" | "priority" | "attempts" | "slot
 export function like(job: Pick<ExactJob, "kind" | "name" | "queue" | "priority" | "payload" | "timeout" | "labels" | "retry" | "requires" | "exact">): Form {
   const form: Form = { ...BLANK };
   const payload = (job.payload ?? {}) as Record<string, unknown>;
-  const lines = (of: unknown, mark: string) => Object.entries((of ?? {}) as Record<string, string>).map(([key, value]) => `${key}${mark}${value}`).join("\n");
+  const lines = (of: unknown, mark: string) => Object.entries((of ?? {}) as Record<string, string>).map(([key, value]) => `${key}${mark}${text(value)}`).join("\n");
   const text = (of: unknown) => (of === undefined || of === null ? "" : typeof of === "string" ? of : JSON.stringify(of));
   form.kind = ["exec", "http", "noop", "external"].includes(job.kind) ? job.kind : "other";
+  const copy = payload as CopyPayload;
+  if (job.kind === "copy" && copy.from && copy.to) {
+    form.kind = "copy";
+    [form.from, form.to, form.mode] = [endText(copy.from), endText(copy.to), copy.mode ?? "copy"];
+    [form.include, form.dryRun, form.copyModel] = [[copy.from.include ?? []].flat().join("\n"), copy.dry_run === true, job.exact.payload];
+  }
   if (form.kind === "other") form.otherKind = job.kind;
   form.payload = pretty(job.exact.payload);
   if (form.kind === "exec") {

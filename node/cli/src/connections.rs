@@ -1,0 +1,169 @@
+//! `relais connections`: names the stores that copy jobs read and write.
+
+use crate::args::{ClientOptions, label};
+use crate::client::{Client, Request};
+use crate::definitions::{self, secret_for};
+use crate::failure::Failure;
+use crate::jobs::wait::until_ended;
+use crate::output::table::Table;
+use crate::output::{Format, Printer};
+use crate::submit::submit_spec;
+use relais_protocol::definition::DefinitionKind::Connection;
+use serde_json::{Map, Value, json};
+
+/// How long a test waits for a free slot on a node, in ms.
+const TEST_WAIT_MS: u64 = 30_000;
+
+/// Name the folders, buckets and servers that `relais copy` reads and writes
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  relais connections set share file path=/srv/export --node site=plant
+  relais connections test share
+  relais connections ls")]
+pub(crate) struct Connections {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List the connections
+    #[command(alias = "list", after_help = "Example:\n  relais connections ls")]
+    Ls,
+    /// Show the settings of a connection
+    #[command(after_help = "Example:\n  relais connections show share")]
+    Show(Name),
+    /// Create or replace a connection
+    #[command(after_help = "\
+Examples:
+  relais connections set share file path=/srv/export bandwidth=20MiB/s
+  relais connections set lake s3 bucket=raw region=eu-west-1 access_key_id=AK --secret secret_access_key=lake")]
+    Set(Set),
+    /// Delete connections
+    #[command(after_help = "Example:\n  relais connections rm share")]
+    Rm {
+        /// The names of the connections
+        #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
+        names: Vec<String>,
+    },
+    /// Try a connection on each node that should see it
+    #[command(after_help = "Example:\n  relais connections test share")]
+    Test {
+        #[command(flatten)]
+        name: Name,
+        /// The queue of the jobs that try it [default: default]
+        #[arg(long)]
+        queue: Option<String>,
+    },
+}
+
+#[derive(clap::Args)]
+struct Name {
+    /// The name of the connection: letters, digits, and . _ -
+    #[arg(value_parser = definitions::name)]
+    name: String,
+}
+
+#[derive(clap::Args)]
+struct Set {
+    #[command(flatten)]
+    name: Name,
+    /// The type: file, s3, azure, sftp or http
+    #[arg(value_name = "TYPE")]
+    kind: String,
+    /// The settings of the type. A value that begins with `[` is JSON
+    #[arg(value_name = "FIELD=VALUE", value_parser = setting)]
+    settings: Vec<(String, Value)>,
+    /// A field whose value is a secret from `relais secrets`. Can be repeated
+    #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
+    secret: Vec<(String, String)>,
+    /// Only nodes with this label see the store. Can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
+    node: Vec<(String, String)>,
+    /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated
+    #[arg(long)]
+    queue: Vec<String>,
+}
+
+fn setting(text: &str) -> Result<(String, Value), String> {
+    let (field, value) = text.split_once('=').ok_or("not a setting; write FIELD=VALUE, like path=/srv/export")?;
+    let value = match value.starts_with('[') {
+        true => serde_json::from_str(value).map_err(|error| format!("not valid JSON: {error}"))?,
+        false => value.into(),
+    };
+    Ok((field.to_owned(), value))
+}
+
+impl Set {
+    fn body(&self) -> Value {
+        let secrets = self.secret.iter().map(|(field, name)| (field.clone(), json!({ "secret": name })));
+        let mut body: Value = self.settings.iter().cloned().chain(secrets).collect();
+        body["type"] = json!(self.kind);
+        if !self.node.is_empty() {
+            body["nodes"] = self.node.iter().cloned().collect();
+        }
+        if !self.queue.is_empty() {
+            body["queues"] = json!(self.queue);
+        }
+        body
+    }
+}
+
+impl Connections {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (printer, client) = (self.options.printer(), self.options.client()?);
+        match self.command.unwrap_or(Command::Ls) {
+            Command::Ls => definitions::list(printer, &client, Connection).await?,
+            Command::Show(Name { name }) => show(printer, &client, &name).await?,
+            Command::Set(set) => definitions::set(printer, &client, Connection, &set.name.name, &set.body()).await?,
+            Command::Rm { names } => definitions::delete(printer, &client, Connection, &names).await?,
+            Command::Test { name, queue } => return test(printer, &client, &name.name, queue).await,
+        }
+        Ok(0)
+    }
+}
+
+async fn show(printer: Printer, client: &Client, name: &str) -> Result<(), Failure> {
+    let response = client.send(&Request::get(format!("/v1/connections/{name}"))).await?;
+    match printer.format {
+        Format::Json | Format::Jsonl => printer.json(&response),
+        Format::Quiet => printer.line(name),
+        Format::Table => {
+            let mut table = Table::key_values(printer);
+            for (field, value) in response.json::<Map<String, Value>>()? {
+                if ![Value::Null, json!([]), json!({})].contains(&value) {
+                    table.field(&field, value.as_str().unwrap_or(&value.to_string()));
+                }
+            }
+            table.print()
+        }
+    }
+}
+
+/// Runs a job on each node that should see the connection. The exit code is 1 unless all of them do.
+async fn test(printer: Printer, client: &Client, name: &str, queue: Option<String>) -> Result<u8, Failure> {
+    let now = client.send(&Request::get("/v1/version")).await?.date;
+    let spec = json!({"kind": "copy", "payload": {"test": name}, "name": format!("test of {name}"), "queue": queue,
+        "placement": "every", "priority": 100, "timeout": "1m", "retry": {"on_lost": "fail"},
+        "expires_at": now.map(|now| now.plus(TEST_WAIT_MS).rfc3339())});
+    let (mut table, mut rows) = (Table::new(printer, &["NODE", "RESULT"]), Vec::new());
+    for id in submit_spec(client, &spec).await? {
+        let (_, job) = until_ended(client, &id).await?;
+        let error = match job.state.as_str() {
+            "expired" => Some("a node is down, drained or without a free slot; see `relais nodes`".to_owned()),
+            _ => job.error.map(|error| error.message),
+        };
+        table.wrapped_row([job.node.as_deref().unwrap_or("-"), error.as_deref().unwrap_or("ok")]);
+        rows.push(json!({ "node": job.node, "ok": error.is_none(), "error": error }));
+    }
+    match printer.format {
+        Format::Table => table.print()?,
+        Format::Json => printer.line(&json!({ "nodes": rows }).to_string())?,
+        Format::Jsonl => rows.iter().try_for_each(|row| printer.line(&row.to_string()))?,
+        Format::Quiet => {}
+    }
+    Ok(u8::from(rows.iter().any(|row| row["ok"] != true)))
+}

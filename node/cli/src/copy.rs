@@ -1,0 +1,205 @@
+//! `relais copy`: submits a copy job and waits for it, or sets a schedule for it.
+
+mod figures;
+
+use crate::args::{ClientOptions, label};
+use crate::client::{Client, Request, types};
+use crate::definitions;
+use crate::failure::{Failure, one_line};
+use crate::jobs::show::print_job;
+use crate::jobs::wait;
+use crate::output::progress::Progress;
+use crate::output::{Format, Printer};
+use crate::schedules::schedule_name;
+use crate::signals::unless_interrupted;
+use crate::submit::submit_spec;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Copy files between folders, buckets and servers; verified, and resumed after the loss of a node
+#[derive(clap::Args)]
+#[command(after_help = "\
+An end is CONNECTION:PATH (see `relais connections`), a path on the node that runs the job, or, as
+the source, an http or https URL.
+
+Examples:
+  relais copy share:export/ lake:orders/ --include '**/*.csv'
+  relais copy share:export/ lake:mirror/ --sync --dry-run
+  relais copy share:export/ 'lake:{date}/' --schedule '30 2 * * *' --name nightly --since last_success")]
+pub(crate) struct CopyData {
+    /// Where the files come from
+    #[arg(value_parser = end)]
+    source: Value,
+    /// Where they go
+    #[arg(value_parser = end)]
+    target: Value,
+    /// Also delete the files of the target that the source does not have
+    #[arg(long, group = "mode")]
+    sync: bool,
+    /// Delete each file of the source when its copy is verified
+    #[arg(long, group = "mode")]
+    r#move: bool,
+    /// Only compare the files, and fail if they differ
+    #[arg(long, group = "mode")]
+    check: bool,
+    /// Only say what would be done
+    #[arg(long)]
+    dry_run: bool,
+    /// Only files that match this pattern. Can be repeated
+    #[arg(long, value_name = "PATTERN")]
+    include: Vec<String>,
+    /// Leave out files that match this pattern. Can be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Only files that were modified since this time, or, in a schedule, since `last_success`
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// What to do if the target has a file already [default: update]
+    #[arg(long, value_parser = ["update", "skip", "overwrite", "refuse"])]
+    existing: Option<String>,
+    /// The most files that --sync may delete: a number, or a share like 20%
+    #[arg(long, value_name = "AMOUNT", requires = "sync")]
+    max_delete: Option<String>,
+    /// The most data in a second, like 20MiB/s
+    #[arg(long, value_name = "RATE")]
+    bandwidth: Option<String>,
+    /// Spread the files over this number of jobs
+    #[arg(long, value_name = "NUMBER", conflicts_with = "schedule")]
+    shards: Option<u32>,
+    /// Do not copy now, but at the times of this cron expression
+    #[arg(long, value_name = "CRON", requires = "name")]
+    schedule: Option<String>,
+    /// The time zone of the cron expression [default: UTC]
+    #[arg(long, value_name = "ZONE", requires = "schedule")]
+    time_zone: Option<String>,
+    /// The name of the job, and of its schedule
+    #[arg(long)]
+    name: Option<String>,
+    /// The queue [default: default]
+    #[arg(long)]
+    queue: Option<String>,
+    /// Run the job only on nodes with this label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
+    require: Vec<(String, String)>,
+    /// How often a failed copy is continued
+    #[arg(long, value_name = "NUMBER", default_value_t = 2)]
+    retries: u16,
+    /// Print the id of the job, and do not wait for its end
+    #[arg(long, conflicts_with = "schedule")]
+    no_wait: bool,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+/// Parses a source or a target.
+fn end(text: &str) -> Result<Value, String> {
+    match text.split_once(':').filter(|(name, _)| !name.contains('/')) {
+        Some(("http" | "https", rest)) if rest.starts_with("//") => Ok(json!({ "url": text })),
+        Some((name, path)) if !path.starts_with("//") && definitions::name(name).is_ok() => {
+            Ok(json!({ "connection": name, "path": path }))
+        }
+        Some(_) => Err("give the server a name with `relais connections set`, then write NAME:PATH".to_owned()),
+        None => {
+            let path = std::path::absolute(text).map_err(|error| error.to_string())?;
+            Ok(json!({ "path": path.to_str().ok_or("the name of the current folder is not UTF-8")? }))
+        }
+    }
+}
+
+/// Drops the fields of options that were not given.
+fn without_empty(value: Value) -> Value {
+    let Value::Object(fields) = value else { return value };
+    let fields = fields.into_iter().map(|(name, value)| (name, without_empty(value)));
+    fields.filter(|(_, value)| ![Value::Null, json!(false), json!([]), json!({})].contains(value)).collect()
+}
+
+impl CopyData {
+    fn spec(&self) -> Value {
+        let mut from = self.source.clone();
+        (from["include"], from["exclude"], from["modified"]) =
+            (json!(self.include), json!(self.exclude), json!({ "since": self.since }));
+        let modes = [(self.sync, "sync"), (self.r#move, "move"), (self.check, "check")];
+        let mode = modes.into_iter().find_map(|(is_set, mode)| is_set.then_some(mode));
+        let payload = json!({"from": from, "to": self.target, "mode": mode, "existing": self.existing,
+            "delete": {"max": self.max_delete}, "limits": {"bandwidth": self.bandwidth}, "shards": self.shards,
+            "dry_run": self.dry_run});
+        without_empty(json!({"kind": "copy", "payload": payload, "name": self.name, "queue": self.queue,
+            "requires": {"labels": Value::from_iter(self.require.clone())},
+            "retry": {"max_attempts": u32::from(self.retries) + 1}}))
+    }
+
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (printer, client) = (self.options.printer(), self.options.client()?);
+        let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
+        if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
+            eprintln!(
+                "relais: a plain path is on whichever node runs the job; --require or a connection chooses the node"
+            );
+        }
+        if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {
+            return self.set_schedule(printer, &client, cron, name).await.map(|()| 0);
+        }
+        let ids = submit_spec(&client, &self.spec()).await?;
+        if self.no_wait {
+            return ids.iter().try_for_each(|id| printer.line(id)).map(|()| 0);
+        }
+        let ended = unless_interrupted(async {
+            tokio::select! {
+                ended = try_join_all(ids.iter().map(|id| wait::until_ended(&client, id))) => ended,
+                never = show_progress(printer, &client, &ids), if printer.error_terminal => match never {},
+            }
+        });
+        let Some(ended) = ended.await else { return Ok(wait::interrupted(&ids.join(" "))) };
+        let (responses, jobs): (Vec<_>, Vec<_>) = ended?.into_iter().unzip();
+        let results: Vec<Value> = jobs.iter().map(|job| job.result.clone()).filter(Value::is_object).collect();
+        if printer.format != Format::Table {
+            responses.iter().try_for_each(|response| print_job(printer, response))?;
+        } else if !results.is_empty() {
+            printer.line(&one_line(&figures::result(&results)))?;
+            printer.note("`relais logs last` has a line for each file");
+        }
+        jobs.iter().for_each(wait::print_error);
+        // The engine's exit code 2 would say that the arguments are invalid.
+        Ok(jobs.iter().map(wait::exit_code).find(|code| *code != 0).map_or(0, |code| if code == 2 { 1 } else { code }))
+    }
+
+    async fn set_schedule(&self, printer: Printer, client: &Client, cron: &str, name: &str) -> Result<(), Failure> {
+        let name = schedule_name(name).map_err(|why| Failure::Usage(format!("--name: {why}")))?;
+        let body = json!({ "cron": cron, "time_zone": self.time_zone, "overlap": "forbid", "job": self.spec() });
+        let response = client.send(&Request::put(format!("/v1/schedules/{name}"), body.to_string())).await?;
+        crate::schedules::print_set(printer, &name, &response)
+    }
+}
+
+/// Shows the progress of all shards together, until it is dropped.
+async fn show_progress(printer: Printer, client: &Client, ids: &[String]) -> std::convert::Infallible {
+    let line = Progress::spinner(printer);
+    loop {
+        let mut reports = Vec::new();
+        for id in ids {
+            let job = client
+                .send(&Request::get(format!("/v1/jobs/{id}")))
+                .await
+                .and_then(|response| response.json::<types::Job>());
+            reports.extend(job.ok().and_then(|job| serde_json::from_str(job.progress.as_str()?).ok()));
+        }
+        line.message(&figures::progress(&reports));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ends_are_connections_paths_or_urls() {
+        assert_eq!(end("lake:a:b/"), Ok(json!({"connection": "lake", "path": "a:b/"})));
+        assert_eq!(end("/srv/a:b/"), Ok(json!({"path": "/srv/a:b/"})));
+        assert_eq!(end("https://example.org/a"), Ok(json!({"url": "https://example.org/a"})));
+        for other in ["s3://bucket/a", "user@host:a"] {
+            assert!(end(other).unwrap_err().contains("relais connections set"));
+        }
+    }
+}

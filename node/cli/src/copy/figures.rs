@@ -1,0 +1,41 @@
+//! Describes the progress and the result of a copy, from the JSON of its shards.
+
+use crate::output::humanize::{format_bytes, format_ms};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+fn sum(shards: &[Value], pointer: &str) -> u64 {
+    shards.iter().filter_map(|shard| shard.pointer(pointer)?.as_u64()).sum()
+}
+
+fn bytes(shards: &[Value], pointer: &str) -> String {
+    format_bytes(sum(shards, pointer) as f64)
+}
+
+pub(super) fn progress(shards: &[Value]) -> String {
+    if shards.is_empty() {
+        return "waiting; `relais explain last` says why".to_owned();
+    }
+    let left = shards.iter().filter_map(|shard| shard["seconds_left"].as_u64()).max();
+    let left =
+        left.map(|seconds| format!(", {} left", format_ms(seconds.saturating_mul(1_000), false))).unwrap_or_default();
+    let [done, all, rate] = ["/bytes", "/bytes_total", "/bytes_per_second"].map(|pointer| bytes(shards, pointer));
+    format!("{} of {} files, {done} of {all}, {rate}/s{left}", sum(shards, "/files"), sum(shards, "/files_total"))
+}
+
+pub(super) fn result(shards: &[Value]) -> String {
+    let is_dry = shards.iter().any(|shard| shard["dry_run"] == true);
+    let heading = if is_dry { "a dry run, nothing was changed; files" } else { "files" };
+    let mut text = format!("{heading}: {} copied ({})", sum(shards, "/files/copied"), bytes(shards, "/bytes"));
+    for action in ["same", "skipped", "deleted", "different", "extra", "failed"] {
+        match sum(shards, &format!("/files/{action}")) {
+            0 => {}
+            count => text += &format!(", {count} {action}"),
+        }
+    }
+    let proofs = shards.iter().filter_map(|shard| shard["verified"].as_object()).flat_map(|proofs| proofs.keys());
+    let proofs = proofs.map(|proof| format!("; verified by {proof}"));
+    let warnings = shards.iter().filter_map(|shard| shard["warning"].as_str()).map(|warning| format!("; {warning}"));
+    text.extend(proofs.chain(warnings).collect::<BTreeSet<_>>());
+    text
+}

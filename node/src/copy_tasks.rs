@@ -1,0 +1,109 @@
+//! Prepares the attempts of copy jobs on the dispatcher, which knows their connections, secrets and earlier runs.
+
+use crate::node::Node;
+use crate::secrets::Access;
+use relais_copy_spec::{Connection, CopyTask, Payload, Secrets, Task, TestTask};
+use relais_core::ledger::Ledger;
+use relais_protocol::definition::DefinitionKind;
+use relais_protocol::group::GroupId;
+use relais_protocol::ids::Fence;
+use relais_protocol::job::Job;
+use relais_protocol::limits::Limits;
+use relais_protocol::message::AttemptInput;
+use relais_protocol::schedule::{Firing, FiringOutcome};
+use relais_protocol::secret::Plaintext;
+use relais_protocol::spec::{COPY, Origin};
+use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
+use relais_worker::executor::InputError;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The argument with which this program runs a copy.
+pub(crate) const ENGINE_COMMAND: &str = "__copy";
+/// The memory that a copy gets beyond its limit, for the program itself and for data on its way to the disk.
+const HEADROOM_BYTES: u64 = 128 << 20;
+
+fn refused(error: impl ToString) -> InputError {
+    InputError::Refused(error.to_string())
+}
+
+/// Returns the input of an attempt. Its payload is that of an `exec` job which runs the engine.
+pub(crate) async fn input(node: &Node, access: &mut Access<'_>, fence: Fence) -> Result<AttemptInput, InputError> {
+    let job = access.job;
+    let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
+    let (mut connections, mut secrets) = (BTreeMap::new(), Secrets::new());
+    for name in payload.connections() {
+        let (stored, _) = access.definition(DefinitionKind::Connection.named(name))?;
+        let connection: Value = serde_json::from_str(&stored.text).map_err(refused)?;
+        for secret in Connection::parse(&connection).map_err(refused)?.secrets() {
+            secrets.insert(secret.to_owned(), access.secret(secret).await?.0);
+        }
+        connections.insert(name.to_owned(), connection);
+    }
+    let input = AttemptInput { secrets: secrets.values().cloned().map(Plaintext).collect(), ..AttemptInput::default() };
+    let mut limits = Limits::of(&job.spec.options().requires).unwrap_or_default();
+    let task = match payload {
+        Payload::Test(name) => {
+            Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })
+        }
+        Payload::Copy(copy) => {
+            if limits.memory_bytes == 0 {
+                limits.memory_bytes = copy.limits.memory.saturating_add(HEADROOM_BYTES);
+            }
+            let (shard_index, submitted_at) = match job.spec.options().origin {
+                Some(Origin::Member { index, .. }) => {
+                    (index % copy.shards, UnixMs(GroupId::of(job.id).as_job().unix_ms()))
+                }
+                _ => (0, job.created_at),
+            };
+            Task::Copy(CopyTask {
+                payload: serde_json::from_str(&job.spec.payload).map_err(refused)?,
+                connections,
+                secrets,
+                job_id: job.id.to_string(),
+                fence: fence.0,
+                shard_index,
+                shard_count: copy.shards,
+                submitted_at,
+                last_success: copy.is_incremental().then(|| last_success(&node.ledger.read(), job)).flatten(),
+            })
+        }
+    };
+    let exec =
+        json!({"command": ["/proc/self/exe", ENGINE_COMMAND], "stdin": serde_json::to_string(&task).map_err(refused)?});
+    Ok(AttemptInput { payload: Some(Plaintext(limits.add_to_payload(&exec.to_string()))), ..input })
+}
+
+/// Returns when the schedule of this job last submitted the same copy with success. If that job is not kept any more, the
+/// copy looks at all files.
+fn last_success(ledger: &Ledger, job: &Job) -> Option<UnixMs> {
+    let job_of = |firing: &Firing| if let FiringOutcome::Job(id) = firing.outcome { Some(id) } else { None };
+    let mut logs = ledger.schedules().filter(|(row, _)| row.schedule.job.kind == COPY).map(|(_, log)| &log.firings);
+    let firings = logs.find(|firings| firings.iter().filter_map(job_of).any(|id| id == job.id))?;
+    let same = firings
+        .iter()
+        .filter_map(|firing| ledger.job(job_of(firing)?))
+        .filter(|run| run.spec.payload == job.spec.payload);
+    same.filter(|run| run.state == JobState::Succeeded && run.created_at < job.created_at)
+        .map(|run| run.created_at)
+        .max()
+}
+
+/// Returns how many running jobs use each connection.
+pub(crate) fn connection_users(ledger: &Ledger) -> Vec<(String, u32)> {
+    let running = ledger
+        .nodes()
+        .flat_map(|row| ledger.running_on(row.id))
+        .filter_map(|(id, fence)| ledger.running_job(id, fence));
+    let mut users: BTreeMap<String, u32> = BTreeMap::new();
+    for (job, _) in running.filter(|(job, _)| job.spec.kind == COPY) {
+        // This is cheaper than to parse the payload with its patterns.
+        let payload: Value = serde_json::from_str(&job.spec.payload).unwrap_or_default();
+        let [from, to] = ["from", "to"].map(|end| payload[end]["connection"].as_str());
+        for name in from.into_iter().chain(to.filter(|_| to != from)) {
+            *users.entry(name.to_owned()).or_default() += 1;
+        }
+    }
+    users.into_iter().collect()
+}

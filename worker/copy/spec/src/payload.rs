@@ -1,0 +1,39 @@
+//! The two forms of the payload of a job of kind `copy`.
+
+use crate::copy::CopySpec;
+use crate::json::{Field, Invalid};
+use serde_json::Value;
+
+/// The payload of a job of kind `copy`.
+#[derive(Clone, Debug)]
+pub enum Payload {
+    /// Copies data.
+    Copy(CopySpec),
+    /// `{"test": "name"}` tests whether the job's node can read a connection.
+    Test(String),
+}
+
+impl Payload {
+    /// Reads the JSON text of a payload.
+    ///
+    /// # Errors
+    /// See [`CopySpec::parse`].
+    pub fn parse(json: &str) -> Result<Self, Invalid> {
+        let value: Value = serde_json::from_str(json).unwrap_or_default();
+        if value.get("test").is_none() {
+            return CopySpec::parse(&value).map(Self::Copy);
+        }
+        let root = Field::root(&value);
+        root.only(&["test"])?;
+        root.get("test").text().map(Self::Test)
+    }
+
+    /// Returns the names of the connections that the job uses, each once.
+    #[must_use]
+    pub fn connections(&self) -> Vec<&str> {
+        match self {
+            Self::Copy(spec) => spec.connections(),
+            Self::Test(name) => vec![name],
+        }
+    }
+}
