@@ -68,13 +68,19 @@ impl<'a> Job<'a> {
         let is_alone = self.task.shard_count == 1 && self.transfer.checkpoint.borrow().resumes().is_none();
         let mut plan = Plan::make(self.ends, self.spec, moves && !is_alone).await?;
         let mut survey = Survey::of(&plan, |pair| self.is_own(pair)).await?;
-        if self.writes() && (survey.has_case_twins || (moves && survey.has_common_files())) {
+        if self.writes() && (survey.has_case_twins || (moves && survey.has_common_files)) {
             let owner = short_hash(&format!("{} {}", self.task.job_id, self.task.shard_index));
             plan.ignores_case =
                 survey::probe(self.ends, &plan, &format!(".relais-{owner}-probe-{}.partial", self.task.fence)).await?;
             if plan.ignores_case {
                 survey = Survey::of(&plan, |pair| self.is_own(pair)).await?;
             }
+        }
+        // After one of them is moved, a later attempt would overwrite it with the next.
+        if moves && let Some(name) = &survey.collision {
+            return Err(
+                Kind::Fatal.because(format!("several files would move to \"{name:.200}\"; rename or exclude them"))
+            );
         }
         Ok((plan, survey))
     }
@@ -152,7 +158,7 @@ impl<'a> Job<'a> {
         match source.kind {
             Type::Special => return Ok(Action::Skipped.because("not_a_file", source.size)),
             Type::Unreadable => {
-                return Err(Kind::Forbidden.because("the folder may not be listed; grant access, exclude it"));
+                return Err(Kind::Forbidden.because("the folder may not be listed; grant access to it"));
             }
             Type::File | Type::Folder => {}
         }

@@ -6,7 +6,7 @@ use crate::listing::Key;
 use crate::plan::{self, Pair, Plan};
 use crate::store::{Entry, Type};
 use bytes::Bytes;
-use relais_copy_spec::{Delete, DeleteMax};
+use relais_copy_spec::{Delete, DeleteMax, check_name};
 
 #[derive(Default)]
 pub(crate) struct Survey {
@@ -17,6 +17,10 @@ pub(crate) struct Survey {
     pub(crate) has_case_twins: bool,
     /// Whether the source has a folder that can't be listed.
     pub(crate) is_incomplete: bool,
+    /// Whether both ends have a file with the same path.
+    pub(crate) has_common_files: bool,
+    /// A name that several files of the source would get.
+    pub(crate) collision: Option<String>,
     sources: u64,
     targets: u64,
     /// The files that only the target has.
@@ -38,14 +42,18 @@ impl Survey {
             survey.extras += u64::from(is(&pair.target, Type::File) && pair.source.is_none());
             survey.is_incomplete |= is(&pair.source, Type::Unreadable);
             survey.has_case_twins |= last.is_some_and(|last| last.folded == pair.key.folded && last != pair.key);
+            if let Some(source) = &pair.source
+                && pair.target.is_some()
+            {
+                survey.has_common_files |= source.name[plan.source_folder.len()..].to_lowercase() == pair.key.folded;
+            }
+            if pair.collides && check_name(&pair.key.name).is_ok() {
+                survey.collision = Some(pair.key.name.clone());
+            }
             last = Some(pair.key);
             tokio::task::consume_budget().await;
         }
         Ok(survey)
-    }
-
-    pub(crate) fn has_common_files(&self) -> bool {
-        self.targets > self.extras
     }
 
     /// Checks the deletions of all shards together.

@@ -38,7 +38,7 @@ impl From<SftpError> for Error {
     fn from(error: SftpError) -> Self {
         let SftpError::Status(status) = error else {
             return Kind::Transient
-                .because(format!("the SFTP session broke ({error}); check the server and the network"));
+                .because(format!("the SFTP session broke ({error}); check the network, or raise `timeout`"));
         };
         let (kind, next) = match status.status_code {
             StatusCode::Eof => return Self::changed(),
@@ -215,6 +215,11 @@ impl Remote {
             }
             opened => opened?,
         };
+        if piece.offset > 0 && session.sftp.fstat(&file.id).await?.attrs.len() < piece.offset {
+            return Err(
+                Kind::Fatal.because("the server empties a file that is opened again; allow resumed uploads on it")
+            );
+        }
         let (id, step, length) = (&file.id, session.packet.min(throttle.step()), piece.data.len());
         let packet = |at: usize| async move {
             let _packet = self.packets.acquire().await;

@@ -100,6 +100,8 @@ pub(super) struct Web {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Problem {
     pub(super) code: String,
+    /// Some stores name a wrong checksum only here.
+    message: String,
 }
 
 impl Web {
@@ -266,7 +268,8 @@ impl Web {
         let skew = http_time(header(headers, "date")).map_or(0, |date| date.0.abs_diff(host::now().0));
         let is_skewed = status == 403 && skew > SKEW_MAX_MS && !matches!(self.auth, Auth::Http(_));
         let (kind, next) = meaning(status.as_u16(), if is_skewed { "RequestTimeTooSkewed" } else { code });
-        let kind = if body.is_err() && status == 400 { Kind::Transient } else { kind };
+        let kind =
+            if status == 400 && (body.is_err() || problem.message.contains("MD5")) { Kind::Transient } else { kind };
         if kind == Kind::Transient {
             let wait = header(headers, "retry-after");
             let until_date = || Duration::from_millis(http_time(wait).map_or(0, |date| date.since(host::now())));

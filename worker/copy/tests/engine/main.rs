@@ -1,0 +1,13 @@
+//! Runs the engine as a process against real servers on loopback. `install-servers` installs them.
+//!
+//! `RELAIS_COPY_FILES` and `RELAIS_COPY_MIB` set the number of small files and the size of the large one. With
+//! `RELAIS_COPY_RCLONE`, one test also times rclone.
+
+mod bad_input;
+mod faults;
+mod modes;
+mod pairs;
+mod proxy;
+mod resume;
+mod run;
+mod servers;
