@@ -53,7 +53,7 @@ pub(crate) async fn input(node: &Node, access: &mut Access<'_>, fence: Fence) ->
             }
             let (shard_index, submitted_at) = match job.spec.options().origin {
                 Some(Origin::Member { index, .. }) => {
-                    (index % copy.shards, UnixMs(GroupId::of(job.id).as_job().unix_ms()))
+                    (index % copy.shards(), UnixMs(GroupId::of(job.id).as_job().unix_ms()))
                 }
                 _ => (0, job.created_at),
             };
@@ -64,7 +64,7 @@ pub(crate) async fn input(node: &Node, access: &mut Access<'_>, fence: Fence) ->
                 job_id: job.id.to_string(),
                 fence: fence.0,
                 shard_index,
-                shard_count: copy.shards,
+                shard_count: copy.shards(),
                 submitted_at,
                 last_success: copy.is_incremental().then(|| last_success(&node.ledger.read(), job)).flatten(),
             })

@@ -75,7 +75,7 @@ pub(crate) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Array>
 fn shards(raw: &RawSpec<'_>) -> Option<u32> {
     raw.kind.as_ref().filter(|kind| kind.0 == COPY)?;
     match Payload::parse(raw.payload?.get()) {
-        Ok(Payload::Copy(copy)) if copy.shards > 1 => Some(copy.shards),
+        Ok(Payload::Copy(copy)) if copy.shards() > 1 => Some(copy.shards()),
         _ => None,
     }
 }
