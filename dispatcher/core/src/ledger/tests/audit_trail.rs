@@ -36,7 +36,7 @@ fn cancel(id: u128) -> Record {
 
 impl Fixture {
     /// Applies records as one entry.
-    fn apply_all(&mut self, records: Vec<Record>) -> Vec<Outcome> {
+    pub(super) fn apply_all(&mut self, records: Vec<Record>) -> Vec<Outcome> {
         self.index += 1;
         let effects = self.ledger.apply_batch(Index(self.index), self.batch(records));
         effects.outcomes.each
