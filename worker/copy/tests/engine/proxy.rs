@@ -1,5 +1,7 @@
 //! Servers that stand between the engine and a store, or in its place.
 
+use crate::run::wait_until;
+use parking_lot::RwLock;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -31,14 +33,16 @@ pub(crate) struct Gate {
     state: Arc<State>,
 }
 
+#[derive(Default)]
 struct State {
+    forwarding: RwLock<()>,
     passed: AtomicU64,
     limit: AtomicU64,
 }
 
 impl Gate {
     pub(crate) fn new(server: u16, counted: Direction, limit: u64) -> Self {
-        let state = Arc::new(State { passed: 0.into(), limit: limit.into() });
+        let state = Arc::new(State { limit: limit.into(), ..State::default() });
         let shared = state.clone();
         let port = listen(move |client| {
             let server = TcpStream::connect(("127.0.0.1", server))?;
@@ -55,6 +59,22 @@ impl Gate {
         Self { port, state }
     }
 
+    /// Makes a gate for uploads that forwards whole HTTP requests.
+    pub(crate) fn for_requests(server: u16, limit: u64) -> Self {
+        let state = Arc::new(State { limit: limit.into(), ..State::default() });
+        let shared = state.clone();
+        let port = web_server(move |request, _| {
+            let forwarding = shared.forwarding.read();
+            if shared.passed.fetch_add(request.body.len() as u64, SeqCst) >= shared.limit.load(SeqCst) {
+                drop(forwarding);
+                wait_until("the gate opens", || shared.limit.load(SeqCst) == u64::MAX);
+                return Ok(Vec::new());
+            }
+            request.forward(server)
+        });
+        Self { port, state }
+    }
+
     pub(crate) fn passed(&self) -> u64 {
         self.state.passed.load(SeqCst)
     }
@@ -65,6 +85,7 @@ impl Gate {
 
     /// Cuts the connections that were held back, and lets everything else pass.
     pub(crate) fn open(&self) {
+        let _idle = self.state.forwarding.write();
         self.state.limit.store(u64::MAX, SeqCst);
     }
 }
@@ -95,13 +116,39 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Returns the whole answer of a server.
+    /// Returns the whole answer of a server. It hides faults that the test has not planned: SeaweedFS sometimes fails
+    /// requests when another client disconnects.
     pub(crate) fn forward(&self, port: u16) -> io::Result<Vec<u8>> {
+        for _ in 0..300 {
+            match self.forward_once(port) {
+                Ok(answer) if !answer.is_empty() && !answer.starts_with(b"HTTP/1.1 5") => return Ok(answer),
+                _ => thread::sleep(Duration::from_millis(200)),
+            }
+        }
+        self.forward_once(port)
+    }
+
+    fn forward_once(&self, port: u16) -> io::Result<Vec<u8>> {
         let (mut server, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, Vec::new());
         server.write_all(&[self.head.as_bytes(), b"connection: close\r\n\r\n", &self.body].concat())?;
-        server.read_to_end(&mut answer)?;
+        // SeaweedFS does not always close the connection, so the answer itself must show its end.
+        let mut server = BufReader::new(server);
+        while !answer.ends_with(b"\r\n\r\n") && server.read_until(b'\n', &mut answer)? > 0 {}
+        let head = String::from_utf8_lossy(&answer).to_lowercase();
+        if self.head.starts_with("HEAD") {
+            return Ok(answer);
+        }
+        if head.contains("transfer-encoding: chunked") {
+            while !answer.ends_with(b"\r\n0\r\n\r\n") && server.read_until(b'\n', &mut answer)? > 0 {}
+        } else {
+            server.take(content_length(&head) as u64).read_to_end(&mut answer)?;
+        }
         Ok(answer)
     }
+}
+
+fn content_length(head: &str) -> usize {
+    head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0)
 }
 
 /// Serves one HTTP request on each connection. `serve` returns what is left to send.
@@ -114,8 +161,7 @@ pub(crate) fn web_server(serve: impl Fn(Request, &TcpStream) -> io::Result<Vec<u
             }
         }
         head.truncate(head.len() - 2);
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        let mut body = vec![0; length.unwrap_or(0)];
+        let mut body = vec![0; content_length(&head)];
         reader.read_exact(&mut body)?;
         (&client).write_all(&serve(Request { head, body }, &client)?)
     })

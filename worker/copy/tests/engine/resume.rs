@@ -38,8 +38,11 @@ fn assert_resumes(what: &str, gate: &Gate, copy: &mut Copy, bytes: u64) {
 fn upload_resumes(server: Option<&Server>) {
     let Some(server) = server else { return };
     let (source, bytes) = large();
-    let gate = Gate::new(server.port, Direction::Up, bytes / 5 * 4);
-    let mut copy = Copy::new(&source.end(), &server.via(gate.port).at("killed/"));
+    let gate = match server.end.kind() {
+        "sftp" => Gate::new(server.port, Direction::Up, bytes / 5 * 4),
+        _ => Gate::for_requests(server.port, bytes / 5 * 4),
+    };
+    let mut copy = Copy::new(&source.end(), &server.via(gate.port).with("timeout", "10m").at("killed/"));
     kill_at(&gate, &mut copy);
     assert!(server.end.at("killed/").fetch().names().is_empty());
     assert_resumes(server.end.kind(), &gate, &mut copy, bytes);
@@ -66,7 +69,7 @@ fn a_killed_download_resumes() {
     let ((source, bytes), target) = (large(), Folder::new());
     let Some(server) = servers::http(&source) else { return };
     let gate = Gate::new(server.port, Direction::Down, bytes / 5 * 4);
-    let mut copy = Copy::new(&server.via(gate.port).at("large"), &target.end());
+    let mut copy = Copy::new(&server.via(gate.port).with("timeout", "10m").at("large"), &target.end());
     kill_at(&gate, &mut copy);
     assert!(!target.join("large").exists());
     assert_resumes("download", &gate, &mut copy, bytes);
@@ -78,9 +81,8 @@ fn a_killed_copy_of_a_folder_resumes() {
     let Some(server) = servers::s3() else { return };
     let (source, count) = (Folder::new(), size("RELAIS_COPY_FILES", 100));
     source.small_files(count);
-    // A request has 4 KiB of data and about 600 bytes of headers.
-    let gate = Gate::new(server.port, Direction::Up, count * 4_700 / 5 * 4);
-    let mut copy = Copy::new(&source.end(), &server.via(gate.port).at("folder/"));
+    let gate = Gate::for_requests(server.port, count * 4_096 / 5 * 4);
+    let mut copy = Copy::new(&source.end(), &server.via(gate.port).with("timeout", "10m").at("folder/"));
     kill_at(&gate, &mut copy);
     let done = copy.files.read("out").lines().count() as u64;
     let ended = copy.run().ok();
@@ -95,8 +97,8 @@ fn an_upload_that_the_checkpoint_does_not_name_is_used_only_for_the_same_source(
     for version in [0, 1] {
         let (source, path) = (Folder::new(), format!("unnamed{version}"));
         source.large_file(48 * MIB, 0);
-        let gate = Gate::new(server.port, Direction::Up, 40 * MIB);
-        let mut copy = Copy::new(&source.end(), &server.via(gate.port).at(&path));
+        let gate = Gate::for_requests(server.port, 40 * MIB);
+        let mut copy = Copy::new(&source.end(), &server.via(gate.port).with("timeout", "10m").at(&path));
         kill_at(&gate, &mut copy);
         if version == 0 {
             copy.files.write("checkpoint", r#"{"began": 0, "uploads": []}"#, THEN);
@@ -114,7 +116,7 @@ fn a_copy_survives_a_broken_session_and_a_source_that_changes() {
     let Some(server) = servers::sftp(&target) else { return };
     source.large_file(33 * MIB, 0);
     let gate = Gate::new(server.port, Direction::Up, MIB);
-    let mut copy = Copy::new(&source.end(), &server.via(gate.port));
+    let mut copy = Copy::new(&source.end(), &server.via(gate.port).with("timeout", "10m"));
     let mut running = copy.start();
     running.until("the gate closes", |_| gate.is_closed());
     let next = Folder::new();

@@ -1,6 +1,6 @@
 //! Starts real servers on loopback. All tests share those for S3 and Azure.
 
-use crate::run::{Copy, End, Folder, Process, THEN, wait_until};
+use crate::run::{Copy, End, Folder, MIB, Process, THEN, wait_until};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
 use object_store::client::HttpRequestBody;
@@ -125,8 +125,11 @@ pub(crate) fn s3() -> Option<&'static Server> {
         let connection = json!({"type": "s3", "endpoint": format!("http://127.0.0.1:{port}"), "bucket": "data", "access_key_id": "tests"});
         let mut server = Server::start(weed, &arguments, home, port, End::new(connection).secret("secret_access_key", KEY));
         server.until(|server| matches!(server.request("PUT", "data"), Some((200 | 409, _))));
-        // It takes data only when its volumes are ready.
-        server.until(|server| Copy::new(&Folder::of(&["ready"]).end(), &server.end).run().code != Some(1));
+        // It takes a first file at once, but fails some of the next ones until it has made more volumes.
+        let trial = Folder::new();
+        trial.small_files(40);
+trial.large_file(9 * MIB, 0);
+        server.until(|server| Copy::new(&trial.end(), &server.end.at("ready")).run().code != Some(1));
         server
     }))
 }
