@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use std::ffi::OsString;
 
 /// The first words of a line, and the words that replace them.
-const ALIASES: [(&[&str], &[&str]); 29] = [
+const ALIASES: [(&[&str], &[&str]); 28] = [
     (&["status"], &["cluster", "status"]),
     (&["info"], &["cluster", "status"]),
     (&["ps"], &["jobs"]),
@@ -33,7 +33,6 @@ const ALIASES: [(&[&str], &[&str]); 29] = [
     (&["schedule"], &["schedules"]),
     (&["secret"], &["secrets"]),
     (&["connection"], &["connections"]),
-    (&["cp"], &["copy"]),
     (&["tokens"], &["token", "ls"]),
     (&["version"], &["--version"]),
 ];

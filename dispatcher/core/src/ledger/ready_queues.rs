@@ -48,7 +48,7 @@ pub(super) struct ReadyQueues {
     /// Ready queues without a job that fits, until the end of the current placement.
     skipped: Vec<QueueName>,
     /// The queues that have queued jobs with each set of requirements.
-    by_class: BTreeMap<Arc<Requires>, BTreeSet<QueueName>>,
+    by_class: BTreeMap<Requires, BTreeSet<QueueName>>,
     /// The pass of the queue that was served last while others were ready, too.
     virtual_time: u64,
     /// The queues that used up their rate, by the time at which they may start jobs again.
@@ -128,7 +128,8 @@ impl ReadyQueues {
         let key = job.spec.options().concurrency.as_ref();
         let (aging_ms, is_at_limit) = (self.aging_ms, key.is_some_and(|key| self.concurrency_keys.is_at_limit(key)));
         let new_group = self.queue_mut(name).enqueue(job, is_at_limit, aging_ms);
-        if let Some(class) = &new_group {
+        let class = &job.spec.options().requires;
+        if !self.by_class.get(class).is_some_and(|queues| queues.contains(name)) {
             self.by_class.entry(class.clone()).or_default().insert(name.clone());
         }
         if let (Some(key), Some(class)) = (key, new_group) {
@@ -142,7 +143,8 @@ impl ReadyQueues {
         let name = &job.spec.queue;
         let Some(queue) = self.queues.get_mut(name) else { return };
         let emptied = queue.dequeue(job, self.aging_ms);
-        if let Some(class) = emptied.as_ref().filter(|class| !queue.has_class(class))
+        let class = &job.spec.options().requires;
+        if !queue.has_class(class)
             && let Some(queues) = self.by_class.get_mut(class)
         {
             queues.remove(name);
