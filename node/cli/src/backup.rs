@@ -54,7 +54,7 @@ impl Backup {
         let public_key: String = key.public().iter().map(|byte| format!("{byte:02x}")).collect();
         let request =
             Request::download("/v1/backup", json!({ "public_key": public_key }).to_string(), RESPONSE_TIMEOUT);
-        let mut response = client.open_stream(&request, None).await?;
+        let mut response = client.download(&request).await?;
         let (parts, received) = mpsc::channel(QUEUED_PARTS);
         let file = self.file.clone();
         let saving = tokio::task::spawn_blocking(move || {

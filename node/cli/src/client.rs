@@ -312,6 +312,19 @@ impl Client {
         }
     }
 
+    /// Sends a [`Request::download`] until a node responds, and returns the response with its body unread.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub(crate) async fn download(&self, request: &Request) -> Result<reqwest::Response, Failure> {
+        match self.send_with_retries(request, None).await? {
+            Attempt::Stream(response) => Ok(response),
+            Attempt::Response(_) | Attempt::Refused { .. } => {
+                Err(Failure::Local("internal error: expected a download; please report this".to_owned()))
+            }
+        }
+    }
+
     /// Makes the next request go to the next address first. For a stream that broke.
     pub(crate) fn switch_node(&self) {
         self.current.set((self.current.get() + 1) % self.addresses.len());
