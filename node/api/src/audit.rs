@@ -94,6 +94,13 @@ pub(crate) async fn record(
     result
 }
 
+/// Adds the current request before it is carried out, because this node can't commit anything afterwards.
+pub(crate) async fn add_ahead(api: &Api) {
+    let Ok(request) = CURRENT.try_with(Arc::clone) else { return };
+    request.is_settled.store(true, Ordering::Relaxed);
+    add(api, request.entry.clone(), 1).await;
+}
+
 /// Says that the current request changes nothing, although it succeeds.
 pub(crate) fn nothing_changed() {
     let _ = CURRENT.try_with(|request| request.is_settled.store(true, Ordering::Relaxed));

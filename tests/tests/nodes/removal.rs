@@ -229,6 +229,8 @@ fn a_node_beside_a_witness_and_the_witness_itself_can_be_removed() {
     refused(&cluster.nodes[0], &["node", "remove", "n1", "--force"], &["is the only voter"]);
     done(&cluster.nodes[2], &["leave"]);
     await_mode(&cluster, 0, "single", &["n1"]);
+    let trail = done(&cluster.nodes[0], &["audit", "-o", "json"]);
+    assert_eq!(trail.matches("removeNode").count(), 2, "one entry for each node that is gone: {trail}");
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! `POST /v1/nodes/{name}:remove` and `DELETE /v1/nodes/{name}`: remove a node from the cluster for good.
 
-use crate::Api;
 use crate::backend::RemoveOptions;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, NodeNames};
+use crate::{Api, audit};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -29,6 +29,12 @@ pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerR
     let freshness = read::refresh(api, false).await;
     let node = NodeNames::of(&api.backend.ledger()).id(name);
     let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;
+    if options.dry_run {
+        audit::nothing_changed();
+    } else if api.backend.response_metadata().node == name {
+        api.backend.remove_node(node, RemoveOptions { dry_run: true, ..options }).await?;
+        audit::add_ahead(api).await;
+    }
     let data_dir = api.backend.remove_node(node, options).await?;
     let data_dir = data_dir.map(|path| path.display().to_string());
     Response::json(&NodeRemoved { name, id: node.0, data_dir })

@@ -97,5 +97,7 @@ async fn a_node_is_removed_by_either_route() {
         send("").await.problem(404);
         let path = format!("/v1/jobs/{}", job["id"].as_str().unwrap());
         assert_eq!(server.get(&path).await.json()["attempts"][0]["node"], "n2", "its jobs still show its name");
+        // It would take the only slot of the next node.
+        assert!(server.post(&format!("{path}:cancel"), "").await.status < 300);
     }
 }
