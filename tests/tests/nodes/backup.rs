@@ -2,7 +2,7 @@
 //! all machines are gone. Damaged and incomplete files are refused. Scheduled backups are written, kept and deleted.
 
 use relais_tests::cluster::program::program;
-use relais_tests::cluster::{Cluster, Node, Options};
+use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
 use relais_tests::load_generator::{LoadGenerator, LoadReport, Plan, SentJob};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -86,6 +86,7 @@ fn longest_gap(sent: &[SentJob], from: Instant, until: Instant) -> Duration {
 
 #[test]
 fn a_backup_under_load_brings_every_acknowledged_job_to_another_machine() {
+    let _turn = TestPermit::exclusive();
     let mut cluster = Cluster::start(3, Options::default());
     let gate = cluster.gate("running");
     let running = cluster.nodes[1].submit(&json!({"kind": "exec", "payload": gate.payload("echo again")}));
@@ -238,6 +239,7 @@ fn backups(folder: &Path) -> BTreeSet<PathBuf> {
 
 #[test]
 fn scheduled_backups_are_written_kept_and_watched() {
+    let _turn = TestPermit::exclusive();
     let cluster = Cluster::start(3, Options::default());
     let id = cluster.nodes[0].submit(&json!({"kind": "noop", "payload": {}}));
     let folder = cluster.folder().join("backups");
@@ -252,6 +254,8 @@ fn scheduled_backups_are_written_kept_and_watched() {
         seen.extend(now.iter().cloned());
         (seen.len() >= 4 && now.len() == 2).then_some(())
     });
+    // On a slow machine, a backup of each second is always overdue.
+    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"backup_every": "1h"}));
     let shown = |node: &Node| node.read("/v1/cluster").map(|cluster| cluster["backups"].clone());
     cluster.until("every node to know of them", |cluster| {
         let knows = |node: &Node| {
@@ -261,7 +265,8 @@ fn scheduled_backups_are_written_kept_and_watched() {
     });
 
     // Without the folder they fail, and every node says so.
-    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"backup_folder": "/nowhere/backups"}));
+    let settings = json!({"backup_folder": "/nowhere/backups", "backup_every": "1s"});
+    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &settings);
     cluster.until("a warning", |cluster| {
         let view = cluster.nodes[1].read("/v1/cluster")?;
         let warns = view["warnings"].to_string().contains("can't write to the backup folder /nowhere/backups");

@@ -272,6 +272,7 @@ fn certificates_become_short_once_all_nodes_can_renew_them() {
         cluster.nodes[node].start();
         cluster.await_whole();
     }
+    cluster.retry_until_accepted("POST", "/v1/cluster:finish-upgrade", &Value::Null);
     await_certificates(&cluster, 0);
     // A node of the released version could not renew its certificate.
     let mut old = cluster.plan(3);

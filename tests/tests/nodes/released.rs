@@ -162,7 +162,7 @@ fn nodes_of_both_versions_have_equal_ledgers() {
         cluster.until("the handover", |cluster| (cluster.agreed(&[0, 1, 2])?.dispatcher == Some(leader)).then_some(()));
         let _ = cluster.submit_all(&due);
     }
-    cluster.until("the end of all of them", |cluster| {
+    relais_tests::cluster::wait::until("the end of all of them", LIMIT, || {
         (cluster.nodes[1].read("/v1/jobs:count")?["groups"]["succeeded"] == 10_000).then_some(())
     });
     cluster.retry_until_accepted("POST", "/v1/cluster:handover", &json!({"to": "n1"}));
