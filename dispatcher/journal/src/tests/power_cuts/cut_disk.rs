@@ -26,6 +26,24 @@ struct DiskState {
     /// Whether the process is killed and the power stays on. Then all writes survive.
     is_kill: bool,
     is_over: bool,
+    /// The database that was synced last, and the one with the newest checkpoint.
+    synced: Option<PathBuf>,
+    newest: Option<PathBuf>,
+}
+
+impl DiskState {
+    /// Fails if the newest checkpoint was written to. Runs are too short to lose data by that.
+    fn guard_newest(&mut self, what: Synced, path: &Path) -> io::Result<()> {
+        if what == Synced::NewestCheckpoint {
+            self.newest = self.synced.take();
+        } else if what == Synced::Checkpoint && path.ends_with("db") {
+            if self.newest.as_deref() == Some(path) {
+                return Err(io::Error::other("the newest checkpoint was overwritten in place"));
+            }
+            self.synced = Some(path.to_owned());
+        }
+        Ok(())
+    }
 }
 
 impl CutDisk {
@@ -33,7 +51,8 @@ impl CutDisk {
         // In a third of the runs, the end comes during the open or soon after it.
         let countdown = if rng.below(3) == 0 { rng.below(20) } else { rng.below(MOMENTS) };
         let is_kill = rng.below(5) == 0;
-        let state = Mutex::new(DiskState { cache, rng, countdown, is_kill, is_over: false });
+        let state =
+            Mutex::new(DiskState { cache, rng, countdown, is_kill, is_over: false, synced: None, newest: None });
         Self { dir: dir.to_owned(), state }
     }
 
@@ -83,7 +102,8 @@ impl Disk for CutDisk {
         Duration::from_micros(self.state.lock().rng.below(3_000))
     }
 
-    fn before_sync(&self, _what: Synced, path: &Path) -> io::Result<()> {
+    fn before_sync(&self, what: Synced, path: &Path) -> io::Result<()> {
+        self.state.lock().guard_newest(what, path)?;
         if self.state.lock().cache.is_none() {
             self.state.lock().cache = Some(WriteCache::new(&self.dir)?);
         }
