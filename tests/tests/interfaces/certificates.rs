@@ -16,6 +16,8 @@ impl Authority {
     pub(crate) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("valid names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // With the same name as its issuer, OpenSSL takes a certificate to be self-signed.
+        params.distinguished_name.push(rcgen::DnType::CommonName, "test authority");
         let key = KeyPair::generate().expect("a key");
         let pem = params.self_signed(&key).expect("a certificate").pem();
         Self { issuer: Issuer::new(params, key), pem }
