@@ -173,6 +173,7 @@ fn payloads() -> Vec<Object> {
                 "cwd": [5, "here", "", "/a\u{0}"],
                 "stdin": [5, [], {}],
                 "background": [5, "", "leave", true],
+                "user": [5, "", [], true],
             },
         ),
         job(
@@ -194,6 +195,8 @@ fn others() -> Vec<Object> {
     let queue = |at, wrong| Object { method: "PUT", target: "/v1/queues/bad", good: queue.clone(), at, wrong };
     let settings = ["name", "takeover", "takeover_after", "lease", "pair_lease", "voters", "replace_after", "drill"];
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
+    let settings = settings.chain(["audit_retention", "audit_retention_count", "plain_http"]);
+    let settings = settings.chain(["backup_folder", "backup_every", "backup_keep", "backup_passphrase_file"]);
     let no_setting = vec![json!([]), json!({}), json!(""), json!("?\u{0}")];
     vec![
         Object {
