@@ -45,10 +45,10 @@ pub(crate) const FILTER_PARAMETERS: [&str; 11] =
 const SUBMITTED_BY_CALLER: &str = "@me";
 /// The number of rows to read before releasing the lock on the ledger, because the node can't apply journal entries
 /// meanwhile. A large row counts as several.
-const ROWS_PER_READ: usize = 500;
+const ROWS_PER_READ: usize = 2_000;
 /// The maximum number of such reads for one page, and the maximum weight of its jobs ([`Job::weight`]), about 64 MiB. A
 /// page that reaches a limit is short, and its cursor continues.
-const READS_MAX: usize = 100;
+const READS_MAX: usize = 25;
 const PAGE_WEIGHT_MAX: usize = 16_000;
 /// The maximum length of the reason for a cancellation, in characters.
 const REASON_CHARS_MAX: usize = 500;

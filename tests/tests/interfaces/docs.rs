@@ -119,7 +119,9 @@ fn run_commands(path: &str) {
     if page.commands.is_empty() {
         return;
     }
-    let _permit = TestPermit::shared();
+    // A drill measures times.
+    let has_drill = page.commands.iter().any(|code| code.contains("relais drill"));
+    let _permit = if has_drill { TestPermit::exclusive() } else { TestPermit::shared() };
     let cluster = Cluster::start(3, Options::labelled(3, 8));
     let (programs, folder) = (cluster.folder().join("bin"), cluster.folder().join("page"));
     for made in [&programs, &folder] {
