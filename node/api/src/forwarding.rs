@@ -10,7 +10,7 @@ use crate::http::query::Query;
 use crate::http::request::{Caller, CallerDetails, Request};
 use crate::http::response::{Body, HandlerResult, Response};
 use crate::http::route::{Route, RouteError};
-use crate::{Api, audit, cluster};
+use crate::{Api, audit};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use bytes::{Bytes, BytesMut};
@@ -24,13 +24,7 @@ const COMPLETE_BODY_BYTES_MAX: usize = 64 << 20;
 
 /// Forwards `request` to another node and returns its response.
 pub(crate) async fn forward(api: &Api, request: &Request) -> HandlerResult {
-    let is_cluster = request.route == Route::Cluster;
-    let forwarded = match api.backend.forward_request(forwarded_request(api, request)).await {
-        Ok(forwarded) => forwarded,
-        // This node can still show its own view of the cluster.
-        Err(_) if is_cluster => return cluster::show(api, request),
-        Err(error) => return Err(error.into()),
-    };
+    let forwarded = api.backend.forward_request(forwarded_request(api, request)).await?;
     let ForwardedHead { status, content_type, headers, stale_ms, whole } = forwarded.head;
     let body = if whole { read_complete_body(forwarded.body).await? } else { Body::Stream(forwarded.body) };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);

@@ -191,7 +191,11 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
             && (request.caller.is_limited() || jobs::secrets::may_name_any(&request.body))
     };
     if !api.backend.has_ledger() && (!request.route.is_local() || batch_needs_ledger()) {
-        return forwarding::forward(api, &request).await;
+        return match forwarding::forward(api, &request).await {
+            // This node can still show its own view of the cluster.
+            Err(_) if request.route == Route::Cluster => cluster::show(api, &request),
+            result => result,
+        };
     }
     let allowed = queue_access::check(api, &mut request).await;
     let (path, _) = request.target.split_once('?').unwrap_or((&request.target, ""));

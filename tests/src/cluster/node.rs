@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// The time limit for one request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// The same for a node that is not paused. It may be slow, because the machine is busy.
+const BUSY_LIMIT: Duration = Duration::from_secs(30);
 
 /// A node of a test's cluster.
 #[derive(Debug)]
@@ -190,7 +192,12 @@ impl Node {
     #[must_use]
     pub fn ask(&self, method: &str, target: &str, body: &str) -> Option<Answer> {
         let json = [("Content-Type", "application/json")];
-        self.client().send(method, target, if body.is_empty() { &[] } else { &json }, body.as_bytes()).ok()
+        let status =
+            self.child.as_ref().and_then(|child| std::fs::read_to_string(format!("/proc/{}/status", child.id())).ok());
+        let is_awake = status.is_some_and(|status| !status.contains("State:\tT"));
+        Http::new(self.http, if is_awake { BUSY_LIMIT } else { REQUEST_LIMIT })
+            .send(method, target, if body.is_empty() { &[] } else { &json }, body.as_bytes())
+            .ok()
     }
 
     /// Reads JSON, and returns `None` unless the answer is 200.

@@ -275,8 +275,12 @@ fn many_large_bodies_at_once_wait_for_room() {
 /// The node closes connections whose answers nobody reads, and frees their buffers.
 #[test]
 fn clients_that_never_read_are_disconnected() {
+    // It has to count the connections before the node closes them.
+    let _turn = relais_tests::cluster::TestPermit::exclusive();
     endures(|node| {
         let open = || node.figure("process_open_fds").expect("a figure");
+        // The node writes the description when it is first asked for it.
+        assert!(node.read("/v1/openapi.json").is_some());
         let calm = open();
         let asked = head(node, "GET /v1/openapi.json", "").repeat(16);
         let deaf = ClientsThatNeverRead::enter(node.http, DEAF, &asked, 3).expect("connections");

@@ -6,7 +6,7 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, NodeNames};
-use crate::{Api, schema};
+use crate::{Api, audit, schema};
 use actix_web::http::StatusCode;
 use relais_protocol::message::DrillFault;
 use relais_protocol::time::parse_duration_ms;
@@ -74,6 +74,11 @@ pub(crate) async fn start(api: &Api, request: &Request, name: &str) -> HandlerRe
     let node = NodeNames::of(&api.backend.ledger()).id(name);
     let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;
     let (fault, fault_name) = body.fault.of();
+    // The fault may begin before an entry could be committed, and would then cut off the response.
+    let is_allowed = api.backend.ledger().settings().drill;
+    if is_allowed {
+        audit::add_ahead(api).await;
+    }
     let started = api.backend.drill(node, fault, for_ms).await;
     started.map_err(|why| Problem::new(ProblemKind::Conflict, format!("no fault was injected into {name}: {why}")))?;
     Response::json_with_status(StatusCode::ACCEPTED, &DrillStarted { node: name, fault: fault_name, for_ms })

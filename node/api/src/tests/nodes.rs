@@ -89,7 +89,7 @@ async fn a_node_is_removed_by_either_route() {
         assert!(send("").await.problem(409)["detail"].as_str().unwrap().contains("drain it first"));
         send("?force=maybe").await.problem(400);
         assert_eq!(send("?force=true&dry_run=true").await.status, 200);
-        let job = json!({"kind": "noop", "payload": {}, "retry": {"on_lost": "fail"}}).to_string();
+        let job = json!({"kind": "noop", "payload": {}}).to_string();
         let request = server.request("POST", "/v1/jobs").header("content-type", "application/json");
         let job = server.send(request.body(job)).await.json();
         let removed = send("?force=true").await;
