@@ -139,7 +139,7 @@ pub fn decrypt_file<R: Read>(mut from: R, passphrase: &[u8]) -> io::Result<Decry
     let mut header = Vec::new();
     from.by_ref().take((MAGIC.len() + HEADER_BYTES) as u64).read_to_end(&mut header)?;
     let rest = header.strip_prefix(MAGIC.as_slice()).ok_or(Refused::Foreign)?;
-    if rest.first().is_some_and(|format| (b'0'..=b'9').contains(format) && *format > FORMAT) {
+    if rest.first().is_some_and(|format| format.is_ascii_digit() && *format > FORMAT) {
         return Err(Refused::TooNew.into());
     }
     if rest.len() < HEADER_BYTES {

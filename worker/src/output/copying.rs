@@ -6,7 +6,7 @@
 //!                                                                   Output::read_copy
 //! ```
 //!
-//! While an attempt runs, only the end of its output is copied, with [`Output::pack_ends`].
+//! While an attempt runs, only the end of its output is copied, with [`Output::pack_end`].
 
 use super::packed::{pack, pack_end};
 use super::segments::{Attempt, SegmentFiles};

@@ -264,7 +264,10 @@ mod tests {
             parts in proptest::collection::vec((any::<bool>(), proptest::collection::vec(0u8..20, 0..400)), 0..60),
         ) {
             let (original, lengths) = written(&parts);
-            let Some(packed) = pack(&original).unwrap() else { return Ok(prop_assert!(original.0.is_empty())) };
+            let Some(packed) = pack(&original).unwrap() else {
+                prop_assert!(original.0.is_empty());
+                return Ok(());
+            };
             let copy = stored(&packed);
             prop_assert_eq!(copy.lengths(), lengths);
             prop_assert_eq!(whole(&copy, lengths), whole(&original, lengths));

@@ -157,6 +157,7 @@ async fn the_environment_contains_only_the_documented_variables() {
             "PATH",
             "RELAIS_ARRAY_INDEX",
             "RELAIS_ATTEMPT",
+            "RELAIS_CHECKPOINT_FILE",
             "RELAIS_FENCE",
             "RELAIS_JOB_ID",
             "RELAIS_NODE",

@@ -125,8 +125,9 @@ async fn a_lack_of_descriptors_only_affects_the_new_job() {
     assert_eq!(node.run(node.shell("exit 0")).await.outcome, Outcome::Succeeded);
     let spawner = Pid::from_raw(node.spawner.pid() as i32);
     let held = std::fs::read_dir(format!("/proc/{}/fd", node.spawner.pid())).unwrap().count() as u64;
-    let (running, stop) = node.begin(node.shell("exec sleep 600"));
-    until("it runs", || std::fs::read_dir(node.work()).is_ok_and(|entries| entries.count() == 1)).await;
+    let (running, stop) = node.begin(node.shell(": > $RELAIS_PROGRESS_FILE; exec sleep 600"));
+    // Its folder is there before its process, so only its own file shows that it runs.
+    until("it runs", || std::fs::read_dir(node.work()).is_ok_and(|entries| entries.count() == 2)).await;
     let maximum = rustix::process::getrlimit(Resource::Nofile).maximum;
     let limit = |current| prlimit(spawner, Resource::Nofile, Rlimit { current: Some(current), maximum }).unwrap();
     let before = limit(held + 1);
