@@ -43,7 +43,7 @@ const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 const SHARE_OF_TIME: u32 = 4;
 /// Time for another node to store copies.
 const STORE_LIMIT: Duration = Duration::from_secs(10);
-/// How long a node that did not store copies gets no more.
+/// How long a node that did not store copies gets no more. A search that lacks an answer is repeated as soon.
 const FAILED_MS: u64 = 30_000;
 /// Time from the start to the first search for missing copies, and between two of them.
 const FIRST_SEARCH_MS: u64 = 10_000;
@@ -330,7 +330,7 @@ impl Copying {
         let group: Vec<Attempt> = search.rest.by_ref().take(ASKED_AT_ONCE).collect();
         if group.is_empty() {
             self.complete = search.all_answered.then_some(search.present);
-            self.search_at = now.plus(SEARCH_INTERVAL_MS);
+            self.search_at = now.plus(if search.all_answered { SEARCH_INTERVAL_MS } else { FAILED_MS });
             return;
         }
         let mut by_holder: BTreeMap<NodeId, Vec<Attempt>> = BTreeMap::new();

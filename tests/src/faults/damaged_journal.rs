@@ -145,7 +145,9 @@ fn no_majority(run: &mut Run) {
     let reason = cluster.until("the command that helps", |cluster| {
         let seen = cluster.nodes[survivor].read("/v1/cluster")?;
         let reason = seen["reason"].as_str()?.to_owned();
-        (seen["status"] == "no dispatcher" && reason.contains(&command)).then_some(reason)
+        // Before it hears the others, the survivor names the same command for another reason.
+        let knows_why = reason.starts_with("the journals of");
+        (seen["status"] == "no dispatcher" && knows_why && reason.contains(&command)).then_some(reason)
     });
     run.note(reason.clone());
     // The others may have elected another dispatcher between the two kills.

@@ -73,6 +73,8 @@ struct Supervisor {
     lease: OwnedFd,
     /// When the lease expires, by a clock that includes the time asleep.
     lease_until_ms: u64,
+    /// Whether the leased processes were killed, and no new lease has come since.
+    fenced: bool,
     /// Whether the leased processes are suspended.
     suspended: bool,
     /// Set when this process has received a signal to end.
@@ -99,6 +101,7 @@ pub(super) fn serve() -> io::Result<()> {
         children: Children::open(),
         lease: rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?,
         lease_until_ms: 0,
+        fenced: false,
         suspended: false,
         spawner_signalled,
         check_again: false,
@@ -216,6 +219,7 @@ impl Supervisor {
                     }
                 }
                 Request::Lease { ms } => {
+                    self.fenced = false;
                     if std::mem::take(&mut self.suspended) {
                         self.suspend(Signal::CONT);
                     }
@@ -235,6 +239,10 @@ impl Supervisor {
         };
         if command.stdin && stdin.is_none() {
             return self.failed(token, Some(nix::errno::Errno::EMFILE as i32), "too many open files");
+        }
+        // The node was paused after it had decided to start this process. The job may run elsewhere by now.
+        if command.leased && self.fenced {
+            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the lease of its node has expired");
         }
         let variables = || command.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let (tag, keeps) = (AttemptTag::of(variables()), variables().any(|variable| variable == KEEP_VARIABLE));
@@ -320,7 +328,7 @@ impl Supervisor {
             self.suspend(Signal::STOP);
             return self.arm_lease(SUSPENDED_MS);
         }
-        self.suspended = false;
+        (self.suspended, self.fenced) = (false, true);
         for running in self.running.values_mut().filter(|running| running.leased) {
             running.fenced = true;
             processes::kill_group(running.pid);

@@ -96,6 +96,16 @@ async fn the_spawner_enforces_the_lease_itself() {
     let ended = ended.await.unwrap();
     assert_eq!((ended.outcome, ended.signal, ended.stopped), (Outcome::Cancelled, Some(9), Some(StopReason::Fenced)));
     assert!(is_alive(pids(&kept)[0]), "processes without a lease continue");
+    let mark = node.path("late");
+    let late = || {
+        let mut task = node.shell(&format!("touch {}", mark.display()));
+        task.leased = true;
+        task
+    };
+    assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
+    assert!(!mark.exists(), "no process starts after the end of the lease");
+    node.spawner.lease(600_000);
+    assert_eq!(node.run(late()).await.outcome, Outcome::Succeeded);
     stop_other.send_replace(Some(StopReason::Fenced));
     assert_eq!(other.await.unwrap().signal, Some(9));
 }

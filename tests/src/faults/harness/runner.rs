@@ -17,7 +17,7 @@ const LIMIT_MIN: Duration = Duration::from_secs(5);
 
 /// Faults that run alone in the test run, because they compare times, clocks or disks, or use up a resource of the
 /// whole machine.
-const EXCLUSIVE: [&str; 3] = ["F9", "F14", "F35"];
+const EXCLUSIVE: [&str; 5] = ["F2", "F9", "F14", "F15", "F35"];
 
 /// The number of tries on a machine that stalls.
 const TRIES: usize = 3;
