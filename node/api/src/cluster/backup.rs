@@ -8,6 +8,7 @@ use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
 use crate::{Api, schema};
 use actix_web::http::StatusCode;
+use relais_host::encryption::encrypt_transfer;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -39,7 +40,9 @@ impl From<BackupFailed> for Problem {
 pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
     request.query.allow_only(&[])?;
     let body: BackupBody = json::read(&request.body)?;
+    // Some values, such as zero, are no keys: only a key agreement tells.
     let public_key = parse_hash(body.public_key.as_bytes())
+        .filter(|key| encrypt_transfer(std::io::sink(), *key).is_ok())
         .ok_or_else(|| Problem::invalid_field("/public_key", "is not a public key; send 32 bytes in hex"))?;
     let metadata = api.backend.response_metadata();
     let has_dispatcher = metadata.dispatcher.is_some_and(|dispatcher| dispatcher != metadata.node);

@@ -40,7 +40,8 @@ async fn nodes_are_shown_with_their_live_status() {
 #[actix_web::test]
 async fn backups_are_for_admins_with_a_key() {
     let server = TestServer::with_slots(1);
-    for body in ["", "{}", r#"{"public_key":"secret"}"#, r#"{"public_key":"00"}"#] {
+    let zero = format!(r#"{{"public_key":"{}"}}"#, "00".repeat(32));
+    for body in ["", "{}", r#"{"public_key":"secret"}"#, r#"{"public_key":"00"}"#, &zero] {
         server.post("/v1/backup", body).await.problem(400);
     }
     let token = server.post("/v1/tokens", r#"{"role":"submit"}"#).await.json();
