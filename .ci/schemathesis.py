@@ -36,7 +36,7 @@ LEFT_OUT = {
 CHANGED = [
     "exec runs `true` alone, http and webhooks go to a closed port",
     "waits are cut to 100 ms, arrays to 5 jobs, follow to what is there",
-    "recover only plans; takeover by a fence, drill, voters, lease and retention are not changed",
+    "recover only plans; takeover by a fence, drill, voters, lease, retention, plain HTTP and backups are not changed",
 ]
 
 

@@ -69,6 +69,10 @@ def tame_settings(body):
         body["takeover"] = "available"
     if body.get("drill") in (True, "true", "on", "yes"):
         body["drill"] = False
+    # The test speaks plain HTTP, and nodes must not write backups to generated paths.
+    for key, usual in (("plain_http", "allow"), ("backup_folder", "none"), ("backup_passphrase_file", "none")):
+        if is_text(body.get(key)):
+            body[key] = usual
     # Two nodes of three would lose their voice, and jobs of a test their row before it has looked at them.
     for key, usual in (("voters", 3), ("lease", "3s"), ("retention", "7d"), ("retention_count", 1_000_000)):
         if key in body and not isinstance(body[key], (list, dict)) and body[key] is not None:
