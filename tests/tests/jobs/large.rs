@@ -5,6 +5,7 @@ use relais_tests::cluster::http::Http;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit};
 use serde_json::{Value, json};
+use std::fs::File;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -49,6 +50,15 @@ fn submit_all(at: SocketAddr, jobs: &[Value]) -> Vec<String> {
 /// works for so long at a time is checked by the unit tests of `relais-core`.
 fn expect_a_slow_machine(cluster: &Cluster) {
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"lease": "1m"}));
+}
+
+/// Returns a locked file, and a job that runs a script once the file is closed. Unlike jobs at a gate, hundreds of these
+/// use no processor time while they wait.
+fn blocked_job(cluster: &Cluster, script: &str) -> (File, Value) {
+    let path = cluster.folder().join("jobs.lock");
+    let lock = File::create(&path).expect("a file to lock");
+    lock.lock().expect("a lock");
+    (lock, json!({"kind": "exec", "payload": {"command": ["flock", "--shared", path, "sh", "-c", script]}}))
 }
 
 fn count(cluster: &Cluster, state: &str) -> u64 {
@@ -130,7 +140,6 @@ fn large_jobs_within_the_limits_are_accepted_and_end() {
     until("the end of all of them", LIMIT, || (count(&cluster, "succeeded") == 800).then_some(()));
 
     // 300 incompressible results of 60 kB at once.
-    let gate = cluster.gate("together");
     let result = cluster.folder().join("result.json");
     let mut dice = 1u64;
     let text: String = (0..60_000)
@@ -141,9 +150,10 @@ fn large_jobs_within_the_limits_are_accepted_and_end() {
         .collect();
     std::fs::write(&result, json!(text).to_string()).expect("a result");
     let then = format!("cat '{}' > \"$RELAIS_RESULT_FILE\"", result.display());
-    let ids = submit_all(nodes[0], &vec![json!({"kind": "exec", "payload": gate.payload(&then)}); 300]);
+    let (lock, job) = blocked_job(&cluster, &then);
+    let ids = submit_all(nodes[0], &vec![job; 300]);
     until("300 processes", LIMIT, || (count(&cluster, "running") == 300).then_some(()));
-    gate.open();
+    drop(lock);
     until("the end of all of them", LIMIT, || (count(&cluster, "running") == 0).then_some(()));
     for id in ids {
         let job = cluster.row(&id);
@@ -158,8 +168,8 @@ fn many_jobs_due_at_once_expire_no_lease() {
     let cluster = Cluster::start(3, Options { slots: 20, ..Options::default() });
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
     expect_a_slow_machine(&cluster);
-    let gate = cluster.gate("steady");
-    let steady = submit_all(nodes[0], &vec![json!({"kind": "exec", "payload": gate.payload("")}); 30]);
+    let (lock, job) = blocked_job(&cluster, "true");
+    let steady = submit_all(nodes[0], &vec![job; 30]);
     until("30 processes", LIMIT, || (count(&cluster, "running") == 30).then_some(()));
     post(nodes[0], "/v1/queues/ends:pause", &json!({}));
     let at = cluster.now().plus(10_000).to_string();
@@ -170,7 +180,7 @@ fn many_jobs_due_at_once_expire_no_lease() {
     }
     let ended = |state: &str| count(&cluster, state) == 60_000;
     until("the end of all of them", LIMIT, || (ended("succeeded") && ended("expired")).then_some(()));
-    gate.open();
+    drop(lock);
     for id in steady {
         let job = cluster.await_state(&id, "succeeded");
         assert_eq!(job["attempts"].as_array().map(Vec::len), Some(1), "no lease was lost: {}", job["attempts"]);
