@@ -68,9 +68,10 @@ async fn a_flood_of_output_uses_limited_memory_and_disk_space() {
     assert!((10_000_000..12_000_000).contains(&disk), "{disk} bytes on disk");
 
     let out = View::Only(Stream::Stdout);
-    let head = output.read(JOB, 1, out, Start::Offset(0), 6).await.unwrap();
-    assert_eq!((head.bytes().as_slice(), head.truncated), (&b"BEGIN\0"[..], true));
-    let tail = output.read(JOB, 1, out, Start::End(4), 4).await.unwrap();
+    // A read with little room may end between two writes of the job.
+    let head = output.read(JOB, 1, out, Start::Offset(0), 4096).await.unwrap();
+    assert_eq!((&head.bytes()[..6], head.truncated), (&b"BEGIN\0"[..], true));
+    let tail = output.read(JOB, 1, out, Start::End(4), 4096).await.unwrap();
     assert_eq!((tail.bytes().as_slice(), tail.next.stdout), (&b"\0END"[..], FLOOD_BYTES + 8));
     let kept_tail = output.read(JOB, 1, out, Start::Offset(6_000_000), usize::MAX).await.unwrap();
     assert!(kept_tail.bytes().len() >= 5_000_000 && kept_tail.dropped.is_some_and(|bytes| bytes > 980_000_000));

@@ -118,9 +118,9 @@ fn acknowledged_data_survives_power_cuts() {
 #[test]
 fn deliberate_bugs_are_found() {
     for planted in [PlantedBug::SkipFsync, PlantedBug::SkipVoteFsync, PlantedBug::CheckpointInPlace] {
-        let found = sweep(0..PLANTED_SEEDS, planted, &OperationCounts::default());
-        let example = found.first().and_then(|why| why.lines().next());
-        println!("{planted:?}: found in {} of {PLANTED_SEEDS} seeds: {example:?}", found.len());
-        assert!(!found.is_empty(), "{planted:?} was not found");
+        let counts = OperationCounts::default();
+        let found = (0..PLANTED_SEEDS).find_map(|seed| sweep(seed..seed + 1, planted, &counts).pop());
+        let why = found.unwrap_or_else(|| panic!("{planted:?} was not found"));
+        println!("{planted:?}: {:?}", why.lines().next());
     }
 }
