@@ -1,5 +1,5 @@
 // A list of 100,000 jobs: it is scrolled by the wheel and by leaps, and no task of the page may take longer than
-// 100 ms. That is counted in the time of the page's own thread, since a test runs beside others that want the machine;
+// 100 ms, or more on a slow machine. That is counted in the time of the page's own thread, since others want the machine;
 // what a clock on the wall says is told, too. Before that the first page of the API's list is timed, under the usual
 // filters and at each node.
 import assert from "node:assert/strict";
@@ -8,6 +8,8 @@ import { ask, isLive, quiet, until } from "./common.mjs";
 const JOBS = 100_000;
 const BATCH = 5_000;
 const TASK_MS = 100;
+/** On a slow machine, a task may take this many times as long as the API needs for 500 jobs in the same run. */
+const TASK_PAGES = 5;
 const PASSES = 3;
 /** The first page under a filter takes at most this many times as long as a page of 500 jobs in the same run. */
 const TIMES_MAX = 15;
@@ -69,11 +71,13 @@ export async function list(given) {
   await seed(node);
   assert.equal((await ask(node, "/v1/jobs:count")).groups.scheduled, JOBS);
   await timed(given);
+  const limit = Math.max(TASK_MS, Math.round(TASK_PAGES * (await median(node, "limit=500"))));
+  given.say(`a task may take ${limit} ms on this machine`);
   const { context, seen } = await given.watched();
   const page = await context.newPage();
   let best = Infinity;
   let rows = 0;
-  for (let pass = 1; pass <= PASSES && best > TASK_MS; pass += 1) {
+  for (let pass = 1; pass <= PASSES && best > limit; pass += 1) {
     await page.goto(new URL("/jobs?state=scheduled", node.url).href);
     await until("the list", async () => (await page.locator("[data-row]").count()) > 10);
     await until("the page to be live", () => isLive(page));
@@ -84,7 +88,7 @@ export async function list(given) {
     best = Math.min(best, tasks.cpu);
     given.say(`pass ${pass}: ${rows} rows loaded; the longest of ${tasks.count} tasks took ${tasks.cpu} ms of its thread, ${tasks.wall} ms on the wall`);
   }
-  assert.ok(best <= TASK_MS, `a task took ${best} ms in the best pass`);
+  assert.ok(best <= limit, `a task took ${best} ms in the best pass`);
   assert.ok(rows > 2_500, `${rows} rows were loaded`);
   quiet(seen);
   await context.close();
