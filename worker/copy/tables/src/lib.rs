@@ -1,0 +1,1 @@
+//! Reads and writes the rows of databases and of files.
