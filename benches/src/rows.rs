@@ -1,10 +1,12 @@
 //! The rows of the table. Each row starts what it needs and cleans up after itself.
 
+mod checkpoints;
 mod completion;
 mod failover;
 mod long_queue;
 mod many_workers;
 mod memory;
+mod neighbours;
 mod processes;
 mod submits;
 
@@ -34,10 +36,17 @@ pub enum Row {
     W7,
     /// Many worker nodes.
     W8,
+    /// The cost of checkpoints.
+    W9,
+    /// Submits beside expensive reads.
+    W10,
+    /// Submits beside a copy job.
+    W11,
 }
 
 /// All rows, in order.
-pub const ALL: [Row; 9] = [Row::W1, Row::W1s, Row::W2, Row::W3, Row::W4, Row::W5, Row::W6, Row::W7, Row::W8];
+pub const ALL: [Row; 12] =
+    [Row::W1, Row::W1s, Row::W2, Row::W3, Row::W4, Row::W5, Row::W6, Row::W7, Row::W8, Row::W9, Row::W10, Row::W11];
 
 impl Row {
     /// Returns the description of the workload.
@@ -50,9 +59,12 @@ impl Row {
             Self::W3 => "submit to succeeded, one at a time",
             Self::W4 => "memory of a node, idle and with jobs queued",
             Self::W5 => "processes `true`, output captured",
-            Self::W6 => "failover1 when the dispatcher is killed, stopped, or hands over",
+            Self::W6 => "failover when the dispatcher is killed, stopped, or hands over",
             Self::W7 => "growth with what is queued",
             Self::W8 => "three voters and many workers",
+            Self::W9 => "W2 beside jobs that save checkpoints",
+            Self::W10 => "submits beside expensive reads",
+            Self::W11 => "submits beside a copy job",
         }
     }
 
@@ -76,6 +88,9 @@ impl Row {
             Self::W6 => failover::run(run),
             Self::W7 => long_queue::with_depth(run),
             Self::W8 => many_workers::run(run),
+            Self::W9 => checkpoints::run(run),
+            Self::W10 => neighbours::readers(run),
+            Self::W11 => neighbours::copy(run),
         }
     }
 }
@@ -91,6 +106,6 @@ impl FromStr for Row {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ALL.into_iter().find(|row| row.to_string().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("`{text}` is no row; there are W1, W1s and W2 to W8"))
+        found.ok_or_else(|| format!("`{text}` is no row; there are W1, W1s and W2 to W11"))
     }
 }

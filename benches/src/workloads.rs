@@ -211,7 +211,19 @@ pub(crate) fn created(answer: &Answer) -> Result<u128, Failed> {
     id.ok_or_else(|| unexpected(answer, "a submit"))
 }
 
-fn unexpected(answer: &Answer, to: &str) -> Failed {
+/// Sends a request that must succeed. Null stands for no body.
+pub(crate) fn call(
+    connection: &mut Connection,
+    method: &str,
+    target: &str,
+    body: &serde_json::Value,
+) -> Result<Answer, Failed> {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let answer = connection.send(&request(method, target, "Content-Type: application/json\r\n", body.as_bytes()))?;
+    if answer.status < 300 { Ok(answer) } else { Err(unexpected(&answer, target)) }
+}
+
+pub(crate) fn unexpected(answer: &Answer, to: &str) -> Failed {
     let text: String = answer.text().chars().take(300).collect();
     Failed::Answer(format!("the answer to {to} was {}: {text}", answer.status))
 }

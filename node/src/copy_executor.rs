@@ -1,24 +1,27 @@
 //! The executor of kind `copy`: runs the engine like an `exec` job, and tells it how many copies share its connections.
 
+use crate::copy_tasks;
+use crate::copy_tunnels::{CopyTunnels, EngineSocket, Failure};
 use crate::job_inputs::JobInputs;
 use crate::node::Node;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use relais_copy_spec::Task as EngineTask;
 use relais_protocol::message::{Call, Reply};
-use relais_worker::executor::{AttemptResult, ErrorType, Exec, Executor, Outcome, StopSignal, Task};
+use relais_worker::executor::{AttemptResult, ErrorType, Exec, Executor, Outcome, StopReason, StopSignal, Task};
 use serde_json::Value;
+use std::convert::Infallible;
 use std::fs::Permissions;
+use std::future::pending;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tempfile::NamedTempFile;
+use tokio::sync::watch;
 
 /// How often a copy learns its share of the bandwidth.
 const SHARES_INTERVAL: Duration = Duration::from_secs(2);
-/// The variables of the node with which a copy reaches servers in the same way as an `http` job.
-const INHERITED: [&str; 8] =
-    ["SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
 
 /// The executor of kind `copy`.
 pub(crate) struct CopyExecutor {
@@ -28,16 +31,61 @@ pub(crate) struct CopyExecutor {
     pub exec: Arc<Exec>,
     /// Asks the dispatcher.
     pub inputs: Arc<JobInputs>,
+    /// Reaches the far end.
+    pub tunnels: Arc<CopyTunnels>,
 }
 
 impl CopyExecutor {
+    async fn attempt(&self, mut task: Task, stop: StopSignal) -> AttemptResult {
+        task.extra_env.extend(copy_tasks::inherited_env());
+        let shares = self.write_shares(shares_file(&mut task));
+        let far = match copy_tasks::task_in(&task.payload) {
+            Some(EngineTask::Copy(copy)) => copy.far,
+            _ => None,
+        };
+        let far = far.map(|far| (far, EngineSocket::new().inspect(|socket| task.extra_env.push(socket.variable()))));
+        let (attempt, progress, mut failure) = ((task.job, task.fence), task.progress.clone(), None);
+        let tunnel = async {
+            failure = match far {
+                Some((far, Ok(socket))) => self.tunnels.connect(socket, far, attempt, progress).await.err(),
+                Some((_, Err(error))) => Some(error.into()),
+                None => None,
+            };
+            pending::<Infallible>().await
+        };
+        let (to_engine, engine_stop) = watch::channel(None);
+        let mut ended = tokio::select! {
+            biased;
+            never = pass_on(stop.clone(), to_engine) => match never {},
+            ended = self.exec.clone().run(task, engine_stop) => ended,
+            never = shares => match never {},
+            never = tunnel => match never {},
+        };
+        ended.error = engine_error(&ended).or(ended.error);
+        match (ended.outcome, failure) {
+            (Outcome::Succeeded, _) => ended.result.iter().for_each(|result| self.count(result)),
+            (Outcome::Cancelled, _) if *stop.borrow() == Some(StopReason::Shutdown) => {
+                ended.stopped = Some(StopReason::Shutdown);
+                ended.error = Some((ErrorType::Cancelled, "stopped because its node was shutting down".to_owned()));
+            }
+            (Outcome::Failed, Some(Failure::Refused(why))) => ended.error = Some((ErrorType::Worker, why)),
+            (Outcome::Failed, Some(Failure::Lost(why))) => {
+                (ended.outcome, ended.error) = (Outcome::NodeFault, Some((ErrorType::Worker, why)));
+            }
+            _ => {}
+        }
+        ended
+    }
+
     /// Keeps the file up to date. While there is no dispatcher, the last shares hold.
-    async fn write_shares(&self, file: &Path) -> std::convert::Infallible {
+    async fn write_shares(&self, file: std::io::Result<NamedTempFile>) -> Infallible {
+        let warn = |error| tracing::warn!(%error, "can't create a temporary file; a copy does not share its bandwidth");
+        let Ok(file) = file.map_err(warn) else { return pending().await };
         let mut written = Vec::new();
         loop {
             if let Ok(Reply::ConnectionUsers(users)) = self.inputs.ask(Call::ConnectionUsers).await
                 && users != written
-                && tokio::fs::write(file, Value::from_iter(users.clone()).to_string()).await.is_ok()
+                && tokio::fs::write(file.path(), Value::from_iter(users.clone()).to_string()).await.is_ok()
             {
                 written = users;
             }
@@ -68,30 +116,27 @@ fn engine_error(ended: &AttemptResult) -> Option<(ErrorType, String)> {
 }
 
 impl Executor for CopyExecutor {
-    fn run(self: Arc<Self>, mut task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
-        async move {
-            let inherited = INHERITED.iter().filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)));
-task.extra_env.extend(inherited);
-// The engine may run as a user who can't reach the node's folders.
-            let shares = tempfile::NamedTempFile::with_prefix("relais-shares-");
-            let shares = shares.and_then(|file| file.as_file().set_permissions(Permissions::from_mode(0o644)).map(|()| file));
-            let mut ended = match &shares {
-                Ok(file) => {
-                    task.extra_env.push(("RELAIS_SHARES_FILE".to_owned(), file.path().display().to_string()));
-                    tokio::select! {
-                        ended = self.exec.clone().run(task, stop) => ended,
-                        never = self.write_shares(file.path()) => match never {},
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(%error, job = %task.job, "can't create a temporary file; the copy does not share its bandwidth");
-                    self.exec.clone().run(task, stop).await
-                }
-            };
-            ended.error = engine_error(&ended).or(ended.error);
-            ended.result.iter().filter(|_| ended.outcome == Outcome::Succeeded).for_each(|result| self.count(result));
-            ended
-        }
-        .boxed()
+    fn run(self: Arc<Self>, task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
+        async move { self.attempt(task, stop).await }.boxed()
     }
+}
+
+/// Passes the reasons to stop on to the engine. It removes its partial files when it gets SIGTERM. So it is killed when
+/// its node shuts down, and the next attempt continues them.
+async fn pass_on(mut stop: StopSignal, to_engine: watch::Sender<Option<StopReason>>) -> Infallible {
+    loop {
+        let reason = *stop.borrow_and_update();
+        to_engine.send_replace(if reason == Some(StopReason::Shutdown) { Some(StopReason::Fenced) } else { reason });
+        if stop.changed().await.is_err() {
+            return pending().await;
+        }
+    }
+}
+
+/// Creates the file for the shares. The engine may run as a user who can't reach the node's folders.
+fn shares_file(task: &mut Task) -> std::io::Result<NamedTempFile> {
+    let file = NamedTempFile::with_prefix("relais-shares-")?;
+    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    task.extra_env.push(("RELAIS_SHARES_FILE".to_owned(), file.path().display().to_string()));
+    Ok(file)
 }

@@ -2,11 +2,12 @@
 
 use crate::node::Node;
 use crate::secrets::Access;
-use relais_copy_spec::{Connection, CopyTask, Payload, Secrets, Task, TestTask};
+use relais_api::labels_for;
+use relais_copy_spec::{Connection, CopyTask, End, FarEnd, Payload, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::definition::DefinitionKind;
 use relais_protocol::group::GroupId;
-use relais_protocol::ids::Fence;
+use relais_protocol::ids::{Fence, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::limits::Limits;
 use relais_protocol::message::AttemptInput;
@@ -23,17 +24,67 @@ use std::collections::BTreeMap;
 pub(crate) const ENGINE_COMMAND: &str = "__copy";
 /// The memory that a copy gets beyond its limit, for the program itself and for data on its way to the disk.
 const HEADROOM_BYTES: u64 = 128 << 20;
+/// The variables of the node with which a copy reaches servers in the same way as an `http` job.
+const INHERITED: [&str; 8] =
+    ["SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
+
+/// The engine that an input is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    /// The one that runs the attempt.
+    Near,
+    /// The one that serves its far end.
+    Far,
+}
+
+/// Returns the variables that an engine gets from its node.
+pub(crate) fn inherited_env() -> impl Iterator<Item = (String, String)> {
+    INHERITED.iter().filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
+}
+
+/// Returns the task in a payload that [`input`] has made.
+pub(crate) fn task_in(payload: &str) -> Option<Task> {
+    serde_json::from_str(serde_json::from_str::<Value>(payload).ok()?["stdin"].as_str()?).ok()
+}
+
+/// Returns the end of a copy that a node does not see, if it sees the other one.
+fn far_end(ledger: &Ledger, payload: &Payload, node: NodeId) -> Option<FarEnd> {
+    let (Payload::Copy(copy), Some(row)) = (payload, ledger.node(node)) else { return None };
+    let unseen = |end: &End| {
+        let connection = end.connection()?.to_owned();
+        let nodes = labels_for(ledger, &connection);
+        (!row.has_labels(&nodes)).then_some(FarEnd { connection, nodes })
+    };
+    unseen(&copy.from).xor(unseen(&copy.to))
+}
 
 fn refused(error: impl ToString) -> InputError {
     InputError::Refused(error.to_string())
 }
 
 /// Returns the input of an attempt. Its payload is that of an `exec` job which runs the engine.
-pub(crate) async fn input(node: &Node, access: &mut Access<'_>, fence: Fence) -> Result<AttemptInput, InputError> {
+pub(crate) async fn input(
+    node: &Node,
+    access: &mut Access<'_>,
+    fence: Fence,
+    runs_on: NodeId,
+    side: Side,
+) -> Result<AttemptInput, InputError> {
     let job = access.job;
     let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
     let (mut connections, mut secrets) = (BTreeMap::new(), Secrets::new());
+    let far = far_end(&node.ledger.read(), &payload, runs_on);
+    if side == Side::Far && far.is_none() {
+        return Err(refused("the labels of the nodes or connections have changed; retry the job"));
+    }
     for name in payload.connections() {
+        if far.as_ref().is_some_and(|far| far.connection == name) != (side == Side::Far) {
+            // This is the other engine's connection. Its text has no credentials.
+            let (ledger, id) = (node.ledger.read(), DefinitionKind::Connection.named(name));
+            let stored = ledger.definition(&id).and_then(|(_, stored)| serde_json::from_str(&stored.text).ok());
+            connections.extend(stored.map(|connection| (name.to_owned(), connection)));
+            continue;
+        }
         let (stored, _) = access.definition(DefinitionKind::Connection.named(name))?;
         let connection: Value = serde_json::from_str(&stored.text).map_err(refused)?;
         for secret in Connection::parse(&connection).map_err(refused)?.secrets() {
@@ -57,17 +108,19 @@ pub(crate) async fn input(node: &Node, access: &mut Access<'_>, fence: Fence) ->
                 }
                 _ => (0, job.created_at),
             };
-            Task::Copy(CopyTask {
+            let copy = CopyTask {
                 payload: serde_json::from_str(&job.spec.payload).map_err(refused)?,
                 connections,
                 secrets,
+                far,
                 job_id: job.id.to_string(),
                 fence: fence.0,
                 shard_index,
                 shard_count: copy.shards(),
                 submitted_at,
                 last_success: copy.is_incremental().then(|| last_success(&node.ledger.read(), job)).flatten(),
-            })
+            };
+            if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
         }
     };
     let exec =

@@ -22,9 +22,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Interval between ticks.
+/// Interval between ticks while the dispatcher is in doubt.
 const TICK_MS: u64 = 5;
-/// Interval between ticks on a non-voter, which takes no part in elections.
+/// Interval between ticks on a non-voter, which takes no part in elections, and on a dispatcher that is all alone.
 const NON_VOTER_TICK_MS: u64 = 200;
 /// Interval between heartbeats of the dispatcher.
 const HEARTBEAT_INTERVAL_MS: u64 = 25;
@@ -99,11 +99,10 @@ impl ElectionThread {
 
     /// Runs until the node is dropped.
     pub(super) fn run(mut self, inputs: &Receiver<Message>) {
-        let mut tick_at = Mono(0);
+        let (mut ticked_at, mut is_alone) = (Mono(0), false);
         loop {
-            let now = self.handle.clock.mono();
-            let tick_ms = if self.is_non_voter() { NON_VOTER_TICK_MS } else { TICK_MS };
-            let wait = tick_at.since(now).min(tick_ms);
+            let tick_at = self.next_tick(ticked_at, is_alone);
+            let wait = tick_at.since(self.handle.clock.mono());
             let next = if wait == 0 {
                 inputs.try_recv().map_err(|_| RecvTimeoutError::Timeout)
             } else {
@@ -119,7 +118,8 @@ impl ElectionThread {
                 Err(RecvTimeoutError::Timeout) => {
                     let now = self.handle.clock.mono();
                     if now >= tick_at {
-                        tick_at = now.plus(tick_ms);
+                        ticked_at = now;
+                        is_alone = services.node.transport().is_some_and(|net| net.connected().is_empty());
                         self.handle.last_active_ms.store(now.0, Ordering::Relaxed);
                         self.update_log_position(&services);
                         self.compare_history(&services);
@@ -131,6 +131,21 @@ impl ElectionThread {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
+    }
+
+    /// Returns when the next tick is due. While the dispatcher's heartbeats arrive, only this node's own need one.
+    fn next_tick(&self, last: Mono, is_alone: bool) -> Mono {
+        let leads = self.election.leads();
+        if self.is_non_voter() || (leads && is_alone && self.journal.voters.len() == 1) {
+            return last.plus(NON_VOTER_TICK_MS);
+        }
+        let heard = self.election.heard_dispatcher(last).zip(Some(self.election.dispatcher_term()));
+        let doubted_at = match heard.filter(|_| heard == self.reported_to_worker) {
+            Some(_) if leads => Some(Mono(u64::MAX)),
+            Some((node, _)) => self.heard_at.get(&node).map(|at| at.plus(ElectionConfig::default().probe_after_ms)),
+            None => None,
+        };
+        doubted_at.unwrap_or(last).min(self.last_heartbeat_at.plus(HEARTBEAT_INTERVAL_MS)).max(last.plus(TICK_MS))
     }
 
     /// Whether there are voters, and this node is not one of them.

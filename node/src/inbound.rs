@@ -13,7 +13,7 @@ use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Reply,
 };
 use relais_transport::{
-    DisconnectReason, FrameReceiver, FrameSender, Inbound, JournalRequest, PeerInfo, Purpose, Refusal,
+    DisconnectReason, FrameReceiver, FrameSender, Inbound, JournalRequest, PeerInfo, Purpose, Refusal, Tunnel,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -82,6 +82,11 @@ impl Inbound for NodeInbound {
             }
             _ => tracing::debug!(%from, ?purpose, "refused a stream with an unexpected purpose"),
         }
+    }
+
+    fn tunnel(&self, from: NodeId, tunnel: Tunnel) {
+        let Some(services) = self.0.upgrade() else { return };
+        services.node.runtime.spawn(services.tunnels.clone().accept(from, tunnel));
     }
 
     fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, Bytes> {

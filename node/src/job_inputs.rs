@@ -1,10 +1,11 @@
 //! The calls about secrets and checkpoints: any node makes them, and the dispatcher answers.
 //!
 //! An order has the payload as it is stored. If that is sealed, or the job has run before, the worker asks for the input
-//! of its attempt. So values in clear travel only to the node on which the attempt runs at that moment.
+//! of its attempt. So values in clear travel only to the node on which the attempt runs at that moment. Those of
+//! the far end of a copy travel only to the node that serves it.
 
 use crate::client::{DispatcherClient, HOLD_LIMIT};
-use crate::copy_tasks;
+use crate::copy_tasks::{self, Side};
 use crate::job_checkpoints::JobCheckpoints;
 use crate::node::Node;
 use crate::secrets::Secrets;
@@ -115,15 +116,21 @@ impl JobInputs {
     async fn input_here(&self, from: NodeId, id: JobId, fence: Fence) -> Result<AttemptInput, InputError> {
         let running = {
             let ledger = self.node.ledger.read();
-            let running =
-                ledger.running_job(id, fence).filter(|(_, node)| [from, NodeId::EXTERNAL_WORKER].contains(node));
+            let running = ledger
+                .running_job(id, fence)
+                .filter(|(job, node)| [from, NodeId::EXTERNAL_WORKER].contains(node) || job.spec.kind == COPY);
             running.map(|(job, node)| (job.clone(), node)).zip(ledger.start_order(id, fence))
         };
         let ((job, node), order) =
             running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
+        if job.spec.kind == COPY && from != node {
+            let mut access = self.secrets.access(&job, Some(from));
+            let input = copy_tasks::input(&self.node, &mut access, fence, node, Side::Far).await?;
+            return self.node.commit_here(access.records()).await.map(|()| input).map_err(InputError::Unavailable);
+        }
         let mut access = self.secrets.access(&job, Some(node));
         let input = if job.spec.kind == COPY {
-            copy_tasks::input(&self.node, &mut access, fence).await?
+            copy_tasks::input(&self.node, &mut access, fence, node, Side::Near).await?
         } else if needs_opening(&order.payload) {
             access.open(order.payload).await?
         } else {

@@ -14,6 +14,7 @@ mod clocks;
 mod copy_executor;
 mod copy_guard;
 mod copy_tasks;
+mod copy_tunnels;
 mod departure;
 mod drill;
 mod election;

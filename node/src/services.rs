@@ -7,6 +7,7 @@ use crate::certificates::Certificates;
 use crate::client::DispatcherClient;
 use crate::clocks::Clocks;
 use crate::copy_guard::CopyGuard;
+use crate::copy_tunnels::CopyTunnels;
 use crate::departure::Departure;
 use crate::drill::Drills;
 use crate::failover::handover::Handover;
@@ -74,6 +75,8 @@ pub(crate) struct Services {
     pub files: Arc<JobFiles>,
     /// The secrets and checkpoints of jobs.
     pub inputs: Arc<JobInputs>,
+    /// Connects the two nodes of a copy.
+    pub tunnels: Arc<CopyTunnels>,
     /// The progress of running attempts.
     pub progress: Arc<Progress>,
     /// Forwards HTTP requests.
@@ -134,6 +137,7 @@ impl Services {
             client.clone(),
             output.clone(),
         );
+        let inputs = JobInputs::new(node.clone(), client.clone(), Secrets::new(node.clone(), keys.clone()));
         Arc::new(Self {
             limits_watch: LimitsWatch::new(
                 node.clone(),
@@ -150,7 +154,8 @@ impl Services {
             removal,
             departure,
             files: JobFiles::new(node.clone()),
-            inputs: JobInputs::new(node.clone(), client.clone(), Secrets::new(node.clone(), keys.clone())),
+            tunnels: CopyTunnels::new(node.clone(), inputs.clone(), output.store.clone()),
+            inputs,
             progress: Progress::new(node.clone()),
             forwarding: Forwarding::new(node.clone(), client.clone(), replica.clone()),
             audit: ReplicaAudit::new(node.clone()),

@@ -107,9 +107,18 @@ impl Voters {
             if self.node.election.view().is_dispatcher {
                 self.clone().bootstrap().await;
                 self.reconcile().await;
+                self.tell_placement().await;
             } else {
                 *self.absences.lock() = Absences::default();
             }
+        }
+    }
+
+    async fn tell_placement(&self) {
+        let voters = self.node.election.view().voters.clone();
+        let Some(record) = self.node.ledger.read().note_voters(&voters) else { return };
+        if let Ok(committed) = timeout(REMOVE_LIMIT, self.node.commit_here(vec![record])).await {
+            log_failure(committed, "could not store the list of voters");
         }
     }
 

@@ -149,6 +149,12 @@ impl NodeRow {
         }
     }
 
+    /// Returns whether the node has all of these labels.
+    #[must_use]
+    pub fn has_labels<'a>(&self, labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> bool {
+        labels.into_iter().all(|(key, value)| self.label(key) == Some(value))
+    }
+
     /// Returns all labels.
     #[must_use]
     pub fn labels(&self) -> Labels {

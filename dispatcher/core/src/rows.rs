@@ -105,24 +105,31 @@ impl Overlay {
 
     /// Calls `visit` for all current rows with `from <= key < to`, in order or in reverse, until it returns `false`.
     pub fn scan(&self, from: &[u8], to: &[u8], reverse: bool, mut visit: impl FnMut(&[u8], &[u8]) -> bool) {
-        let range = (Bound::Included(from.to_vec()), Bound::Excluded(to.to_vec()));
-        let mut over: BTreeMap<&[u8], Option<&[u8]>> = BTreeMap::new();
-        for layer in self.in_flight.iter().map(Arc::as_ref).chain([&self.changed]) {
-            over.extend(layer.range(range.clone()).map(|(k, v)| (k.as_slice(), v.as_deref())));
-        }
-        let mut over: Vec<(&[u8], Option<&[u8]>)> = over.into_iter().collect();
-        if !reverse {
-            over.reverse();
-        }
-        // The next row is at the end of `over`.
+        // Most scans stop early, so the layers are merged row by row. The newest one comes first, and wins.
+        let mut layers: Vec<_> = std::iter::once(&self.changed)
+            .chain(self.in_flight.iter().rev().map(Arc::as_ref))
+            .map(|layer| {
+                let mut rows = layer.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+                std::iter::from_fn(move || if reverse { rows.next_back() } else { rows.next() }).peekable()
+            })
+            .collect();
+        let merged = std::iter::from_fn(|| {
+            let heads = layers.iter_mut().filter_map(|layer| layer.peek().copied());
+            let (key, value) = heads.min_by(|a, b| if reverse { b.0.cmp(a.0) } else { a.0.cmp(b.0) })?;
+            for layer in &mut layers {
+                layer.next_if(|(other, _)| *other == key);
+            }
+            Some((key.as_slice(), value.as_deref()))
+        });
+        let mut over = merged.peekable();
         let mut going = true;
         self.base.scan(from, to, reverse, &mut |key, value| {
-            while let Some((over_key, over_value)) = over.last().copied() {
+            while let Some((over_key, over_value)) = over.peek().copied() {
                 let over_first = if reverse { over_key > key } else { over_key < key };
                 if !over_first && over_key != key {
                     break;
                 }
-                over.pop();
+                over.next();
                 if let Some(v) = over_value {
                     going = visit(over_key, v);
                 }
@@ -133,7 +140,7 @@ impl Overlay {
             going = visit(key, value);
             going
         });
-        while going && let Some((key, value)) = over.pop() {
+        while going && let Some((key, value)) = over.next() {
             if let Some(value) = value {
                 going = visit(key, value);
             }

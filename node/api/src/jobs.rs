@@ -45,11 +45,13 @@ pub(crate) const FILTER_PARAMETERS: [&str; 11] =
 const SUBMITTED_BY_CALLER: &str = "@me";
 /// The number of rows to read before releasing the lock on the ledger, because the node can't apply journal entries
 /// meanwhile. A large row counts as several.
-const ROWS_PER_READ: usize = 2_000;
+const ROWS_PER_READ: usize = 250;
 /// The maximum number of such reads for one page, and the maximum weight of its jobs ([`Job::weight`]), about 64 MiB. A
 /// page that reaches a limit is short, and its cursor continues.
-const READS_MAX: usize = 25;
+const READS_MAX: usize = 200;
 const PAGE_WEIGHT_MAX: usize = 16_000;
+/// A heavier page is turned into JSON like a long read.
+const LARGE_PAGE_WEIGHT: usize = 1_000;
 /// The maximum length of the reason for a cancellation, in characters.
 const REASON_CHARS_MAX: usize = 500;
 
@@ -80,7 +82,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     for read in 0..if is_empty { 0 } else { READS_MAX } {
         let (found, next) = match read {
             // Most lists need only this one.
-            0 => api.backend.ledger().list(&filter, before, limit, ROWS_PER_READ),
+            0 => api.backend.ledger().list(&filter, before, limit, ROWS_PER_READ.max(limit)),
             _ => read_on(api, &filter, before, limit - jobs.len()).await?,
         };
         jobs.extend(found.into_iter().map(|mut job| {
@@ -97,16 +99,20 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     }
     let durability = api.backend.durability();
     let mut progress = progress::of_all(api, &jobs).await;
-    let shown = |job| JobView::of(job, &names, durability).checkpoint(&api.backend.ledger());
-    let page = Page {
-        jobs: jobs.iter().map(|job| shown(job).progress(progress.remove(&job.id))).collect(),
-        next_cursor: before.map(cursor),
+    let (backend, is_large) = (api.backend.clone(), jobs.iter().map(Job::weight).sum::<usize>() > LARGE_PAGE_WEIGHT);
+    let render = move || {
+        let shown = |job| JobView::of(job, &names, durability).checkpoint(&backend.ledger());
+        let page = Page {
+            jobs: jobs.iter().map(|job| shown(job).progress(progress.remove(&job.id))).collect(),
+            next_cursor: before.map(cursor),
+        };
+        match fields {
+            Some(fields) => fields.page(&page.jobs, page.next_cursor.as_deref()),
+            None => Response::json(&page),
+        }
     };
-    let response = match fields {
-        Some(fields) => fields.page(&page.jobs, page.next_cursor.as_deref())?,
-        None => Response::json(&page)?,
-    };
-    Ok(response.with_staleness(freshness.stale_ms))
+    let response = if is_large { read::in_turn(api, render).await? } else { render() };
+    Ok(response?.with_staleness(freshness.stale_ms))
 }
 
 /// Reads the next rows of a long search.

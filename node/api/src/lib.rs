@@ -51,6 +51,7 @@ mod tokens;
 mod waiters;
 
 pub use jobs::batch::parse_job_specs;
+pub use jobs::secrets::labels_for;
 pub use jobs::spec::{is_valid_kind, parse_job_spec};
 pub use jobs::webhook::message as webhook_message;
 pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;

@@ -26,6 +26,8 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use utoipa::ToSchema;
 
+const QUEUES_PER_READ: usize = 128;
+
 #[derive(Serialize, ToSchema)]
 #[schema(as = QueuePage)]
 pub(crate) struct QueuePage {
@@ -129,17 +131,25 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let limit = query.integer("limit", 1, 10_000)?;
     let name = query.one("name")?.unwrap_or_default();
     let freshness = read::refresh(api, query.is_local_read()?).await;
-    let now = api.backend.now();
-    let ledger = api.backend.ledger();
-    let matching = ledger.queues().filter(|queue| queue.name.contains(name) && request.caller.may_use(&queue.name));
-    let mut queues: Vec<QueueRow> = matching.map(|queue| row(queue, now)).collect();
-    drop(ledger);
-    let total = limit.map(|_| queues.len());
-    if let Some(limit) = limit {
-        queues.sort_by_key(|row| (row.unschedulable.is_none(), Reverse(row.queued + row.running + row.retrying)));
-        queues.truncate(limit as usize);
-    }
-    Ok(Response::json(&QueuePage { queues, total })?.with_staleness(freshness.stale_ms))
+    let (backend, caller, name) = (api.backend.clone(), request.caller.clone(), name.to_owned());
+    let page = move || {
+        let (now, mut queues, mut after) = (backend.now(), Vec::new(), None);
+        loop {
+            // In pieces, because the node can't apply journal entries while the ledger is held.
+            let piece: Vec<QueueView> = backend.ledger().queues_after(after).take(QUEUES_PER_READ).collect();
+            let Some(last) = piece.last() else { break };
+            after = Some(parse_name(&last.name)?);
+            let matching = piece.into_iter().filter(|queue| queue.name.contains(&name) && caller.may_use(&queue.name));
+            queues.extend(matching.map(|queue| row(queue, now)));
+        }
+        let total = limit.map(|_| queues.len());
+        if let Some(limit) = limit {
+            queues.sort_by_key(|row| (row.unschedulable.is_none(), Reverse(row.queued + row.running + row.retrying)));
+            queues.truncate(limit as usize);
+        }
+        Response::json(&QueuePage { queues, total })
+    };
+    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/queues/{name}`.

@@ -3,6 +3,7 @@
 //! The checks only read. They change nothing and submit no jobs.
 
 mod cluster;
+mod connections;
 mod machine;
 
 use crate::args::ClientOptions;
@@ -82,7 +83,7 @@ impl Doctor {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let mut findings = machine::check(&self.data_dir);
-        findings.extend(cluster::check(&self.options).await?);
+        findings.extend(cluster::check(&self.options, &self.data_dir).await?);
         print(printer, &findings)?;
         let worst = findings.iter().map(|finding| finding.level).max();
         Ok(u8::from(worst == Some(Level::Bad)))

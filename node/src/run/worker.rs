@@ -55,8 +55,13 @@ pub(super) fn start_worker(
             let files = Arc::new(WorkerFiles(services.files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock)).with_files(files);
             let exec = Arc::new(exec.with_control_groups(limits.groups).with_users(limits.users));
-            let copy =
-                Arc::new(CopyExecutor { node: node.clone(), exec: exec.clone(), inputs: services.inputs.clone() });
+            let copy = Arc::new(CopyExecutor {
+                node: node.clone(),
+                exec: exec.clone(),
+                inputs: services.inputs.clone(),
+                tunnels: services.tunnels.clone(),
+            });
+            let _ = services.tunnels.exec.set((exec.clone(), work_dir.clone()));
             let standard = Executors::standard(Arc::clone(&clock), spawner.clone()).with("exec", exec).with(COPY, copy);
             own.fold(standard.with_input(services.inputs.clone()), |all, (kind, executor)| all.with(kind, executor))
         }

@@ -8,7 +8,7 @@ use crate::quic::CLOSE_REFUSED;
 use crate::refusal::Refusal;
 use crate::rpc::FrameSender;
 use crate::shared::Shared;
-use crate::tls;
+use crate::{tls, tunnel};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Endpoint, Incoming, VarInt};
 use relais_protocol::ids::NodeId;
@@ -62,6 +62,7 @@ async fn handle_incoming(shared: &Arc<Shared>, incoming: Incoming, join_limiter:
     match protocol.as_deref() {
         Some(tls::ALPN_PEER) => accept_peer(shared, connection).await,
         Some(tls::ALPN_JOIN) => join::serve(shared, connection, join_limiter).await,
+        Some(tls::ALPN_TUNNEL) => tunnel::accept(shared, connection).await,
         _ => connection.close(VarInt::from_u32(CLOSE_REFUSED), b"unknown protocol"),
     }
 }

@@ -27,16 +27,18 @@ pub(super) struct Credentials {
     pub(super) near: ClientConfig,
     /// Client configuration for the other peers.
     pub(super) far: ClientConfig,
+    pub(super) tunnel: ClientConfig,
     identity: Identity,
 }
 
 impl Credentials {
     pub(super) fn new(identity: &Identity, clock: &Clock) -> Result<Self, TlsError> {
-        let near = quic::client(tls::client(identity, clock)?);
+        let near = quic::client(tls::client(identity, clock, tls::ALPN_PEER)?);
         Ok(Self {
             server: quic::server(tls::server(identity, clock)?),
             far: quic::far_client(&near),
             near,
+            tunnel: quic::tunnel_client(tls::client(identity, clock, tls::ALPN_TUNNEL)?),
             identity: identity.clone(),
         })
     }

@@ -7,6 +7,9 @@ use futures::future::BoxFuture;
 use relais_protocol::ids::{Incarnation, NodeId};
 use std::net::SocketAddr;
 
+/// A byte stream to another node. The node that opens it must write first. Dropping it discards unsent data.
+pub type Tunnel = tokio::io::Join<quinn::RecvStream, quinn::SendStream>;
+
 /// A node to stay connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
@@ -88,6 +91,9 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// Handles a framed stream that a peer has opened.
     fn stream(&self, from: NodeId, purpose: Purpose, send: FrameSender, recv: FrameReceiver);
+
+    /// Handles a tunnel that a node has opened.
+    fn tunnel(&self, from: NodeId, tunnel: Tunnel);
 
     /// Handles a join request from a client without a certificate. The request has up to 16 KiB, the answer up to 64
     /// KiB, and both must be done within 5 s.

@@ -36,9 +36,10 @@ mod rpc;
 mod serve;
 mod shared;
 mod tls;
+mod tunnel;
 
 pub use counters::NetCounters;
-pub use inbound::{DisconnectReason, Inbound, Peer, PeerInfo, VersionRange};
+pub use inbound::{DisconnectReason, Inbound, Peer, PeerInfo, Tunnel, VersionRange};
 pub use join::{JOIN_ANSWER_BYTES_MAX, JOIN_REQUEST_BYTES_MAX, JoinAnswer, JoinError, join};
 pub use probe::{ClosedPortProbe, Probe};
 pub use refusal::Refusal;
@@ -66,7 +67,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// The longest datagram, in bytes. It fits into the smallest packet that every QUIC path supports.
 pub const DATAGRAM_BYTES_MAX: usize = 1_150;
@@ -135,6 +136,7 @@ struct Inner {
     partition: Partition,
     peers: watch::Sender<Vec<Peer>>,
     credentials: watch::Sender<Credentials>,
+    tunnels: mpsc::UnboundedSender<tunnel::Request>,
     clock: Clock,
     closing: watch::Sender<Shutdown>,
     /// Its sender is dropped when the transport's thread has ended.
@@ -190,6 +192,8 @@ impl Net {
         let shared = Arc::new(shared);
         let (credentials, current) = watch::channel(credentials);
         let dialler = Dialler { shared: shared.clone(), endpoint, credentials: current, cluster };
+        let (tunnels, tunnel_requests) = mpsc::unbounded_channel();
+        runtime.spawn(tunnel::dial_tunnels(dialler.clone(), tunnel_requests));
         let (peers, peer_updates) = watch::channel(Vec::new());
         let (closing, close) = watch::channel(Shutdown::None);
         let (running, ended) = watch::channel(());
@@ -200,7 +204,7 @@ impl Net {
                 drop(running);
             })
             .map_err(NetError::Thread)?;
-        let inner = Inner { shared, local_addr, partition, peers, credentials, clock, closing, ended };
+        let inner = Inner { shared, local_addr, partition, peers, credentials, tunnels, clock, closing, ended };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -308,6 +312,16 @@ impl Net {
     pub async fn open(&self, to: NodeId, purpose: Purpose) -> Result<(FrameSender, FrameReceiver), CallError> {
         let link = self.inner.shared.link(to).ok_or(CallError::NotConnected(to))?;
         link.open(purpose).await
+    }
+
+    /// Opens a tunnel to a node, which need not be a peer. It receives it with [`Inbound::tunnel`].
+    ///
+    /// # Errors
+    /// If the node does not answer at this address.
+    pub async fn open_tunnel(&self, to: NodeId, addr: SocketAddr) -> io::Result<Tunnel> {
+        let (reply, opened) = oneshot::channel();
+        let _ = self.inner.tunnels.send((to, addr, reply));
+        opened.await.map_err(|_| io::ErrorKind::NotConnected)?
     }
 
     /// Returns the peers that are connected now, in order. A peer is omitted as soon as its connection has ended, even

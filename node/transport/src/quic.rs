@@ -101,6 +101,13 @@ pub(super) fn far_client(near: &quinn::ClientConfig) -> quinn::ClientConfig {
     config
 }
 
+/// Returns the client configuration for tunnels.
+pub(super) fn tunnel_client(tls: QuicClientConfig) -> quinn::ClientConfig {
+    let mut config = quinn::ClientConfig::new(Arc::new(tls));
+    config.transport_config(transport(FAR_IDLE_MS, Some(NEAR_KEEP_ALIVE)));
+    config
+}
+
 /// Returns the endpoint configuration. Both keys are derived from the node's key. So a restarted node recognizes the
 /// connection ids of its previous run. It answers them with a stateless reset, and the peers dial again at once.
 pub(super) fn endpoint(key: &NodeKey) -> EndpointConfig {

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// ALPN protocol between nodes.
 pub(super) const ALPN_PEER: &[u8] = b"relais/1";
+/// ALPN protocol of tunnels.
+pub(super) const ALPN_TUNNEL: &[u8] = b"relais-tunnel/1";
 /// ALPN protocol for joining, without a client certificate.
 pub(super) const ALPN_JOIN: &[u8] = b"relais-join/1";
 
@@ -49,18 +51,18 @@ pub(super) fn server(identity: &Identity, clock: &Clock) -> Result<QuicServerCon
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain(identity), identity.key.to_der())?;
-    config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec()];
+    config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec(), ALPN_TUNNEL.to_vec()];
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     QuicServerConfig::try_from(config).map_err(|_| TlsError::Suite)
 }
 
-pub(super) fn client(identity: &Identity, clock: &Clock) -> Result<QuicClientConfig, TlsError> {
+pub(super) fn client(identity: &Identity, clock: &Clock, protocol: &[u8]) -> Result<QuicClientConfig, TlsError> {
     let mut config = rustls::ClientConfig::builder_with_details(provider(), time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_root_certificates(roots(identity.trusted().map(|ca| ca.certificate()))?)
         .with_client_auth_cert(chain(identity), identity.key.to_der())?;
-    config.alpn_protocols = vec![ALPN_PEER.to_vec()];
+    config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = rustls::client::Resumption::disabled();
     QuicClientConfig::try_from(config).map_err(|_| TlsError::Suite)
 }

@@ -1,5 +1,6 @@
 //! Copy jobs on a cluster. The tests of the engine, with servers of all types, are in `worker/copy/tests`.
 
+use nix::sys::signal::Signal;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::fs;
@@ -43,13 +44,30 @@ fn assert_equal(one: &Path, other: &Path) {
     assert!(compared.status.success(), "{compared:?}");
 }
 
+fn await_bytes(cluster: &Cluster, id: &str, bytes: u64) -> Value {
+    cluster.await_row(id.trim(), "partly done", |job| {
+        let progress: Value = serde_json::from_str(job["progress"].as_str().unwrap_or_default()).unwrap_or_default();
+        progress["bytes"].as_u64() > Some(bytes)
+    })
+}
+
+/// Lets only one node see a connection.
+fn show_to(cluster: &Cluster, name: &str, node: &str) {
+    let path = cluster.folder().join(name);
+    expect(cluster, &format!("connections set {name} file path={} --node node={node}", path.display()), true, "");
+}
+
 #[test]
 fn connections_are_checked_and_choose_the_nodes() {
     let cluster = with_files(2, &[100; 20], " --node node=n2");
     assert!(!expect(&cluster, "connections test from", true, "n2").contains("n1"));
     expect(&cluster, "connections set gone file path=/no/such/folder --node node=n1", true, "");
     expect(&cluster, "connections test gone", false, "n1");
-    expect(&cluster, "copy from: gone:", false, "only for nodes with node=n1");
+    expect(&cluster, "copy gone: from: --retries 0", false, "/no/such/folder");
+    expect(&cluster, "connections set gone file path=/srv --node node=n9", true, "");
+    expect(&cluster, "copy from: gone:", false, "only for nodes with node=n9");
+    let (_, findings) = run(&cluster, &format!("doctor -o json --data-dir {}", cluster.nodes[0].data_dir.display()));
+    assert!(findings.contains("from shares a disk with the journal"), "{findings}");
     expect(&cluster, "copy form: to:", false, "there is no connection `form`");
     let web = format!("connections set web http endpoint=http://{}", cluster.nodes[0].http);
     assert!(!expect(&cluster, &format!("{web} token=hush"), false, "secret").contains("hush"));
@@ -71,10 +89,7 @@ fn another_node_continues_a_large_file() {
     let size = 96 << 20;
     let mut cluster = with_files(3, &[size], "");
     let id = expect(&cluster, "copy from: to: --bandwidth 4MiB/s --no-wait", true, "");
-    let job = cluster.await_row(id.trim(), "half done", |job| {
-        let progress: Value = serde_json::from_str(job["progress"].as_str().unwrap_or_default()).unwrap_or_default();
-        progress["bytes"].as_u64() > Some(size / 2)
-    });
+    let job = await_bytes(&cluster, &id, size / 2);
     cluster.nodes.iter_mut().find(|node| job["node"] == node.name.as_str()).expect("its node").kill();
     assert!(!cluster.folder().join("to/0").exists(), "half a file is not visible");
     let ended = cluster.await_state(id.trim(), "succeeded");
@@ -111,4 +126,81 @@ fn a_schedule_copies_what_is_new_since_its_last_success() {
     assert_eq!(copied(), 2);
     fs::write(cluster.folder().join("from/new"), "new").expect("a file");
     assert_eq!(copied(), 1);
+}
+
+#[test]
+fn two_nodes_that_see_one_end_each_copy_together() {
+    let mut cluster = with_files(3, &[&[20 << 20, 0][..], &[100; 600]].concat(), " --node node=n2");
+    let (from, to) = (cluster.folder().join("from"), cluster.folder().join("to"));
+    show_to(&cluster, "to", "n3");
+    if Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
+        for (number, hidden) in [(1, &to), (2, &from)] {
+            let script = format!("mount -t tmpfs none {} && exec \"$@\"", hidden.display());
+            cluster.nodes[number].kill();
+            cluster.nodes[number].under = ["unshare", "-m", "sh", "-c", &script, "sh"].map(str::to_owned).into();
+            cluster.nodes[number].start();
+            cluster.await_whole();
+        }
+    } else {
+        println!("SKIPPED: without root, only labels keep each node from the other's folder");
+    }
+    // The job runs at the target, and then at the source.
+    for (folder, node) in [("a", ""), ("b", " --require node=n2")] {
+        let copy = |flags: &str, text| expect(&cluster, &format!("copy from: to:{folder}/{node}{flags}"), true, text);
+        copy("", "602 copied");
+        fs::write(to.join(folder).join("extra"), "").expect("a file");
+        copy(" --sync", "1 deleted");
+        assert_equal(&from, &to.join(folder));
+    }
+    expect(&cluster, "copy from:none to: --retries 0", false, "check the path");
+    expect(&cluster, "copy from:7 to:a/7 --move --retries 0", true, "1 deleted");
+    assert!(!from.join("7").exists() && to.join("a/7").exists());
+}
+
+#[test]
+fn a_copy_between_two_nodes_continues_when_each_returns() {
+    let mut cluster = with_files(3, &[96 << 20], " --node node=n2");
+    show_to(&cluster, "to", "n3");
+    let id = expect(&cluster, "copy from: to: --bandwidth 4MiB/s --retries 0 --no-wait", true, "");
+    await_bytes(&cluster, &id, 24 << 20);
+    cluster.nodes[1].kill();
+    cluster.await_row(id.trim(), "waiting", |job| job["progress"].to_string().contains("sees the connection `from`"));
+    cluster.nodes[1].start();
+    await_bytes(&cluster, &id, 48 << 20);
+    cluster.nodes[2].signal(Signal::SIGTERM);
+    cluster.until("a stop that waits", |cluster| cluster.nodes[2].log().contains("stopping").then_some(()));
+    cluster.nodes[2].stop(Duration::from_secs(60));
+    cluster.nodes[2].start();
+    let ended = cluster.await_state(id.trim(), "succeeded");
+    assert!(
+        ended["attempts"][1]["outcome"] == "lost" && ended["result"]["bytes_resumed"].as_u64() > Some(0),
+        "{ended}"
+    );
+    assert_equal(&cluster.folder().join("from"), &cluster.folder().join("to"));
+}
+
+#[test]
+fn copies_spare_the_voter_unless_it_must_relay() {
+    let mut cluster = with_files(3, &[1 << 20], "");
+    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 1}));
+    cluster.until("one voter", |cluster| cluster.view(0).filter(|view| view.voters == 1));
+    let voter = cluster.dispatcher().0;
+    cluster.until("a copy on another node", |cluster| {
+        let job = cluster.await_state(expect(cluster, "copy from: to:a/ --no-wait", true, "").trim(), "succeeded");
+        (job["node"] != cluster.nodes[voter].name.as_str()).then_some(())
+    });
+    // As behind a firewall: these nodes dial the voter, but nothing answers at the address that they advertise.
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
+    for (number, connection) in cluster.others(voter).into_iter().zip(["from", "to"]) {
+        cluster.nodes[number].kill();
+        cluster.nodes[number].advertise = silent.local_addr().expect("an address");
+        cluster.nodes[number].start();
+        cluster.until("its return", |cluster| cluster.nodes[number].read("/v1/connections"));
+        show_to(&cluster, connection, &cluster.nodes[number].name);
+    }
+    cluster.until("a relayed copy", |cluster| {
+        expect(cluster, "copy from: to:b/ --existing overwrite", true, "1 copied");
+        cluster.nodes[voter].log().contains("relaying a copy").then_some(())
+    });
+    assert_equal(&cluster.folder().join("from"), &cluster.folder().join("to/b"));
 }

@@ -1,16 +1,21 @@
 //! Opens the source and the target of a task.
 
 use crate::error::{Error, Kind, Result};
+use crate::far::client;
+use crate::far::server::{self, Grant};
+use crate::merge::Merged;
 use crate::store::azure::Container;
 use crate::store::folders::Folders;
 use crate::store::http::Site;
 use crate::store::local::Local;
 use crate::store::s3::Bucket;
 use crate::store::sftp::Remote;
-use crate::store::{Settings, Source, Store, as_folder, short_hash, split};
+use crate::store::{Opened, Settings, Source, Store, as_folder, short_hash, split};
 use crate::throttle::Throttle;
 use percent_encoding::percent_decode_str;
-use relais_copy_spec::{self as spec, Connection, CopySpec, CopyTask, Http, Service, TestTask, Verify, expand};
+use relais_copy_spec::{
+    self as spec, Connection, CopySpec, CopyTask, Http, Layout, Mode, Service, TestTask, Verify, expand,
+};
 use relais_protocol::time::UnixMs;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,25 +43,27 @@ struct Place {
     connection: Option<(String, Connection)>,
     service: Service,
     path: String,
+    is_far: bool,
 }
 
 impl Place {
     fn of(end: &spec::End, task: &CopyTask) -> Result<Self> {
+        let is_far = task.far.as_ref().is_some_and(|far| end.connection() == Some(&far.connection));
         Ok(match end {
             spec::End::Connection { name, path } => {
                 let missing =
                     || Kind::Fatal.because(format!("there is no connection {name}; run `relais connections set`"));
                 let connection = Connection::parse(task.connections.get(name).ok_or_else(missing)?)?;
                 let (service, path) = (connection.service.clone(), expand(path, task.submitted_at));
-                Self { connection: Some((name.clone(), connection)), service, path }
+                Self { connection: Some((name.clone(), connection)), service, path, is_far }
             }
             spec::End::Local(path) => {
                 let path = without_links(&expand(path, task.submitted_at)).trim_start_matches('/').to_owned();
-                Self { connection: None, service: Service::File("/".to_owned()), path }
+                Self { connection: None, service: Service::File("/".to_owned()), path, is_far }
             }
             spec::End::Url(url) => {
                 let http = Http { endpoint: expand(url, task.submitted_at), login: None, token: None };
-                Self { connection: None, service: Service::Http(http), path: String::new() }
+                Self { connection: None, service: Service::Http(http), path: String::new(), is_far }
             }
         })
     }
@@ -66,7 +73,25 @@ impl Place {
     }
 
     fn is_local(&self) -> bool {
-        matches!(self.service, Service::File(_))
+        matches!(self.service, Service::File(_)) && !self.is_far
+    }
+
+    fn settings(&self, task: &CopyTask, verify: Verify, resumes: Option<UnixMs>) -> Settings {
+        Settings {
+            secrets: task.secrets.clone(),
+            timeout: self.connection().map_or(Connection::TIMEOUT, |connection| connection.timeout),
+            verify,
+            owner: short_hash(&format!("{} {}", task.job_id, task.shard_index)),
+            fence: task.fence,
+            resumes,
+        }
+    }
+
+    async fn open(&self, settings: Settings, throttle: &Arc<Throttle>) -> Result<Opened> {
+        match &self.connection {
+            Some((name, _)) if self.is_far => client::open(name, &self.service, &settings, throttle.clone()).await,
+            _ => open(&self.service, settings, throttle).await,
+        }
     }
 }
 
@@ -87,14 +112,7 @@ impl Ends {
     pub(crate) async fn open(task: &CopyTask, spec: &CopySpec, resumes: Option<UnixMs>) -> Result<Self> {
         let (from, to) = (Place::of(&spec.from, task)?, Place::of(&spec.to, task)?);
         spec.check_connections(from.connection(), to.connection())?;
-        let settings = |place: &Place| Settings {
-            secrets: task.secrets.clone(),
-            timeout: place.connection().map_or(Connection::TIMEOUT, |connection| connection.timeout),
-            verify: spec.verify,
-            owner: short_hash(&format!("{} {}", task.job_id, task.shard_index)),
-            fence: task.fence,
-            resumes,
-        };
+        let settings = |place: &Place| place.settings(task, spec.verify, resumes);
         let throttle = |place: &Place, has_job_limit: bool| {
             let connection = place.connection.clone().map(|(name, connection)| (name, connection.bandwidth));
             Arc::new(Throttle::new(
@@ -105,8 +123,8 @@ impl Ends {
         // The limit of the job holds where the network is.
         let (reading, writing) = (throttle(&from, !from.is_local()), throttle(&to, !to.is_local() || from.is_local()));
         let meter = if to.is_local() && !from.is_local() { reading.clone() } else { writing.clone() };
-        let (source, source_store) = open(&from.service, settings(&from), &reading).await.map_err(Error::of_source)?;
-        let (_, target) = open(&to.service, settings(&to), &writing).await.map_err(Error::of_target)?;
+        let (mut source, mut source_store) = from.open(settings(&from), &reading).await.map_err(Error::of_source)?;
+        let (_, target) = to.open(settings(&to), &writing).await.map_err(Error::of_target)?;
         let file_name = match (&spec.from, &from.service) {
             (spec::End::Local(path), _) => expand(split(path).1, task.submitted_at),
             (_, Service::Http(http)) if from.path.is_empty() => {
@@ -116,6 +134,16 @@ impl Ends {
             _ => split(&from.path).1.to_owned(),
         };
         let target = target.expect("a web server was refused as the target");
+        if let Some(store) = source_store.take_if(|_| spec.layout == Layout::Merge) {
+            let (folder, merged) = (as_folder(&from.path), target.address() + &to.path);
+            if merged.strip_prefix(&(store.address() + &folder)).is_some_and(|name| spec.filter.takes(name)) {
+                return Err(
+                    Kind::Fatal.because("the merged file would be one of its sources; exclude it, or put it elsewhere")
+                );
+            }
+            let merging = Merged::of(store, &folder, &spec.filter, spec.filter.window(task));
+            source = Arc::new(merging.await.map_err(Error::of_source)?);
+        }
         Ok(Self {
             source,
             source_store,
@@ -130,11 +158,7 @@ impl Ends {
     }
 }
 
-async fn open(
-    service: &Service,
-    settings: Settings,
-    throttle: &Arc<Throttle>,
-) -> Result<(Arc<dyn Source>, Option<Arc<dyn Store>>)> {
+async fn open(service: &Service, settings: Settings, throttle: &Arc<Throttle>) -> Result<Opened> {
     let store: Arc<dyn Store> = match service {
         Service::File(path) => Arc::new(Folders::new(Local::open(path)?, settings)),
         Service::Sftp(server) => Arc::new(Folders::new(Remote::new(server, settings.clone()), settings)),
@@ -143,6 +167,21 @@ async fn open(
         Service::Http(http) => return Ok((Arc::new(Site::open(http, &settings, throttle.clone()).await?), None)),
     };
     Ok((store.clone(), Some(store)))
+}
+
+/// Serves the far end of a copy to the engine that runs it.
+pub(crate) async fn serve(task: CopyTask) -> Result<()> {
+    let spec = CopySpec::parse(&task.payload)?;
+    let (from, to) = (Place::of(&spec.from, &task)?, Place::of(&spec.to, &task)?);
+    let (place, changes) = (if from.is_far { &from } else { &to }, !spec.dry_run && spec.mode != Mode::Check);
+    let grant = Grant {
+        path: place.path.clone(),
+        may_write: changes && to.is_far,
+        may_delete: changes && (to.is_far || spec.mode == Mode::Move),
+        filter: from.is_far.then(|| spec.filter.clone()),
+    };
+    let settings = |resumes| place.settings(&task, spec.verify, resumes);
+    server::run(grant, async |resumes| open(&place.service, settings(resumes), &Arc::default()).await).await
 }
 
 /// Checks that this node can list the root of a connection. It writes nothing.

@@ -1,11 +1,12 @@
 //! Errors, by what can be done about them.
 
 use relais_copy_spec::{Invalid, SkipReason};
+use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Missing,
     Forbidden,
@@ -28,7 +29,7 @@ pub(crate) enum Kind {
     Cancelled,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Error {
     pub(crate) kind: Kind,
     /// The cause and the next step.

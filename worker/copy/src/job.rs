@@ -8,13 +8,9 @@ use crate::store::{Entry, Proof, Type, as_folder, short_hash};
 use crate::survey::{self, Survey};
 use crate::transfer::Transfer;
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{CopySpec, CopyTask, Existing, Mode, Moment, Verify, check_name, expand};
-use relais_protocol::time::UnixMs;
+use relais_copy_spec::{CopySpec, CopyTask, Existing, Layout, Mode, Verify, check_name, expand};
 use std::cell::{Cell, RefCell};
 use xxhash_rust::xxh3::xxh3_64;
-
-/// `last_success` reaches back by this much more, because file times are rounded and come from other clocks.
-const CLOCK_MARGIN_MS: u64 = 60_000;
 
 pub(crate) struct Job<'a> {
     task: &'a CopyTask,
@@ -104,13 +100,7 @@ impl<'a> Job<'a> {
 
     /// Returns whether a pair belongs to this shard and lies in the window `modified`.
     fn is_own(&self, pair: &Pair) -> bool {
-        let time = |moment| match moment {
-            Moment::At(time) => Some(time),
-            Moment::Ago(ms) => Some(UnixMs(self.task.submitted_at.0.saturating_sub(ms))),
-            Moment::LastSuccess => self.task.last_success.map(|time| UnixMs(time.0.saturating_sub(CLOCK_MARGIN_MS))),
-        };
-        let (since, until) = (self.spec.filter.since.and_then(time), self.spec.filter.until.and_then(time));
-        let is_inside = |time| since.is_none_or(|since| since <= time) && until.is_none_or(|until| time < until);
+        let is_inside = |time| self.spec.filter.window(self.task).contains(&time);
         xxh3_64(pair.key.folded.as_bytes()) % u64::from(self.task.shard_count) == u64::from(self.task.shard_index)
             && pair.source.as_ref().and_then(|source| source.modified).is_none_or(is_inside)
     }
@@ -200,12 +190,12 @@ impl<'a> Job<'a> {
         {
             return Ok(false);
         }
-        // Times are not enough to delete the source, or to fail the job.
-        let moves = self.spec.mode == Mode::Move;
-        if !moves && self.transfer.at_target(Stage::List, self.ends.target.is_copy(target, source)).await? {
+        // Times are not enough to delete the source, to tell two merges apart, or to fail the job.
+        let compares = self.spec.mode == Mode::Move || self.spec.layout == Layout::Merge;
+        if !compares && self.transfer.at_target(Stage::List, self.ends.target.is_copy(target, source)).await? {
             return Ok(true);
         }
-        Ok((moves || self.spec.existing == Existing::Refuse) && self.transfer.is_equal(source, target).await?)
+        Ok((compares || self.spec.existing == Existing::Refuse) && self.transfer.is_equal(source, target).await?)
     }
 
     async fn check(&self, pair: &Pair, source: &Entry) -> Result<Outcome> {

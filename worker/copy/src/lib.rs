@@ -1,15 +1,17 @@
 //! The engine of copy jobs. It runs as a child process of the node, like the command of an `exec` job.
 //!
 //! An [`attempt`] opens its two [`ends`], each a [`store`]. The [`plan`] pairs their files, and the [`survey`] checks
-//! it. The [`job`] decides for each file, and a [`transfer`] moves its bytes.
+//! it. The [`job`] decides for each file, and a [`transfer`] moves its bytes. One end may be [`far`].
 
 mod attempt;
 mod checkpoint;
 mod ends;
 mod error;
+mod far;
 mod host;
 mod job;
 mod listing;
+mod merge;
 mod plan;
 mod report;
 mod store;
@@ -48,6 +50,7 @@ fn run() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = match task {
         Task::Copy(task) => runtime.block_on(Box::pin(attempt::run(task))),
+        Task::Serve { copy, .. } => runtime.block_on(Box::pin(ends::serve(copy))),
         Task::Test(task) => runtime
             .block_on(ends::test(task))
             .and_then(|()| host::write(host::RESULT, &serde_json::json!({"ok": true})).map_err(Error::scratch)),

@@ -116,7 +116,7 @@ impl Plan {
         let (folder, name) = split(&path);
         let mut plan =
             Self { source_folder: split(&file.name).0.to_owned(), target_folder: folder.to_owned(), ..Self::default() };
-        if spec.filter.takes(&ends.file_name) {
+        if spec.layout == Layout::Merge || spec.filter.takes(&ends.file_name) {
             plan.sources.add(name, file)?;
             if let Some(found) = if_present(ends.target.stat(&path).await).map_err(Error::of_target)? {
                 plan.targets.add(name, found)?;

@@ -93,13 +93,16 @@ impl Settings {
 }
 
 /// What was compared to verify a file, from the weakest to the strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Proof {
     Size,
     Md5,
     ReadBack,
 }
+
+/// An open end: as a source, and as a store unless it is a web server.
+pub(crate) type Opened = (Arc<dyn Source>, Option<Arc<dyn Store>>);
 
 /// Receives a listing.
 pub(crate) trait Visitor: Send {

@@ -116,20 +116,21 @@ impl Nodes {
         self.matching(requires).any(|row| self.used(row.id).has_room(Resources::capacity_of(row), demand))
     }
 
-    /// Returns the best matching node with enough free resources. Prefers any other node to `avoid`, then the least
-    /// loaded node (`Spread`) or the most loaded node (`Pack`), then the lowest id.
+    /// Returns the best matching node with enough free resources. Prefers any other node to `avoid`, then those
+    /// not in `spare`, then the least loaded node (`Spread`) or the most loaded node (`Pack`), then the lowest id.
     pub(super) fn best_node(
         &self,
         requires: &Requires,
         placement: Placement,
         avoid: Option<NodeId>,
+        spare: &[NodeId],
     ) -> Option<(NodeId, Incarnation)> {
         let demand = Resources::required_by(requires);
         let fit = self.matching(requires).filter_map(|row| {
             let (used, capacity) = (self.used(row.id), Resources::capacity_of(row));
             used.has_room(capacity, demand).then(|| (row, used.fullness(capacity)))
         });
-        let avoided = |row: &NodeRow| avoid == Some(row.id);
+        let avoided = |row: &NodeRow| (avoid == Some(row.id), spare.contains(&row.id));
         let best_node = match placement {
             Placement::Spread => fit.min_by_key(|(row, fullness)| (avoided(row), *fullness, row.id)),
             Placement::Pack => fit.min_by_key(|(row, fullness)| (avoided(row), Reverse(*fullness), row.id)),

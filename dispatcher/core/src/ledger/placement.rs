@@ -10,8 +10,9 @@ use relais_protocol::ids::{Fence, Incarnation, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, ExternalWorker, Job};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::queue::QueuePattern;
+use relais_protocol::record::{DEFINITIONS_SINCE, Record};
 use relais_protocol::size::{cores_text, rough_bytes_text};
-use relais_protocol::spec::{QueueName, Requires};
+use relais_protocol::spec::{COPY, QueueName, Requires};
 use relais_protocol::state::JobState;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,8 +24,26 @@ pub(super) const ATTEMPTS_KEPT: usize = 50;
 const SKIPPED_MAX: usize = 16;
 /// The first version of the rules that does so. Skipped queues count for the fair share, so passes can differ.
 const BY_CLASS_SINCE: u16 = 5;
+/// The internal setting with the ids of the voters.
+const VOTERS_KEY: &str = "voter_ids";
 
 impl Ledger {
+    fn noted_voters(&self) -> Vec<NodeId> {
+        let ids = self.settings.get(VOTERS_KEY).into_iter().flat_map(|row| row.value.split(','));
+        ids.filter_map(|id| id.parse().ok().map(NodeId)).collect()
+    }
+
+    /// Returns the record that tells placement which nodes vote, if that has changed. It names none while all nodes may.
+    #[must_use]
+    pub fn note_voters(&self, voters: &BTreeSet<NodeId>) -> Option<Record> {
+        let matters = self.nodes().count() > self.settings().voters;
+        let voters: Vec<NodeId> = voters.iter().copied().filter(|_| matters).collect();
+        (voters != self.noted_voters() && self.rules() >= DEFINITIONS_SINCE).then(|| Record::Setting {
+            key: VOTERS_KEY.to_owned(),
+            value: voters.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
+        })
+    }
+
     /// Lets the selected queues start jobs in fair order. `start` starts a job of a queue, and returns whether there was
     /// one, or `None` if no more jobs are wanted. `fits` is false for requirements with which no job can start.
     pub(super) fn serve_queues(
@@ -93,7 +112,11 @@ impl Ledger {
                 return false;
             }
             let placement = job.spec.options().placement;
-            if let Some((node, incarnation)) = self.nodes.best_node(&requires, placement, last_failed_node(&job)) {
+            // A copy would compete with a voter's journal for the disk and the network.
+            let spare = if job.spec.kind == COPY { self.noted_voters() } else { Vec::new() };
+            if let Some((node, incarnation)) =
+                self.nodes.best_node(&requires, placement, last_failed_node(&job), &spare)
+            {
                 self.ready_queues.charge(queue, requires.slots, self.head.now);
                 self.start_attempt(job, node, incarnation, None);
                 return true;

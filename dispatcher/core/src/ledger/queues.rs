@@ -198,7 +198,15 @@ impl Ledger {
 
     /// Returns all queues that have jobs or a configuration, by name.
     pub fn queues(&self) -> impl Iterator<Item = QueueView> {
-        self.ready_queues.queues().filter(|(_, queue)| queue.is_known()).map(|(name, queue)| self.view(name, queue))
+        self.queues_after(None)
+    }
+
+    /// Returns those of them whose names follow `after`.
+    pub fn queues_after(&self, after: Option<QueueName>) -> impl Iterator<Item = QueueView> {
+        self.ready_queues
+            .queues_after(after)
+            .filter(|(_, queue)| queue.is_known())
+            .map(|(name, queue)| self.view(name, queue))
     }
 
     /// Returns a queue.

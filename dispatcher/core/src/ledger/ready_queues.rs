@@ -452,6 +452,12 @@ impl ReadyQueues {
         self.queues.iter()
     }
 
+    /// Returns those of [`Self::queues`] whose names follow `after`.
+    pub(super) fn queues_after(&self, after: Option<QueueName>) -> impl Iterator<Item = (&QueueName, &Queue)> {
+        use std::ops::Bound::{Excluded, Unbounded};
+        self.queues.range((after.map_or(Unbounded, Excluded), Unbounded))
+    }
+
     /// Returns a queue.
     pub(super) fn queue(&self, name: &QueueName) -> Option<&Queue> {
         self.queues.get(name)

@@ -26,29 +26,29 @@ pub(crate) struct JobFieldsPage<'a> {
 }
 
 /// The names of the wanted fields.
-pub(crate) struct Fields<'a>(Vec<&'a str>);
+pub(crate) struct Fields(Vec<String>);
 
-impl<'a> Fields<'a> {
+impl Fields {
     /// Reads the parameter, if it is there.
-    pub(crate) fn of(query: &'a Query) -> Result<Option<Self>, Problem> {
+    pub(crate) fn of(query: &Query) -> Result<Option<Self>, Problem> {
         let names: Vec<&str> = query.all("fields").flat_map(|names| names.split(',')).map(str::trim).collect();
         if let Some(unknown) = names.iter().find(|name| !KNOWN.iter().any(|known| known == *name)) {
             let detail = format!("`fields` has `{unknown}`, but a job has only {}", KNOWN.join(", "));
             return Err(Problem::new(ProblemKind::InvalidRequest, detail));
         }
-        Ok((!names.is_empty()).then_some(Self(names)))
+        Ok((!names.is_empty()).then(|| Self(names.into_iter().map(str::to_owned).collect())))
     }
 
     /// Returns whether a wanted field comes from the stored payload.
     pub(crate) fn need_payload(&self) -> bool {
-        self.0.contains(&"payload") || self.0.contains(&"files")
+        self.0.iter().any(|name| name == "payload" || name == "files")
     }
 
     /// Returns a page with the wanted fields, and the id of each job.
     pub(crate) fn page(&self, jobs: &[JobView<'_>], next_cursor: Option<&str>) -> HandlerResult {
         let select = |job| {
             let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(&serde_json::to_vec(job)?)?;
-            fields.retain(|name, _| name == "id" || self.0.contains(&name.as_str()));
+            fields.retain(|name, _| name == "id" || self.0.contains(name));
             Ok(fields)
         };
         let jobs = jobs.iter().map(select).collect::<serde_json::Result<_>>();

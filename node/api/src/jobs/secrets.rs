@@ -5,13 +5,15 @@ use crate::commit::{check_rules, unexpected_reply};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::read::{self, Freshness};
 use crate::{Api, definitions};
-use relais_copy_spec::{Connection, Invalid, Payload};
+use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload};
+use relais_core::ledger::Ledger;
 use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{DEFINITIONS_SINCE, Record};
 use relais_protocol::secret::{SealedFor, references};
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_protocol::webhook::Webhook;
+use std::collections::BTreeMap;
 
 /// Returns whether a request body may name a secret or a connection. This is cheap.
 pub(crate) fn may_name_any(body: &[u8]) -> bool {
@@ -55,10 +57,34 @@ impl<'a> Names<'a> {
             Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
             Payload::Copy(copy) => copy,
         };
-        let from =
-            copy.from.connection().map(|name| self.connection(spec, name, "/payload/from/connection")).transpose()?;
-        let to = copy.to.connection().map(|name| self.connection(spec, name, "/payload/to/connection")).transpose()?;
+        let far = self.far_end(spec, &copy);
+        let mut check = |end: &End, pointer| match end.connection() {
+            // The job's own node does not need its labels.
+            Some(name) if Some(name) == far => {
+                self.connection(&mut JobSpec { options: None, ..spec.clone() }, name, pointer).map(Some)
+            }
+            name => name.map(|name| self.connection(spec, name, pointer)).transpose(),
+        };
+        let (from, to) = (check(&copy.from, "/payload/from/connection")?, check(&copy.to, "/payload/to/connection")?);
         copy.check_connections(from.as_ref(), to.as_ref()).map_err(invalid)
+    }
+
+    /// Returns the connection that a second node has to serve, if no node that may run the job sees both ends. The job
+    /// runs at its target if it can.
+    fn far_end<'c>(&self, spec: &JobSpec, copy: &'c CopySpec) -> Option<&'c str> {
+        let ledger = self.api.backend.ledger();
+        let is_seen_by_one = |ends: &[&End]| {
+            let names = ends.iter().filter_map(|end| end.connection());
+            let labels: Vec<_> = names.map(|name| labels_for(&ledger, name)).collect();
+            let labels = || labels.iter().flatten().chain(&spec.options().requires.labels);
+            ledger.nodes().any(|row| !row.facts.witness && row.has_labels(labels()))
+        };
+        if is_seen_by_one(&[&copy.from, &copy.to]) {
+            return None;
+        }
+        let choices = [(&copy.to, &copy.from), (&copy.from, &copy.to)].into_iter();
+        let mut names = choices.filter(|(near, _)| is_seen_by_one(&[near])).filter_map(|(_, far)| far.connection());
+        names.find(|name| ledger.nodes().any(|row| row.has_labels(&labels_for(&ledger, name))))
     }
 
     /// Requires a connection and its secrets.
@@ -95,6 +121,17 @@ impl<'a> Names<'a> {
         }
         Ok(definition)
     }
+}
+
+/// Returns the labels that a node needs to use a connection and its secrets.
+#[must_use]
+pub fn labels_for(ledger: &Ledger, connection: &str) -> BTreeMap<String, String> {
+    let find = |id: DefinitionId| ledger.definition(&id).map(|(_, definition)| definition);
+    let stored = find(DefinitionKind::Connection.named(connection));
+    let parsed = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
+    let secrets =
+        parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DefinitionKind::Secret.named(name)));
+    stored.into_iter().chain(secrets).flat_map(|definition| definition.nodes.clone()).collect()
 }
 
 fn invalid(wrong: Invalid) -> Problem {

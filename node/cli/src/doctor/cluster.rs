@@ -4,7 +4,7 @@ use crate::args::ClientOptions;
 use crate::client::url::Address;
 use crate::client::{Client, Request, Response, types};
 use crate::cluster::describe_rotation;
-use crate::doctor::{Finding, Level};
+use crate::doctor::{Finding, Level, connections};
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
 use crate::token::state;
@@ -15,6 +15,7 @@ use relais_protocol::limits::LABEL;
 use relais_protocol::time::UnixMs;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 /// Healthy nodes respond faster.
@@ -40,7 +41,7 @@ const LONG_WAIT_MS: u64 = 3_600_000;
 ///
 /// # Errors
 /// If the token can't be read.
-pub(super) async fn check(options: &ClientOptions) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let mut responding = 0;
     for address in &options.addresses()? {
@@ -73,6 +74,7 @@ pub(super) async fn check(options: &ClientOptions) -> Result<Vec<Finding>, Failu
         Err(Failure::Refused(_)) => {}
         Err(failure) => findings.push(Finding::bad("certificates", failure.to_string(), "try again")),
     }
+    findings.extend(connections::check(&client, data_dir).await);
     // Only admins may list the tokens.
     if let Ok(response) = client.send(&Request::get("/v1/tokens")).await {
         findings.push(check_tokens(&response.rows("tokens")?, response.date));

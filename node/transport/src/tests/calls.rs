@@ -113,7 +113,7 @@ async fn an_invalid_frame_ends_its_stream_but_not_the_connection() {
     // A node of the cluster that violates the protocol, built from the layers below `Net`.
     let identity = cluster.identity(1);
     let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-    let tls = quic::client(tls::client(&identity, &cluster.clock).unwrap());
+    let tls = quic::client(tls::client(&identity, &cluster.clock, tls::ALPN_PEER).unwrap());
     let name = tls::name_of(cluster.id, node.id);
     let connection = endpoint.connect_with(tls, node.net.local_addr(), &name).unwrap().await.unwrap();
     let own = hello_of(&cluster.config(identity), "127.0.0.1:1".parse().unwrap());
@@ -163,4 +163,20 @@ async fn journal_calls_outlast_the_installation_of_a_snapshot() {
     let answer = nodes[0].net.call_journal(from, to, b"hang").await;
     assert!(matches!(answer, Err(CallError::TimedOut(_))), "{answer:?}");
     assert!(began.elapsed() > INSTALL_TIMEOUT, "the call failed after {:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_nodes_of_the_cluster_open_tunnels() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let cluster = Cluster::new(1);
+    let (one, other, foreign) = (cluster.node(1), cluster.node(2), Cluster::new(2).node(3));
+    let echo = async |from: &Net| {
+        let mut tunnel = from.open_tunnel(other.id, other.net.local_addr()).await?;
+        tunnel.write_u8(7).await?;
+        tunnel.read_u8().await
+    };
+    assert_eq!(echo(&one.net).await.unwrap(), 7);
+    assert!(echo(&foreign.net).await.is_err());
+    other.net.refuse_removed(&[one.id].into());
+    assert!(echo(&one.net).await.is_err());
 }

@@ -45,7 +45,7 @@ async fn the_node_with_the_higher_id_dials_if_the_other_does_not() {
 /// Dials `to` from `from` a second time, as if both nodes had dialled at once.
 async fn dial_once_more(cluster: &Cluster, from: &Node, identity: &Identity, to: &Node) -> Result<(), String> {
     let shared = from.net.inner.shared.clone();
-    let tls = quic::client(tls::client(identity, &cluster.clock).unwrap());
+    let tls = quic::client(tls::client(identity, &cluster.clock, tls::ALPN_PEER).unwrap());
     let (addr, peer, name) = (to.net.local_addr(), to.id, tls::name_of(cluster.id, to.id));
     let dialling = shared.net_runtime.clone().spawn(async move {
         let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();

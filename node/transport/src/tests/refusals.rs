@@ -51,7 +51,7 @@ async fn a_hello_that_does_not_match_its_certificate_is_refused() {
         (Hello { versions: VersionRange { min: 7, max: 9 }, ..claim_of(&cluster, 1) }, Refusal::Version),
     ] {
         let identity = cluster.identity(1);
-        let tls = quic::client(tls::client(&identity, &cluster.clock).unwrap());
+        let tls = quic::client(tls::client(&identity, &cluster.clock, tls::ALPN_PEER).unwrap());
         let name = tls::name_of(cluster.id, node.id);
         let connection = endpoint.connect_with(tls, node.net.local_addr(), &name).unwrap().await.unwrap();
         let refused = handshake::send_hello(&connection, &claim).await.unwrap_err();

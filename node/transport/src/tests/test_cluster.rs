@@ -26,6 +26,11 @@ pub(super) struct Seen {
 }
 
 impl Inbound for Seen {
+    fn tunnel(&self, _: NodeId, tunnel: crate::Tunnel) {
+        let (mut receive, mut send) = tunnel.into_inner();
+        tokio::spawn(async move { tokio::io::copy(&mut receive, &mut send).await });
+    }
+
     fn datagram(&self, from: NodeId, bytes: Bytes) {
         assert!(bytes != "panic", "as requested");
         self.datagrams.lock().push((from, bytes));

@@ -121,8 +121,8 @@ impl Connection {
     pub fn parse(value: &Value) -> Result<Self, Invalid> {
         let root = Field::root(value);
         root.object()?;
-        let types: [(&str, fn(&Field) -> Parsed<Service>); 5] =
-            [("file", file), ("s3", s3), ("azure", azure), ("http", http), ("sftp", sftp)];
+        let types: [(&str, fn(&Field) -> Parsed<Service>); 6] =
+            [("file", file), ("s3", s3), ("azure", azure), ("gcs", gcs), ("http", http), ("sftp", sftp)];
         let labels = |f: &Field| f.object()?.keys().map(|key| Ok((key.clone(), f.get(key).text()?))).collect();
         Ok(Self {
             service: root.required("type", |f| f.choice(&types))?(&root)?,
@@ -228,6 +228,17 @@ fn s3(root: &Field) -> Parsed<Service> {
         session_token: root.optional("session_token", secret)?,
         max_parts: root.optional("max_parts", |f| f.number(1..=10_000))?.unwrap_or(10_000),
     }))
+}
+
+/// Google Cloud Storage speaks the protocol of S3 to those who have an HMAC key.
+fn gcs(root: &Field) -> Parsed<Service> {
+    only(root, &["endpoint", "bucket", "path", "access_key_id", "secret_access_key", "timeout"])?;
+    let mut fields = root.value.clone();
+    fields["region"] = "auto".into();
+    if !root.has("endpoint") {
+        fields["endpoint"] = "https://storage.googleapis.com".into();
+    }
+    s3(&Field::root(&fields))
 }
 
 fn azure(root: &Field) -> Parsed<Service> {

@@ -96,6 +96,8 @@ pub enum Layout {
     Keep,
     /// Puts all files into one folder.
     Flatten,
+    /// Joins all files into one.
+    Merge,
 }
 
 /// The field `skip`.
@@ -206,7 +208,11 @@ impl CopySpec {
             mode: root.get("mode").choice_or_first(&modes)?,
             existing: root.get("existing").choice_or_first(&policies)?,
             verify: root.get("verify").choice_or_first(&checks)?,
-            layout: root.get("layout").choice_or_first(&[("keep", Layout::Keep), ("flatten", Layout::Flatten)])?,
+            layout: root.get("layout").choice_or_first(&[
+                ("keep", Layout::Keep),
+                ("flatten", Layout::Flatten),
+                ("merge", Layout::Merge),
+            ])?,
             skip: skip(&root.get("skip"))?,
             delete: delete(&root.get("delete"))?,
             limits: limits(&root.get("limits"))?,
@@ -217,6 +223,12 @@ impl CopySpec {
             return Err(Invalid::new(
                 "/delete",
                 "`delete` applies only to the mode sync; remove it or change the mode",
+            ));
+        }
+        if spec.layout == Layout::Merge && (matches!(spec.mode, Mode::Sync | Mode::Move) || root.has("skip")) {
+            return Err(Invalid::new(
+                "/layout",
+                "a merge can't delete or skip files; use the mode copy without `skip`",
             ));
         }
         if spec.layout == Layout::Flatten && spec.mode == Mode::Sync {

@@ -1,8 +1,13 @@
 //! Which files a copy takes: patterns for their names, and a window for their times.
 
 use crate::json::{Field, Parsed};
+use crate::task::CopyTask;
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
+use std::ops::Range;
+
+/// `last_success` reaches back by this much more, because file times are rounded and come from other clocks.
+const CLOCK_MARGIN_MS: u64 = 60_000;
 
 /// The fields `include`, `exclude` and `modified` of a source.
 #[derive(Clone, Debug)]
@@ -27,6 +32,17 @@ pub enum Moment {
 }
 
 impl Filter {
+    /// Returns the times of the files that an attempt takes.
+    #[must_use]
+    pub fn window(&self, task: &CopyTask) -> Range<UnixMs> {
+        let time = |moment| match moment {
+            Moment::At(time) => Some(time),
+            Moment::Ago(ms) => Some(UnixMs(task.submitted_at.0.saturating_sub(ms))),
+            Moment::LastSuccess => task.last_success.map(|time| UnixMs(time.0.saturating_sub(CLOCK_MARGIN_MS))),
+        };
+        self.since.and_then(time).unwrap_or(UnixMs(0))..self.until.and_then(time).unwrap_or(UnixMs(u64::MAX))
+    }
+
     pub(crate) fn parse(from: &Field) -> Parsed<Self> {
         let modified = from.get("modified");
         modified.only(&["since", "until"])?;

@@ -18,4 +18,4 @@ pub use filter::{Filter, Moment};
 pub use json::Invalid;
 pub use path::{check_name, expand};
 pub use payload::Payload;
-pub use task::{CopyTask, Secrets, Task, TestTask};
+pub use task::{CopyTask, FarEnd, SOCKET_VARIABLE, Secrets, Task, TestTask};

@@ -1,9 +1,13 @@
 //! The input of the engine. It holds the values of secrets, so its types don't implement `Debug`.
 
+use relais_protocol::ids::NodeId;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// The environment variable with the socket that leads to the other engine: its name, a space, and a token.
+pub const SOCKET_VARIABLE: &str = "RELAIS_COPY_SOCKET";
 
 /// The values of secrets by their names.
 pub type Secrets = BTreeMap<String, String>;
@@ -16,6 +20,22 @@ pub enum Task {
     Copy(CopyTask),
     /// Tests whether this node can read a connection.
     Test(TestTask),
+    /// Serves the far end of an attempt.
+    Serve {
+        /// The attempt, with the secrets of the far end only.
+        copy: CopyTask,
+        /// The node that runs the attempt.
+        node: NodeId,
+    },
+}
+
+/// The end of a copy that the node of the attempt does not see.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct FarEnd {
+    /// The name of its connection.
+    pub connection: String,
+    /// The labels of the nodes that may use the connection and its secrets.
+    pub nodes: BTreeMap<String, String>,
 }
 
 /// One attempt of one shard of a copy.
@@ -27,6 +47,8 @@ pub struct CopyTask {
     pub connections: BTreeMap<String, Value>,
     /// The secrets that the connections name.
     pub secrets: Secrets,
+    /// The end that another node serves, if there is one.
+    pub far: Option<FarEnd>,
     /// The id of the job.
     pub job_id: String,
     /// The fencing token of the attempt.

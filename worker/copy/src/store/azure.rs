@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// The metadata that names the version of the source.
 const STAMP: &str = "x-ms-meta-relaissource";
-const BLOCKS_MAX: u64 = 50_000;
+pub(crate) const BLOCKS_MAX: u64 = 50_000;
 
 pub(crate) struct Container {
     web: Web,

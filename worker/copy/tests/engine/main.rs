@@ -1,7 +1,7 @@
 //! Runs the engine as a process against real servers on loopback. `install-servers` installs them.
 //!
 //! `RELAIS_COPY_FILES` and `RELAIS_COPY_MIB` set the number of small files and the size of the large one. With
-//! `RELAIS_COPY_RCLONE`, one test also times rclone.
+//! `RELAIS_COPY_RCLONE`, one test also times rclone. `RELAIS_BIN` names a program whose engine is tested.
 
 mod bad_input;
 mod faults;

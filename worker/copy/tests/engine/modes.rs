@@ -126,3 +126,23 @@ fn copies_share_the_bandwidth_of_a_connection() {
         }
     });
 }
+
+#[test]
+fn a_merge_joins_files_in_the_order_of_their_paths() {
+    let source = Folder::of(&["b/1", "a", "z", "left.out"]);
+    source.write("empty", "", THEN);
+    source.large_file(9 * MIB, 0);
+    let content = |folder: &Folder, name: &str| std::fs::read(folder.join(name)).unwrap();
+    let whole = ["a", "b/1", "large", "z"].map(|name| content(&source, name)).concat();
+    let merge = |to: &_| Copy::new(&source.end(), to).set("layout", "merge").set("from.exclude", ["*.out"]);
+    with_stores(|ends| {
+        for end in ends {
+            assert_eq!(merge(&end.at("merged/all")).run().ok().count("copied"), 1);
+            assert_eq!(merge(&end.at("merged/all")).run().ok().count("same"), 1);
+            assert!(content(&end.at("merged/").fetch(), "all") == whole);
+        }
+    });
+    merge(&source.end().at("all")).run().fails(2, "one of its sources");
+    merge(&source.end().at("all.out")).set("from.include", ["none"]).run().fails(1, "no file to merge");
+    merge(&source.end().at("all.out")).set("mode", "move").run().fails(2, "can't delete");
+}

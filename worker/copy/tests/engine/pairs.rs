@@ -88,3 +88,11 @@ fn rclone_agrees_with_what_was_uploaded() {
         rclone(&["check", "--download"], source, name);
     }
 }
+
+#[test]
+fn gcs_speaks_the_protocol_of_s3() {
+    let Some(server) = servers::s3() else { return };
+    let (source, bucket) = (Folder::of(&["a", "b/c"]), server.end.with("type", "gcs").at("gcs/"));
+    Copy::new(&source.end(), &bucket).run().ok();
+    bucket.fetch().assert_equals(&source);
+}

@@ -171,6 +171,7 @@ impl Copy {
     pub(crate) fn new(from: &End, to: &End) -> Self {
         let files = Folder::new();
         let task = CopyTask {
+            far: None,
             payload: json!({"from": {"connection": "from", "path": from.path}, "to": {"connection": "to", "path": to.path}}),
             connections: BTreeMap::from([
                 ("from".into(), from.connection.clone()),
@@ -252,7 +253,10 @@ pub(crate) struct Running<'a> {
 impl<'a> Running<'a> {
     fn start(task: &Task, files: &'a Folder) -> Self {
         files.write("task", &serde_json::to_string(task).unwrap(), THEN);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_relais-copy-engine"));
+        let mut command =
+            Command::new(std::env::var("RELAIS_BIN").as_deref().unwrap_or(env!("CARGO_BIN_EXE_relais-copy-engine")));
+        // The whole program needs this argument, and the engine alone ignores it.
+        command.arg("__copy");
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(&**files);
         for name in ["checkpoint", "progress", "result", "shares"] {
             command.env(format!("RELAIS_{}_FILE", name.to_uppercase()), files.join(name));

@@ -1,0 +1,26 @@
+//! Finds connections that share a disk with the journal of this machine's node.
+
+use crate::client::{Client, Request};
+use crate::doctor::Finding;
+use serde_json::Value;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Returns a warning for each. It finds none if this machine has no node, or the caller may not list connections.
+pub(super) async fn check(client: &Client, data_dir: &Path) -> Vec<Finding> {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let Some(journal) = device(&data_dir.join("journal")) else { return Vec::new() };
+    let Ok(response) = client.send(&Request::get("/v1/connections")).await else { return Vec::new() };
+    let warning = |connection: Value| {
+        let (name, path) = (connection["name"].as_str()?, connection["path"].as_str()?);
+        let is_local = matches!(connection["type"].as_str()?, "file" | "sqlite");
+        (is_local && device(Path::new(path))? == journal).then(|| {
+            Finding::warning(
+                format!("connection {name}"),
+                format!("{path} shares a disk with the journal, so copies can slow submits and fill that disk"),
+                "move one of them to another disk, or give the connection a `bandwidth`",
+            )
+        })
+    };
+    response.rows::<Value>("connections").into_iter().flatten().filter_map(warning).collect()
+}

@@ -1,0 +1,103 @@
+//! The source of `layout: merge`: one file that consists of the files of a folder, in the order of their paths.
+
+use crate::error::{Kind, Result};
+use crate::store::{Entry, Source, Store, Type, Visitor, short_hash};
+use crate::throttle::Throttle;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use relais_copy_spec::{Filter, check_name};
+use relais_protocol::time::UnixMs;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The list of the files is in memory.
+const FILES_MAX: usize = 100_000;
+const READS_AT_ONCE: usize = 8;
+
+pub(crate) struct Merged {
+    store: Arc<dyn Store>,
+    /// Each file with the place where it begins.
+    files: Vec<(u64, Entry)>,
+    whole: Entry,
+}
+
+struct Found<'a> {
+    folder: &'a str,
+    filter: &'a Filter,
+    window: Range<UnixMs>,
+    files: Vec<Entry>,
+}
+
+impl Visitor for Found<'_> {
+    fn enters(&self, folder: &str) -> bool {
+        folder.strip_prefix(self.folder).is_some_and(|name| !self.filter.excludes_folder(name))
+    }
+
+    fn visit(&mut self, entry: Entry) -> Result<()> {
+        let name = entry.name.strip_prefix(self.folder).unwrap_or_default();
+        let refuse = |problem| Kind::Fatal.because(format!("\"{name:.200}\" {problem}; exclude it"));
+        if entry.kind == Type::Unreadable && self.enters(&entry.name) {
+            return Err(refuse("may not be listed"));
+        }
+        if !self.filter.takes(name) || entry.modified.is_some_and(|time| !self.window.contains(&time)) {
+            return Ok(());
+        }
+        check_name(name).and(if entry.kind == Type::File { Ok(()) } else { Err("is not a file") }).map_err(refuse)?;
+        if self.files.len() == FILES_MAX {
+            return Err(Kind::Fatal.because(format!("a merge takes up to {FILES_MAX} files; narrow `include`")));
+        }
+        self.files.push(entry);
+        Ok(())
+    }
+}
+
+impl Merged {
+    pub(crate) async fn of(
+        store: Arc<dyn Store>,
+        folder: &str,
+        filter: &Filter,
+        window: Range<UnixMs>,
+    ) -> Result<Self> {
+        let mut found = Found { folder, filter, window, files: Vec::new() };
+        store.list(folder, &mut found).await?;
+        if found.files.is_empty() {
+            return Err(Kind::Missing.because("there is no file to merge; check the path and the filters"));
+        }
+        found.files.sort_by(|one, other| one.name.cmp(&other.name));
+        found.files.dedup_by(|one, other| one.name == other.name);
+        let (mut whole, mut files) = (Entry::default(), Vec::new());
+        for file in found.files {
+            whole.tag = short_hash(&(file.stamp() + &whole.tag));
+            whole.modified = whole.modified.max(file.modified);
+            whole.size += file.size;
+            files.push((whole.size - file.size, file));
+        }
+        Ok(Self { store, files, whole })
+    }
+
+    async fn piece(&self, index: usize, range: &Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
+        let (start, file) = &self.files[index];
+        let read =
+            self.store.read(file, range.start.saturating_sub(*start)..file.size.min(range.end - start), throttle);
+        read.await.map_err(|error| error.about(&format!("\"{:.200}\"", file.name)))
+    }
+}
+
+#[async_trait]
+impl Source for Merged {
+    async fn check(&self, folder: &str) -> Result<()> {
+        self.store.check(folder).await
+    }
+
+    async fn stat(&self, _: &str) -> Result<Entry> {
+        Ok(self.whole.clone())
+    }
+
+    async fn read(&self, _: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
+        let first = self.files.partition_point(|(start, file)| start + file.size <= range.start);
+        let end = self.files.partition_point(|(start, _)| *start < range.end);
+        let pieces = stream::iter(first..end).map(|index| self.piece(index, &range, throttle)).buffered(READS_AT_ONCE);
+        Ok(pieces.try_collect::<Vec<Bytes>>().await?.concat().into())
+    }
+}
