@@ -20,6 +20,9 @@ pub(crate) async fn run(task: CopyTask) -> Result<()> {
     if task.shard_index >= task.shard_count {
         return Err(Kind::Fatal.because("the shard's index is not below the number of shards; submit the copy again"));
     }
+    if let Some(table) = &spec.table {
+        return Box::pin(crate::tables::run(&task, &spec, table, cancel)).await;
+    }
     let checkpoint = Checkpoint::load();
     let ends = Ends::open(&task, &spec, checkpoint.resumes()).await?;
     let (checkpoint, report) = (&RefCell::new(checkpoint), &RefCell::new(Report::default()));

@@ -11,6 +11,7 @@ use crate::store::{Settings, Source, Store, as_folder, short_hash, split};
 use crate::throttle::Throttle;
 use percent_encoding::percent_decode_str;
 use relais_copy_spec::{self as spec, Connection, CopySpec, CopyTask, Http, Service, TestTask, Verify, expand};
+use relais_copy_tables::Login;
 use relais_protocol::time::UnixMs;
 use std::path::Path;
 use std::sync::Arc;
@@ -141,6 +142,7 @@ async fn open(
         Service::S3(s3) => Arc::new(Bucket::open(s3, settings).await?),
         Service::Azure(azure) => Arc::new(Container::open(azure, settings).await?),
         Service::Http(http) => return Ok((Arc::new(Site::open(http, &settings, throttle.clone()).await?), None)),
+        Service::Database(_) => unreachable!("a database was refused as a store of files"),
     };
     Ok((store.clone(), Some(store)))
 }
@@ -156,9 +158,55 @@ pub(crate) async fn test(task: TestTask) -> Result<()> {
         fence: 0,
         resumes: None,
     };
+    if let Service::Database(database) = service {
+        let login = Login { timeout: timeout.min(TEST_TIMEOUT), ..login(database, &settings)? };
+        return Ok(crate::host::blocking(move || login.test()).await?);
+    }
     let (source, _) = open(&service, settings, &Arc::default()).await?;
     tokio::time::timeout(TEST_TIMEOUT, source.check("")).await.map_err(|_| {
         Kind::Failed
             .because(format!("the store gave no valid answer in {TEST_TIMEOUT:?}; check its address and the firewalls"))
     })?
+}
+
+/// The end that has the files, in a copy whose other end is a database.
+pub(crate) struct FileEnd {
+    pub(crate) source: Arc<dyn Source>,
+    /// The source again, unless it is a web server.
+    pub(crate) store: Option<Arc<dyn Store>>,
+    pub(crate) path: String,
+    pub(crate) throttle: Arc<Throttle>,
+}
+
+/// Opens the files of a copy of a table, and returns them with the login for its database.
+pub(crate) async fn open_for_table(task: &CopyTask, spec: &CopySpec, exports: bool) -> Result<(Login, FileEnd)> {
+    let (from, to) = (Place::of(&spec.from, task)?, Place::of(&spec.to, task)?);
+    spec.check_connections(from.connection(), to.connection())?;
+    let (rows, files) = if exports { (from, to) } else { (to, from) };
+    let settings = |place: &Place| Settings {
+        secrets: task.secrets.clone(),
+        timeout: place.connection().map_or(Connection::TIMEOUT, |connection| connection.timeout),
+        verify: spec.verify,
+        owner: short_hash(&task.job_id),
+        fence: task.fence,
+        resumes: None,
+    };
+    let Service::Database(database) = &rows.service else {
+        unreachable!("a store was refused as the end with a table")
+    };
+    let limit = files.connection.clone().map(|(name, connection)| (name, connection.bandwidth));
+    let throttle = Arc::new(Throttle::new(limit, Some((spec.limits.bandwidth.clone(), 1))));
+    let opened = open(&files.service, settings(&files), &throttle).await;
+    let (source, store) = opened.map_err(if exports { Error::of_target } else { Error::of_source })?;
+    Ok((login(database.clone(), &settings(&rows))?, FileEnd { source, store, path: files.path, throttle }))
+}
+
+/// Returns the path of an end below the root of its store.
+pub(crate) fn path_of(end: &spec::End, task: &CopyTask) -> Result<String> {
+    Ok(Place::of(end, task)?.path)
+}
+
+fn login(database: spec::Database, settings: &Settings) -> Result<Login> {
+    let password = database.password().map(|secret| settings.secret(secret).map(str::to_owned)).transpose()?;
+    Ok(Login { database, password, timeout: settings.timeout })
 }

@@ -119,6 +119,16 @@ impl From<Invalid> for Error {
     }
 }
 
+impl From<relais_copy_tables::Error> for Error {
+    fn from(error: relais_copy_tables::Error) -> Self {
+        match error {
+            relais_copy_tables::Error::BadRow(why) => Kind::Fatal.because(why + "; correct the data or the query"),
+            relais_copy_tables::Error::Failed(message) => Kind::Failed.because(message),
+            relais_copy_tables::Error::Fatal(message) => Kind::Fatal.because(message),
+        }
+    }
+}
+
 /// Turns the error of something missing into `None`.
 pub(crate) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
     match result {

@@ -14,6 +14,7 @@ mod plan;
 mod report;
 mod store;
 mod survey;
+mod tables;
 mod throttle;
 mod transfer;
 

@@ -81,6 +81,8 @@ pub(crate) struct Report {
     pub(crate) bytes_total: u64,
     pub(crate) bytes_resumed: u64,
     pub(crate) warning: Option<&'static str>,
+    /// How many rows of a table were copied so far.
+    pub(crate) rows: Option<u64>,
     bytes_copied: u64,
     /// The size of the files that are done and were not copied.
     bytes_passed_over: u64,
@@ -135,7 +137,7 @@ impl Report {
         self.samples.push_back((Instant::now(), sent));
         let bytes = (self.bytes_passed_over + self.bytes_copied.max(self.bytes_resumed + sent)).min(self.bytes_total);
         let Files { listed, copied, same, skipped, failed, different, .. } = self.files;
-        let progress = json!({
+        let mut progress = json!({
             "bytes": bytes,
             "bytes_total": self.bytes_total,
             "files": copied + same + skipped + failed + different,
@@ -143,6 +145,10 @@ impl Report {
             "bytes_per_second": rate,
             "seconds_left": (self.bytes_total - bytes).checked_div(rate),
         });
+        if let Some(rows) = self.rows {
+            // The bytes don't show how long the database will take.
+            (progress["rows"], progress["seconds_left"]) = (rows.into(), Value::Null);
+        }
         let _ = host::write(host::PROGRESS, &progress);
     }
 

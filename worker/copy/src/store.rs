@@ -75,7 +75,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    fn secret(&self, Secret(name): &Secret) -> Result<&str> {
+    pub(crate) fn secret(&self, Secret(name): &Secret) -> Result<&str> {
         let value = self.secrets.get(name).map(|value| value.trim_end_matches(['\r', '\n']));
         value.ok_or_else(|| {
             Kind::Fatal.because(format!("the secret {name} is missing; run `relais secrets set {name}`"))

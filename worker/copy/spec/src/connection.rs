@@ -1,5 +1,7 @@
 //! A connection: where a store is, how to log in, and which nodes see it.
 
+pub(crate) mod database;
+
 use crate::bandwidth::Timetable;
 use crate::json::{Field, Invalid, Parsed};
 use crate::path;
@@ -33,6 +35,8 @@ pub enum Service {
     Http(Http),
     /// A folder on an SFTP server.
     Sftp(Sftp),
+    /// A database.
+    Database(database::Database),
 }
 
 /// The name of a secret.
@@ -121,8 +125,16 @@ impl Connection {
     pub fn parse(value: &Value) -> Result<Self, Invalid> {
         let root = Field::root(value);
         root.object()?;
-        let types: [(&str, fn(&Field) -> Parsed<Service>); 5] =
-            [("file", file), ("s3", s3), ("azure", azure), ("http", http), ("sftp", sftp)];
+        let types: [(&str, fn(&Field) -> Parsed<Service>); 8] = [
+            ("file", file),
+            ("s3", s3),
+            ("azure", azure),
+            ("http", http),
+            ("sftp", sftp),
+            ("postgres", database::postgres),
+            ("mysql", database::mysql),
+            ("sqlite", database::sqlite),
+        ];
         let labels = |f: &Field| f.object()?.keys().map(|key| Ok((key.clone(), f.get(key).text()?))).collect();
         Ok(Self {
             service: root.required("type", |f| f.choice(&types))?(&root)?,
@@ -145,6 +157,7 @@ impl Connection {
             Service::Azure(azure) => azure.access_key.iter().chain(&azure.sas_token).collect(),
             Service::Http(http) => http.login.iter().map(|(_, password)| password).chain(&http.token).collect(),
             Service::Sftp(sftp) => sftp.private_key.iter().chain(&sftp.password).collect(),
+            Service::Database(database) => database.password().into_iter().collect(),
         };
         let mut names: Vec<&str> = secrets.iter().map(|secret| secret.0.as_str()).collect();
         names.sort_unstable();

@@ -1,5 +1,7 @@
 //! The payload of a copy job.
 
+pub(crate) mod table;
+
 use crate::bandwidth::Timetable;
 use crate::connection::{self, Connection, Service};
 use crate::filter::{Filter, Moment};
@@ -7,6 +9,7 @@ use crate::json::{Field, Invalid, Parsed};
 use crate::path;
 use relais_protocol::size::parse_bytes;
 use serde_json::Value;
+use table::TableCopy;
 
 /// What a copy job does.
 #[derive(Clone, Debug)]
@@ -34,6 +37,8 @@ pub struct CopySpec {
     shards: u32,
     /// Whether the job only reports what it would do.
     pub dry_run: bool,
+    /// The fields for tables, if one end is a database.
+    pub table: Option<TableCopy>,
 }
 
 /// A source or a target.
@@ -162,10 +167,7 @@ impl End {
     }
 
     fn parse(field: &Field, known: &[&str]) -> Parsed<Self> {
-        if let Some(name) = ["query", "table", "format"].into_iter().find(|name| field.has(name)) {
-            return Err(field.get(name).invalid("copy jobs don't support tables; export the table to a file first"));
-        }
-        field.only(known)?;
+        field.only(&[known, &table::FIELDS].concat())?;
         if let Some(url) = field.optional("url", |f| f.parsed(path::url))? {
             if field.has("connection") || field.has("path") {
                 return Err(field.get("url").invalid("`url` excludes `connection` and `path`; remove it or them"));
@@ -212,6 +214,7 @@ impl CopySpec {
             limits: limits(&root.get("limits"))?,
             shards: root.optional("shards", |f| f.number(1..=256))?.unwrap_or(1),
             dry_run: root.optional("dry_run", Field::flag)?.unwrap_or(false),
+            table: TableCopy::parse(&root)?,
         };
         if root.has("delete") && spec.mode != Mode::Sync {
             return Err(Invalid::new(
@@ -232,7 +235,7 @@ impl CopySpec {
     /// Checks that the connections of the two ends can do what the copy asks for.
     ///
     /// # Errors
-    /// If the copy would write, list or delete on a web server.
+    /// If the copy would write, list or delete on a web server, or takes a database for a store of files.
     pub fn check_connections(&self, from: Option<&Connection>, to: Option<&Connection>) -> Result<(), Invalid> {
         let is_http = |end: Option<&Connection>| end.is_some_and(|end| matches!(end.service, Service::Http(_)));
         if is_http(to) {
@@ -241,7 +244,7 @@ impl CopySpec {
         if (is_http(from) || matches!(self.from, End::Url(_))) && matches!(self.mode, Mode::Sync | Mode::Move) {
             return Err(Invalid::new("/mode", "a web server can't list or delete files; use the mode copy or check"));
         }
-        Ok(())
+        table::check_connections(self, from, to)
     }
 
     /// Returns the names of the connections that the copy uses, each once.
@@ -264,10 +267,10 @@ impl CopySpec {
         self.limits.memory
     }
 
-    /// Returns whether the copy needs the time of its last success.
+    /// Returns whether the copy needs the time or the result of its last success.
     #[must_use]
     pub fn is_incremental(&self) -> bool {
-        self.filter.since == Some(Moment::LastSuccess)
+        self.filter.since == Some(Moment::LastSuccess) || self.table.as_ref().is_some_and(TableCopy::is_incremental)
     }
 }
 

@@ -105,6 +105,15 @@ impl<'a> Field<'a> {
         Ok(text)
     }
 
+    /// Reads the name of something in a database.
+    pub(crate) fn identifier(&self) -> Parsed<String> {
+        let text = self.text()?;
+        if !(1..=255).contains(&text.len()) || text.contains(char::is_control) {
+            return Err(self.invalid("this is not a valid name; use 1 to 255 bytes without control characters"));
+        }
+        Ok(text)
+    }
+
     /// Reads a string or a number with `parse`.
     pub(crate) fn parsed<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Parsed<T> {
         let text = if self.value.is_number() { self.value.to_string() } else { self.text()? };

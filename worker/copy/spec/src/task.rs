@@ -39,6 +39,8 @@ pub struct CopyTask {
     pub submitted_at: UnixMs,
     /// When the last successful run was submitted. Its end would miss the files that changed while it ran.
     pub last_success: Option<UnixMs>,
+    /// The result of that run. An incremental export of a table continues from it.
+    pub last_result: Option<Value>,
 }
 
 /// The test of a connection.

@@ -52,7 +52,7 @@ fn wrong_payloads_are_refused() {
         (json!({"to": {"connection": "b", "path": "a/../../x"}}), "/to/path"),
         (json!({"to": {"url": "https://example.org"}}), "/to/url"),
         (json!({"from": {"url": "https://example.org/a"}, "mode": "move"}), "/mode"),
-        (json!({"from": {"connection": "a", "query": "select 1"}}), "/from/query"),
+        (json!({"from": {"connection": "a", "query": "select 1"}}), "/to/format"),
         (json!({"from": {"path": "/a", "include": ["*", "["]}}), "/from/include/1"),
         (json!({"from": {"path": "/a", "modified": {"since": "1h", "until": "2h"}}}), "/from/modified/until"),
         (json!({"delete": {"max": 1}}), "/delete"),

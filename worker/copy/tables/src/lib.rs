@@ -1,1 +1,25 @@
-//! Reads and writes the rows of databases and of files.
+//! Converts between the rows of databases and local files. The engine moves those files.
+//!
+//! A [`database`] and a [`mod@format`] exchange each [`row`] as text. An [`Exporter`] and a [`Loader`] connect the two.
+//! All functions block, so call them on a thread that may block.
+
+#![cfg_attr(
+    not(all(feature = "postgres", feature = "mysql", feature = "sqlite", feature = "parquet")),
+    allow(dead_code, reason = "the databases and formats share code, and each one uses a part of it")
+)]
+
+mod database;
+mod error;
+mod export;
+mod format;
+mod load;
+mod number;
+mod row;
+mod tally;
+mod time;
+
+pub use database::Login;
+pub use error::{Error, Result};
+pub use export::{Exported, Exporter, PartFile};
+pub use load::Loader;
+pub use tally::Tally;

@@ -11,3 +11,4 @@ mod proxy;
 mod resume;
 mod run;
 mod servers;
+mod tables;

@@ -21,6 +21,17 @@ fn listen(serve: impl Fn(TcpStream) -> io::Result<()> + Send + Sync + 'static) -
     port
 }
 
+/// Forwards TCP, and closes each connection when the server has sent so many bytes.
+pub(crate) fn cut_after(server: u16, bytes: u64) -> u16 {
+    listen(move |client| {
+        let server = TcpStream::connect(("127.0.0.1", server))?;
+        let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to));
+        io::copy(&mut server.take(bytes), &mut &client)?;
+        client.shutdown(Shutdown::Both)
+    })
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Direction {
     Up,

@@ -183,6 +183,7 @@ impl Copy {
             shard_count: 1,
             submitted_at: UnixMs(THEN * 1_000),
             last_success: None,
+            last_result: None,
         };
         Self { task, files }
     }

@@ -1,5 +1,7 @@
 //! Starts real servers on loopback. All tests share those for S3 and Azure.
 
+pub(crate) mod databases;
+
 use crate::run::{Copy, End, Folder, MIB, Process, THEN, wait_until};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};

@@ -1,0 +1,197 @@
+//! The fields of a copy between a database and files.
+
+use super::{CopySpec, End};
+use crate::connection::{Connection, Service};
+use crate::format::{FileType, Format};
+use crate::json::{Field, Invalid, Parsed};
+use crate::path;
+
+/// The fields that the ends have only in such a copy.
+pub(super) const FIELDS: [&str; 9] =
+    ["query", "table", "split", "since", "format", "replace", "bad_rows", "max_bad_rows", "allow_inexact"];
+
+/// A copy between a database and files.
+#[derive(Clone, Debug)]
+pub struct TableCopy {
+    /// Which end is the database, with its fields.
+    pub direction: Direction,
+    /// The format of the files.
+    pub format: Format,
+    /// The folder for the rows that can't be copied. It is in the store of the files.
+    pub bad_rows: Option<End>,
+    /// The most rows that may be put there.
+    pub max_bad_rows: Option<u32>,
+    /// Whether a column may become text in a file, and a value may be rounded in a table.
+    pub allow_inexact: bool,
+}
+
+/// The way that the rows take.
+#[derive(Clone, Debug)]
+pub enum Direction {
+    /// From a database to files.
+    Export(Export),
+    /// From files into a table.
+    Load(Load),
+}
+
+/// What an export reads.
+#[derive(Clone, Debug)]
+pub struct Export {
+    /// The rows.
+    pub relation: Relation,
+    /// The column whose ranges are read in parallel, and the number of ranges.
+    pub split: Option<(String, u32)>,
+    /// The column that tells new rows from those of earlier runs.
+    pub since: Option<String>,
+    /// The value of that column after which the first run begins.
+    pub after: Option<String>,
+    /// Whether the target is one file, and not a folder.
+    pub is_one_file: bool,
+}
+
+/// The field `table` or `query` of a source.
+#[derive(Clone, Debug)]
+pub enum Relation {
+    /// The name of a table, after that of its schema if it has one.
+    Table(Vec<String>),
+    /// One SQL statement, without a semicolon at its end.
+    Query(String),
+}
+
+/// Where a load writes.
+#[derive(Clone, Debug)]
+pub struct Load {
+    /// The name of the table, after that of its schema if it has one.
+    pub table: Vec<String>,
+    /// Whether the load deletes the rows that the table has.
+    pub replace: bool,
+}
+
+impl TableCopy {
+    /// Returns `None` for a copy of files.
+    pub(super) fn parse(root: &Field) -> Parsed<Option<Self>> {
+        let (from, to) = (root.get("from"), root.get("to"));
+        let exports = from.has("query") || from.has("table");
+        if !exports && !to.has("table") {
+            let mut fields = FIELDS.iter().flat_map(|name| [from.get(name), to.get(name)]);
+            return fields.find(|field| !field.value.is_null()).map_or(Ok(None), |field| {
+                Err(field.invalid("this field applies only to tables; name a `table` or a `query`, or remove it"))
+            });
+        }
+        if exports && to.has("table") {
+            return Err(to.get("table").invalid("one end must be files; export to a folder, and then load that"));
+        }
+        if let Some(name) = ["mode", "existing", "layout", "skip", "shards"].into_iter().find(|name| root.has(name)) {
+            return Err(root.get(name).invalid(format!("`{name}` does not apply to tables; remove it")));
+        }
+        let (database, files) = if exports { (&from, &to) } else { (&to, &from) };
+        if !database.has("connection") || database.value["path"].as_str().is_some_and(|path| !path.is_empty()) {
+            return Err(database.get("path").invalid("a database has no path here; name only its `connection`"));
+        }
+        let url = files.value["url"].as_str().and_then(|url| url.split(['?', '#']).next());
+        let path = url.or(files.value["path"].as_str()).unwrap_or_default();
+        if to.has("max_bad_rows") && !to.has("bad_rows") {
+            return Err(to.get("max_bad_rows").invalid("bad rows have no place; name a folder in `bad_rows`"));
+        }
+        let folder = |f: &Field| match files.optional("connection", Field::text)? {
+            Some(name) => Ok(End::Connection { name, path: f.parsed(path::relative)? }),
+            None if url.is_some() => Err(no_place_for_bad_rows()),
+            None => f.parsed(path::absolute).map(End::Local),
+        };
+        Ok(Some(Self {
+            direction: if exports { export(&from, &to, path)? } else { load(&from, &to)? },
+            format: Format::parse(&files.get("format"), path, exports)?,
+            bad_rows: to.optional("bad_rows", folder)?,
+            max_bad_rows: to.optional("max_bad_rows", |f| f.number(0..=u32::MAX))?,
+            allow_inexact: to.optional("allow_inexact", Field::flag)?.unwrap_or(false),
+        }))
+    }
+
+    /// Returns whether the source is the database.
+    #[must_use]
+    pub fn exports(&self) -> bool {
+        matches!(self.direction, Direction::Export(_))
+    }
+
+    pub(super) fn is_incremental(&self) -> bool {
+        matches!(self.direction, Direction::Export(Export { since: Some(_), .. }))
+    }
+}
+
+fn no_place_for_bad_rows() -> Invalid {
+    Invalid::new("/to/bad_rows", "a web server can't take the bad rows; copy the file to a folder, and load that")
+}
+
+/// Checks that exactly the end with a table or a query is a database.
+pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: Option<&Connection>) -> Parsed<()> {
+    let table = spec.table.as_ref();
+    for (connection, pointer, is_source) in [(from, "/from/connection", true), (to, "/to/connection", false)] {
+        let Some(Connection { service, .. }) = connection else { continue };
+        let detail = match (service, table.is_some_and(|table| table.exports() == is_source)) {
+            (Service::Database(_), true) => continue,
+            (Service::Database(_), false) => {
+                "this connection is a database; name a `table` or a `query`, with files at the other end"
+            }
+            (_, true) => "this connection has no tables; use one of the type postgres, mysql or sqlite",
+            (Service::Http(_), _) if table.is_some_and(|table| table.bad_rows.is_some()) => {
+                return Err(no_place_for_bad_rows());
+            }
+            _ => continue,
+        };
+        return Err(Invalid::new(pointer, detail));
+    }
+    Ok(())
+}
+
+fn export(from: &Field, to: &Field, path: &str) -> Parsed<Direction> {
+    from.only(&["connection", "path", "table", "query", "split", "since"])?;
+    to.only(&["connection", "path", "format", "bad_rows", "max_bad_rows", "allow_inexact"])?;
+    if from.has("table") && from.has("query") {
+        return Err(from.get("query").invalid("`table` and `query` exclude each other; remove one"));
+    }
+    from.get("split").only(&["column", "parts"])?;
+    from.get("since").only(&["column", "after"])?;
+    let is_one_file = FileType::of(path).is_some();
+    let of_folders = [from.get("split"), from.get("since"), to.get("format").get("rows_per_file")];
+    if is_one_file && let Some(field) = of_folders.iter().find(|field| !field.value.is_null()) {
+        return Err(field.invalid("this makes several files, but the target is one; end its path with /"));
+    }
+    let column = |f: &Field| f.required("column", Field::identifier);
+    let split = |f: &Field| Ok((column(f)?, f.optional("parts", |f| f.number(1..=16))?.unwrap_or(4)));
+    Ok(Direction::Export(Export {
+        relation: match from.optional("query", |f| f.parsed(query))? {
+            Some(query) => Relation::Query(query),
+            None => Relation::Table(from.required("table", table)?),
+        },
+        split: from.optional("split", split)?,
+        since: from.optional("since", column)?,
+        after: from.get("since").optional("after", |f| f.parsed(|text| Ok(text.to_owned())))?,
+        is_one_file,
+    }))
+}
+
+fn load(from: &Field, to: &Field) -> Parsed<Direction> {
+    from.only(&["connection", "path", "url", "format", "include", "exclude", "modified"])?;
+    to.only(&["connection", "path", "table", "replace", "bad_rows", "max_bad_rows", "allow_inexact"])?;
+    let replace = to.optional("replace", Field::flag)?.unwrap_or(false);
+    Ok(Direction::Load(Load { table: to.required("table", table)?, replace }))
+}
+
+fn query(text: &str) -> Result<String, String> {
+    let query = text.trim_end_matches(|c: char| c == ';' || c.is_whitespace());
+    if query.is_empty() || query.contains('\0') {
+        return Err("the query is empty or has a NUL character; give one SELECT statement".to_owned());
+    }
+    Ok(query.to_owned())
+}
+
+fn table(field: &Field) -> Parsed<Vec<String>> {
+    let names = match field.value.is_array() {
+        true => field.list(Field::identifier)?,
+        false => field.identifier()?.split('.').map(str::to_owned).collect(),
+    };
+    if !(1..=2).contains(&names.len()) || names.iter().any(String::is_empty) {
+        return Err(field.invalid("this names no table; write it like orders, sales.orders or [\"sales\", \"a.b\"]"));
+    }
+    Ok(names)
+}

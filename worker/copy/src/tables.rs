@@ -1,0 +1,147 @@
+//! One attempt of a copy between a database and files.
+//!
+//! [`relais_copy_tables`] converts between rows and [`scratch`] files. An [`export`] uploads those, and a [`load`]
+//! downloads them.
+
+mod export;
+mod load;
+mod scratch;
+
+use crate::checkpoint::Checkpoint;
+use crate::ends::{self, FileEnd};
+use crate::error::{Error, Kind, Result};
+use crate::host;
+use crate::report::{Report, Stage};
+use crate::store::{Proof, Store, as_folder, short_hash};
+use crate::transfer::{Buffers, Transfer};
+use relais_copy_spec::{CopySpec, CopyTask, Direction, TableCopy};
+use relais_copy_tables::Tally;
+use scratch::Scratch;
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::fs::File;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::Signal;
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// A folder has this file while its parts may come from different runs.
+const INCOMPLETE: &str = "_INCOMPLETE";
+/// How the name of a file with bad rows begins. Readers of folders pass over names with an underscore.
+const BAD_ROWS: &str = "_bad-rows-";
+
+struct Attempt<'a> {
+    task: &'a CopyTask,
+    spec: &'a CopySpec,
+    table: &'a TableCopy,
+    files: FileEnd,
+    buffers: Buffers,
+    report: RefCell<Report>,
+    checkpoint: RefCell<Checkpoint>,
+    tally: Arc<Tally>,
+    /// The file that the tally writes, and its name in the store.
+    bad_rows: Option<(File, String)>,
+}
+
+pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut cancel: Signal) -> Result<()> {
+    let (login, files) = ends::open_for_table(task, spec, table.exports()).await?;
+    let file = host::scratch_file()?;
+    let folder = table.bad_rows.as_ref().map(|end| ends::path_of(end, task)).transpose()?;
+    let name = |folder: String| format!("{}{BAD_ROWS}{}.ndjson", as_folder(&folder), short_hash(&task.job_id));
+    let attempt = Attempt {
+        task,
+        spec,
+        table,
+        files,
+        // The other half is for rows.
+        buffers: Buffers::within(spec.memory() / 2),
+        report: RefCell::default(),
+        checkpoint: RefCell::new(Checkpoint::load()),
+        tally: Arc::new(Tally::new(table, file.try_clone().map_err(Error::scratch)?)),
+        bad_rows: folder.map(|folder| (file, name(folder))),
+    };
+    let work = async {
+        match &table.direction {
+            Direction::Export(export) => export::run(&attempt, login, export).await,
+            Direction::Load(load) => load::run(&attempt, login, load).await.map(|()| None),
+        }
+    };
+    let keep_telling = async {
+        loop {
+            attempt.tell();
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    };
+    let mark = tokio::select! {
+        biased;
+        _ = cancel.recv() => Err(Kind::Cancelled.because("the copy was stopped; run it again")),
+        never = keep_telling => never,
+        mark = work => mark,
+    };
+    if !spec.dry_run && (table.exports() || table.bad_rows.is_some()) {
+        attempt.store().sweep(false).await;
+    }
+    attempt.tell();
+    host::write(host::RESULT, &attempt.result(mark?)).map_err(Error::scratch)
+}
+
+impl Attempt<'_> {
+    fn store(&self) -> &dyn Store {
+        self.files.store.as_deref().expect("a copy that would write to a web server was refused")
+    }
+
+    fn tell(&self) {
+        let mut report = self.report.borrow_mut();
+        report.rows = Some(self.tally.rows());
+        report.show_progress(self.files.throttle.passed());
+    }
+
+    fn result(&self, mark: Option<String>) -> Value {
+        let mut result = self.report.borrow().result(self.spec.dry_run);
+        let bad_rows = self.bad_rows.as_ref().filter(|_| self.tally.bad_rows() > 0 && !self.spec.dry_run);
+        let root = if matches!(self.table.bad_rows, Some(relais_copy_spec::End::Local(_))) { "/" } else { "" };
+        result["rows"] = json!(self.tally.rows());
+        result["bad_rows"] = json!(self.tally.bad_rows());
+        result["bad_rows_file"] = json!(bad_rows.map(|(_, name)| format!("{root}{name}")));
+        result[export::MARK] = json!(mark);
+        result
+    }
+
+    async fn timed<T>(&self, stage: Stage, work: impl Future<Output = T>) -> T {
+        let began = tokio::time::Instant::now();
+        let result = work.await;
+        self.report.borrow_mut().spent(stage, began.elapsed());
+        result
+    }
+
+    async fn upload(&self, file: File, name: &str) -> Result<Proof> {
+        let bad_name = |problem| Kind::BadName.because(format!("the name {name:?} {problem}; choose another path"));
+        self.store().check_name(name).map_err(bad_name)?;
+        let source = Scratch::new(file, name, self.task)?;
+        let transfer = Transfer {
+            source: &source,
+            reading: &Arc::default(),
+            target: self.store(),
+            writing: &self.files.throttle,
+            verify: self.spec.verify,
+            buffers: &self.buffers,
+            report: &self.report,
+            checkpoint: &self.checkpoint,
+        };
+        Box::pin(transfer.copy(&mut source.entry.clone(), name)).await
+    }
+
+    /// Stores the bad rows. If there are none, it removes those of an earlier attempt.
+    async fn store_bad_rows(&self) -> Result<()> {
+        let Some((file, name)) = self.bad_rows.as_ref().filter(|_| !self.spec.dry_run) else { return Ok(()) };
+        let stored = async {
+            if self.tally.bad_rows() > 0 {
+                self.upload(file.try_clone().map_err(Error::scratch)?, name).await?;
+            } else if self.store().stat(name).await.is_ok() {
+                self.store().delete(name).await?;
+            }
+            self.store().flush().await
+        };
+        stored.await.map_err(|error| error.about("the bad rows can't be stored"))
+    }
+}

@@ -1,0 +1,151 @@
+//! Uploads the files of an export, and removes those that they replace.
+//!
+//! A file is `part-PART-NUMBER.TYPE`. A run that begins after a mark writes `part-BATCH-PART-NUMBER.TYPE`, where
+//! `BATCH` is a hash of that mark. So it replaces the files of a failed run, and keeps those of the successful ones.
+
+use super::{Attempt, INCOMPLETE};
+use crate::error::{Error, Kind, Result, if_present};
+use crate::host;
+use crate::report::{Action, Outcome, Stage};
+use crate::store::{Entry, Type, Visitor, as_folder, short_hash, split};
+use futures::{StreamExt, TryStreamExt, stream};
+use relais_copy_spec::Export;
+use relais_copy_tables::{self as tables, Exported, Exporter, Login, PartFile};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use tokio::sync::{OnceCell, mpsc};
+
+/// The field of the result from which the next run continues.
+pub(super) const MARK: &str = "high_water_mark";
+const UPLOADS_AT_ONCE: usize = 4;
+/// The rows get one part in so many of the memory limit.
+const ROWS_SHARE: u64 = 6;
+
+/// The part files that the target folder had before this attempt.
+#[derive(Default)]
+struct Earlier {
+    folder: String,
+    extension: &'static str,
+    /// The batch of this run with its hyphen, or an empty text.
+    batch: String,
+    /// The names and sizes of the files of this batch.
+    own: BTreeMap<String, u64>,
+    has_other_batches: bool,
+    is_incomplete: bool,
+}
+
+impl Earlier {
+    fn batch_of<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let stem = name.strip_prefix("part-")?.strip_suffix(self.extension)?.strip_suffix('.')?;
+        let (rest, number) = stem.rsplit_once('-')?;
+        let (batch, part) = rest.split_at_checked(rest.len().checked_sub(2)?)?;
+        let is_hash = |hash: &str| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_numbered = number.len() >= 5 && part.bytes().chain(number.bytes()).all(|byte| byte.is_ascii_digit());
+        (is_numbered && (batch.is_empty() || batch.strip_suffix('-').is_some_and(is_hash))).then_some(batch)
+    }
+}
+
+impl Visitor for Earlier {
+    fn enters(&self, _folder: &str) -> bool {
+        false
+    }
+
+    fn visit(&mut self, entry: Entry) -> Result<()> {
+        let name = entry.name.strip_prefix(&self.folder).filter(|_| entry.kind == Type::File).unwrap_or_default();
+        match self.batch_of(name) {
+            Some(batch) if batch == self.batch => {
+                self.own.insert(name.to_owned(), entry.size);
+            }
+            Some(_) => self.has_other_batches = true,
+            None => self.is_incomplete |= name == INCOMPLETE,
+        }
+        Ok(())
+    }
+}
+
+/// Returns the high-water mark.
+pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) -> Result<Option<String>> {
+    let last_mark = export.since.as_ref().and_then(|_| attempt.task.last_result.as_ref()?[MARK].as_str());
+    let export = Export { after: last_mark.or(export.after.as_deref()).map(str::to_owned), ..export.clone() };
+    let Earlier { folder, extension, batch, own, is_incomplete, .. } =
+        attempt.timed(Stage::List, survey(attempt, &export)).await.map_err(Error::of_target)?;
+    let (stale, report, writes) = (RefCell::new(own), &attempt.report, !attempt.spec.dry_run);
+    let (marker, marked) = (format!("{folder}{INCOMPLETE}"), OnceCell::new_with(is_incomplete.then_some(())));
+    let set_marker = async || {
+        attempt.upload(host::scratch_file()?, &marker).await?;
+        attempt.store().flush().await.map_err(Error::of_target)
+    };
+    let upload = async |PartFile { part, number, file }| {
+        let name = match export.is_one_file {
+            true => split(&attempt.files.path).1.to_owned(),
+            false => format!("part-{batch}{part:02}-{number:05}.{extension}"),
+        };
+        let size = file.metadata().map_err(Error::scratch)?.len();
+        report.borrow_mut().files.listed += 1;
+        report.borrow_mut().bytes_total += size;
+        if writes && !export.is_one_file {
+            marked.get_or_try_init(&set_marker).await?;
+        }
+        let verified = if writes { Some(attempt.upload(file, &format!("{folder}{name}")).await?) } else { None };
+        stale.borrow_mut().remove(&name);
+        report.borrow_mut().record(&name, &Outcome { verified, ..Action::Copied.of(size) });
+        Ok::<_, Error>(())
+    };
+    let (sender, mut receiver) = mpsc::channel(1);
+    let uploads = stream::poll_fn(|context| receiver.poll_recv(context)).map(&upload).buffer_unordered(UPLOADS_AT_ONCE);
+    let reading = attempt.timed(Stage::Read, read(attempt, login, export.clone(), sender));
+    let (exported, ()) = tokio::try_join!(reading, uploads.try_collect::<()>())?;
+    attempt.store_bad_rows().await?;
+    for (name, size) in stale.take() {
+        if writes {
+            attempt.store().delete(&format!("{folder}{name}")).await.map_err(Error::of_target)?;
+        }
+        report.borrow_mut().record(&name, &Action::Deleted.of(size));
+    }
+    attempt.store().flush().await.map_err(Error::of_target)?;
+    if writes && marked.initialized() {
+        attempt.store().delete(&marker).await.map_err(Error::of_target)?;
+    }
+    report.borrow_mut().warning = exported.warning;
+    Ok(exported.mark)
+}
+
+async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
+    let path = &attempt.files.path;
+    if export.is_one_file {
+        attempt.store().check(split(path).0).await?;
+        return Ok(Earlier { folder: split(path).0.to_owned(), ..Earlier::default() });
+    }
+    let mut earlier = Earlier {
+        folder: as_folder(path),
+        extension: attempt.table.format.kind.name(),
+        batch: export.after.as_deref().map(|mark| short_hash(mark) + "-").unwrap_or_default(),
+        ..Earlier::default()
+    };
+    if_present(attempt.store().list(&as_folder(path), &mut earlier).await)?;
+    // The table may have lost the rows in those files, so they are not deleted.
+    if export.after.is_none() && earlier.has_other_batches {
+        return Err(Kind::Conflict.because(
+            "the folder has files of incremental runs, and this run would repeat their rows; set `since.after` to \
+             their highest value, or use an empty folder",
+        ));
+    }
+    Ok(earlier)
+}
+
+async fn read(attempt: &Attempt<'_>, login: Login, export: Export, files: mpsc::Sender<PartFile>) -> Result<Exported> {
+    let (spec, tally, memory) = (attempt.table.clone(), attempt.tally.clone(), attempt.spec.memory() / ROWS_SHARE);
+    let exported = host::blocking(move || {
+        let exporter = Exporter {
+            login: &login,
+            spec: &spec,
+            export: &export,
+            memory: memory as usize,
+            tally: &tally,
+            create: &|| host::scratch_file().map_err(|error| tables::Error::Failed(error.message)),
+            deliver: &|file| files.blocking_send(file).map_err(|_| tables::Error::Failed("the copy has ended".into())),
+        };
+        exporter.run()
+    });
+    exported.await.map_err(|error| Error::from(error).of_source())
+}

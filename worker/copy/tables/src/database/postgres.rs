@@ -1,0 +1,183 @@
+//! PostgreSQL. Rows travel in the text format of `COPY`.
+
+use super::network::Driver;
+use super::{Login, SILENCE_MAX_SECONDS, Session, tls};
+use crate::error::{Error, Result};
+use crate::row::{Column, Row, Type};
+use bytes::Bytes;
+use futures::{SinkExt, TryStreamExt};
+use relais_copy_spec::{DatabaseServer, Tls};
+use std::pin::pin;
+use std::time::Duration;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::types::Kind;
+use tokio_postgres::{Client, Config};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+/// These hold only for a transaction, so they don't reach the other clients of a connection pool.
+const SETTINGS: &str = "SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO'; SET LOCAL IntervalStyle = 'postgres'; \
+    SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = 'hex'; SET LOCAL tcp_keepalives_idle = 60; \
+    SET LOCAL tcp_keepalives_interval = 10";
+
+pub(super) struct Postgres {
+    client: Client,
+    driver: Driver,
+}
+
+impl Postgres {
+    pub(super) fn connect(server: &DatabaseServer, login: &Login) -> Result<Self> {
+        let mut config = Config::new();
+        config.host(&server.host).port(server.port).dbname(&server.database).user(&server.user);
+        config.application_name("relais").password(login.password.as_deref().unwrap_or_default());
+        config.keepalives_idle(login.timeout).keepalives_interval(Duration::from_secs(10));
+        config.ssl_mode(if server.tls == Tls::Off { SslMode::Disable } else { SslMode::Require });
+        let (driver, tls) = (Driver::new()?, MakeRustlsConnect::new(tls::config(server)?));
+        let (client, connection) = driver.within(login.timeout, config.connect(tls))??;
+        driver.run(async {
+            tokio::spawn(connection);
+        });
+        Ok(Self { client, driver })
+    }
+}
+
+impl Session for Postgres {
+    fn execute(&mut self, sql: &str) -> Result<()> {
+        Ok(self.driver.run(self.client.batch_execute(sql))?)
+    }
+
+    fn describe(&mut self, query: &str) -> Result<Vec<Column>> {
+        Ok(self.driver.run(self.client.prepare(query))?.columns().iter().map(column).collect())
+    }
+
+    fn begin_reading(&mut self) -> Result<()> {
+        self.execute(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {SETTINGS}"))
+    }
+
+    fn share_snapshot(&mut self) -> Result<Option<String>> {
+        let id = self.values("SELECT pg_export_snapshot()")?.pop().flatten();
+        Ok(id.map(|id| format!("SET TRANSACTION SNAPSHOT '{id}'")))
+    }
+
+    fn read(&mut self, query: &str, columns: &[Column], each: &mut dyn FnMut(&Row) -> Result<()>) -> Result<()> {
+        self.driver.run(async {
+            let mut lines = pin!(self.client.copy_out(&format!("COPY ({query}\n) TO STDOUT")).await?);
+            let mut row = Row::default();
+            // The protocol promises one message for each row.
+            while let Some(line) = lines.try_next().await? {
+                decode(&line, columns, &mut row).ok_or_else(|| {
+                    Error::Failed("the server sent a row that does not match its columns; retry the job".to_owned())
+                })?;
+                each(&row)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn begin_writing(&mut self) -> Result<()> {
+        self.execute(&format!(
+            "BEGIN; {SETTINGS}; SET LOCAL idle_in_transaction_session_timeout = '{SILENCE_MAX_SECONDS}s'"
+        ))
+    }
+
+    fn insert(&mut self, target: &str, _: &[Column], rows: &[Row]) -> Result<()> {
+        let mut data = Vec::new();
+        rows.iter().for_each(|row| encode(row, &mut data));
+        self.driver.run(async {
+            let mut sink = pin!(self.client.copy_in(&format!("COPY {target} FROM STDIN")).await?);
+            sink.send(Bytes::from(data)).await?;
+            sink.finish().await?;
+            Ok(())
+        })
+    }
+}
+
+fn column(column: &tokio_postgres::Column) -> Column {
+    let modifier = column.type_modifier();
+    let digits = u32::try_from(modifier).unwrap_or(6);
+    let kind = match (column.type_().kind(), column.type_().name()) {
+        (Kind::Enum(_), _) => Type::Text,
+        (Kind::Array(item), _) => Type::Other(format!("{}[]", item.name())),
+        (_, "bool") => Type::Bool,
+        (_, "int2" | "int4") => Type::Int32,
+        (_, "int8" | "oid") => Type::Int64,
+        (_, "float4") => Type::Float32,
+        (_, "float8") => Type::Float64,
+        (_, "numeric") if modifier < 4 => Type::Numeric,
+        // The scale is in the low 11 bits, with a sign.
+        (_, "numeric") => Type::Decimal { precision: (modifier - 4) >> 16, scale: ((modifier - 4) << 21) >> 21 },
+        (_, "date") => Type::Date,
+        (_, "time") => Type::Time { digits },
+        (_, "timestamp") => Type::Timestamp { digits, has_zone: false },
+        (_, "timestamptz") => Type::Timestamp { digits, has_zone: true },
+        (_, "bytea") => Type::Bytes,
+        (_, "text" | "varchar" | "bpchar" | "char" | "name" | "citext" | "uuid" | "json" | "jsonb" | "xml") => {
+            Type::Text
+        }
+        (_, name) => Type::Other(name.to_owned()),
+    };
+    Column { name: column.name().to_owned(), kind }
+}
+
+fn decode(line: &[u8], columns: &[Column], row: &mut Row) -> Option<()> {
+    row.clear();
+    let mut rest = str::from_utf8(line).ok()?;
+    let has_escapes = line.contains(&b'\\');
+    for column in columns {
+        let end = rest.bytes().position(|byte| matches!(byte, b'\t' | b'\n'))?;
+        match &rest[..end] {
+            "\\N" => row.push_null(),
+            field if matches!(column.kind, Type::Bool) => row.push(if field == "t" { "true" } else { "false" }),
+            field if has_escapes => row.push_with(|text| unescape(field, text)),
+            field => row.push(field),
+        }
+        rest = &rest[end + 1..];
+    }
+    rest.is_empty().then_some(())
+}
+
+fn unescape(mut field: &str, text: &mut String) {
+    while let Some((plain, rest)) = field.split_once('\\') {
+        let mut rest = rest.chars();
+        text.push_str(plain);
+        text.extend(rest.next().map(|letter| match letter {
+            'b' => '\x08',
+            'f' => '\x0c',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'v' => '\x0b',
+            other => other,
+        }));
+        field = rest.as_str();
+    }
+    text.push_str(field);
+}
+
+fn encode(row: &Row, data: &mut Vec<u8>) {
+    for value in row.values() {
+        for byte in value.unwrap_or_default().bytes() {
+            match byte {
+                b'\\' => data.extend(b"\\\\"),
+                b'\n' => data.extend(b"\\n"),
+                b'\r' => data.extend(b"\\r"),
+                b'\t' => data.extend(b"\\t"),
+                _ => data.push(byte),
+            }
+        }
+        data.extend_from_slice(if value.is_some() { b"\t" } else { b"\\N\t" });
+    }
+    data.pop();
+    data.push(b'\n');
+}
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Self {
+        if let Some(error) = error.as_db_error() {
+            return Self::of_state(error.code().code(), error.message());
+        }
+        match std::error::Error::source(&error).map(ToString::to_string) {
+            Some(cause) if cause.contains("does not support TLS") => Self::no_tls(),
+            cause => Self::of_network(&cause.unwrap_or_else(|| error.to_string())),
+        }
+    }
+}

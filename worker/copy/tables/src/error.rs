@@ -1,0 +1,70 @@
+//! Errors, by what can be done about them.
+
+use std::{fmt, io};
+
+/// The result of work with tables.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why rows were not copied.
+#[derive(Clone, Debug)]
+pub enum Error {
+    /// A row can't be read or stored. Others may be fine.
+    BadRow(String),
+    /// Another attempt may succeed.
+    Failed(String),
+    /// No attempt can succeed.
+    Fatal(String),
+}
+
+impl Error {
+    #[cfg(not(all(feature = "postgres", feature = "mysql", feature = "sqlite", feature = "parquet")))]
+    pub(crate) fn not_built(feature: &str) -> Self {
+        Self::Fatal(format!(
+            "this program was built without {feature}; build it with `--features {feature}` or `--features tables`"
+        ))
+    }
+
+    pub(crate) fn bad_value(column: &str, text: &str, problem: &str) -> Self {
+        Self::BadRow(format!("\"{text:.60}\" in the column {column:?} {problem}"))
+    }
+
+    /// Classifies the error of a server by its SQLSTATE.
+    pub(crate) fn of_state(state: &str, message: &str) -> Self {
+        let says = format!("the database says: {message:.1000}");
+        match state.get(..2).unwrap_or_default() {
+            "01" | "22" | "23" | "44" | "45" | "P0" => Self::BadRow(says),
+            "28" | "3D" => Self::Fatal(format!("{says}; check the connection's user, password, database and `tls`")),
+            "0A" | "21" | "25" | "3F" | "42" => {
+                Self::Fatal(format!("{says}; check the names, the query and the user's privileges"))
+            }
+            _ => Self::Failed(format!("{says}; check the server and retry the job")),
+        }
+    }
+
+    pub(crate) fn of_network(cause: &str) -> Self {
+        if cause.contains("certificate") {
+            Self::Fatal(format!("{cause}; use the `host` that the certificate names, and put its authority into `ca`"))
+        } else {
+            Self::Failed(format!("no connection to the database: {cause}; check its address and the firewalls"))
+        }
+    }
+
+    pub(crate) fn no_tls() -> Self {
+        Self::Fatal("the server offers no TLS; turn it on there, or set the connection's `tls` to off".to_owned())
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::BadRow(message) | Self::Failed(message) | Self::Fatal(message)) = self;
+        f.write_str(message)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(format!("a temporary file failed: {error}; check the node's disk"))
+    }
+}

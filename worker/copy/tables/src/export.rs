@@ -1,0 +1,138 @@
+//! Writes the rows of a table or a query to local files. Each part has a connection and a thread of its own.
+
+mod selection;
+
+use crate::database::{Login, Session};
+use crate::error::{Error, Result};
+use crate::format::{self, Writer};
+use crate::row::Column;
+use crate::tally::Tally;
+use relais_copy_spec::{Database, Export, TableCopy};
+use selection::Selection;
+use std::fs::File;
+use std::sync::OnceLock;
+
+/// A part reports its rows in steps, so that the threads don't compete for the counter.
+const TALLY_STEP: u64 = 1_024;
+
+/// One attempt of an export.
+pub struct Exporter<'a> {
+    /// The database.
+    pub login: &'a Login,
+    /// The fields of the copy.
+    pub spec: &'a TableCopy,
+    /// What to read. `after` is the high-water mark of the last run, if there was one.
+    pub export: &'a Export,
+    /// The bytes of rows that all parts together may hold.
+    pub memory: usize,
+    /// Receives the counts and the bad rows.
+    pub tally: &'a Tally,
+    /// Creates an empty temporary file.
+    pub create: &'a (dyn Fn() -> Result<File> + Sync),
+    /// Takes a finished file. Its part waits until this returns.
+    pub deliver: &'a (dyn Fn(PartFile) -> Result<()> + Sync),
+}
+
+/// A finished file.
+pub struct PartFile {
+    /// The number of the part, from 0.
+    pub part: usize,
+    /// The number of the file in its part, from 0.
+    pub number: u32,
+    /// The content.
+    pub file: File,
+}
+
+/// The outcome of an export.
+pub struct Exported {
+    /// The highest value of the column `since` that this run or an earlier one has covered.
+    pub mark: Option<String>,
+    /// What the user should know about the parts.
+    pub warning: Option<&'static str>,
+}
+
+impl Exporter<'_> {
+    /// Runs the export.
+    ///
+    /// # Errors
+    /// If the database or a file fails, a type does not fit the format, or a bad row may not be put aside.
+    pub fn run(&self) -> Result<Exported> {
+        let connect = || self.login.connect().and_then(|mut session| session.begin_reading().map(|()| session));
+        let mut first = connect()?;
+        let mut selection = Selection::of(&mut *first, &self.export.relation)?;
+        let columns = &selection.columns.clone();
+        // This refuses types before the database does any work.
+        let empty = self.begin_file(columns, 1)?;
+        let is_sqlite = matches!(self.login.database, Database::Sqlite(_));
+        let mark = match &self.export.since {
+            Some(column) => selection.keep_new(&mut *first, column, self.export.after.as_deref(), is_sqlite)?,
+            None => None,
+        };
+        let (queries, mut warning) = match &self.export.split {
+            Some(_) if is_sqlite => (vec![selection.query(None)], Some("SQLite is read in one part")),
+            Some((column, parts)) => (selection.split(&mut *first, column, *parts)?, None),
+            None => (vec![selection.query(None)], None),
+        };
+        let mut others = Vec::new();
+        for _ in 1..queries.len() {
+            let mut session = connect()?;
+            match first.share_snapshot()? {
+                Some(statement) => session.execute(&statement)?,
+                None => warning = Some("each part has read a snapshot of its own"),
+            }
+            others.push(session);
+        }
+        let (failure, parts) = (&OnceLock::new(), queries.len());
+        std::thread::scope(|scope| {
+            for (part, (mut session, query)) in [first].into_iter().chain(others).zip(&queries).enumerate() {
+                scope.spawn(move || {
+                    if let Err(error) = self.write_part(&mut *session, query, columns, (part, parts), failure) {
+                        let _ = failure.set(error);
+                    }
+                });
+            }
+        });
+        failure.get().cloned().map_or(Ok(()), Err)?;
+        if self.tally.rows() == 0 && self.export.after.is_none() {
+            (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
+        }
+        Ok(Exported { mark, warning })
+    }
+
+    fn begin_file(&self, columns: &[Column], parts: usize) -> Result<Box<dyn Writer>> {
+        format::writer(self.spec, columns, (self.create)()?, self.memory / parts)
+    }
+
+    fn write_part(
+        &self,
+        session: &mut dyn Session,
+        query: &str,
+        columns: &[Column],
+        (part, parts): (usize, usize),
+        failure: &OnceLock<Error>,
+    ) -> Result<()> {
+        let rows_max = self.spec.format.rows_per_file.map_or(u64::MAX, u64::from);
+        let (mut writer, mut number, mut rows) = (self.begin_file(columns, parts)?, 0, 0);
+        let finish = |writer: Box<dyn Writer>, number, rows: u64| {
+            self.tally.add(rows % TALLY_STEP, 0);
+            (self.deliver)(PartFile { part, number, file: writer.finish()? })
+        };
+        session.read(query, columns, &mut |row| {
+            failure.get().cloned().map_or(Ok(()), Err)?;
+            match row.check().and_then(|()| writer.write(row)) {
+                Err(Error::BadRow(why)) => return self.tally.reject(None, columns, row, &why),
+                written => written?,
+            }
+            rows += 1;
+            if rows % TALLY_STEP == 0 {
+                self.tally.add(TALLY_STEP, 0);
+            }
+            if !self.export.is_one_file && (rows == rows_max || writer.is_full()) {
+                finish(std::mem::replace(&mut writer, self.begin_file(columns, parts)?), number, rows)?;
+                (number, rows) = (number + 1, 0);
+            }
+            Ok(())
+        })?;
+        if rows > 0 { finish(writer, number, rows) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads and writes files of rows.
+
+mod csv;
+mod lines;
+mod ndjson;
+#[cfg(feature = "parquet")]
+mod parquet;
+
+use crate::error::Result;
+use crate::row::{Column, Row};
+use relais_copy_spec::{FileType, Format, TableCopy};
+use std::fs::File;
+use std::io::Write;
+
+/// The size from which a file is full.
+const FILE_BYTES: u64 = 128 << 20;
+
+pub(crate) trait Writer {
+    /// Writes a row. After a bad row, the file is as it was before.
+    fn write(&mut self, row: &Row) -> Result<()>;
+    /// Returns whether the next row should go into a new file.
+    fn is_full(&self) -> bool;
+    fn finish(self: Box<Self>) -> Result<File>;
+}
+
+pub(crate) trait Reader {
+    /// Returns the column of the table for each value of a row.
+    fn columns(&self) -> &[Column];
+    /// Reads the next row. Returns the number of its line, or `None` at the end.
+    fn read(&mut self, row: &mut Row) -> Result<Option<u64>>;
+}
+
+/// Begins a file. The writer may hold `memory` bytes of rows.
+#[cfg_attr(not(feature = "parquet"), expect(unused_variables, reason = "only Parquet holds rows in memory"))]
+pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: usize) -> Result<Box<dyn Writer>> {
+    match spec.format.kind {
+        FileType::Csv => csv::writer(&spec.format, columns, file),
+        FileType::Ndjson => Ok(ndjson::writer(columns, file)),
+        #[cfg(feature = "parquet")]
+        FileType::Parquet => parquet::writer(spec, columns, file, memory),
+        #[cfg(not(feature = "parquet"))]
+        FileType::Parquet => Err(crate::Error::not_built("parquet")),
+    }
+}
+
+/// Opens a file whose rows go into a table with these columns. If that takes long, it calls `keep_alive` often.
+pub(crate) fn reader(
+    format: &Format,
+    table: &[Column],
+    file: File,
+    keep_alive: &mut dyn FnMut() -> Result<()>,
+) -> Result<Box<dyn Reader>> {
+    match format.kind {
+        FileType::Csv => csv::reader(format, table, file),
+        FileType::Ndjson => ndjson::reader(format, table, file, keep_alive),
+        #[cfg(feature = "parquet")]
+        FileType::Parquet => parquet::reader(table, file),
+        #[cfg(not(feature = "parquet"))]
+        FileType::Parquet => Err(crate::Error::not_built("parquet")),
+    }
+}
+
+/// Writes the line that `encode` appends for each row.
+struct LineWriter<F> {
+    encode: F,
+    file: File,
+    buffer: Vec<u8>,
+    written: u64,
+}
+
+impl<F: Fn(&Row, &mut Vec<u8>) + 'static> LineWriter<F> {
+    fn boxed(file: File, encode: F) -> Box<dyn Writer> {
+        Box::new(Self { encode, file, buffer: Vec::new(), written: 0 })
+    }
+}
+
+impl<F: Fn(&Row, &mut Vec<u8>)> Writer for LineWriter<F> {
+    fn write(&mut self, row: &Row) -> Result<()> {
+        (self.encode)(row, &mut self.buffer);
+        self.buffer.push(b'\n');
+        if self.buffer.len() >= 128 << 10 {
+            self.file.write_all(&self.buffer)?;
+            self.written += self.buffer.len() as u64;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.written >= FILE_BYTES
+    }
+
+    fn finish(mut self: Box<Self>) -> Result<File> {
+        self.file.write_all(&self.buffer)?;
+        Ok(self.file)
+    }
+}

@@ -1,0 +1,136 @@
+//! CSV. As in PostgreSQL, quotes tell an empty text from NULL. The `csv` crate does not report them, so it is not used.
+
+use super::lines::{Lines, ROW_MAX};
+use super::{LineWriter, Reader, Writer};
+use crate::error::{Error, Result};
+use crate::row::{self, Column, Row};
+use relais_copy_spec::Format;
+use std::fs::File;
+
+const LINE_END: [char; 2] = ['\r', '\n'];
+
+pub(super) fn writer(format: &Format, columns: &[Column], file: File) -> Result<Box<dyn Writer>> {
+    let (delimiter, null) = (format.delimiter.unwrap_or(b','), format.null.clone());
+    let mut writer = LineWriter::boxed(file, move |row, line| {
+        let is_special = |byte| byte == delimiter || matches!(byte, b'"' | b'\r' | b'\n');
+        for value in row.values() {
+            match value {
+                // PostgreSQL takes `\.` for the end of the data.
+                Some(text) if text.is_empty() || text == null || text == "\\." || text.bytes().any(is_special) => {
+                    // Two pieces meet in two quotes, which stand for one.
+                    for piece in text.split('"').flat_map(|piece| ["\"", piece, "\""]) {
+                        line.extend_from_slice(piece.as_bytes());
+                    }
+                }
+                _ => line.extend_from_slice(value.unwrap_or(&null).as_bytes()),
+            }
+            line.push(delimiter);
+        }
+        line.pop();
+    });
+    if format.header {
+        let mut names = Row::default();
+        columns.iter().for_each(|column| names.push(&column.name));
+        writer.write(&names)?;
+    }
+    Ok(writer)
+}
+
+struct CsvReader {
+    lines: Lines,
+    delimiter: char,
+    null: String,
+    columns: Vec<Column>,
+    /// The content of the last field in quotes.
+    quoted: String,
+}
+
+pub(super) fn reader(format: &Format, table: &[Column], file: File) -> Result<Box<dyn Reader>> {
+    let mut lines = Lines::open(file, format)?;
+    let mut delimiter = format.delimiter;
+    // Excel knows this line.
+    if let [b's', b'e', b'p', b'=', named] = *lines.peek()?.trim_end_matches(LINE_END).as_bytes() {
+        delimiter.get_or_insert(named);
+        lines.read()?;
+    }
+    while format.header && lines.peek()?.starts_with(LINE_END) {
+        lines.read()?;
+    }
+    // Only names show the delimiter reliably.
+    let header = if format.header { lines.peek()? } else { "" };
+    let delimiter = delimiter.map_or_else(|| delimiter_of(header), char::from);
+    let mut reader =
+        CsvReader { lines, delimiter, null: format.null.clone(), columns: table.to_vec(), quoted: String::new() };
+    let mut names = Row::default();
+    if format.header && reader.record(&mut names)?.is_some() {
+        let columns = names.values().map(|name| row::find(table, name.unwrap_or(&format.null)).cloned());
+        reader.columns = columns.collect::<Result<_>>().map_err(|error| {
+            Error::Fatal(format!("{error} in the first line, or set `format.header` or `format.delimiter`"))
+        })?;
+    }
+    Ok(Box::new(reader))
+}
+
+/// Returns the usual delimiter that is most frequent outside of quotes.
+fn delimiter_of(header: &str) -> char {
+    let count = |c: &char| header.split('"').step_by(2).map(|plain| plain.matches(*c).count()).sum::<usize>();
+    ['|', '\t', ';', ','].into_iter().max_by_key(count).unwrap_or(',')
+}
+
+impl CsvReader {
+    fn record(&mut self, row: &mut Row) -> Result<Option<u64>> {
+        row.clear();
+        let line = self.lines.number + 1;
+        let unclosed = || Error::Fatal(format!("a quote in line {line} is not closed within 16 MiB; correct the file"));
+        let Some(mut rest) = self.lines.read()? else { return Ok(None) };
+        loop {
+            let is_quoted = rest.starts_with('"');
+            self.quoted.clear();
+            while let Some(mut inside) = rest.strip_prefix('"') {
+                rest = loop {
+                    if let Some((text, after)) = inside.split_once('"') {
+                        self.quoted.push_str(text);
+                        break after;
+                    }
+                    self.quoted.push_str(inside);
+                    inside = self.lines.read()?.filter(|_| self.quoted.len() <= ROW_MAX).ok_or_else(unclosed)?;
+                };
+                self.quoted.extend(rest.starts_with('"').then_some('"'));
+            }
+            let split = rest.split_once(self.delimiter);
+            match split.map_or_else(|| rest.trim_end_matches(LINE_END), |(plain, _)| plain) {
+                "" if is_quoted => row.push(&self.quoted),
+                plain if is_quoted => {
+                    row.push_display(format_args!("\"{}\"{plain}", self.quoted));
+                    row.blame("has text after its closing quote");
+                }
+                plain if plain == self.null => row.push_null(),
+                plain => row.push(plain),
+            }
+            if row.memory() > ROW_MAX {
+                return Err(Error::Fatal(format!("the row in line {line} is larger than 16 MiB; check the file")));
+            }
+            let Some((_, after)) = split else { return Ok(Some(line)) };
+            rest = after;
+        }
+    }
+}
+
+impl Reader for CsvReader {
+    fn columns(&self) -> &[Column] {
+        &self.columns
+    }
+
+    fn read(&mut self, row: &mut Row) -> Result<Option<u64>> {
+        // With one column, an empty line is a value.
+        while self.columns.len() > 1 && self.lines.peek()?.starts_with(LINE_END) {
+            self.lines.read()?;
+        }
+        let line = self.record(row)?;
+        let (found, expected) = (row.values().len(), self.columns.len());
+        if found != expected {
+            row.problem = Some(format!("the row has {found} fields between {:?}, not {expected}", self.delimiter));
+        }
+        Ok(line)
+    }
+}

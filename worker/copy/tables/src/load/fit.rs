@@ -1,0 +1,105 @@
+//! Brings values into a form that each database reads alike. It refuses what a database would round or guess silently.
+
+use crate::error::{Error, Result};
+use crate::number::Number;
+use crate::row::{Column, Row, Type, bytes};
+use crate::time::{DAY, Moment};
+use relais_copy_spec::TableCopy;
+use std::fmt::LowerExp;
+use std::str::FromStr;
+
+/// Whether the column keeps the value exactly. The error is the rest of a sentence about the value.
+type Fit = std::result::Result<bool, &'static str>;
+
+const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
+
+pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Row) -> Result<()> {
+    read.check()?;
+    out.clear();
+    for (Column { name, kind }, text) in columns.iter().zip(read.values()) {
+        let Some(text) = text else {
+            out.push_null();
+            continue;
+        };
+        let fit = match spec.format.decimal_comma && kind.is_number() {
+            true if text.contains('.') => Err("has a point, but `format.decimal` is a comma"),
+            true => value(&text.replace(',', "."), kind, out),
+            false => value(text, kind, out),
+        };
+        if !fit.map_err(|problem| Error::bad_value(name, text, problem))? && !spec.allow_inexact {
+            return Err(Error::bad_value(name, text, "can't be stored exactly (`allow_inexact` accepts that)"));
+        }
+    }
+    Ok(())
+}
+
+fn value(whole: &str, kind: &Type, out: &mut Row) -> Fit {
+    let text = whole.trim();
+    match *kind {
+        Type::Text | Type::Other(_) => out.push(whole),
+        Type::Bytes if text.is_empty() || bytes(text).is_some() => out.push(if text.is_empty() { "\\x" } else { text }),
+        Type::Bytes => return Err("is not binary data like \\x00ff"),
+        // Some programs put each field in quotes, even a missing one.
+        _ if text.is_empty() => out.push_null(),
+        Type::Bool => out.push_display(boolean(text).ok_or("is not true or false")?),
+        Type::Int32 | Type::Int64 | Type::Uint64 => {
+            // The booleans of MySQL are integers.
+            let number = Number::parse(text).map_or_else(|| boolean(text), |number| number.scaled(0));
+            out.push_display(number.ok_or("is not a whole number")?);
+        }
+        Type::Float32 | Type::Float64 | Type::IntegerOrFloat | Type::Decimal { .. } | Type::Numeric => {
+            out.push(text);
+            return fraction(text, kind);
+        }
+        Type::Time { digits } => {
+            // The times of MySQL can be negative, or longer than a day.
+            let (clock, fraction) = text.split_once('.').unwrap_or((text, "0"));
+            let mut numbers = clock.trim_start_matches('-').split(':').chain([fraction]);
+            if !clock.contains(':') || numbers.any(|number| number.parse::<u64>().is_err()) {
+                return Err("is not a time like 23:59:59");
+            }
+            out.push(text);
+            return Ok(fraction.trim_end_matches('0').len() <= digits as usize);
+        }
+        // Only one database has each of these, and the others refuse them.
+        _ if text.ends_with("infinity") || text.ends_with(" BC") => out.push(text),
+        _ if text.starts_with("0000-00-00") => out.push(text.trim_end_matches("+00")),
+        Type::Date => {
+            let moment = Moment::parse(text).ok_or("is not a date like 2026-12-31")?;
+            out.push(&text[..10]);
+            return Ok((moment.seconds % DAY, moment.nanos, moment.offset) == (0, 0, 0));
+        }
+        Type::Timestamp { digits, has_zone } => {
+            let moment = Moment::parse(text).ok_or("is not a timestamp like 2026-12-31 23:59:59")?;
+            out.push_display(moment.civil().ok_or("is not in the years 1 to 9999")?);
+            return Ok(moment.nanos % 10_u32.pow(9 - digits) == 0 && (has_zone || moment.offset == 0));
+        }
+    }
+    Ok(true)
+}
+
+fn boolean(text: &str) -> Option<i128> {
+    let words = [["0", "false", "f", "no", "n"], ["1", "true", "t", "yes", "y"]];
+    words.iter().position(|words| words.iter().any(|word| text.eq_ignore_ascii_case(word))).map(|truth| truth as i128)
+}
+
+fn fraction(text: &str, kind: &Type) -> Fit {
+    let Some(number) = Number::parse(text) else {
+        let is_nan_or_infinity = text.ends_with(char::is_alphabetic) && text.parse::<f64>().is_ok();
+        return is_nan_or_infinity.then_some(true).ok_or(NO_NUMBER);
+    };
+    Ok(match *kind {
+        Type::Decimal { scale, .. } => number.spare_places(scale).is_some(),
+        Type::Float32 => survives::<f32>(text, &number),
+        Type::Float64 => survives::<f64>(text, &number),
+        Type::IntegerOrFloat => text.parse::<i64>().is_ok() || survives::<f64>(text, &number),
+        _ => true,
+    })
+}
+
+/// Returns whether the nearest float prints with the same digits.
+fn survives<F: FromStr + LowerExp>(text: &str, number: &Number) -> bool {
+    let is_same = |text: String| Number::parse(&text).is_some_and(|other| other.significant().eq(number.significant()));
+    let places = number.significant().count().clamp(1, 1_000) - 1;
+    text.parse::<F>().is_ok_and(|float| is_same(format!("{float:e}")) || is_same(format!("{float:.places$e}")))
+}

@@ -1,0 +1,104 @@
+//! Reads and prints dates and times of ISO 8601, for the years 1 to 9999.
+
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime};
+use std::fmt;
+
+pub(crate) const DAY: i64 = 86_400;
+const EPOCH: Date = Date::constant(1970, 1, 1);
+
+/// The time since 1970 in UTC, or since midnight.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Moment {
+    pub(crate) seconds: i64,
+    pub(crate) nanos: u32,
+    /// The seconds by which the text was ahead of UTC.
+    pub(crate) offset: i64,
+}
+
+fn number(digits: &[u8]) -> Option<i64> {
+    digits.iter().try_fold(0, |sum, digit| digit.is_ascii_digit().then(|| sum * 10 + i64::from(digit - b'0')))
+}
+
+/// Takes a separator and two digits from the front.
+fn sixtieths(rest: &mut &[u8], separator: &[u8]) -> Option<i64> {
+    let (digits, after) = rest.strip_prefix(separator)?.split_at_checked(2)?;
+    let value = number(digits).filter(|value| *value < 60)?;
+    *rest = after;
+    Some(value)
+}
+
+impl Moment {
+    /// Parses a date, which may have a time, which may have an offset.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (year, mut rest) = text.as_bytes().split_at_checked(4)?;
+        let year = number(year).filter(|year| *year > 0)?;
+        let date = Date::new(year as i16, sixtieths(&mut rest, b"-")? as i8, sixtieths(&mut rest, b"-")? as i8).ok()?;
+        let time = match rest {
+            [] => Self::default(),
+            [b' ' | b'T', ..] => Self::parse_time(&text[11..])?,
+            _ => return None,
+        };
+        Some(Self { seconds: date.duration_since(EPOCH).as_secs() + time.seconds, ..time })
+    }
+
+    /// Parses a time of day, which may have an offset.
+    pub(crate) fn parse_time(text: &str) -> Option<Self> {
+        let mut rest = text.as_bytes();
+        let minutes = sixtieths(&mut rest, b"").filter(|hour| *hour < 24)? * 60 + sixtieths(&mut rest, b":")?;
+        let (second, mut nanos) = (sixtieths(&mut rest, b":"), 0);
+        if let (Some(_), [b'.', fraction @ ..]) = (second, rest) {
+            let length = fraction.iter().take(9).take_while(|byte| byte.is_ascii_digit()).count();
+            nanos = number(&fraction[..length])? as u32 * 10_u32.pow(9 - length as u32);
+            rest = &fraction[length..];
+        }
+        let offset = match *rest {
+            [] | [b'Z'] => 0,
+            [sign @ (b'+' | b'-'), ..] => {
+                let hours = sixtieths(&mut rest, &[sign])?;
+                let minutes = sixtieths(&mut rest, b":").or_else(|| sixtieths(&mut rest, b"")).unwrap_or(0);
+                rest.is_empty().then_some((hours * 60 + minutes) * if sign == b'+' { 60 } else { -60 })?
+            }
+            _ => return None,
+        };
+        Some(Self { seconds: minutes * 60 + second.unwrap_or(0) - offset, nanos, offset })
+    }
+
+    pub(crate) fn of_ticks(ticks: i64, per_second: i64) -> Self {
+        let nanos = ticks.rem_euclid(per_second) * (1_000_000_000 / per_second);
+        Self { seconds: ticks.div_euclid(per_second), nanos: nanos as u32, offset: 0 }
+    }
+
+    pub(crate) fn micros(self) -> i64 {
+        self.seconds * 1_000_000 + i64::from(self.nanos / 1_000)
+    }
+
+    pub(crate) fn civil(self) -> Option<Civil> {
+        let time = DateTime::from(EPOCH).checked_add(SignedDuration::new(self.seconds, self.nanos as i32));
+        time.ok().filter(|time| time.year() > 0).map(Civil)
+    }
+}
+
+/// Prints a date and a time with a space between them.
+pub(crate) struct Civil(pub(crate) DateTime);
+
+impl fmt::Display for Civil {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.0.date(), self.0.time())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_become_utc_and_other_texts_are_refused() {
+        let utc = |text| Some(Moment::parse(text)?.civil()?.to_string());
+        assert_eq!(utc("1970-01-01T05:29:59.25+05:30").unwrap(), "1969-12-31 23:59:59.25");
+        assert_eq!(utc("2024-02-29 10:00-0100").unwrap(), "2024-02-29 11:00:00");
+        for text in ["2023-02-29", "01/02/2020", "0044-03-15 BC", "2020-01-02 03:04:05+00 BC", "2020-01-02 24:00"] {
+            assert_eq!(utc(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Logins, TLS, and payloads that don't fit their connections.
+
+use crate::run::{Copy, Folder};
+use crate::servers::databases::{mysql, postgres, sqlite};
+use serde_json::json;
+
+#[test]
+fn a_server_must_prove_its_name_and_accept_the_password() {
+    for database in [postgres(), mysql()].into_iter().flatten() {
+        let (end, folder) = (&database.end, Folder::new());
+        end.test().ok();
+        end.with("ca", database.other_authority()).test().fails(2, "`ca`");
+        end.with("host", "localhost").test().fails(2, "`host`");
+        end.with("ca", ()).test().fails(2, "`ca`");
+        end.with("database", "absent").test().fails(2, "absent");
+        end.with("password", "hunter2").test().fails(2, "holds no credentials");
+        assert!(!end.secret("password", "hunter2").test().fails(2, "password").message.contains("hunter2"));
+        let query = match end.kind() {
+            "postgres" => "SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()",
+            _ => "SELECT variable_value FROM information_schema.session_status WHERE variable_name = 'SSL_VERSION'",
+        };
+        for (tls, is_encrypted) in [("unverified", true), ("off", false)] {
+            let from = end.with("ca", ()).with("tls", tls);
+            Copy::new(&from, &folder.end().at("a.csv")).set("from.query", query).run().ok();
+            assert_eq!(folder.read("a.csv").contains("TLS"), is_encrypted);
+        }
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        end.with("port", silent.local_addr().unwrap().port()).with("timeout", "1s").test().fails(1, "no answer");
+    }
+}
+
+#[test]
+fn sqlite_needs_a_database_that_exists() {
+    let (Some(database), folder) = (sqlite(), Folder::of(&["notes.txt"])) else { return };
+    database.end.test().ok();
+    database.end.with("path", json!(folder.join("notes.txt"))).test().fails(2, "not a database");
+    database.end.with("path", json!(folder.join("absent"))).test().fails(1, "check the path");
+    assert_eq!(folder.names(), ["notes.txt"]);
+}
+
+#[test]
+fn fields_that_do_not_fit_are_refused() {
+    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let file = folder.end().at("a.csv");
+    for (mut copy, words) in [
+        (Copy::new(&database.end, &file), "is a database"),
+        (Copy::new(&folder.end(), &file).set("from.table", "t"), "has no tables"),
+        (Copy::new(&file, &file).set("to.format", "csv"), "only to tables"),
+        (database.export("t", &database.end).set("to.table", "u"), "one end must be files"),
+        (database.export("t", &folder.end()), "set `format`"),
+        (database.export("t", &file).set("from.split.column", "id"), "several files"),
+        (database.export("t", &file).set("mode", "move"), "does not apply"),
+        (database.export("t", &file).set("to.format.compression", "zstd"), "/to/format/compression"),
+        (database.load(&file, "t").set("to.bad_rows", "../up"), "/to/bad_rows"),
+    ] {
+        copy.run().fails(2, words);
+    }
+}

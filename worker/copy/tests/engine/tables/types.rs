@@ -1,0 +1,168 @@
+//! Values stay exactly as they are, or the copy says why they can't.
+
+use super::bad_rows;
+use crate::run::{Folder, THEN};
+use crate::servers::databases::{Database, all, mysql, output, postgres, sqlite};
+use crate::servers::program;
+use std::process::Command;
+
+fn python(folder: &Folder, script: &str) -> Option<String> {
+    let script = format!("import pyarrow as pa, pyarrow.parquet as pq\nfrom decimal import Decimal\n{script}");
+    Some(output(Command::new(program("python-pyarrow")?).args(["-Xutf8", "-c", &script]).current_dir(&**folder)))
+}
+
+/// Copies a row through each format and back. Each column has a type, a value, and what pyarrow must see.
+fn round_trip(database: &Database, equals: &str, columns: &[(&str, &str, &str)]) {
+    let (folder, table, quoted) = (Folder::new(), "Or\"d`er; :x ?", "\"Or\"\"d`er; :x ?\"");
+    let list = |item: &dyn Fn(String, usize) -> String, between| {
+        (0..columns.len()).map(|index| item(format!("\"C,\"\"`{index}\""), index)).collect::<Vec<_>>().join(between)
+    };
+    database.sql(&format!(
+        "CREATE TABLE {quoted} ({}); INSERT INTO {quoted} VALUES ({}), ({}); CREATE TABLE old AS SELECT * FROM {quoted}",
+        list(&|name, index| format!("{name} {} NULL", columns[index].0), ","),
+        list(&|_, index| columns[index].1.to_owned(), ","),
+        list(&|_, _| "NULL".to_owned(), ","),
+    ));
+    let same = list(&|name, _| format!("a.{name} {equals} b.{name}"), " AND ");
+    for name in ["a.parquet", "a.csv", "a.ndjson"] {
+        database.export(table, &folder.end().at(name)).run().ok();
+        database.sql(&format!("DELETE FROM {quoted}"));
+        database.load(&folder.end().at(name), table).run().ok();
+        assert_eq!(database.sql(&format!("SELECT count(*) FROM {quoted} a JOIN old b ON {same}")), "2", "{name}");
+    }
+    let script = "for c in pq.ParquetFile('a.parquet').read(): print(c.type, repr(str(c[0]))[1:-1], c[1])";
+    if let Some(seen) = python(&folder, script) {
+        assert_eq!(seen, list(&|_, index| format!("{} None", columns[index].2), "\n"));
+    }
+}
+
+#[test]
+fn the_types_of_postgres_are_kept() {
+    let Some(database) = postgres() else { return };
+    let columns = [
+        ("bool", "true", "bool True"),
+        ("int2", "-32768", "int32 -32768"),
+        ("int8", "-9223372036854775808", "int64 -9223372036854775808"),
+        ("float4", "0.1", "float 0.10000000149011612"),
+        ("float8", "0.30000000000000004", "double 0.30000000000000004"),
+        ("float8", "'-Infinity'", "double -inf"),
+        ("float8", "'NaN'", "double nan"),
+        ("numeric(9,2)", "-0.05", "decimal128(9, 2) -0.05"),
+        ("numeric(38,1)", "0.1 - 1e37", "decimal128(38, 1) -9999999999999999999999999999999999999.9"),
+        ("date", "'0001-01-01'", "date32[day] 0001-01-01"),
+        ("time", "'23:59:59.999999'", "time64[us] 23:59:59.999999"),
+        ("timestamp", "'9999-12-31 23:59:59.999999'", "timestamp[us] 9999-12-31 23:59:59.999999"),
+        ("timestamptz", "'1970-01-01 00:59:59.5+01'", "timestamp[us, tz=UTC] 1969-12-31 23:59:59.500000+00:00"),
+        ("text", r#"E' é😀\t\r\n\b\\N",'"#, r#"string  é😀\t\r\n\x08\\N","#),
+        ("text", "''", "string "),
+        ("jsonb", "'null'", "string null"),
+        ("bytea", r"'\x00ff'", r"binary b'\\x00\\xff'"),
+    ];
+    round_trip(&database, "IS NOT DISTINCT FROM", &columns);
+}
+
+#[test]
+fn the_types_of_mysql_are_kept() {
+    let Some(database) = mysql() else { return };
+    let columns = [
+        ("int unsigned", "4294967295", "int64 4294967295"),
+        ("mediumint", "-5", "int32 -5"),
+        ("bigint unsigned", "18446744073709551615", "uint64 18446744073709551615"),
+        ("bit(10)", "513", "uint64 513"),
+        ("year", "2026", "int32 2026"),
+        ("float", "16777215", "float 16777215.0"),
+        ("double", "1.5e300", "double 1.5e+300"),
+        ("decimal(20,3)", "-1.5", "decimal128(20, 3) -1.500"),
+        ("date", "'2024-02-29'", "date32[day] 2024-02-29"),
+        ("time(3)", "'01:02:03.004'", "time64[us] 01:02:03.004000"),
+        ("datetime", "'1000-01-01'", "timestamp[us] 1000-01-01 00:00:00"),
+        ("timestamp(1)", "'2020-01-02 03:04:05.6'", "timestamp[us, tz=UTC] 2020-01-02 03:04:05.600000+00:00"),
+        ("text COLLATE utf8mb4_bin", r"'é😀''\0\n\\'", r"string é😀'\x00\n\\"),
+        ("varchar(3)", "''", "string "),
+        ("enum('a','b')", "'b'", "string b"),
+        ("json", "'[1]'", "string [1]"),
+        ("blob", "x'00ff'", r"binary b'\\x00\\xff'"),
+    ];
+    round_trip(&database, "<=>", &columns);
+}
+
+#[test]
+fn the_types_of_sqlite_are_kept() {
+    let Some(database) = sqlite() else { return };
+    let columns = [
+        ("integer", "9223372036854775807", "int64 9223372036854775807"),
+        ("real", "0.1 + 0.2", "double 0.30000000000000004"),
+        ("numeric", "1.5", "double 1.5"),
+        ("numeric", "9007199254740993", "int64 9007199254740993"),
+        ("boolean", "true", "int64 1"),
+        ("datetime", "'2020-01-02T03:04'", "string 2020-01-02T03:04"),
+        ("text", "'007'", "string 007"),
+        ("blob", "x''", "binary b''"),
+    ];
+    round_trip(&database, "IS", &columns);
+    let folder = Folder::new();
+    database.query("SELECT 1 UNION SELECT 'a'", &folder.end().at("a.parquet")).run().fails(2, "mixed values");
+}
+
+#[test]
+fn what_parquet_cannot_hold_is_refused_or_put_aside() {
+    let (Some(database), folder) = (postgres(), Folder::new()) else { return };
+    database.sql(
+        "CREATE TABLE t (amount numeric, tags int[], day date);
+         INSERT INTO t VALUES (1.50, '{1}', NULL), (22, NULL, 'infinity'), (3, '{}', '2020-01-02')",
+    );
+    let file = folder.end().at("a.parquet");
+    database.export("t", &file).run().fails(2, "\"amount\" (numeric without a precision)");
+    let mut copy = database.export("t", &file).set("to.allow_inexact", true);
+    copy.run().fails(2, "\"infinity\" in the column \"day\"");
+    assert!(folder.names().is_empty());
+    let mut copy = copy.set("to.bad_rows", "bad/");
+    assert_eq!(bad_rows(&folder, &copy.run().ok())[0]["row"]["amount"], "22");
+    database.load(&file, "t").set("to.replace", true).run().ok();
+    assert_eq!(database.sql("SELECT * FROM t"), "1.50|{1}|NULL\n3|{}|2020-01-02");
+    copy.run().ok();
+    assert_eq!(folder.names(), ["a.parquet"], "an attempt without bad rows removes those of the one before");
+}
+
+#[test]
+fn a_load_rounds_only_if_it_is_allowed_to() {
+    for database in [postgres(), mysql()].into_iter().flatten() {
+        let folder = Folder::new();
+        database.sql("CREATE TABLE t (a decimal(5, 2), b float4, c timestamp(0) NULL, d date, e varchar(2))");
+        let inexact = "1.005,,,,\n,16777217,,,\n,,2020-01-02 03:04:05.1,,\n,,,2020-01-02 03:04,\n";
+        let wrong = "1000,,,,\n,,,01/02/03,\n,,,,abc\nNaN%,,,,\n";
+        folder.write("a.csv", &format!("a,b,c,d,e\n1.500,0.1,2020-01-02T03:04Z,\"\",ab\n{inexact}{wrong}"), THEN);
+        for (is_allowed, counts) in [(false, [1, 8]), (true, [5, 4])] {
+            let copy = database.load(&folder.end().at("a.csv"), "t").set("to.bad_rows", "bad/");
+            let result = copy.set("to.allow_inexact", is_allowed).run().ok().result;
+            assert_eq!([&result["rows"], &result["bad_rows"]], counts);
+        }
+    }
+}
+
+#[test]
+fn the_files_of_pyarrow_are_loaded() {
+    let folder = Folder::new();
+    let script = "
+t = pa.table({'id': pa.array(range(4294967196, 4294967296), pa.uint32()), 'name': ['é', None] * 50,
+    'price': pa.array([Decimal('-1.25')] * 100, pa.decimal128(5, 2)), 'absent': [None] * 100,
+    'seen': pa.array([1577934245123456000] * 100, pa.timestamp('ns'))})
+t = t.cast(t.schema.set(0, t.schema[0].with_nullable(False)))
+pq.write_table(t, 'a.parquet', row_group_size=70)
+pq.write_table(t, 'b.parquet', compression='gzip', use_deprecated_int96_timestamps=True, use_dictionary=False)
+pq.write_table(t, 'c.parquet', compression='zstd', data_page_version='2.0', store_decimal_as_integer=True)
+pq.write_table(t, '_brotli.parquet', compression='brotli')
+pq.write_table(pa.table({'id': [[1]]}), '_nested.parquet')";
+    let Some(_) = python(&folder, script) else { return };
+    for database in all() {
+        database.sql("CREATE TABLE t (id bigint, name text, price decimal(5, 2), absent int, seen timestamp(6))");
+        database.load(&folder.end(), "t").set("from.format", "parquet").run().ok();
+        assert_eq!(
+            database.sql("SELECT count(*), max(id), name, price, absent, seen FROM t GROUP BY 3, 4, 5, 6 ORDER BY 2"),
+            "150|4294967294|é|-1.25|NULL|2020-01-02 03:04:05.123456\n\
+             150|4294967295|NULL|-1.25|NULL|2020-01-02 03:04:05.123456"
+        );
+        database.load(&folder.end().at("_brotli.parquet"), "t").run().fails(2, "compression");
+        database.load(&folder.end().at("_nested.parquet"), "t").run().fails(2, "is nested");
+    }
+}
