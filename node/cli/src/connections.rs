@@ -40,7 +40,8 @@ enum Command {
     #[command(after_help = "\
 Examples:
   relais connections set share file path=/srv/export bandwidth=20MiB/s
-  relais connections set lake s3 bucket=raw region=eu-west-1 access_key_id=AK --secret secret_access_key=lake")]
+  relais connections set lake s3 bucket=raw region=eu-west-1 access_key_id=AK --secret secret_access_key=lake
+  relais connections set erp postgres host=db.example.org database=erp user=etl --secret password=erp")]
     Set(Set),
     /// Delete connections
     #[command(after_help = "Example:\n  relais connections rm share")]
@@ -71,7 +72,7 @@ struct Name {
 struct Set {
     #[command(flatten)]
     name: Name,
-    /// The type: file, s3, azure, sftp or http
+    /// The type: file, s3, azure, sftp, http, postgres, mysql or sqlite
     #[arg(value_name = "TYPE")]
     kind: String,
     /// The settings of the type. A value that begins with `[` is JSON

@@ -1,6 +1,7 @@
 //! `relais copy`: submits a copy job and waits for it, or sets a schedule for it.
 
 mod figures;
+mod tables;
 
 use crate::args::{ClientOptions, label};
 use crate::client::{Client, Request, types};
@@ -21,12 +22,14 @@ use std::time::Duration;
 #[derive(clap::Args)]
 #[command(after_help = "\
 An end is CONNECTION:PATH (see `relais connections`), a path on the node that runs the job, or, as
-the source, an http or https URL.
+the source, an http or https URL. A database is CONNECTION: with --table, --query or --into.
 
 Examples:
   relais copy share:export/ lake:orders/ --include '**/*.csv'
   relais copy share:export/ lake:mirror/ --sync --dry-run
-  relais copy share:export/ 'lake:{date}/' --schedule '30 2 * * *' --name nightly --since last_success")]
+  relais copy share:export/ 'lake:{date}/' --schedule '30 2 * * *' --name nightly --since last_success
+  relais copy erp: lake:orders/ --table orders --format parquet --split id
+  relais copy share:prices.csv erp: --into prices --replace")]
 pub(crate) struct CopyData {
     /// Where the files come from
     #[arg(value_parser = end)]
@@ -89,6 +92,8 @@ pub(crate) struct CopyData {
     #[arg(long, conflicts_with = "schedule")]
     no_wait: bool,
     #[command(flatten)]
+    tables: tables::TableOptions,
+    #[command(flatten)]
     options: ClientOptions,
 }
 
@@ -124,9 +129,12 @@ impl CopyData {
         let payload = json!({"from": from, "to": self.target, "mode": mode, "existing": self.existing,
             "delete": {"max": self.max_delete}, "limits": {"bandwidth": self.bandwidth}, "shards": self.shards,
             "dry_run": self.dry_run});
-        without_empty(json!({"kind": "copy", "payload": payload, "name": self.name, "queue": self.queue,
+        let mut spec =
+            without_empty(json!({"kind": "copy", "payload": payload, "name": self.name, "queue": self.queue,
             "requires": {"labels": Value::from_iter(self.require.clone())},
-            "retry": {"max_attempts": u32::from(self.retries) + 1}}))
+            "retry": {"max_attempts": u32::from(self.retries) + 1}}));
+        self.tables.add_to(&mut spec["payload"]);
+        spec
     }
 
     pub(crate) async fn run(self) -> Result<u8, Failure> {

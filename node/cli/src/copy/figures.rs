@@ -20,7 +20,19 @@ pub(super) fn progress(shards: &[Value]) -> String {
     let left =
         left.map(|seconds| format!(", {} left", format_ms(seconds.saturating_mul(1_000), false))).unwrap_or_default();
     let [done, all, rate] = ["/bytes", "/bytes_total", "/bytes_per_second"].map(|pointer| bytes(shards, pointer));
+    if let Some(rows) = shards[0]["rows"].as_u64() {
+        return format!("{rows} rows, {} files, {done}", sum(shards, "/files"));
+    }
     format!("{} of {} files, {done} of {all}, {rate}/s{left}", sum(shards, "/files"), sum(shards, "/files_total"))
+}
+
+/// Describes the rows, if the result is that of a table.
+fn rows(result: &Value) -> Option<String> {
+    let mut text = format!("; rows: {} copied", result["rows"].as_u64()?);
+    text.extend(result["bad_rows"].as_u64().filter(|count| *count > 0).map(|count| format!(", {count} bad")));
+    text.extend(result["bad_rows_file"].as_str().map(|name| format!(" (in {name})")));
+    text.extend(result["high_water_mark"].as_str().map(|mark| format!(", up to {mark}")));
+    Some(text)
 }
 
 pub(super) fn result(shards: &[Value]) -> String {
@@ -33,6 +45,7 @@ pub(super) fn result(shards: &[Value]) -> String {
             count => text += &format!(", {count} {action}"),
         }
     }
+    text.extend(shards.iter().filter_map(rows));
     let proofs = shards.iter().filter_map(|shard| shard["verified"].as_object()).flat_map(|proofs| proofs.keys());
     let proofs = proofs.map(|proof| format!("; verified by {proof}"));
     let warnings = shards.iter().filter_map(|shard| shard["warning"].as_str()).map(|warning| format!("; {warning}"));

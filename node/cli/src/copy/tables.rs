@@ -1,0 +1,102 @@
+//! The options of `relais copy` for tables.
+
+use serde_json::{Value, json};
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Tables")]
+pub(super) struct TableOptions {
+    /// Export this table of the source
+    #[arg(long, value_name = "NAME", group = "export")]
+    table: Option<String>,
+    /// Export the rows of this query
+    #[arg(long, value_name = "SQL", group = "export")]
+    query: Option<String>,
+    /// Load the files into this table of the target
+    #[arg(long, value_name = "TABLE", conflicts_with = "export")]
+    into: Option<String>,
+    /// Delete the rows of the table, in the transaction of the load
+    #[arg(long, requires = "into")]
+    replace: bool,
+    /// csv, ndjson or parquet, or a setting like `encoding=windows-1252`. Can be repeated [default: by the extension]
+    #[arg(long, value_name = "TYPE|FIELD=VALUE")]
+    format: Vec<String>,
+    /// Read ranges of this column in parallel
+    #[arg(long, value_name = "COLUMN", requires = "export")]
+    split: Option<String>,
+    /// The number of ranges [default: 4]
+    #[arg(long, value_name = "NUMBER", requires = "split")]
+    parts: Option<u32>,
+    /// Only rows in which this column is higher than in the last run of the schedule
+    #[arg(long, value_name = "COLUMN", requires = "export")]
+    since_column: Option<String>,
+    /// The value of that column after which the first run begins
+    #[arg(long, value_name = "VALUE", requires = "since_column")]
+    after: Option<String>,
+    /// Put the rows that can't be copied into this folder, in the store of the files
+    #[arg(long, value_name = "PATH")]
+    bad_rows: Option<String>,
+    /// Fail if there are more bad rows than this
+    #[arg(long, value_name = "NUMBER", requires = "bad_rows")]
+    max_bad_rows: Option<u32>,
+    /// Write the types that Parquet lacks as text, and let a table round values
+    #[arg(long)]
+    allow_inexact: bool,
+}
+
+impl TableOptions {
+    /// Adds the options that were given to the payload of a copy.
+    pub(super) fn add_to(&self, payload: &mut Value) {
+        let files = if self.into.is_some() { "from" } else { "to" };
+        let bad_rows = self.bad_rows.as_ref().map(|path| match std::path::absolute(path) {
+            Ok(absolute) if payload[files]["connection"].is_null() => absolute.to_string_lossy().into_owned(),
+            _ => path.clone(),
+        });
+        let fields = [
+            ("from.table", json!(self.table)),
+            ("from.query", json!(self.query)),
+            ("from.split.column", json!(self.split)),
+            ("from.split.parts", json!(self.parts)),
+            ("from.since.column", json!(self.since_column)),
+            ("from.since.after", json!(self.after)),
+            ("to.table", json!(self.into)),
+            ("to.replace", json!(self.replace)),
+            ("to.bad_rows", json!(bad_rows)),
+            ("to.max_bad_rows", json!(self.max_bad_rows)),
+            ("to.allow_inexact", json!(self.allow_inexact)),
+        ];
+        for (path, value) in fields.into_iter().filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)))
+        {
+            *path.split('.').fold(&mut *payload, |object, name| &mut object[name]) = value;
+        }
+        for setting in &self.format {
+            let (field, value) = setting.split_once('=').unwrap_or(("type", setting));
+            payload[files]["format"][field] = value.parse().map_or_else(|_| value.into(), Value::Bool);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Args, Command, FromArgMatches};
+
+    fn payload(line: &str) -> Value {
+        let matches = TableOptions::augment_args(Command::new("copy")).try_get_matches_from(line.split(' ')).unwrap();
+        let mut payload = json!({"from": {}, "to": {}});
+        TableOptions::from_arg_matches(&matches).unwrap().add_to(&mut payload);
+        payload
+    }
+
+    #[test]
+    fn the_format_goes_to_the_end_with_the_files() {
+        assert_eq!(payload("copy"), json!({"from": {}, "to": {}}));
+        assert_eq!(
+            payload("copy --table t --split id --format parquet"),
+            json!({"from": {"table": "t", "split": {"column": "id"}}, "to": {"format": {"type": "parquet"}}})
+        );
+        assert_eq!(
+            payload("copy --into t --replace --format header=false"),
+            json!({"from": {"format": {"header": false}}, "to": {"table": "t", "replace": true}})
+        );
+    }
+}
