@@ -51,7 +51,7 @@ pub(crate) fn task_in(payload: &str) -> Option<Task> {
 fn far_end(ledger: &Ledger, payload: &Payload, node: NodeId) -> Option<FarEnd> {
     let (Payload::Copy(copy), Some(row)) = (payload, ledger.node(node)) else { return None };
     let unseen = |end: &End| {
-        let connection = end.connection()?.to_owned();
+        let connection = end.connection().filter(|_| copy.may_be_far(end))?.to_owned();
         let nodes = labels_for(ledger, &connection);
         (!row.has_labels(&nodes)).then_some(FarEnd { connection, nodes })
     };

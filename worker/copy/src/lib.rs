@@ -16,6 +16,7 @@ mod plan;
 mod report;
 mod store;
 mod survey;
+mod tables;
 mod throttle;
 mod transfer;
 
