@@ -1,9 +1,10 @@
 //! The executor of kind `copy`: runs the engine like an `exec` job, and tells it how many copies share its connections.
 
-use crate::copy_tasks;
+use crate::client::DispatcherClient;
 use crate::copy_tunnels::{CopyTunnels, EngineSocket, Failure};
 use crate::job_inputs::JobInputs;
 use crate::node::Node;
+use crate::{copy_increments, copy_tasks};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_copy_spec::Task as EngineTask;
@@ -31,6 +32,8 @@ pub(crate) struct CopyExecutor {
     pub exec: Arc<Exec>,
     /// Asks the dispatcher.
     pub inputs: Arc<JobInputs>,
+    /// Stores records.
+    pub client: Arc<DispatcherClient>,
     /// Reaches the far end.
     pub tunnels: Arc<CopyTunnels>,
 }
@@ -39,10 +42,11 @@ impl CopyExecutor {
     async fn attempt(&self, mut task: Task, stop: StopSignal) -> AttemptResult {
         task.extra_env.extend(copy_tasks::inherited_env());
         let shares = self.write_shares(shares_file(&mut task));
-        let far = match copy_tasks::task_in(&task.payload) {
-            Some(EngineTask::Copy(copy)) => copy.far,
+        let copy = match copy_tasks::task_in(&task.payload) {
+            Some(EngineTask::Copy(copy)) => Some(copy),
             _ => None,
         };
+        let far = copy.as_ref().and_then(|copy| copy.far.clone());
         let far = far.map(|far| (far, EngineSocket::new().inspect(|socket| task.extra_env.push(socket.variable()))));
         let (attempt, progress, mut failure) = ((task.job, task.fence), task.progress.clone(), None);
         let tunnel = async {
@@ -63,7 +67,14 @@ impl CopyExecutor {
         };
         ended.error = engine_error(&ended).or(ended.error);
         match (ended.outcome, failure) {
-            (Outcome::Succeeded, _) => ended.result.iter().for_each(|result| self.count(result)),
+            (Outcome::Succeeded, _) => {
+                ended.result.iter().for_each(|result| self.count(result));
+                if let Some(record) = copy.and_then(|copy| copy_increments::remember(&copy, ended.result.as_deref()))
+                    && self.client.clone().propose(vec![record]).await.is_err()
+                {
+                    tracing::warn!(job = %attempt.0, "only this job tells its schedule how far the copy has come");
+                }
+            }
             (Outcome::Cancelled, _) if *stop.borrow() == Some(StopReason::Shutdown) => {
                 ended.stopped = Some(StopReason::Shutdown);
                 ended.error = Some((ErrorType::Cancelled, "stopped because its node was shutting down".to_owned()));

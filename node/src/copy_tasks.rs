@@ -1,5 +1,6 @@
 //! Prepares the attempts of copy jobs on the dispatcher, which knows their connections, secrets and earlier runs.
 
+use crate::copy_increments;
 use crate::node::Node;
 use crate::secrets::Access;
 use relais_api::labels_for;
@@ -8,13 +9,10 @@ use relais_core::ledger::Ledger;
 use relais_protocol::definition::DefinitionKind;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
-use relais_protocol::job::Job;
 use relais_protocol::limits::Limits;
 use relais_protocol::message::AttemptInput;
-use relais_protocol::schedule::{Firing, FiringOutcome};
 use relais_protocol::secret::Plaintext;
 use relais_protocol::spec::{COPY, Origin};
-use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_worker::executor::InputError;
 use serde_json::{Value, json};
@@ -108,7 +106,8 @@ pub(crate) async fn input(
                 }
                 _ => (0, job.created_at),
             };
-            let copy = CopyTask {
+            let is_incremental = copy.is_incremental();
+            let mut copy = CopyTask {
                 payload: serde_json::from_str(&job.spec.payload).map_err(refused)?,
                 connections,
                 secrets,
@@ -118,29 +117,19 @@ pub(crate) async fn input(
                 shard_index,
                 shard_count: copy.shards(),
                 submitted_at,
-                last_success: copy.is_incremental().then(|| last_success(&node.ledger.read(), job)).flatten(),
+                last_success: None,
+                last_result: None,
+                success_key: None,
             };
+            if is_incremental {
+                copy_increments::recall(&node.ledger.read(), job, &mut copy);
+            }
             if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
         }
     };
     let exec =
         json!({"command": ["/proc/self/exe", ENGINE_COMMAND], "stdin": serde_json::to_string(&task).map_err(refused)?});
     Ok(AttemptInput { payload: Some(Plaintext(limits.add_to_payload(&exec.to_string()))), ..input })
-}
-
-/// Returns when the schedule of this job last submitted the same copy with success. If that job is not kept any more, the
-/// copy looks at all files.
-fn last_success(ledger: &Ledger, job: &Job) -> Option<UnixMs> {
-    let job_of = |firing: &Firing| if let FiringOutcome::Job(id) = firing.outcome { Some(id) } else { None };
-    let mut logs = ledger.schedules().filter(|(row, _)| row.schedule.job.kind == COPY).map(|(_, log)| &log.firings);
-    let firings = logs.find(|firings| firings.iter().filter_map(job_of).any(|id| id == job.id))?;
-    let same = firings
-        .iter()
-        .filter_map(|firing| ledger.job(job_of(firing)?))
-        .filter(|run| run.spec.payload == job.spec.payload);
-    same.filter(|run| run.state == JobState::Succeeded && run.created_at < job.created_at)
-        .map(|run| run.created_at)
-        .max()
 }
 
 /// Returns how many running jobs use each connection.

@@ -13,6 +13,7 @@ mod client;
 mod clocks;
 mod copy_executor;
 mod copy_guard;
+mod copy_increments;
 mod copy_tasks;
 mod copy_tunnels;
 mod departure;

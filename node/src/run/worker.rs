@@ -59,6 +59,7 @@ pub(super) fn start_worker(
                 node: node.clone(),
                 exec: exec.clone(),
                 inputs: services.inputs.clone(),
+                client: services.client.clone(),
                 tunnels: services.tunnels.clone(),
             });
             let _ = services.tunnels.exec.set((exec.clone(), work_dir.clone()));

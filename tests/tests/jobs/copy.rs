@@ -204,3 +204,32 @@ fn copies_spare_the_voter_unless_it_must_relay() {
     });
     assert_equal(&cluster.folder().join("from"), &cluster.folder().join("to/b"));
 }
+
+#[test]
+fn a_schedule_exports_new_rows_to_a_far_folder_and_outlives_its_jobs() {
+    let cluster = with_files(2, &[], "");
+    let database = cluster.folder().join("from/db");
+    let sql = |statement| Command::new("sqlite3").arg(&database).arg(statement).output().map(|output| output.stdout);
+    let created = sql("CREATE TABLE t (id integer); CREATE TABLE u (id integer); INSERT INTO t VALUES (1), (2)");
+    expect(&cluster, &format!("connections set db sqlite path={} --node node=n1", database.display()), true, "");
+    if created.is_err() || run(&cluster, "connections test db -o json").1.contains("--features") {
+        return println!(
+            "SKIPPED: this needs the program sqlite3, and `cargo test --workspace` for the feature sqlite"
+        );
+    }
+    show_to(&cluster, "to", "n2");
+    expect(&cluster, "copy db: to:t/ --table t --format csv --since-column id --schedule @yearly --name t", true, "");
+    for rows in [2, 1, 1] {
+        let job = cluster.retry_until_accepted("POST", "/v1/schedules/t:trigger", &json!({}));
+        let id = job["id"].as_str().expect("an id");
+        assert_eq!(cluster.await_state(id, "succeeded")["result"]["rows"], rows);
+        assert!(
+            cluster.nodes[0].ask("DELETE", &format!("/v1/jobs/{id}"), "").is_some_and(|answer| answer.status < 300)
+        );
+        sql("INSERT INTO t SELECT max(id) + 1 FROM t").expect("sqlite3 runs");
+    }
+    fs::write(cluster.folder().join("to/t/more.csv"), "id\nfive\n").expect("a file");
+    expect(&cluster, "copy to:t/ db: --into u --format csv --bad-rows rejected/", true, "4 rows");
+    assert_eq!(sql("SELECT id FROM u ORDER BY id").expect("sqlite3 runs"), b"1\n2\n3\n4\n");
+    assert_eq!(fs::read_dir(cluster.folder().join("to/rejected")).expect("a folder").count(), 1);
+}

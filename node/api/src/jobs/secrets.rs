@@ -83,7 +83,9 @@ impl<'a> Names<'a> {
             return None;
         }
         let choices = [(&copy.to, &copy.from), (&copy.from, &copy.to)].into_iter();
-        let mut names = choices.filter(|(near, far)| copy.may_be_far(far) && is_seen_by_one(&[near])).filter_map(|(_, far)| far.connection());
+        let mut names = choices
+            .filter(|(near, far)| copy.may_be_far(far) && is_seen_by_one(&[near]))
+            .filter_map(|(_, far)| far.connection());
         names.find(|name| ledger.nodes().any(|row| row.has_labels(&labels_for(&ledger, name))))
     }
 

@@ -128,7 +128,8 @@ impl Connection {
         let types: [(&str, fn(&Field) -> Parsed<Service>); 9] = [
             ("file", file),
             ("s3", s3),
-            ("azure", azure), ("gcs", gcs),
+            ("azure", azure),
+            ("gcs", gcs),
             ("http", http),
             ("sftp", sftp),
             ("postgres", database::postgres),

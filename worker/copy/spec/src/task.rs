@@ -63,6 +63,8 @@ pub struct CopyTask {
     pub last_success: Option<UnixMs>,
     /// The result of that run. An incremental export of a table continues from it.
     pub last_result: Option<Value>,
+    /// The key under which the node stores the success of this run for the next one.
+    pub success_key: Option<String>,
 }
 
 /// The test of a connection.

@@ -41,10 +41,19 @@ impl Grant {
         let is_near = |name: &str| is_below(name, split(&self.path).0);
         let is_probe = |name: &str| is_near(name) && split(name).1.starts_with(".relais-");
         let has_bad_rows = |name: &str| {
-            self.bad_rows.as_ref().is_some_and(|folder| is_below(name, folder)) && split(name).1.starts_with("_bad-rows-")
+            self.bad_rows.as_ref().is_some_and(|folder| is_below(name, folder))
+                && split(name).1.starts_with("_bad-rows-")
         };
         match call {
-            Call::Stat(name) | Call::Read(Entry { name, .. }, _) | Call::Put(name, _) | Call::Begin(name, _) | Call::Delete(name) if has_bad_rows(name) => true,
+            Call::Stat(name)
+            | Call::Read(Entry { name, .. }, _)
+            | Call::Put(name, _)
+            | Call::Begin(name, _)
+            | Call::Delete(name)
+                if has_bad_rows(name) =>
+            {
+                true
+            }
             Call::Check(name) | Call::Stat(name) | Call::IsCopy(Entry { name, .. }, _) => is_near(name),
             Call::List(name) | Call::Read(Entry { name, .. }, _) => self.covers(name),
             Call::Put(name, _) | Call::Begin(name, _) => self.may_write && (self.covers(name) || is_probe(name)),
@@ -224,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_source_can_only_be_read_and_only_below_the_path_of_the_job() {
-        let grant = Grant { path: "export/day".to_owned(), bad_rows: None, may_write: false, may_delete: false, filter: None };
+        let grant =
+            Grant { path: "export/day".to_owned(), bad_rows: None, may_write: false, may_delete: false, filter: None };
         let reads = |name: &str| grant.allows(&Call::Read(Entry { name: name.to_owned(), ..Entry::default() }, 0..1));
         assert!(reads("export/day") && reads("export/day/a/b"));
         assert!(!["export/days", "export/day/../b", "export/day//b", "/export/day/a", "other"].into_iter().any(reads));

@@ -172,6 +172,7 @@ impl Copy {
         let files = Folder::new();
         let task = CopyTask {
             far: None,
+            success_key: None,
             payload: json!({"from": {"connection": "from", "path": from.path}, "to": {"connection": "to", "path": to.path}}),
             connections: BTreeMap::from([
                 ("from".into(), from.connection.clone()),

@@ -74,3 +74,13 @@ fn the_lines_of_ndjson_may_have_different_keys() {
     folder.write("a.ndjson", "{\"id\": 1}\n{\"other\": 1}", THEN);
     load().fails(2, "no column \"other\"");
 }
+
+#[test]
+fn another_parser_reads_exported_csv() {
+    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let texts = ["a,b", "say \"no\"", "two\nlines", " é ", ""];
+    database.sql(&format!("CREATE TABLE t (a text); INSERT INTO t VALUES ('{}')", texts.join("'), ('")));
+    crate::run::Copy::new(&database.end, &folder.end().at("t.csv")).set("from.table", "t").run().ok();
+    let rows = csv::Reader::from_path(folder.join("t.csv")).unwrap().into_records();
+    assert_eq!(rows.map(|row| row.unwrap()[0].to_owned()).collect::<Vec<_>>(), texts);
+}
