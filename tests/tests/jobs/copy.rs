@@ -229,7 +229,7 @@ fn a_schedule_exports_new_rows_to_a_far_folder_and_outlives_its_jobs() {
         sql("INSERT INTO t SELECT max(id) + 1 FROM t").expect("sqlite3 runs");
     }
     fs::write(cluster.folder().join("to/t/more.csv"), "id\nfive\n").expect("a file");
-    expect(&cluster, "copy to:t/ db: --into u --format csv --bad-rows rejected/", true, "4 rows");
+    expect(&cluster, "copy to:t/ db: --into u --format csv --bad-rows rejected/", true, "4 copied, 1 bad");
     assert_eq!(sql("SELECT id FROM u ORDER BY id").expect("sqlite3 runs"), b"1\n2\n3\n4\n");
     assert_eq!(fs::read_dir(cluster.folder().join("to/rejected")).expect("a folder").count(), 1);
 }
