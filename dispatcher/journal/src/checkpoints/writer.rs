@@ -1,7 +1,8 @@
 //! Writes the checkpoints. A single thread does this, one command after the other.
 //!
-//! A checkpoint goes to the database that is not the newest. It gets all changes since it was the newest itself, is
-//! synced, and becomes the newest again by one small write. A snapshot from a peer is written to a new database.
+//! A checkpoint goes to the database that is not the newest. That first gets the blocks of the last checkpoint, so both are
+//! equal key by key, and no row is packed twice. Then it gets the new changes, is synced, and becomes the newest again by
+//! one small write. A snapshot from a peer is written to a new database.
 
 use crate::checkpoints::blocks::WriteBatch;
 use crate::checkpoints::database::{Database, KEY_BYTES_MAX, NewestCheckpoint};
@@ -152,8 +153,8 @@ enum Spare {
     /// The newest database at the time when the node started. It is closed. The node works on a copy of it, and it must
     /// not be written to before that copy is synced.
     Origin(u64),
-    /// An open database that lacks the changes of the last checkpoint.
-    Outdated(Arc<Database>, CheckpointMeta, Arc<Changes>),
+    /// An open database that lacks the changes of the last checkpoint, with the batches that wrote them.
+    Outdated(Arc<Database>, Arc<Changes>, Vec<WriteBatch>),
 }
 
 /// Writes the checkpoints.
@@ -249,17 +250,20 @@ impl CheckpointWriter {
         Ok(())
     }
 
-    /// Returns the database for the next checkpoint, its description, and the changes that it lacks.
-    fn take_spare(&mut self) -> Result<(Arc<Database>, CheckpointMeta, Arc<Changes>), StoreError> {
+    /// Returns the database for the next checkpoint, equal to the newest one, and its description.
+    fn take_spare(&mut self) -> Result<(Arc<Database>, CheckpointMeta), StoreError> {
         let (present, meta) = {
             let state = self.checkpoints.lock();
             (state.database.clone(), state.meta.clone())
         };
         let database = match std::mem::replace(&mut self.spare, Spare::Missing) {
             Spare::Outdated(..) if self.syncer().has_planted(PlantedBug::CheckpointInPlace) => {
-                return Ok((present, meta, Arc::default()));
+                return Ok((present, meta));
             }
-            Spare::Outdated(database, meta, changes) => return Ok((database, meta, changes)),
+            Spare::Outdated(database, changes, batches) => {
+                apply_batches(&database, &meta, &changes, &batches)?;
+                return Ok((database, meta));
+            }
             Spare::Origin(number) => {
                 present.sync_new(self.syncer())?;
                 self.set_newest(present.number, &meta)?;
@@ -274,35 +278,31 @@ impl CheckpointWriter {
                 copy
             }
         };
-        Ok((Arc::new(database), meta, Arc::default()))
+        Ok((Arc::new(database), meta))
     }
 
     fn checkpoint(&mut self, draft: CheckpointDraft) -> Result<CheckpointMeta, StoreError> {
         if let Some(key) = draft.changes.keys().find(|key| key.len() > KEY_BYTES_MAX) {
             return Err(StoreError::Damaged(format!("a key of {} bytes is too long", key.len())));
         }
-        let (database, mut meta, missing) = self.take_spare()?;
+        let (database, mut meta) = self.take_spare()?;
         meta.applied = draft.applied;
         meta.membership = draft.membership;
-        let rows = merge_changes(&missing, &draft.changes);
-        let write_batches = meta.space().write_batches(&database.kv, rows.iter().copied(), &mut meta)?;
-        let mut rows = rows.iter();
-        for batch in write_batches {
-            let keys: Vec<&[u8]> = rows.by_ref().take(batch.rows).map(|(key, _)| *key).collect();
-            apply_batch(&database, &meta, &keys, &batch)?;
-        }
+        let rows = draft.changes.iter().map(|(key, row)| (key.as_slice(), row.as_deref()));
+        let batches = meta.space().write_batches(&database.kv, rows, &mut meta)?;
+        apply_batches(&database, &meta, &draft.changes, &batches)?;
         database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
         database.sync(self.syncer())?;
         self.set_newest(database.number, &meta)?;
-        let (database, before) = {
+        let database = {
             let mut state = self.checkpoints.lock();
             state.overlays.retain(|overlay| !Arc::ptr_eq(overlay, &draft.changes));
             state.block_cache.clear();
             state.before_next = state.meta.next_index();
-            let before = std::mem::replace(&mut state.meta, meta.clone());
-            (std::mem::replace(&mut state.database, database), before)
+            state.meta = meta.clone();
+            std::mem::replace(&mut state.database, database)
         };
-        self.spare = Spare::Outdated(database, before, draft.changes);
+        self.spare = Spare::Outdated(database, draft.changes, batches);
         self.syncer().counters.checkpoints.fetch_add(1, Ordering::Relaxed);
         self.checkpoints.publish(&meta, draft.is_audit);
         Ok(meta)
@@ -368,20 +368,17 @@ impl Drop for CheckpointWriter {
     }
 }
 
-/// Merges two sets of changes, sorted by key. `later` takes precedence.
-fn merge_changes<'c>(earlier: &'c Changes, later: &'c Changes) -> Vec<(&'c [u8], Option<&'c [u8]>)> {
-    let mut rows = Vec::with_capacity(earlier.len() + later.len());
-    let mut earlier = earlier.iter().peekable();
-    let row = |(key, row): (&'c Vec<u8>, &'c Option<Vec<u8>>)| (key.as_slice(), row.as_deref());
-    for change in later {
-        while let Some(before) = earlier.next_if(|(key, _)| *key < change.0) {
-            rows.push(row(before));
-        }
-        earlier.next_if(|(key, _)| *key == change.0);
-        rows.push(row(change));
-    }
-    rows.extend(earlier.map(row));
-    rows
+/// Writes the batches that were made for `changes`.
+fn apply_batches(
+    database: &Database,
+    meta: &CheckpointMeta,
+    changes: &Changes,
+    batches: &[WriteBatch],
+) -> Result<(), StoreError> {
+    let mut keys = changes.keys().map(Vec::as_slice);
+    batches
+        .iter()
+        .try_for_each(|batch| apply_batch(database, meta, &keys.by_ref().take(batch.rows).collect::<Vec<_>>(), batch))
 }
 
 /// Waits while a backup keeps too many old rows in memory. It passes them at the speed of a local disk.
