@@ -59,7 +59,13 @@ pub(super) fn run(run: &mut Run) -> Result<(), Failed> {
 /// Leases some jobs and sends their heartbeats until the row ends.
 fn work(node: &Node, jobs: usize, saves: &AtomicBool, ended: &AtomicBool) -> Result<(), Failed> {
     let mut connection = node.connect()?;
-    let leases = workloads::call(&mut connection, "POST", "/v1/leases", &json!({"max": jobs, "lease": "1h"}))?.json();
+    let mut leases = Vec::new();
+    while leases.len() < jobs {
+        let request = json!({"max": jobs - leases.len(), "lease": "1h", "wait": "20s"});
+        let answer = workloads::call(&mut connection, "POST", "/v1/leases", &request)?;
+        let more = answer.json().as_array().filter(|more| !more.is_empty()).cloned();
+        leases.extend(more.ok_or_else(|| workloads::unexpected(&answer, "a request for leases"))?);
+    }
     let start = Instant::now();
     for beat in (0..).take_while(|_| !ended.load(Relaxed)) {
         wait_until(start + HEARTBEAT_INTERVAL * beat as u32 / jobs as u32);

@@ -17,7 +17,8 @@ impl Table {
     pub(crate) fn new(printer: Printer, columns: &[&str]) -> Self {
         let mut inner = comfy_table::Table::new();
         inner.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-        let width = if printer.terminal { inner.width() } else { None };
+        // A serial console, or the terminal of a new container, reports a width of 0.
+        let width = inner.width().filter(|width| printer.terminal && *width > 0);
         if !printer.colour {
             inner.force_no_tty();
         }
@@ -61,7 +62,7 @@ impl Table {
 
     /// Returns true if the terminal has at least this many columns, or if there is no terminal.
     pub(crate) fn terminal_fits(printer: Printer, characters: u16) -> bool {
-        !printer.terminal || comfy_table::Table::new().width().is_none_or(|width| width >= characters)
+        !printer.terminal || comfy_table::Table::new().width().is_none_or(|width| width == 0 || width >= characters)
     }
 
     /// Adds a name and a value, unless the value is empty.
