@@ -36,6 +36,7 @@ pages! {
     configuration: "docs/configuration.md",
     contributing: "docs/contributing.md",
     copy: "docs/copy.md",
+    tables: "docs/tables.md",
     deployment: "docs/deployment.md",
     guarantees: "docs/guarantees.md",
     handlers: "docs/handlers.md",

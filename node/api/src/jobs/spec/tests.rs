@@ -252,8 +252,8 @@ fn likely_mistakes_are_warned_about() {
         warnings(r#""requires":{"memory":"2048"}"#),
         ["/requires/memory: means 2048 bytes; did you mean 2048MiB?"]
     );
-    for memory in ["512", r#""4""#] {
-        assert!(warnings(&format!(r#""requires":{{"memory":{memory}}}"#))[0].contains("bytes; did you mean"));
+    for memory in [512, 4] {
+        assert!(warnings(&format!(r#""requires":{{"memory":"{memory}"}}"#))[0].contains("bytes; did you mean"));
     }
     let never = "/retry/max_attempts: is missing, so the job is never retried after a failure; set it to 2 or more";
     assert_eq!(warnings(r#""retry":{"initial_interval":"5s"}"#), [never]);
