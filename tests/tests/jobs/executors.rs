@@ -207,7 +207,8 @@ fn a_command_that_cannot_run_says_why() {
 fn processes_left_running_are_named_or_kept() {
     let shared = shared();
     let pid_file = shared.folder.path().join("pid");
-    let script = format!("nohup sleep 1004 > /dev/null 2>&1 & echo $! > {}", pid_file.display());
+    let started = "until head -c 5 /proc/$!/cmdline | grep -q sleep; do sleep 0.01; done";
+    let script = format!("nohup sleep 1004 > /dev/null 2>&1 & {started}; echo $! > {}", pid_file.display());
     let run = |background: &str| {
         let job = shared.run("exec", json!({"command": ["sh", "-c", script], "background": background}));
         assert_eq!(job["state"], "succeeded", "{job}");
