@@ -39,6 +39,8 @@ use tokio::sync::oneshot;
 
 /// The default for [`StoreOptions::kept_entries`].
 const KEPT_ENTRIES: u64 = 5_000;
+/// The default for [`StoreOptions::compact_from_bytes`].
+const COMPACT_FROM_BYTES: u64 = 2 << 20;
 /// How often to try again, every 50 ms, to open a store that is still locked.
 const LOCK_TRIES: u32 = 100;
 
@@ -57,6 +59,8 @@ pub struct StoreOptions {
     pub on_fatal: OnFatal,
     /// The number of log entries to keep although a checkpoint includes them, for followers that are behind.
     pub kept_entries: u64,
+    /// A database that has never held this many bytes keeps its free space.
+    pub compact_from_bytes: u64,
     /// A simulated disk. The writers are then tasks of the runtime instead of threads, because a simulated clock does
     /// not wait for threads.
     pub disk: Option<Arc<dyn Disk>>,
@@ -68,8 +72,8 @@ impl StoreOptions {
     /// Options with normal syncs and two minutes to open.
     pub fn new(dir: impl Into<PathBuf>, id: RaftId, on_fatal: OnFatal) -> Self {
         let (sync, open_limit) = (SyncMode::default(), Duration::from_secs(120));
-        let (kept_entries, disk, status) = (KEPT_ENTRIES, None, Arc::default());
-        Self { dir: dir.into(), id, sync, open_limit, on_fatal, kept_entries, disk, status }
+        let (kept_entries, compact_from_bytes, disk, status) = (KEPT_ENTRIES, COMPACT_FROM_BYTES, None, Arc::default());
+        Self { dir: dir.into(), id, sync, open_limit, on_fatal, kept_entries, compact_from_bytes, disk, status }
     }
 }
 
@@ -315,7 +319,13 @@ fn open_once(options: &StoreOptions) -> Result<Store, OpenOnceError> {
         is_mark_unsynced: false,
     };
     finish_fork(&mut log_writer, &mut memory)?;
-    let checkpoint_writer = CheckpointWriter::new(checkpoints.clone(), dir.join(database::FOLDER), newest, origin);
+    let checkpoint_writer = CheckpointWriter::new(
+        checkpoints.clone(),
+        dir.join(database::FOLDER),
+        newest,
+        origin,
+        options.compact_from_bytes,
+    );
     let (log_handle, checkpoint_writer, writers) =
         Writers::start(log_writer, checkpoint_writer, options.disk.is_some())?;
     let last = memory.last().map(|last| last.index);

@@ -112,18 +112,26 @@ fn each_row(stored: &[u8], mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> Resul
     Ok(())
 }
 
-/// Finds the row of `key` in an uncompressed block. Also returns the last key of the block.
-fn find_row(stored: &[u8], key: &[u8]) -> Result<(Option<Vec<u8>>, Vec<u8>), StoreError> {
-    let (mut found, mut last) = (None, Vec::new());
+/// Finds the row of `key` in an uncompressed block.
+fn find_row(stored: &[u8], key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    let mut found = None;
     each_row(stored, |other, row| {
         if other == key {
             found = Some(row.to_vec());
         }
-        last.clear();
-        last.extend_from_slice(other);
+        other < key
+    })?;
+    Ok(found)
+}
+
+/// Returns the last key of an uncompressed block.
+fn last_key(stored: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let mut last = Vec::new();
+    each_row(stored, |key, _| {
+        key.clone_into(&mut last);
         true
     })?;
-    Ok((found, last))
+    Ok(last)
 }
 
 /// An uncompressed block.
@@ -195,14 +203,14 @@ impl KeySpace {
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, StoreError> {
         if let Some(block) = block_cache.find(key) {
-            return Ok(find_row(block, key)?.0);
+            return find_row(block, key);
         }
         let Some((kv_key, stored)) = self.find_block(kv, key)? else { return Ok(None) };
         if !is_block(&stored) {
             return if kv_key[1..] == *key { self.assemble(kv, key, &stored).map(Some) } else { Ok(None) };
         }
         let stored = decompress(stored)?;
-        let (found, last) = find_row(&stored, key)?;
+        let (found, last) = (find_row(&stored, key)?, last_key(&stored)?);
         if key <= last.as_slice() {
             block_cache.put(CachedBlock { first: kv_key[1..].to_vec(), last, stored });
         }

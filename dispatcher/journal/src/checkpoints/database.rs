@@ -89,6 +89,14 @@ impl Database {
         Self::open(folder, number)
     }
 
+    /// Writes all values to a new database, whose file is only as large as they need. Does not sync.
+    pub(crate) fn compact_copy(&self, folder: &Path, number: u64) -> Result<Self, StoreError> {
+        remove(folder, number)?;
+        let copy = Self::open(folder, number)?;
+        self.kv.scan(&[], &[], false, &mut |key, value| copy.kv.write(key, Some(value)).map(|()| true))?;
+        Ok(copy)
+    }
+
     /// Writes the next encoded rows of a snapshot, and adds them to `meta`. Returns `false` if they are malformed.
     pub(crate) fn add_snapshot_rows(&self, packed: &[u8], meta: &mut CheckpointMeta) -> Result<bool, StoreError> {
         let Ok(rows) = row_codec::unpack(packed) else { return Ok(false) };
@@ -291,7 +299,7 @@ fn numbers(folder: &Path) -> Result<Vec<u64>, StoreError> {
     Ok(names.filter_map(io::Result::transpose).collect::<io::Result<_>>()?)
 }
 
-/// Reads all rows and checks them against the count and the hash in the meta.
+/// Reads all rows and checks them against the count and the hash in the meta. Also measures their stored size.
 pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
     let meta: CheckpointMeta = disk::decode("the checkpoint's meta", kv.read(META_KEY)?.as_deref())?;
     if meta.space_id > 1 {
@@ -299,13 +307,15 @@ pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
     }
     let mut found = CheckpointMeta::default();
     let rows = meta.space();
-    let mut last: Option<Vec<u8>> = None;
+    let (mut last, mut bytes): (Option<Vec<u8>>, usize) = (None, 0);
     kv.scan(&rows.key(&[]), &rows.end(), false, &mut |key, stored| {
         let block = rows.decode_block(kv, key, stored)?;
         if last.as_ref().is_some_and(|last| block.first().is_some_and(|(first, _)| first <= last)) {
             return Err(StoreError::damaged("two blocks of the checkpoint overlap"));
         }
         block.iter().for_each(|(key, row)| found.add(key, row));
+        // Only a single row has further chunks.
+        bytes += if let [(_, row)] = block.as_slice() { row.len().max(stored.len()) } else { stored.len() };
         last = block.into_iter().next_back().map(|(key, _)| key);
         Ok(true)
     })?;
@@ -315,5 +325,6 @@ pub(crate) fn verify_rows(kv: &KvStore) -> Result<CheckpointMeta, StoreError> {
             found.rows, meta.rows
         )));
     }
+    kv.set_bytes(bytes as u64)?;
     Ok(meta)
 }

@@ -13,6 +13,7 @@ use parking_lot::RwLock;
 use std::fs::{File, OpenOptions};
 use std::ops::Bound;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The size of sled's page cache.
 const CACHE_BYTES: u64 = 8 << 20;
@@ -23,6 +24,8 @@ const CACHE_BYTES: u64 = 8 << 20;
 const TOUCHES: usize = 3;
 /// The size from which on a value counts as large.
 const LARGE: usize = 1_000;
+/// Sled's file is up to about this many times as large as its values.
+const FILE_FACTOR: u64 = 4;
 
 impl From<sled::Error> for StoreError {
     fn from(error: sled::Error) -> Self {
@@ -51,6 +54,9 @@ pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, Stor
 pub(crate) struct KvStore {
     db: RwLock<Option<sled::Db>>,
     file: File,
+    /// The size of all values, and the largest such size that the file has held.
+    bytes: AtomicU64,
+    peak_bytes: AtomicU64,
 }
 
 impl KvStore {
@@ -63,7 +69,19 @@ impl KvStore {
             .mode(sled::Mode::HighThroughput)
             .open()?;
         let file = OpenOptions::new().read(true).write(true).open(dir.join("db"))?;
-        Ok(Self { db: RwLock::new(Some(db)), file })
+        Ok(Self { db: RwLock::new(Some(db)), file, bytes: AtomicU64::new(0), peak_bytes: AtomicU64::new(0) })
+    }
+
+    /// Returns the size of all values, and the largest such size that the file has held. The file never shrinks.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        (self.bytes.load(Ordering::Relaxed), self.peak_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Sets the size of the values of a store that was not empty when it was opened. Estimates the peak.
+    pub(crate) fn set_bytes(&self, bytes: u64) -> Result<(), StoreError> {
+        self.bytes.store(bytes, Ordering::Relaxed);
+        self.peak_bytes.store(bytes.max(self.file.metadata()?.len() / FILE_FACTOR), Ordering::Relaxed);
+        Ok(())
     }
 
     fn db(&self) -> Result<sled::Db, StoreError> {
@@ -90,14 +108,17 @@ impl KvStore {
     /// Writes or deletes a value. Does not sync.
     pub(crate) fn write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
         let db = self.db()?;
-        match value {
-            Some(value) => {
-                db.insert(key, value)?;
-                if value.len() >= LARGE {
-                    touch(&db, key)?;
-                }
-            }
-            None => drop(db.remove(key)?),
+        let old = match value {
+            Some(value) => db.insert(key, value)?,
+            None => db.remove(key)?,
+        };
+        let (old_length, length) = (old.map_or(0, |old| old.len()), value.map_or(0, <[u8]>::len));
+        // Only one thread writes.
+        let bytes = (self.bytes.load(Ordering::Relaxed) + length as u64).saturating_sub(old_length as u64);
+        self.bytes.store(bytes, Ordering::Relaxed);
+        self.peak_bytes.fetch_max(bytes, Ordering::Relaxed);
+        if length >= LARGE {
+            touch(&db, key)?;
         }
         Ok(())
     }

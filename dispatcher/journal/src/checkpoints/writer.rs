@@ -2,7 +2,8 @@
 //!
 //! A checkpoint goes to the database that is not the newest. That first gets the blocks of the last checkpoint, so both are
 //! equal key by key, and no row is packed twice. Then it gets the new changes, is synced, and becomes the newest again by
-//! one small write. A snapshot from a peer is written to a new database.
+//! one small write. A snapshot from a peer is written to a new database. So is a ledger that has become small: sled never
+//! returns disk space.
 
 use crate::checkpoints::blocks::WriteBatch;
 use crate::checkpoints::database::{Database, KEY_BYTES_MAX, NewestCheckpoint};
@@ -26,6 +27,10 @@ use tokio::sync::{mpsc, oneshot};
 const QUEUED_COMMANDS: usize = 1;
 /// The interval at which a checkpoint that waits for a backup checks again.
 const BACKUP_PAUSE: Duration = Duration::from_millis(1);
+/// A database is replaced by a compact copy once its values have shrunk by this factor.
+const SHRINK_FACTOR: u64 = 4;
+/// The most bytes of such a copy. The next checkpoint waits for it, and the ledger waits for that one.
+const COMPACT_BYTES_MAX: u64 = 32 << 20;
 
 /// The content of a new checkpoint.
 pub(crate) struct CheckpointDraft {
@@ -166,6 +171,8 @@ pub(crate) struct CheckpointWriter {
     next_number: u64,
     spare: Spare,
     incoming: IncomingSnapshot,
+    /// See [`StoreOptions::compact_from_bytes`](crate::StoreOptions::compact_from_bytes).
+    compact_from_bytes: u64,
 }
 
 impl CheckpointWriter {
@@ -176,6 +183,7 @@ impl CheckpointWriter {
         folder: PathBuf,
         newest: DoubleBufferedFile,
         origin: u64,
+        compact_from_bytes: u64,
     ) -> Self {
         let next_number = checkpoints.lock().database.number + 1;
         Self {
@@ -185,6 +193,7 @@ impl CheckpointWriter {
             next_number,
             spare: Spare::Origin(origin),
             incoming: IncomingSnapshot::default(),
+            compact_from_bytes,
         }
     }
 
@@ -260,6 +269,14 @@ impl CheckpointWriter {
             Spare::Outdated(..) if self.syncer().has_planted(PlantedBug::CheckpointInPlace) => {
                 return Ok((present, meta));
             }
+            Spare::Outdated(database, ..) if self.is_mostly_free(&database, &present) => {
+                database.discard(&self.folder)?;
+                let number = self.new_number();
+                let copy = present.compact_copy(&self.folder, number)?;
+                copy.sync_new(self.syncer())?;
+                self.syncer().counters.compactions.fetch_add(1, Ordering::Relaxed);
+                return Ok((Arc::new(copy), meta));
+            }
             Spare::Outdated(database, changes, batches) => {
                 apply_batches(&database, &meta, &changes, &batches)?;
                 return Ok((database, meta));
@@ -278,7 +295,15 @@ impl CheckpointWriter {
                 copy
             }
         };
+        database.kv.set_bytes(present.kv.bytes().0)?;
         Ok((Arc::new(database), meta))
+    }
+
+    /// Returns whether to replace `spare` by a compact copy of `present`. Snapshots and backups may still read it.
+    fn is_mostly_free(&self, spare: &Database, present: &Database) -> bool {
+        let ((bytes, _), (_, peak)) = (present.kv.bytes(), spare.kv.bytes());
+        let is_read = spare.lock_readers().iter().any(|reader| reader.strong_count() > 0);
+        peak >= self.compact_from_bytes && bytes <= (peak / SHRINK_FACTOR).min(COMPACT_BYTES_MAX) && !is_read
     }
 
     fn checkpoint(&mut self, draft: CheckpointDraft) -> Result<CheckpointMeta, StoreError> {

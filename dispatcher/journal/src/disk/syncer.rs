@@ -28,6 +28,8 @@ pub struct Counters {
     pub bytes_appended: AtomicU64,
     /// Checkpoints written.
     pub checkpoints: AtomicU64,
+    /// Databases that were replaced by a compact copy.
+    pub compactions: AtomicU64,
     /// Total time of all syncs of the log, in µs.
     pub log_sync_us: AtomicU64,
     /// Votes granted to other nodes.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 struct Fixture {
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
     store: Store,
     rng: Rng,
     index: u64,
@@ -24,7 +24,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let options = StoreOptions::new(dir.path().join("journal"), RaftId(1), Arc::new(|e| panic!("{e}")));
         let Opened::Clean(store) = open(options).await.unwrap() else { panic!("a new store is damaged") };
-        Self { _dir: dir, store, rng: Rng(seed), index: 0, model: Model::new() }
+        Self { dir, store, rng: Rng(seed), index: 0, model: Model::new() }
     }
 
     /// Changes some random rows in the model. Returns the draft of a checkpoint, which readers see at once.
@@ -188,4 +188,35 @@ async fn readers_see_complete_rows_during_a_checkpoint() {
     stop.store(true, std::sync::atomic::Ordering::Release);
     let reads: u64 = readers.into_iter().map(|reader| reader.join().expect("a reader that saw all whole")).sum();
     assert!(reads > 0);
+}
+
+#[tokio::test]
+async fn the_space_of_deleted_rows_is_returned_unless_a_snapshot_reads_them() {
+    let mut fixture = Fixture::new(4).await;
+    let folder = fixture.dir.path().join("journal/checkpoints");
+    let largest_file = || {
+        let files = std::fs::read_dir(&folder).unwrap().map(|database| database.unwrap().path().join("db"));
+        files.map(|file| file.metadata().unwrap().len()).max().unwrap()
+    };
+    let write = async |fixture: &mut Fixture, row: Option<Vec<u8>>| {
+        let draft = fixture.draft_of((0..200u8).map(|key| (vec![0, key], row.clone())).collect());
+        fixture.store.checkpoint_writer.call(|done| CheckpointCommand::Checkpoint(draft, done)).await.unwrap();
+    };
+    write(&mut fixture, Some(vec![7; 60_000])).await;
+    fixture.checkpoint(5).await;
+    let (full, expected) = (largest_file(), fixture.model.len());
+    let reader = fixture.store.checkpoints.snapshot_reader(None).unwrap();
+    write(&mut fixture, None).await;
+    for _ in 0..3 {
+        fixture.checkpoint(5).await;
+    }
+    let pages = std::iter::from_fn(|| reader.next_page().unwrap());
+    assert_eq!(pages.map(|page| row_codec::unpack(&page).unwrap().len()).sum::<usize>(), expected);
+    drop(reader);
+    for _ in 0..6 {
+        fixture.checkpoint(5).await;
+        fixture.check_reads();
+    }
+    assert!(largest_file() < full / 4, "{} of {full} bytes", largest_file());
+    assert_eq!(fixture.store.syncer.counters.compactions.load(std::sync::atomic::Ordering::Relaxed), 2);
 }

@@ -39,12 +39,15 @@ fn one_seed(seed: u64, planted: PlantedBug, counts: &OperationCounts) -> Result<
         let mut options = StoreOptions::new(home.path().join("journal"), RaftId(OWN), on_fatal);
         options.disk = Some(disk.clone());
         options.sync.planted = planted;
+        options.compact_from_bytes = 0;
+        let counters = options.status.counters.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let ran = runtime.block_on(model.run(&disk, options, &mut rng, counts));
         let was_over = disk.is_over();
         disk.end().unwrap();
         // This also drops everything that still uses the store.
         drop(runtime);
+        counts.compacted.fetch_add(counters.compactions.load(Ordering::Relaxed), Ordering::Relaxed);
         let wrong = match ran {
             Err(RunError::Lost(why)) => Some(why),
             _ if was_over => None,
@@ -107,10 +110,14 @@ fn acknowledged_data_survives_power_cuts() {
         lost.len(),
         lost[..lost.len().min(3)].join("\n")
     );
-    let OperationCounts { truncated, purged, installed, checkpoints, .. } = counts;
-    for (what, number) in
-        [("truncated", truncated), ("purged", purged), ("installed", installed), ("checkpoints", checkpoints)]
-    {
+    let OperationCounts { truncated, purged, installed, checkpoints, compacted, .. } = counts;
+    for (what, number) in [
+        ("truncated", truncated),
+        ("purged", purged),
+        ("installed", installed),
+        ("checkpoints", checkpoints),
+        ("compacted", compacted),
+    ] {
         assert!(all < 100 || number.into_inner() > 0, "{what}: never");
     }
 }

@@ -53,6 +53,7 @@ pub(super) struct OperationCounts {
     pub(super) truncated: AtomicU64,
     pub(super) purged: AtomicU64,
     pub(super) installed: AtomicU64,
+    pub(super) compacted: AtomicU64,
 }
 
 fn count(counter: &AtomicU64) {
