@@ -125,6 +125,12 @@ impl JobId {
         Self(time | 0x7 << 76 | rand_a | 0b10 << 62 | rand_b)
     }
 
+    /// Returns the lowest id with this timestamp, in milliseconds since 1970.
+    #[must_use]
+    pub fn first_at(unix_ms: u64) -> Self {
+        Self(u128::from(unix_ms.min(u64::MAX >> 16)) << 80)
+    }
+
     /// Returns the timestamp in a v7 id, in milliseconds since 1970.
     #[must_use]
     pub fn unix_ms(self) -> u64 {

@@ -6,6 +6,7 @@ use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::state::{JobState, StateName};
+use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate size of a row without its payload and attempts, in bytes.
@@ -21,6 +22,8 @@ pub(super) struct JobTable {
     changed_bytes: usize,
     /// The greatest stored id. Ids begin with a timestamp, so this usually avoids a disk read for new jobs.
     last_stored: Option<JobId>,
+    /// The most by which any job was created later than the timestamp of its id, in ms.
+    created_later_ms: u64,
 }
 
 impl JobTable {
@@ -39,8 +42,18 @@ impl JobTable {
     }
 
     /// Must be called for each stored job when the ledger is loaded.
-    pub(super) fn note_stored(&mut self, id: JobId) {
-        self.last_stored = self.last_stored.max(Some(id));
+    pub(super) fn note_stored(&mut self, job: &Job) {
+        self.last_stored = self.last_stored.max(Some(job.id));
+        self.note_creation(job);
+    }
+
+    fn note_creation(&mut self, job: &Job) {
+        self.created_later_ms = self.created_later_ms.max(job.created_at.since(UnixMs(job.id.unix_ms())));
+    }
+
+    /// Returns an id such that all jobs with a lower one were created before `time`.
+    pub(super) fn first_id_since(&self, time: UnixMs) -> JobId {
+        JobId::first_at(time.0.saturating_sub(self.created_later_ms))
     }
 
     /// Returns the job if it is in memory. Running jobs always are.
@@ -59,6 +72,7 @@ impl JobTable {
             let payload = job.spec.payload.len();
             self.changed_bytes += ROW_BYTES + payload + job.attempts.len() * ROW_BYTES;
         }
+        self.note_creation(&job);
         self.deleted.remove(&job.id);
         self.hot.insert(job.id, Box::new(job));
     }

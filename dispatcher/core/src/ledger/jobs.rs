@@ -261,7 +261,7 @@ impl Ledger {
 
     pub(super) fn load_jobs(&mut self, rows: &dyn Rows) -> Result<(), LoadError> {
         tables::each_row(rows, tables::JOB, |job: Job| {
-            self.jobs.note_stored(job.id);
+            self.jobs.note_stored(&job);
             self.ready_queues.count(&job.spec.queue, None, Some(job.state.name()));
             self.groups.add_member(job.id, job.state.name());
             self.index(&job);

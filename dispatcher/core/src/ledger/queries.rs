@@ -100,6 +100,10 @@ impl Ledger {
             None => (JobId(0), JobId(u128::MAX)),
         };
         let to = before.map_or(last, |before| last.min(JobId(before.0.saturating_sub(1))));
+        let from = filter.since.map_or(from, |since| from.max(self.jobs.first_id_since(since)));
+        if from > to {
+            return (Vec::new(), None);
+        }
         let (mut found, mut rows_read, mut last, mut more) = (Vec::new(), 0, None, false);
         self.jobs.newest_first(&self.overlay, from, to, |job| {
             if found.len() == limit || rows_read >= max_rows {

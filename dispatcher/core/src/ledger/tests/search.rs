@@ -27,3 +27,28 @@ fn a_search_finds_ids_names_labels_and_commands() {
         assert!(!finds(text), "{text}");
     }
 }
+
+#[test]
+fn a_list_of_new_jobs_reads_no_old_ones() {
+    let mut fixture = Fixture::new(0);
+    let submit_at = |fixture: &mut Fixture, now: u64, id_ms: u64| {
+        fixture.now = now;
+        fixture.apply(submit(JobId::v7(id_ms, now.into()).0, JobOptions::default()));
+    };
+    (1..=50).for_each(|second| submit_at(&mut fixture, second * 1_000, second * 1_000 - 5));
+    let since = |ledger: &Ledger, ms: u64, max_rows: usize| {
+        let filter = JobFilter { since: Some(UnixMs(ms)), ..JobFilter::default() };
+        let (jobs, next) = ledger.list(&filter, None, 100, max_rows);
+        (jobs.iter().map(|job| job.created_at.0).collect::<Vec<_>>(), next)
+    };
+    assert_eq!(since(&fixture.ledger, 49_000, 2), (vec![50_000, 49_000], None));
+    assert_eq!(since(&fixture.ledger, u64::MAX, 2), (vec![], None));
+
+    // A schedule that makes up for a missed run creates a job with an old id.
+    submit_at(&mut fixture, 51_000, 40_500);
+    fixture.rows.keep(&fixture.ledger.drain_changes());
+    let loaded = Ledger::load(fixture.rows.clone(), Index(fixture.index)).unwrap();
+    for ledger in [&fixture.ledger, &loaded] {
+        assert_eq!(since(ledger, 50_000, 13), (vec![50_000, 51_000], None));
+    }
+}
