@@ -25,10 +25,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The interval between ticks.
-const TICK: Duration = Duration::from_millis(20);
-/// The interval on nodes that can't become the dispatcher.
-const NON_VOTER_TICK: Duration = Duration::from_millis(500);
+/// The shortest interval between ticks, in ms.
+const TICK_MS: u64 = 20;
+/// The longest one on the dispatcher, whose ticks show that it is not stuck, and on other nodes.
+const DISPATCHER_REST_MS: u64 = 250;
+const OTHER_REST_MS: u64 = 500;
 /// If no input was handled for this long, the core is told that there was a pause. This is the length of the shortest
 /// lease. A busy machine delays the actor for less.
 const PAUSE_MS: u64 = 2_000;
@@ -46,8 +47,6 @@ pub trait DispatcherContext: Send + Sync + 'static {
     /// Returns the number of voters, which determines the length of leases. It is two for a pair, even if only one is
     /// left.
     fn voters(&self) -> usize;
-    /// Returns whether this node can't become the dispatcher because others vote.
-    fn is_non_voter(&self) -> bool;
     /// Returns the monotonic time in µs, to measure short durations.
     fn now_us(&self) -> u64;
     /// Called when a proposed entry was committed and applied here, with the time that this took.
@@ -87,6 +86,8 @@ pub struct DispatcherActor {
     next_batch: u64,
     /// When the core last handled an input.
     stepped_at: Mono,
+    /// The timer of the next tick, if that is later than [`TICK_MS`].
+    rest: Option<SpawnHandle>,
     _exit_guard: Box<dyn Send>,
 }
 
@@ -106,6 +107,7 @@ pub fn start(parts: DispatcherParts, handle: &DispatcherHandle, exit_guard: Box<
         in_flight: VecDeque::new(),
         next_batch: 0,
         stepped_at: Mono(u64::MAX),
+        rest: None,
         _exit_guard: exit_guard,
     };
     let addr = DispatcherActor::create(|ctx| {
@@ -125,7 +127,7 @@ impl Actor for DispatcherActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.tick_later(ctx);
+        self.tick_after(TICK_MS, ctx);
         ctx.notify(Wake);
     }
 }
@@ -139,21 +141,36 @@ impl Handler<Wake> for DispatcherActor {
 }
 
 impl DispatcherActor {
-    /// Schedules the next tick.
-    fn tick_later(&self, ctx: &mut Context<Self>) {
-        let is_non_voter = self.core.dispatcher_term().is_none() && self.parts.context.is_non_voter();
-        ctx.run_later(if is_non_voter { NON_VOTER_TICK } else { TICK }, |actor, ctx| {
-            actor.step(Input::Voters(actor.parts.context.voters()), ctx);
-            // Handle waiting reports before the tick. After a pause, a worker that has reported in the meantime must
-            // not be given up.
-            actor.handle_queue(ctx);
-            actor.step(Input::Tick, ctx);
-            actor.publish_status();
-            if !actor.core.has_work() {
-                actor.publish_progress();
-            }
-            actor.tick_later(ctx);
-        });
+    fn tick_after(&mut self, ms: u64, ctx: &mut Context<Self>) {
+        let timer = ctx.run_later(Duration::from_millis(ms), Self::tick);
+        self.rest = (ms > TICK_MS).then_some(timer);
+    }
+
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        self.rest = None;
+        self.step(Input::Voters(self.parts.context.voters()), ctx);
+        // Handle waiting reports before the tick. After a pause, a worker that has reported in the meantime must not be
+        // given up.
+        self.handle_queue(ctx);
+        self.step(Input::Tick, ctx);
+        self.publish_status();
+        if !self.core.has_work() {
+            self.publish_progress();
+        }
+        let rest_ms = self.core.rest_ms(self.parts.context.now(), &self.parts.machine.own());
+        let rest_max_ms = if self.core.dispatcher_term().is_some() { DISPATCHER_REST_MS } else { OTHER_REST_MS };
+        self.tick_after(rest_ms.clamp(TICK_MS, rest_max_ms), ctx);
+    }
+
+    /// Makes the next tick come soon, and catches up on what ticks would have done meanwhile.
+    fn end_rest(&mut self, ctx: &mut Context<Self>) {
+        let Some(timer) = self.rest else { return };
+        ctx.cancel_future(timer);
+        self.tick_after(TICK_MS, ctx);
+        self.step(Input::Voters(self.parts.context.voters()), ctx);
+        if !self.core.has_work() {
+            self.publish_progress();
+        }
     }
 
     /// Handles all queued items.
@@ -190,6 +207,10 @@ impl DispatcherActor {
     }
 
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
+        // These inputs arrive all the time. They bring no deadline closer, unless they lead to a commit.
+        if !matches!(input, Input::Report(..) | Input::Clock(_)) {
+            self.end_rest(ctx);
+        }
         let now = self.parts.context.now();
         let paused = now.mono.since(std::mem::replace(&mut self.stepped_at, now.mono)) >= PAUSE_MS;
         let ledger = self.parts.machine.own();

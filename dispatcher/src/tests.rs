@@ -36,10 +36,6 @@ impl DispatcherContext for FrozenNode {
         1
     }
 
-    fn is_non_voter(&self) -> bool {
-        false
-    }
-
     fn now_us(&self) -> u64 {
         0
     }

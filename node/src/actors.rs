@@ -86,10 +86,6 @@ impl DispatcherContext for NodeOfDispatcher {
         if self.replica.is_pair() { 2 } else { self.node.election.view().voters.len() }
     }
 
-    fn is_non_voter(&self) -> bool {
-        self.node.election.view().is_non_voter()
-    }
-
     fn now_us(&self) -> u64 {
         self.node.clock.mono_us()
     }

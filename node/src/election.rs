@@ -41,6 +41,8 @@ pub(crate) struct ElectionHandle {
     pub(crate) inputs: Arc<Mutex<Option<Receiver<Message>>>>,
     pub(crate) view: Arc<RwLock<Arc<ElectionView>>>,
     pub(crate) dispatcher: watch::Sender<(Option<NodeId>, DispatcherTerm)>,
+    /// Notified after the view has got another dispatcher or other voters.
+    pub(crate) roles_changed: watch::Sender<()>,
     /// Inputs that the thread has not handled yet.
     pub(crate) depth: Arc<AtomicUsize>,
     /// When the thread was last active, in ms.
@@ -65,6 +67,7 @@ impl ElectionHandle {
             inputs: Arc::new(Mutex::new(Some(inputs))),
             view: Arc::default(),
             dispatcher,
+            roles_changed: watch::Sender::default(),
             depth: Arc::default(),
             last_active_ms: Arc::default(),
             heartbeats: Arc::default(),

@@ -25,12 +25,15 @@ use tokio::sync::oneshot;
 /// Interval between ticks while the dispatcher is in doubt.
 const TICK_MS: u64 = 5;
 /// Interval between ticks on a non-voter, which takes no part in elections, and on a dispatcher that is all alone.
-const NON_VOTER_TICK_MS: u64 = 200;
+const NON_VOTER_TICK_MS: u64 = 300;
 /// Interval between heartbeats of the dispatcher.
 const HEARTBEAT_INTERVAL_MS: u64 = 25;
-/// Other voters send only every fourth of these heartbeats. Non-voters send one in every third tick.
-const VOTER_DIVISOR: u64 = 4;
-const NON_VOTER_DIVISOR: u64 = 3;
+/// The same for other voters, and for non-voters.
+const VOTER_HEARTBEAT_INTERVAL_MS: u64 = 100;
+const NON_VOTER_HEARTBEAT_INTERVAL_MS: u64 = 600;
+/// The journal sends its own heartbeat with every tenth one of the dispatcher. Only a follower that has missed a message
+/// needs it, and it costs more than all other work of an idle node.
+const JOURNAL_DIVISOR: u64 = 10;
 /// The dispatcher sends only every fourth heartbeat to non-voters.
 const TO_NON_VOTERS_DIVISOR: u64 = 4;
 /// The same if more nodes than this are connected. They still get two heartbeats within their timeout.
@@ -145,7 +148,18 @@ impl ElectionThread {
             Some((node, _)) => self.heard_at.get(&node).map(|at| at.plus(ElectionConfig::default().probe_after_ms)),
             None => None,
         };
-        doubted_at.unwrap_or(last).min(self.last_heartbeat_at.plus(HEARTBEAT_INTERVAL_MS)).max(last.plus(TICK_MS))
+        doubted_at
+            .unwrap_or(last)
+            .min(self.last_heartbeat_at.plus(self.heartbeat_interval_ms()))
+            .max(last.plus(TICK_MS))
+    }
+
+    fn heartbeat_interval_ms(&self) -> u64 {
+        match self.election.leads() || self.is_leaving {
+            true => HEARTBEAT_INTERVAL_MS,
+            false if self.is_non_voter() => NON_VOTER_HEARTBEAT_INTERVAL_MS,
+            false => VOTER_HEARTBEAT_INTERVAL_MS,
+        }
     }
 
     /// Whether there are voters, and this node is not one of them.
@@ -179,11 +193,13 @@ impl ElectionThread {
                     self.heard_at.retain(|node, _| !votes_anew(node));
                     self.journal = view.clone();
                 }
-                let urgent = !matches!(input, Input::Heartbeat(_));
+                let is_heartbeat = matches!(input, Input::Heartbeat(_));
                 self.step(services, input);
                 self.compare_history(services);
-                if urgent {
-                    self.publish_view(services, self.handle.clock.mono());
+                let now = self.handle.clock.mono();
+                let heard = (self.election.heard_dispatcher(now), self.election.dispatcher_term());
+                if !is_heartbeat || heard != *self.handle.dispatcher.borrow() {
+                    self.publish_view(services, now);
                 }
             }
             Message::PreVote(pre_vote, reply) => {
@@ -263,7 +279,9 @@ impl ElectionThread {
                 services.node.dispatcher.input(begins);
             }
             Effect::Resign(reason) => {
-                tracing::warn!(reason, "this node is no longer the dispatcher");
+                if !self.is_leaving {
+                    tracing::warn!(reason, "this node is no longer the dispatcher");
+                }
                 self.handle.change(|view| view.resignations += 1);
                 services.node.dispatcher.input(DispatcherInput::Majority(false));
                 services.node.dispatcher.input(DispatcherInput::Deposed(self.election.dispatcher_term()));
@@ -313,19 +331,17 @@ impl ElectionThread {
     }
 
     fn heartbeat(&mut self, services: &Arc<Services>, now: Mono) {
-        if now.since(self.last_heartbeat_at) < HEARTBEAT_INTERVAL_MS {
+        if now.since(self.last_heartbeat_at) < self.heartbeat_interval_ms() {
             return;
         }
         self.last_heartbeat_at = now;
         self.heartbeats += 1;
         let leads = self.election.leads();
-        let makes_progress = self.makes_progress(services, now);
-        if leads && makes_progress {
-            self.journal_heartbeat(services);
-        }
-        let divisor = if self.is_non_voter() { NON_VOTER_DIVISOR } else { VOTER_DIVISOR };
-        if !leads && !self.is_leaving && self.heartbeats % divisor != 0 || leads && !makes_progress {
+        if leads && !self.makes_progress(services, now) {
             return;
+        }
+        if leads && self.heartbeats % JOURNAL_DIVISOR == 0 {
+            self.journal_heartbeat(services);
         }
         let Some(net) = services.node.transport() else { return };
         let is_voter = self.journal.voters.contains(&self.handle.me);
@@ -374,7 +390,9 @@ impl ElectionThread {
         let lease = ElectionConfig::default().lease_ms;
         let heard = |node: &&NodeId| self.heard_at.get(node).is_some_and(|at| now.since(*at) < lease);
         let candidates = self.election.ranking(now);
+        let mut has_other_roles = false;
         self.handle.change(|view| {
+            has_other_roles = view.dispatcher != dispatcher || view.voters != self.journal.voters;
             view.is_dispatcher = self.election.leads();
             view.dispatcher = dispatcher;
             view.dispatcher_term = dispatcher_term;
@@ -384,6 +402,9 @@ impl ElectionThread {
             view.heard_at.clone_from(&self.heard_at);
             view.candidates = candidates;
         });
+        if has_other_roles {
+            self.handle.roles_changed.send_replace(());
+        }
         self.handle.dispatcher.send_if_modified(|current| {
             std::mem::replace(current, (dispatcher, dispatcher_term)) != (dispatcher, dispatcher_term)
         });

@@ -45,8 +45,9 @@ impl Gossip {
         let mut sampler = MetricsSampler::new();
         let mut sampled = tokio::time::Instant::now() - SAMPLE_INTERVAL;
         loop {
-            self.node.next_check(TICK_INTERVAL).await;
-            if sampled.elapsed() >= SAMPLE_INTERVAL {
+            let has_peers = self.own.lock().is_none() || !self.node.addresses.read().is_empty();
+            self.node.next_check_if(TICK_INTERVAL, |view| has_peers && !view.is_non_voter()).await;
+            if sampled.elapsed() + TICK_INTERVAL / 2 >= SAMPLE_INTERVAL {
                 sampled = tokio::time::Instant::now();
                 let connected = self.node.transport().map(|net| net.connected()).unwrap_or_default();
                 self.input(Input::Announce(connected));

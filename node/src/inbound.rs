@@ -142,6 +142,10 @@ impl Services {
                 ControlAnswer::ElectionStarted(true)
             }
             Control::CaKey => self.admission.ca_key_reply(from),
+            Control::StoreCaKeys(keys) => match self.certificates.store_ca_keys(&keys.0).await {
+                Ok(()) => ControlAnswer::CaKeysStored,
+                Err(reason) => ControlAnswer::Refused(reason),
+            },
             Control::Time => ControlAnswer::Time(self.node.clock.unix()),
             Control::Audit => ControlAnswer::Audit(self.audit.last()),
             Control::HttpCertificate(request) => self.certificates.http_reply(from, &request),

@@ -7,7 +7,7 @@
 //!                           └───────► election thread ◄──── applied ─────┘
 //! ```
 
-use crate::election::ElectionHandle;
+use crate::election::{ElectionHandle, ElectionView};
 use crate::state_writer::StateWriter;
 use crate::supervisor::Health;
 use ::relais_journal;
@@ -37,8 +37,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast};
 
-/// Nodes without a vote check for changes this many times less often.
-const NON_VOTER_INTERVAL: u32 = 10;
+/// A loop that has little to do in the present role of its node runs this many times less often.
+const RESTING_FACTOR: u32 = 10;
 /// Applied entries that a slow subscriber may be behind before it misses some.
 const EVENTS_KEPT: usize = 4_096;
 /// The header of a relayed request: receiver, purpose, and time limit in ms.
@@ -254,8 +254,20 @@ impl Node {
 
     /// Waits for the next multiple of `interval`; longer on a node without a vote, where little depends on it.
     pub(crate) async fn next_check(&self, interval: Duration) {
-        let times = if self.election.view().is_non_voter() { NON_VOTER_INTERVAL } else { 1 };
-        self.next_tick(interval * times).await;
+        self.next_check_if(interval, |view| !view.is_non_voter()).await;
+    }
+
+    /// Waits for the next multiple of `interval` if a loop is needed. Otherwise waits longer, but only until the
+    /// dispatcher or the voters change.
+    pub(crate) async fn next_check_if(&self, interval: Duration, is_needed: impl Fn(&ElectionView) -> bool) {
+        let mut roles = self.election.roles_changed.subscribe();
+        if is_needed(&self.election.view()) {
+            return self.next_tick(interval).await;
+        }
+        tokio::select! {
+            () = self.next_tick(interval * RESTING_FACTOR) => {}
+            _ = roles.changed() => {}
+        }
     }
 
     /// Waits for the next multiple of `interval` since the process started. So all loops with one interval wake at the

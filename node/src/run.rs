@@ -48,9 +48,9 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
         Ok((core, runtime)) => {
             let custom = runtime.as_ref().map(|runtime| worker::CustomHandlers { handlers, runtime: runtime.handle() });
             let ended = system.block_on(async {
-                let node = start::start(config, custom, &core).await?;
+                let (node, signals) = start::start(config, custom, &core).await?;
                 let data_dir = node.services.node.folders.path().to_owned();
-                Ok((stop::run_until_end(node).await, data_dir))
+                Ok((stop::run_until_end(node, signals).await, data_dir))
             });
             runtime.into_iter().for_each(Runtime::shutdown_background);
             core.stop();

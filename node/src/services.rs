@@ -124,7 +124,9 @@ impl Services {
         let client = DispatcherClient::new(node.clone(), limits.clone(), replica.clone(), lost_journals.clone());
         let handover = Handover::new(node.clone(), client.clone());
         let keys = SecretKeys::new(node.clone());
-        let voters = Voters::new(node.clone(), keys.clone());
+        let certificates =
+            Certificates::new(node.clone(), client.clone(), clocks.clone(), replica.clone(), parts.http_names);
+        let voters = Voters::new(node.clone(), keys.clone(), certificates.clone());
         let departure = Departure::new(node.clone(), handover.clone());
         let removal = Removal::new(node.clone(), client.clone(), handover.clone(), voters.clone(), departure.clone());
         let output = JobOutput::new(node.clone(), client.clone(), replica.clone(), parts.output);
@@ -162,13 +164,7 @@ impl Services {
             backups: Backups::new(node.clone(), client.clone(), limits.clone(), keys.clone()),
             copy_guard: CopyGuard::new(node.clone(), parts.is_moved),
             drills: Drills::new(node.clone()),
-            certificates: Certificates::new(
-                node.clone(),
-                client.clone(),
-                clocks.clone(),
-                replica.clone(),
-                parts.http_names,
-            ),
+            certificates,
             node,
             limits,
             replica,

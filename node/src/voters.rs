@@ -2,6 +2,7 @@
 
 mod selection;
 
+use crate::certificates::Certificates;
 use crate::election::ElectionView;
 use crate::node::{Node, failure_domain};
 use crate::secret_keys::SecretKeys;
@@ -24,6 +25,7 @@ use tokio::time::timeout;
 pub(crate) struct Voters {
     node: Arc<Node>,
     keys: Arc<SecretKeys>,
+    certificates: Arc<Certificates>,
     /// Whether a voter that stops is being removed.
     pub(crate) is_removing_voter: AtomicBool,
     /// Voters that were removed because they stop, each with the run of its process.
@@ -46,10 +48,11 @@ impl Drop for Released<'_> {
 impl Voters {
     /// Creates the service. It does nothing until its methods are called.
     #[must_use]
-    pub(crate) fn new(node: Arc<Node>, keys: Arc<SecretKeys>) -> Arc<Self> {
+    pub(crate) fn new(node: Arc<Node>, keys: Arc<SecretKeys>, certificates: Arc<Certificates>) -> Arc<Self> {
         Arc::new(Self {
             node,
             keys,
+            certificates,
             is_removing_voter: AtomicBool::new(false),
             removed_voters: Mutex::default(),
             released: Mutex::default(),
@@ -60,8 +63,6 @@ impl Voters {
 
 /// Interval between runs of the reconciler.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// A non-voter, whose peers seldom change, runs it less often by this factor.
-const NON_VOTER_FACTOR: u64 = 4;
 /// Time for a change of voters. New voters have to catch up meanwhile.
 const CHANGE_LIMIT: Duration = Duration::from_secs(15);
 /// An unfinished change of voters that is older than this was abandoned by another dispatcher, in ms.
@@ -97,12 +98,7 @@ fn log_failure<E: std::fmt::Display>(result: Result<(), E>, what: &str) {
 impl Voters {
     /// Keeps the voters and the peers up to date, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
-        for round in 0_u64.. {
-            self.node.next_tick(INTERVAL).await;
-            // Checked each time: a new voter needs connections to the other voters at once.
-            if self.node.election.view().is_non_voter() && round % NON_VOTER_FACTOR != 0 {
-                continue;
-            }
+        loop {
             self.update_peers();
             if self.node.election.view().is_dispatcher {
                 self.clone().bootstrap().await;
@@ -111,6 +107,7 @@ impl Voters {
             } else {
                 *self.absences.lock() = Absences::default();
             }
+            self.node.next_check(INTERVAL).await;
         }
     }
 
@@ -183,6 +180,7 @@ impl Voters {
             if spread.is_err() {
                 return log_failure(spread, "could not change the voters");
             }
+            self.certificates.give_ca_keys(selection.voters.difference(&status.voters).map(|raft| raft.node())).await;
             // If a new voter does not catch up in time, the next run tries it again, or another node.
             let changed = tokio::time::timeout(CHANGE_LIMIT, journal.change_voters(selection.voters)).await;
             log_failure(changed.unwrap_or(Ok(())), "could not change the voters");

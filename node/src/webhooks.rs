@@ -74,7 +74,16 @@ pub(crate) async fn deliver(
     };
     let node = sender.node.clone();
     loop {
-        let mut pause = pin!(node.next_check(CHECK_INTERVAL));
+        let mut entries = node.events.subscribe();
+        let is_idle = node.ledger.read().pending_webhooks().next().is_none();
+        let mut pause = pin!(async {
+            if is_idle {
+                // Only an entry can bring a webhook.
+                drop(entries.recv().await);
+            }
+            drop(entries);
+            node.next_check_if(CHECK_INTERVAL, |view| view.is_dispatcher).await;
+        });
         while let Some((receipt, is_done)) = next_before(pause.as_mut(), &mut sender.in_progress).await {
             sender.handle_result(&receipt, is_done);
         }

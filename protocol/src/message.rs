@@ -142,6 +142,8 @@ pub enum Control {
     Time,
     /// Asks for a certificate for the sender's HTTP API. The signing request (DER) has its names.
     HttpCertificate(Vec<u8>),
+    /// Gives the private keys of the cluster's CAs to a node that is about to become a voter.
+    StoreCaKeys(Plaintext),
 }
 
 /// The reply to a [`Control`] request.
@@ -165,6 +167,8 @@ pub enum ControlAnswer {
     Time(UnixMs),
     /// To `HttpCertificate`: the certificate, DER.
     HttpCertificate(Vec<u8>),
+    /// To `StoreCaKeys`: the keys are on the disk.
+    CaKeysStored,
 }
 
 /// Orders from the dispatcher to one worker.

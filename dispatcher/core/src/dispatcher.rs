@@ -407,6 +407,27 @@ impl DispatcherCore {
         self.schedules = Schedules::default();
     }
 
+    /// Returns the time for which no [`Input::Tick`] has an effect, in ms, as long as no other input arrives. It is
+    /// `u64::MAX` if nothing is due. A wall clock that jumps can make this time shorter.
+    pub fn rest_ms(&mut self, now: Now, ledger: &Ledger) -> u64 {
+        if self.dispatcher_term.is_none() {
+            return u64::MAX;
+        }
+        if self.pause.is_active() || !self.batches.is_idle() {
+            return 0;
+        }
+        let stamp = self.stamp(now, ledger);
+        let times = [ledger.next_due(), self.schedules.next_due()].into_iter().flatten().map(|at| at.since(stamp));
+        let deadlines = [
+            Some(self.audit_at),
+            self.retention.next_at(),
+            self.recorder.next_write_at(),
+            self.next_silent_node_at(ledger),
+            self.next_lease_end_at(),
+        ];
+        deadlines.into_iter().flatten().map(|at| at.since(now.mono)).chain(times).min().unwrap_or(u64::MAX)
+    }
+
     fn tick(&mut self, now: Now, ledger: &Ledger, effects: &mut Vec<Effect>) {
         if self.dispatcher_term.is_none() {
             return;

@@ -8,6 +8,7 @@ use relais_protocol::authority::{CA_SETTING, CaRotation, RotationStep};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
 use relais_protocol::record::{RENEWAL_SINCE, Record};
+use relais_protocol::secret::Plaintext;
 use relais_transport::identity::{ClusterCa, Validity};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,19 +54,44 @@ impl Certificates {
             }
         }
         drop(guard);
-        let lacks_key = || self.identity().trusted().any(|ca| !ca.can_sign());
-        if self.node.election.view().is_voter && lacks_key() {
+        if self.node.election.view().is_voter && self.lacks_ca_key() {
             for voter in self.voters(0) {
                 if let Ok(ControlAnswer::CaKey(keys)) = self.ask(voter, &Control::CaKey).await {
-                    self.change_identity(|identity| identity.with_cas(&identity.ca_pem(), &keys)).await?;
+                    self.store_ca_keys(&keys).await?;
                 }
-                if !lacks_key() {
-                    tracing::info!("this voter has the key of the certificate authority");
+                if !self.lacks_ca_key() {
                     break;
                 }
             }
         }
         Ok(())
+    }
+
+    fn lacks_ca_key(&self) -> bool {
+        self.identity().trusted().any(|ca| !ca.can_sign())
+    }
+
+    /// Stores those of the keys that belong to a trusted CA.
+    pub(crate) async fn store_ca_keys(&self, keys: &str) -> Result<(), String> {
+        if self.lacks_ca_key() {
+            self.change_identity(|identity| identity.with_cas(&identity.ca_pem(), keys)).await?;
+            if !self.lacks_ca_key() {
+                tracing::info!("this node has the key of the certificate authority");
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the keys of the CAs to nodes that are about to become voters. Otherwise the keys could be lost with one
+    /// machine, although the cluster seems to survive that. Nodes that don't get them now ask for them as voters.
+    pub(crate) async fn give_ca_keys(&self, nodes: impl Iterator<Item = NodeId>) {
+        let request = Control::StoreCaKeys(Plaintext(self.identity().ca_keys_pem()));
+        let give = async |node| {
+            if let Err(error) = self.ask(node, &request).await {
+                tracing::info!(%node, error, "a new voter will get the key of the certificate authority later");
+            }
+        };
+        join_all(nodes.map(give)).await;
     }
 
     fn trusts_cas_of_ledger(&self) -> bool {

@@ -10,6 +10,7 @@
 //!
 //! Every step can be repeated: merging twice changes nothing.
 
+use crate::election::ElectionView;
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::secret_keys::SecretKeys;
@@ -85,13 +86,14 @@ async fn wait_until_all_is_applied(journal: &dyn Journal) {
 impl Rejoin {
     /// Rejoins whenever a higher history is known, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
+        let is_behind = |view: &ElectionView| {
+            self.replica.history.follows().is_some_and(|follows| view.dispatcher_term.generation > follows)
+        };
         loop {
-            self.node.next_check(INTERVAL).await;
+            self.node.next_check_if(INTERVAL, is_behind).await;
             let view = self.node.election.view();
-            let Some(dispatcher) = view.dispatcher.filter(|node| *node != self.node.id) else { continue };
-            if self.replica.history.follows().is_none_or(|follows| view.dispatcher_term.generation <= follows) {
-                continue;
-            }
+            let other = view.dispatcher.filter(|node| *node != self.node.id);
+            let Some(dispatcher) = other.filter(|_| is_behind(&view)) else { continue };
             self.replica.history.set_rejoining(Some(
                 "this node rejoins the cluster; the dispatcher merges the changes that only this node has",
             ));

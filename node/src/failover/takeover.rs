@@ -1,6 +1,7 @@
 //! Takeover in a pair: feeds [`TakeoverRule`] ten times a second and carries out its decisions. It connects to the
 //! tie-break address, runs the fence command, and forks the journal.
 
+use crate::election::ElectionView;
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::voters::Voters;
@@ -80,10 +81,12 @@ impl PairTakeover {
         let mut rule = TakeoverRule::new(TakeoverConfig::default(), self.node.id, self.node.clock.mono());
         let mut last_heartbeat_at = Mono(0);
         let (sender, mut receiver) = unbounded_channel();
+        let may_take_over =
+            |view: &ElectionView| !view.is_non_voter() && (view.voters.len() == 2 || view.dispatcher.is_none());
         loop {
             let result = tokio::select! {
                 result = receiver.recv() => result,
-                () = self.node.next_check(INTERVAL) => None,
+                () = self.node.next_check_if(INTERVAL, may_take_over) => None,
             };
             let now = self.node.clock.mono();
             self.update_rule(&mut rule, now, &mut last_heartbeat_at);

@@ -31,7 +31,7 @@ use relais_host::config::{HttpTls, StartConfig};
 use relais_host::data_dir::{DataDir, DirOptions, Folders, LocalAccess};
 use relais_host::entropy;
 use relais_journal::{Journal, OpenError, Opened, PlantedBug, RaftJournal, Store, StoreOptions, SyncMode};
-use relais_protocol::ids::RaftId;
+use relais_protocol::ids::{Incarnation, RaftId};
 use relais_protocol::limits::LABEL;
 use relais_transport::{Net, NetConfig, VersionRange};
 use relais_worker::control_groups::ControlGroups;
@@ -42,6 +42,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The protocol versions that this build supports.
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
@@ -58,10 +59,33 @@ pub(super) struct Running {
     pub(super) net: Net,
     pub(super) server: actix_web::dev::ServerHandle,
     pub(super) shutdown: Shutdown,
-    /// The process that starts jobs; `None` on a witness.
-    pub(super) spawner: Option<Spawner>,
     /// Time for running jobs to finish when the node is stopped.
     pub(super) stop_timeout: Duration,
+}
+
+/// The signals that stop a node.
+pub(super) struct StopSignals {
+    pub(super) term: Signal,
+    pub(super) int: Signal,
+    pub(super) drain: Signal,
+    pub(super) again: Signal,
+}
+
+impl StopSignals {
+    /// From now on, these signals no longer kill the process. `spawner` is `None` on a witness.
+    fn listen(spawner: Option<&Spawner>) -> Result<Self, StartFailed> {
+        let listen = |kind| signal(kind).map_err(|error| StartFailed(format!("cannot listen for signals: {error}")));
+        let signals = Self {
+            term: listen(SignalKind::terminate())?,
+            int: listen(SignalKind::interrupt())?,
+            drain: listen(SignalKind::user_defined1())?,
+            again: listen(SignalKind::user_defined2())?,
+        };
+        if let Some(Err(error)) = spawner.map(Spawner::await_stop) {
+            tracing::warn!(%error, "jobs that are killed by the signal that stops this node will count as failed");
+        }
+        Ok(signals)
+    }
 }
 
 /// Starts a node.
@@ -69,7 +93,7 @@ pub(super) async fn start(
     config: StartConfig,
     custom: Option<CustomHandlers<'_>>,
     runtime: &CoreRuntime,
-) -> Result<Running, StartFailed> {
+) -> Result<(Running, StopSignals), StartFailed> {
     let arbiter = runtime.arbiter().clone();
     let runtime = runtime.handle();
     let clock = Clock::from_env();
@@ -150,12 +174,14 @@ pub(super) async fn start(
     if !config.http.ip().is_loopback() {
         services.certificates.wait_for_http().await;
     }
+    // Before the node serves: a service manager may stop it as soon as it does.
+    let signals = StopSignals::listen(spawner.as_ref())?;
     let server = start_http(&config, &services, is_new_cluster)?;
     node.begin_to_serve();
     service_manager::ready();
     print_addresses(&config, &node, join_line.as_deref());
     let stop_timeout = Duration::from_millis(config.stop_timeout_ms);
-    Ok(Running { services, journal, net, server, shutdown, spawner, stop_timeout })
+    Ok((Running { services, journal, net, server, shutdown, stop_timeout }, signals))
 }
 
 /// Opens the data directory. If a newer version has written it, it is refused and not changed.
@@ -272,6 +298,7 @@ fn start_transport(config: &StartConfig, services: &Arc<Services>) -> Result<Net
             identity: node.identity.read().clone(),
             name: node.name.clone(),
             incarnation: node.incarnation,
+            has_just_joined: node.incarnation == Incarnation(1),
             software: env!("CARGO_PKG_VERSION").to_owned(),
             versions: VERSIONS,
             clock: node.clock.clone(),

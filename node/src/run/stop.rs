@@ -3,12 +3,12 @@
 use crate::exit::Ending;
 use crate::node::Node;
 use crate::run::service_manager;
-use crate::run::start::Running;
+use crate::run::start::{Running, StopSignals};
 use crate::{restart, upgrade};
 use ::relais_journal;
 use relais_protocol::time::duration_text;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Interval between reports about the jobs that the node waits for.
@@ -28,17 +28,8 @@ const WAY_BACK_LIMIT: Duration = Duration::from_secs(30);
 /// after SIGUSR1, they have as long as they need. A further SIGTERM or SIGINT kills them.
 /// SIGUSR2 is like SIGUSR1, but the node starts again in the same process.
 /// A node that has left the cluster for good stops by itself.
-pub(super) async fn run_until_end(mut node: Running) -> Ending {
-    let signals =
-        [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::user_defined1(), SignalKind::user_defined2()]
-            .map(signal);
-    let [Ok(mut term), Ok(mut int), Ok(mut drain), Ok(mut again)] = signals else {
-        tracing::error!("cannot listen for SIGTERM, SIGINT, SIGUSR1 and SIGUSR2");
-        return std::future::pending().await;
-    };
-    if let Some(Err(error)) = node.spawner.take().map(|spawner| spawner.await_stop()) {
-        tracing::warn!(%error, "jobs that are killed by the signal that stops this node will count as failed");
-    }
+pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending {
+    let StopSignals { mut term, mut int, mut drain, mut again } = signals;
     let departure = node.services.departure.clone();
     let limit = tokio::select! {
         () = stop_signal(&mut term, &mut int) => Some(node.stop_timeout),
@@ -113,7 +104,8 @@ async fn stop_signal(term: &mut Signal, int: &mut Signal) {
 }
 
 async fn hand_over(node: &Running) {
-    if node.services.node.election.view().is_dispatcher {
+    let view = node.services.node.election.view();
+    if view.is_dispatcher && view.voters.len() > 1 {
         match node.services.handover.clone().hand_over_here(None).await {
             Ok(node) => tracing::info!(%node, "handed the dispatcher role over"),
             Err(reason) => tracing::warn!(reason, "could not hand the dispatcher role over"),

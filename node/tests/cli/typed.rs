@@ -30,6 +30,16 @@ fn data_that_is_piped_but_not_sent_causes_a_hint() {
     assert_eq!((result.code, result.err.as_str()), (0, ""));
     let result = with_pipe(&node, &["submit", "--", "cat"], b"data");
     assert_eq!((result.code, result.err.as_str()), (0, ""));
+    let result = with_pipe(&node, &["submit", "--follow", "--", "cat"], b"data");
+    assert!(result.err.starts_with(hint), "{}", result.err);
+
+    let mut child =
+        relais(&[&node]).args(["submit", "--wait", "--stdin", "-", "--", "cat"]).stdin(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(b"data").unwrap();
+    let result: Run = child.wait_with_output().unwrap().into();
+    assert_eq!((result.code, result.err.as_str()), (0, ""));
+    let submit = node.requests().into_iter().rfind(|request| request.method == "POST").unwrap();
+    assert_eq!(submit.json()["payload"]["stdin"], "data");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Keeps this node connected to its peers. One task for each peer dials whenever there is no connection.
 //!
-//! The node with the lower id dials. The other one starts to dial after a second without a connection. Connection
-//! attempts overlap, so a lost first packet costs no more than the pause between attempts. The first attempt that
+//! The node with the lower id dials. The other one starts to dial after a second without a connection, or at once if it has
+//! just joined, since nobody knows its address then. Connection attempts overlap, so a lost first packet costs no more than the pause between attempts. The first attempt that
 //! completes the TLS handshake is used; only then does the node send its hello.
 
 use crate::connections::activate;
@@ -43,6 +43,7 @@ pub(super) struct Dialler {
     pub(super) endpoint: Endpoint,
     pub(super) credentials: watch::Receiver<Credentials>,
     pub(super) cluster: ClusterId,
+    pub(super) has_just_joined: bool,
 }
 
 /// The task that keeps one peer connected.
@@ -67,6 +68,7 @@ pub(super) async fn dial_peers(dialler: Dialler, mut peers: watch::Receiver<Vec<
             .filter(|peer| peer.node != dialler.shared.node)
             .map(|peer| (peer.node, *peer))
             .collect();
+        let is_unknown = dialler.has_just_joined && tasks.is_empty();
         tasks.retain(|node, _| {
             let keep = listed.contains_key(node);
             if !keep && let Some(link) = dialler.shared.link(*node) {
@@ -77,7 +79,10 @@ pub(super) async fn dial_peers(dialler: Dialler, mut peers: watch::Receiver<Vec<
         for (node, peer) in listed {
             let dialling = tasks.entry(node).or_insert_with(|| {
                 let (sender, receiver) = watch::channel(peer);
-                PeerTask { peer: sender, task: tokio::spawn(keep_connected(dialler.clone(), node, receiver)) }
+                PeerTask {
+                    peer: sender,
+                    task: tokio::spawn(keep_connected(dialler.clone(), node, receiver, is_unknown && peer.near)),
+                }
             });
             dialling.peer.send_if_modified(|now| std::mem::replace(now, peer) != peer);
         }
@@ -87,7 +92,7 @@ pub(super) async fn dial_peers(dialler: Dialler, mut peers: watch::Receiver<Vec<
     }
 }
 
-async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Receiver<Peer>) {
+async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Receiver<Peer>, mut at_once: bool) {
     let shared = &dialler.shared;
     // Whether the current connection was dialled by this task with the settings for peers that are not `near`.
     let mut is_far = false;
@@ -99,7 +104,7 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
         };
         // The connection stays in use until another one replaces it.
         is_far &= replaces;
-        let waits = !replaces && shared.node > peer;
+        let waits = !std::mem::take(&mut at_once) && !replaces && shared.node > peer;
         if waits && tokio::time::timeout(HIGHER_ID_DELAY, shared.wait_until(peer, true)).await.is_ok() {
             continue;
         }

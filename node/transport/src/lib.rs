@@ -90,6 +90,8 @@ pub struct NetConfig {
     pub name: String,
     /// The incarnation of this node's process.
     pub incarnation: Incarnation,
+    /// Whether no other node knows the address of this one yet.
+    pub has_just_joined: bool,
     /// The version of this software.
     pub software: String,
     /// The supported protocol versions.
@@ -191,7 +193,13 @@ impl Net {
         );
         let shared = Arc::new(shared);
         let (credentials, current) = watch::channel(credentials);
-        let dialler = Dialler { shared: shared.clone(), endpoint, credentials: current, cluster };
+        let dialler = Dialler {
+            shared: shared.clone(),
+            endpoint,
+            credentials: current,
+            cluster,
+            has_just_joined: config.has_just_joined,
+        };
         let (tunnels, tunnel_requests) = mpsc::unbounded_channel();
         runtime.spawn(tunnel::dial_tunnels(dialler.clone(), tunnel_requests));
         let (peers, peer_updates) = watch::channel(Vec::new());

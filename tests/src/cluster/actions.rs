@@ -22,8 +22,14 @@ impl Gate {
     /// Returns the payload of an `exec` job that waits for the gate and then runs a shell script.
     #[must_use]
     pub fn payload(&self, then: &str) -> Value {
-        let script = format!("while [ ! -e '{}' ]; do sleep 0.02; done; {then}", self.0.display());
+        let script = format!(": > '{0}.reached'; while [ ! -e '{0}' ]; do sleep 0.02; done; {then}", self.0.display());
         json!({"command": ["sh", "-c", script]})
+    }
+
+    /// Returns whether a process has begun to wait. Its job is `running` before that.
+    #[must_use]
+    pub fn is_reached(&self) -> bool {
+        self.0.with_added_extension("reached").exists()
     }
 
     /// Returns the path of the file. The gate is open once the file exists.

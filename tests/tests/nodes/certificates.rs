@@ -83,17 +83,18 @@ fn start_four(clock: &SharedClock) -> (Cluster, usize) {
     let mut options = Options::labelled(4, 2);
     options.env.extend(clock.env(4));
     let cluster = Cluster::start(4, options);
-    let spare = cluster.until("three voters with the authority's key", |cluster| {
+    let spare = cluster.until("three voters", |cluster| {
         let nodes = cluster.nodes[0].read("/v1/nodes")?;
         let votes = |node: &Node| {
             let rows = nodes["nodes"].as_array().cloned().unwrap_or_default();
             rows.iter().any(|row| row["name"] == node.name.as_str() && row["voter"] == true)
         };
         let (voters, others): (Vec<usize>, Vec<usize>) = (0..4).partition(|node| votes(&cluster.nodes[*node]));
-        let have_keys = voters.iter().all(|node| identity(&cluster.nodes[*node]).ca.can_sign());
-        (voters.len() == 3 && have_keys).then(|| others[0])
+        (voters.len() == 3).then(|| others[0])
     });
-    assert!(!identity(&cluster.nodes[spare]).ca.can_sign(), "only voters have the key");
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        assert_eq!(identity(node).ca.can_sign(), number != spare, "the key comes before the vote, and only then");
+    }
     (cluster, spare)
 }
 

@@ -42,7 +42,7 @@ fn a_service_manager_hears_when_a_node_serves_and_drains_it() {
     cluster.await_whole();
     let gate = cluster.gate("end");
     let id = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": gate.payload("exit 0")}));
-    cluster.await_state(&id, "running");
+    cluster.until("its process", |_| gate.is_reached().then_some(()));
     cluster.nodes[0].signal(Signal::SIGUSR1);
     hear(&socket, "STOPPING=1");
     hear(&socket, "EXTEND_TIMEOUT_USEC=60000000");

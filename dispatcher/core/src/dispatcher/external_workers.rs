@@ -302,6 +302,12 @@ impl DispatcherCore {
         expired.into_iter().for_each(|record| self.batches.add_own(vec![record]));
     }
 
+    /// Returns when the first lease expires, or the first request has waited long enough.
+    pub(super) fn next_lease_end_at(&self) -> Option<Mono> {
+        let leases = self.external_workers.held.values().map(|held| held.until.plus(self.config.lost_after_ms));
+        leases.chain(self.external_workers.waiting.iter().map(|waiter| waiter.until)).min()
+    }
+
     fn reply_to_expired_requests(&mut self, now: Now, effects: &mut Vec<Effect>) {
         // A request with no wait time is still tried once: `propose_grants` runs right after this.
         let is_over = |waiter: &mut LeaseWaiter| now.mono > waiter.until;

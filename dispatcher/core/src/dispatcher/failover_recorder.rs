@@ -147,8 +147,7 @@ impl FailoverRecorder {
 
     /// Returns the record of the report if it is time to write it and it has changed.
     pub(super) fn write(&mut self, now: Now) -> Option<Record> {
-        let due = WRITE_AFTER_MS.get(self.due)?;
-        if self.draft.is_none() || now.mono.since(self.begun_at) < *due {
+        if now.mono < self.next_write_at()? {
             return None;
         }
         self.due += 1;
@@ -159,6 +158,11 @@ impl FailoverRecorder {
         let is_news = self.written.as_ref() != Some(&full_report);
         self.written = Some(full_report.clone());
         is_news.then(|| Record::FailoverReported(Box::new(full_report)))
+    }
+
+    /// Returns when the report is written next.
+    pub(super) fn next_write_at(&self) -> Option<Mono> {
+        self.draft.as_ref().and(WRITE_AFTER_MS.get(self.due)).map(|ms| self.begun_at.plus(*ms))
     }
 
     fn full_report(&self) -> Option<FailoverReport> {

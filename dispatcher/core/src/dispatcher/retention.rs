@@ -35,6 +35,11 @@ impl Retention {
     pub(super) fn is_in_flight(&self) -> bool {
         self.next_at.is_none()
     }
+
+    /// Returns when the next step is due.
+    pub(super) fn next_at(&self) -> Option<Mono> {
+        self.next_at
+    }
 }
 
 impl DispatcherCore {

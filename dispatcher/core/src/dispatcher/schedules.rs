@@ -143,6 +143,11 @@ impl Schedules {
         self.active.insert(name.clone(), schedule);
     }
 
+    /// Returns the earliest time of any schedule.
+    pub(super) fn next_due(&self) -> Option<UnixMs> {
+        self.next.first().map(|(at, _)| *at)
+    }
+
     /// Returns the records for all schedules that are due at `now`, in chunks of limited size. It is cheap if none is
     /// due.
     pub(super) fn due(&mut self, now: UnixMs) -> Vec<Vec<Record>> {

@@ -4,6 +4,7 @@ mod clocks;
 mod external_workers;
 mod large;
 mod merges;
+mod rest;
 mod retention;
 mod role;
 mod silent_nodes;

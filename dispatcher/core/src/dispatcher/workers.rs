@@ -323,6 +323,17 @@ impl DispatcherCore {
         }
     }
 
+    /// Returns when the first node is suspected or given up, unless it reports before.
+    pub(super) fn next_silent_node_at(&self, ledger: &Ledger) -> Option<Mono> {
+        let deadline = |row: &NodeRow| match (row.node_state, self.workers.workers.get(&row.id)) {
+            (NodeState::Left | NodeState::Joining | NodeState::Offline, _) => None,
+            (_, None) => Some(Mono(0)),
+            (NodeState::Online, Some(worker)) => Some(worker.heard_at.plus(self.config.suspect_after_ms)),
+            (_, Some(worker)) => Some(worker.lease_until.plus(self.config.lost_after_ms)),
+        };
+        ledger.nodes().filter_map(deadline).min()
+    }
+
     /// Returns the current dispatcher term and the number of workers with a lease.
     #[must_use]
     pub fn leases(&self, now: Mono) -> (Option<DispatcherTerm>, usize) {

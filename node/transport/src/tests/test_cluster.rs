@@ -132,6 +132,7 @@ impl Cluster {
             http: Some("http://127.0.0.1:7700".to_owned()),
             name: format!("n{}", identity.node),
             incarnation: Incarnation(1),
+            has_just_joined: false,
             software: "0.1.0".to_owned(),
             versions: VersionRange { min: 1, max: 2 },
             clock: self.clock.clone(),

@@ -29,6 +29,8 @@ const HEARTBEAT_TICKS: u64 = 5;
 const CORE_TICKS: u64 = 4;
 /// A node that is not the dispatcher sends only every fourth heartbeat.
 const FOLLOWER_HEARTBEAT_DIVISOR: u64 = 4;
+/// The journal sends its own heartbeat with every tenth one of the dispatcher.
+const JOURNAL_HEARTBEAT_DIVISOR: u64 = 10;
 /// A dispatcher without progress for this long stops its heartbeats, in ms.
 const NO_PROGRESS_MS: u64 = 1_000;
 /// The interval between two comparisons of the ledgers, in ms.
@@ -225,7 +227,7 @@ impl Actor {
         self.beats += 1;
         let (leads, now) = (self.election.leads(), self.now());
         let turning = now.since(self.dispatcher.progress_at) < NO_PROGRESS_MS;
-        if leads && turning {
+        if leads && turning && self.beats.is_multiple_of(JOURNAL_HEARTBEAT_DIVISOR) {
             self.journal_heartbeat();
         }
         if leads && !turning || !leads && !self.beats.is_multiple_of(FOLLOWER_HEARTBEAT_DIVISOR) {

@@ -10,7 +10,7 @@ use relais_protocol::spec::{JobOptions, Labels};
 const LEASE_MS: u64 = 10_000;
 
 impl Fixture {
-    fn external(&mut self, id: u128) {
+    pub(super) fn external(&mut self, id: u128) {
         let spec = JobSpec {
             kind: EXTERNAL.into(),
             queue: QueueName::default(),
@@ -24,7 +24,7 @@ impl Fixture {
         self.input(Input::Propose(Ticket(100 + id as u64), vec![Record::Submit(Box::new(submit))]));
     }
 
-    fn ask(&mut self, ticket: u64, id: u128, wait_ms: u64, again: bool) {
+    pub(super) fn ask(&mut self, ticket: u64, id: u128, wait_ms: u64, again: bool) {
         let ask = LeaseRequest {
             id: LeaseRequestId(id),
             worker: "w".into(),

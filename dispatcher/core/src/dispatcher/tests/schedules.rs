@@ -40,7 +40,7 @@ fn name(text: &str) -> ScheduleName {
     ScheduleName::parse(text).unwrap()
 }
 
-fn set(text: &str, cron: &str, missed: Missed) -> Record {
+pub(super) fn set(text: &str, cron: &str, missed: Missed) -> Record {
     let job = JobSpec {
         kind: "noop".into(),
         queue: QueueName::default(),
