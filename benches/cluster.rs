@@ -5,7 +5,8 @@
 //! It needs `cargo build --release` first, or `RELAIS_BIN`. The comparison needs a `nats-server` of version 2.10 or
 //! later on the PATH or in `RELAIS_NATS`; without one, the benchmark says so and prints its own figures only. The data
 //! is in the build's folder, or in `RELAIS_BENCH_DIR`: that disk is measured. The figures are also written to
-//! `target/bench/cluster.json`, or to the file in `RELAIS_BENCH_RESULT`.
+//! `target/bench/cluster.json`, or to the file in `RELAIS_BENCH_RESULT`. If `RELAIS_RELEASED` names the last release, it
+//! runs each row, too.
 
 use relais_benches::Failed;
 use relais_benches::cluster::program;
@@ -79,9 +80,15 @@ fn measure(scale: &'static Scale, rows: &[Row]) -> Result<bool, Failed> {
     let (results, program, start) = (results_folder()?, program()?, Instant::now());
     let folder = std::env::var_os("RELAIS_BENCH_DIR").map_or_else(|| results.clone(), PathBuf::from);
     let peer = JetStream::find().map_err(|why| println!("SKIPPED: JetStream: {why}; ours is measured alone")).ok();
-    let mut run = Run::new(scale, folder, peer);
+    let released = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from);
+    let mut run = Run::new(scale, program.clone(), folder.clone(), peer);
     for row in rows {
         row.run(&mut run);
+        if let Some(released) = released.clone().filter(|_| row.is_for_released()) {
+            let mut other = Run::new(scale, released, folder.clone(), None);
+            row.run(&mut other);
+            run.add_released(other);
+        }
     }
     run.finish();
     let facts = facts(&run, &program, start);

@@ -52,6 +52,7 @@ pub struct ClusterView {
 pub struct Cluster {
     /// The nodes. This field is before the folder, so that it is dropped first.
     pub nodes: Vec<Node>,
+    program: PathBuf,
     folder: TempDir,
 }
 
@@ -95,12 +96,20 @@ impl Cluster {
     ///
     /// # Errors
     /// When that does not come about.
-    pub fn start(folder: &Path, slots: u32) -> Result<Self, Failed> {
-        let program = program()?;
+    pub fn start(program: &Path, folder: &Path, slots: u32) -> Result<Self, Failed> {
+        let mut cluster = Self::start_alone(program, folder, slots)?;
+        cluster.grow(VOTERS - 1, slots)?;
+        Ok(cluster)
+    }
+
+    /// Starts a cluster of one node.
+    ///
+    /// # Errors
+    /// When it does not serve.
+    pub fn start_alone(program: &Path, folder: &Path, slots: u32) -> Result<Self, Failed> {
         let folder = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
-        let mut cluster = Self { nodes: Vec::new(), folder };
-        (0..VOTERS).try_for_each(|_| cluster.add(&program, slots))?;
-        cluster.await_whole()?;
+        let mut cluster = Self { nodes: Vec::new(), program: program.to_owned(), folder };
+        cluster.grow(1, slots)?;
         Ok(cluster)
     }
 
@@ -109,15 +118,14 @@ impl Cluster {
     /// # Errors
     /// When that does not come about.
     pub fn grow(&mut self, nodes: usize, slots: u32) -> Result<(), Failed> {
-        let program = program()?;
         for from in (0..nodes).step_by(JOIN_AT_ONCE) {
-            (from..nodes.min(from + JOIN_AT_ONCE)).try_for_each(|_| self.add(&program, slots))?;
+            (from..nodes.min(from + JOIN_AT_ONCE)).try_for_each(|_| self.add(slots))?;
             self.await_whole()?;
         }
         Ok(())
     }
 
-    fn add(&mut self, program: &Path, slots: u32) -> Result<(), Failed> {
+    fn add(&mut self, slots: u32) -> Result<(), Failed> {
         let (name, folder) = (format!("n{}", self.nodes.len() + 1), self.folder.path().to_owned());
         let join = match self.nodes.first() {
             Some(first) => Some(until("the first node's join line", WHOLE_LIMIT, || first.join_line())?),
@@ -125,7 +133,7 @@ impl Cluster {
         };
         let (http, quic) = (free_address()?, free_address()?);
         let mut node = Node { name, http, quic, slots, folder, join, child: None };
-        node.start(program)?;
+        node.start(&self.program)?;
         self.nodes.push(node);
         Ok(())
     }
@@ -133,7 +141,7 @@ impl Cluster {
     /// Returns the nodes that the cluster started with.
     #[must_use]
     pub fn voters(&self) -> &[Node] {
-        &self.nodes[..VOTERS]
+        &self.nodes[..VOTERS.min(self.nodes.len())]
     }
 
     /// Sets the number of slots of some nodes.
@@ -164,12 +172,6 @@ impl Cluster {
         Ok(self.nodes.iter_mut().try_for_each(Node::reap)?)
     }
 
-    /// Returns the addresses of the APIs.
-    #[must_use]
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.http).collect()
-    }
-
     /// Waits until all nodes are online, and the voters are ready and agree on a dispatcher.
     ///
     /// # Errors
@@ -194,7 +196,7 @@ impl Cluster {
         let dispatcher = self.nodes.iter().position(|node| node.name == name)?;
         let whole = cluster["status"] == "running"
             && cluster["nodes"]["online"] == self.nodes.len()
-            && node.figure("relais_journal_voters").ok()? == VOTERS as f64;
+            && node.figure("relais_journal_voters").ok()? == self.voters().len() as f64;
         whole.then_some(ClusterView { dispatcher, epoch: cluster["epoch"].as_u64()? })
     }
 
@@ -217,7 +219,7 @@ impl Cluster {
     /// # Errors
     /// When it can't be started.
     pub fn restart(&mut self, number: usize) -> Result<(), Failed> {
-        Ok(self.nodes[number].start(&program()?)?)
+        Ok(self.nodes[number].start(&self.program)?)
     }
 }
 

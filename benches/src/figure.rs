@@ -15,6 +15,9 @@ pub struct Figure {
     pub rounds: Vec<f64>,
     /// The comparison, in the same unit.
     pub beside: Option<Beside>,
+    /// The rounds of the released program; empty if it was not measured.
+    #[serde(default)]
+    pub released: Vec<f64>,
     /// The target.
     pub aim: Option<Aim>,
 }
@@ -57,7 +60,7 @@ impl Figure {
     /// Creates a figure without a comparison and a target.
     #[must_use]
     pub fn new(work: &str, what: impl Into<String>, rounds: Vec<f64>) -> Self {
-        Self { work: work.to_owned(), what: what.into(), rounds, beside: None, aim: None }
+        Self { work: work.to_owned(), what: what.into(), rounds, beside: None, released: Vec::new(), aim: None }
     }
 
     /// Adds a comparison. Without rounds, there is none.

@@ -72,7 +72,7 @@ impl Load {
     #[must_use]
     pub fn start(cluster: &Cluster) -> Self {
         let shared = Arc::new(Shared {
-            nodes: cluster.addresses(),
+            nodes: cluster.voters().iter().map(|node| node.http).collect(),
             avoided: AtomicUsize::new(NO_NODE),
             stop: AtomicBool::new(false),
             sent: Mutex::default(),

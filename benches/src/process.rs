@@ -1,7 +1,10 @@
 //! CPU time and memory of a process, read from `/proc`. On a shared machine, CPU time is more reliable than wall time.
 
 use crate::Failed;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Returns the CPU seconds (user and system) of a process and of its children that have exited.
 ///
@@ -21,6 +24,31 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, Failed> {
 /// When one of them is gone.
 pub fn cpu_of_all(pids: &[u32]) -> Result<f64, Failed> {
     pids.iter().map(|pid| cpu_seconds(*pid)).sum()
+}
+
+/// Watches processes for `time`. Returns how much of a core each has used, in per cent. This counts nanoseconds, but
+/// not those of threads that end meanwhile.
+///
+/// # Errors
+/// When one of them is gone.
+pub fn percent_of_a_core(pids: &[u32], time: Duration) -> Result<Vec<f64>, Failed> {
+    let all = || pids.iter().map(|pid| nanoseconds_by_thread(*pid)).collect::<Result<Vec<_>, _>>();
+    let (before, start) = (all()?, Instant::now());
+    std::thread::sleep(time);
+    let (took, after) = (start.elapsed(), all()?);
+    let percent = |(before, after): (&BTreeMap<_, u64>, &BTreeMap<_, u64>)| {
+        let used = after.iter().map(|(thread, ns)| ns.saturating_sub(*before.get(thread).unwrap_or(&0)));
+        100.0 * used.sum::<u64>() as f64 / took.as_nanos() as f64
+    };
+    Ok(before.iter().zip(&after).map(percent).collect())
+}
+
+fn nanoseconds_by_thread(pid: u32) -> Result<BTreeMap<PathBuf, u64>, Failed> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(|thread| {
+        let times = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        Some((thread.path(), times.split(' ').next()?.parse().ok()?))
+    });
+    Ok(threads.collect())
 }
 
 /// Returns the resident memory in MB.

@@ -3,6 +3,7 @@
 mod checkpoints;
 mod completion;
 mod failover;
+mod idle;
 mod long_queue;
 mod many_workers;
 mod memory;
@@ -42,11 +43,29 @@ pub enum Row {
     W10,
     /// Submits beside a copy job.
     W11,
+    /// Idle nodes.
+    W12,
+    /// The largest cluster.
+    W13,
 }
 
 /// All rows, in order.
-pub const ALL: [Row; 12] =
-    [Row::W1, Row::W1s, Row::W2, Row::W3, Row::W4, Row::W5, Row::W6, Row::W7, Row::W8, Row::W9, Row::W10, Row::W11];
+pub const ALL: [Row; 14] = [
+    Row::W1,
+    Row::W1s,
+    Row::W2,
+    Row::W3,
+    Row::W4,
+    Row::W5,
+    Row::W6,
+    Row::W7,
+    Row::W8,
+    Row::W9,
+    Row::W10,
+    Row::W11,
+    Row::W12,
+    Row::W13,
+];
 
 impl Row {
     /// Returns the description of the workload.
@@ -65,7 +84,15 @@ impl Row {
             Self::W9 => "W2 beside jobs that save checkpoints",
             Self::W10 => "submits beside expensive reads",
             Self::W11 => "submits beside a copy job",
+            Self::W12 => "CPU of idle nodes",
+            Self::W13 => "joins, spread and failover with very many workers",
         }
+    }
+
+    /// Returns whether the released program can do this work.
+    #[must_use]
+    pub fn is_for_released(self) -> bool {
+        !matches!(self, Self::W9 | Self::W11)
     }
 
     /// Runs the row. If it fails, adds the reason to the run.
@@ -91,6 +118,8 @@ impl Row {
             Self::W9 => checkpoints::run(run),
             Self::W10 => neighbours::readers(run),
             Self::W11 => neighbours::copy(run),
+            Self::W12 => idle::run(run),
+            Self::W13 => many_workers::largest(run),
         }
     }
 }
@@ -106,6 +135,6 @@ impl FromStr for Row {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ALL.into_iter().find(|row| row.to_string().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("`{text}` is no row; there are W1, W1s and W2 to W11"))
+        found.ok_or_else(|| format!("`{text}` is no row; there are W1, W1s and W2 to W13"))
     }
 }

@@ -16,6 +16,8 @@ const LARGE_BYTES: usize = 64 << 10;
 pub struct Run {
     /// The size of the workloads.
     pub scale: &'static Scale,
+    /// The program that is measured.
+    pub program: PathBuf,
     /// The folder for all data. Its disk is measured.
     pub folder: PathBuf,
     /// The system to compare with, if it is installed.
@@ -52,9 +54,9 @@ pub struct Comparison {
 impl Run {
     /// Creates a run without results.
     #[must_use]
-    pub fn new(scale: &'static Scale, folder: PathBuf, peer: Option<JetStream>) -> Self {
+    pub fn new(scale: &'static Scale, program: PathBuf, folder: PathBuf, peer: Option<JetStream>) -> Self {
         let (figures, failures) = (Vec::new(), Vec::new());
-        Self { scale, folder, peer, figures, failures, acknowledged: 0, small: Vec::new(), large: Vec::new() }
+        Self { scale, program, folder, peer, figures, failures, acknowledged: 0, small: Vec::new(), large: Vec::new() }
     }
 
     /// Starts the servers of the other system, if it is installed.
@@ -76,6 +78,17 @@ impl Run {
         let mut figure = Figure::new(work, what, pair.ours).beside(&name, pair.theirs);
         figure.aim = aim;
         self.add_figure(figure);
+    }
+
+    /// Gives the figures those of a run of the released program.
+    pub fn add_released(&mut self, released: Self) {
+        for theirs in released.figures {
+            let own = self.figures.iter_mut().find(|own| (&own.work, &own.what) == (&theirs.work, &theirs.what));
+            own.into_iter().for_each(|own| own.released.clone_from(&theirs.rounds));
+        }
+        for (row, failed) in released.failures {
+            println!("SKIPPED: {row} of the released program: {failed}");
+        }
     }
 
     /// Measures the speed of the disk, which varies on a shared machine.
@@ -105,7 +118,7 @@ impl RelaisCluster {
     /// # Errors
     /// When they do not become a cluster.
     pub fn start(run: &Run, slots: u32) -> Result<Self, Failed> {
-        let cluster = Cluster::start(&run.folder, slots)?;
+        let cluster = Cluster::start(&run.program, &run.folder, slots)?;
         let before = cluster.await_whole()?;
         Ok(Self { cluster, record: Record::default(), before })
     }

@@ -32,9 +32,11 @@ pub struct Scale {
     pub growth_jobs: usize,
     /// W8: worker nodes in addition to the three voters.
     pub workers: usize,
-    /// W8: jobs.
+    /// W13: the same.
+    pub most_workers: usize,
+    /// W8 and W13: jobs.
     pub short_jobs: usize,
-    /// W8: how long the idle cluster is measured.
+    /// W8, W12 and W13: how long the idle cluster is measured.
     pub idle: Duration,
     /// The duration of each measurement of the disk.
     pub disk: Duration,
@@ -55,8 +57,9 @@ pub const FULL: Scale = Scale {
     peer_faults: 5,
     growth_jobs: 20_000,
     workers: 60,
+    most_workers: 250,
     short_jobs: 20_000,
-    idle: Duration::from_secs(20),
+    idle: Duration::from_secs(10),
     disk: Duration::from_millis(400),
 };
 
@@ -75,6 +78,7 @@ pub const QUICK: Scale = Scale {
     peer_faults: 1,
     growth_jobs: 4_000,
     workers: 6,
+    most_workers: 12,
     short_jobs: 4_000,
     idle: Duration::from_secs(3),
     disk: Duration::from_millis(100),

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::Path;
 
-const HEAD: [&str; 8] = ["", "", "median", "min–max", "beside", "ratio", "aim", "verdict"];
+const HEAD: [&str; 9] = ["", "", "median", "min–max", "released", "beside", "ratio", "aim", "verdict"];
 
 #[derive(Deserialize)]
 struct File {
@@ -24,7 +24,7 @@ pub fn table(figures: &[Figure]) -> String {
     let mut text = String::new();
     for row in &rows {
         let cells = row.iter().zip(&widths).enumerate().map(|(place, (cell, width))| match place {
-            2 | 5 => format!("{cell:>width$}"),
+            2 | 4 | 6 => format!("{cell:>width$}"),
             _ => format!("{cell:<width$}"),
         });
         text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
@@ -39,6 +39,7 @@ fn row(figure: &Figure) -> [String; HEAD.len()] {
         figure.what.clone(),
         number(figure.median()),
         range(&figure.rounds),
+        if figure.released.is_empty() { String::new() } else { number(quantile(&figure.released, 0.5)) },
         figure.beside.as_ref().map_or_else(String::new, beside),
         figure.ratio().map_or_else(String::new, |ratio| format!("{ratio:.2}")),
         figure.aim.map_or_else(String::new, aim),
@@ -94,6 +95,9 @@ pub fn medians(files: &[impl AsRef<Path>]) -> Result<(Vec<Figure>, Vec<Value>), 
 
 fn merge(merged: &mut Vec<Figure>, mut figure: Figure) {
     figure.rounds = vec![figure.median()];
+    if !figure.released.is_empty() {
+        figure.released = vec![quantile(&figure.released, 0.5)];
+    }
     if let Some(beside) = &mut figure.beside {
         beside.rounds = vec![quantile(&beside.rounds, 0.5)];
     }
@@ -101,6 +105,7 @@ fn merge(merged: &mut Vec<Figure>, mut figure: Figure) {
         None => merged.push(figure),
         Some(known) => {
             known.rounds.extend(figure.rounds);
+            known.released.extend(figure.released);
             match (&mut known.beside, figure.beside) {
                 (Some(known), Some(beside)) => known.rounds.extend(beside.rounds),
                 (known, beside) => *known = known.take().or(beside),

@@ -115,6 +115,14 @@ impl Servers {
         self.servers.iter().map(|server| process::cpu_seconds(server.pid()?)).sum()
     }
 
+    /// Returns the process ids of the servers.
+    ///
+    /// # Errors
+    /// When one does not run.
+    pub fn pids(&self) -> Result<Vec<u32>, Failed> {
+        self.servers.iter().map(Server::pid).collect()
+    }
+
     /// Returns the resident memory of each server, in MB.
     ///
     /// # Errors

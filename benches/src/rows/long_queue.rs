@@ -46,7 +46,7 @@ pub(super) fn with_depth(run: &mut Run) -> Result<(), Failed> {
         run.add_figure(p99.beside("with none", empty.p99_ms.clone()).aim(Aim::TimesAtMost(2.0)));
         let what = format!("dispatch with {queued} queued, jobs/s");
         let rate = Figure::new("W7", what, depth.done_per_second.clone());
-        run.add_figure(rate.beside("with none", empty.done_per_second.clone()).aim(Aim::TimesAtLeast(0.8)));
+        run.add_figure(rate.beside("with none", empty.done_per_second.clone()).aim(Aim::TimesAtLeast(0.9)));
     }
     let full_mb = disk(run, &ours)?;
     restart(run, &mut ours)?;

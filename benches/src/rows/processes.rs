@@ -35,7 +35,7 @@ pub(super) fn run(run: &mut Run) -> Result<(), Failed> {
     }
     let what = format!("{processes} × `true` by exec, output captured, processes/s");
     let beside = format!("xargs -P {at_once}");
-    run.add_figure(Figure::new("W5", what, rates).beside(&beside, limits).aim(Aim::TimesAtLeast(0.6)));
+    run.add_figure(Figure::new("W5", what, rates).beside(&beside, limits).aim(Aim::TimesAtLeast(0.9)));
     run.add_figure(Figure::new("W5", "CPU per job, three nodes without the processes, µs", cpu));
     ours.finish(run)
 }

@@ -68,11 +68,16 @@ pub(super) fn singles(run: &mut Run) -> Result<(), Failed> {
         "W1s",
         "durable submits, one a request, 64 connections, /s",
         rates,
-        Some(Aim::TimesAtLeast(1.2)),
+        Some(Aim::TimesAtLeast(2.0)),
     );
     let rate = run.scale.arrivals.per_second;
     run.add_comparison("W1s", &format!("until acknowledged at {rate}/s, open loop, p50, ms"), p50, None);
-    run.add_comparison("W1s", &format!("until acknowledged at {rate}/s, open loop, p99, ms"), p99, None);
+    run.add_comparison(
+        "W1s",
+        &format!("until acknowledged at {rate}/s, open loop, p99, ms"),
+        p99,
+        Some(Aim::TimesAtMost(1.0)),
+    );
     run.add_figure(Figure::new("W1s", "syncs per job, all three journals", syncs));
     run.add_comparison("W1s", "CPU per job, three nodes, µs", cpu, None);
     ours.finish(run)
