@@ -88,6 +88,7 @@ pub enum JoinReply {
 fn join_not_committed(error: &ProposeFailed) -> String {
     let next = match error {
         ProposeFailed::NoDispatcher(_) => "try again when there is one",
+        ProposeFailed::TimedOut(_) => "try again",
         ProposeFailed::DiskFull => "free some space (`relais doctor` shows where), and try again",
         ProposeFailed::TooLong(_) => "use a shorter --name",
     };

@@ -115,8 +115,20 @@ impl DispatcherClient {
             match result {
                 Ok(Some(committed)) => return Ok(committed),
                 Ok(None) if Instant::now() < deadline => sleep(PAUSE).await,
-                Ok(None) | Err(_) => return Err(ProposeFailed::NoDispatcher(self.why_no_dispatcher())),
+                Ok(None) => return Err(ProposeFailed::NoDispatcher(self.why_no_dispatcher())),
+                Err(_) => return Err(self.why_no_answer()),
             }
+        }
+    }
+
+    /// Explains why a request that was sent got no answer in time.
+    fn why_no_answer(&self) -> ProposeFailed {
+        let view = self.node.election.view();
+        let is_heard =
+            |node: &NodeId| *node == self.node.id || self.node.transport().is_some_and(|net| net.is_connected(*node));
+        match view.dispatcher.filter(is_heard) {
+            Some(dispatcher) => ProposeFailed::TimedOut(self.node.name_of(dispatcher)),
+            None => ProposeFailed::NoDispatcher(self.why_no_dispatcher()),
         }
     }
 

@@ -47,6 +47,9 @@ pub enum ProposeFailed {
     /// the same ids is safe.
     #[error("there is no dispatcher: {0}")]
     NoDispatcher(String),
+    /// The dispatcher, with this name, did not commit the records in time. It may still do so.
+    #[error("the dispatcher {0} has not stored the request in time, so a voter's disk or the network is too slow")]
+    TimedOut(String),
     /// A majority of the voters has too little disk space.
     #[error("a majority of the voters has too little disk space left")]
     DiskFull,

@@ -26,8 +26,8 @@ const NEAR_KEEP_ALIVE: Duration = Duration::from_millis(400);
 /// The same for all other peers. The dialling node's settings decide, since the shorter time-out applies to both sides.
 const FAR_IDLE_MS: u32 = 15_000;
 const FAR_KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Other peers acknowledge only every tenth packet, or after 150 ms. If sixty nodes acknowledged each heartbeat on its
-/// own, that would keep a core busy. The price: lost packets are sent again that much later.
+/// Other peers acknowledge only every tenth packet, or after 150 ms; quinn shortens that to the round-trip time, but not
+/// below 25 ms. This saves CPU in large clusters. The price: lost packets are sent again that much later.
 const FAR_ACK_PACKETS: u32 = 10;
 const FAR_ACK_DELAY: Duration = Duration::from_millis(150);
 /// The initial estimate of the round-trip time. It decides how soon a lost first packet is sent again.

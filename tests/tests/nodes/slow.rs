@@ -57,3 +57,17 @@ fn a_sync_of_200_ms_on_the_dispatcher_causes_no_election() {
     let cluster = Cluster::start(3, Options { env, ..Options::default() });
     commits_go_on(&cluster, "200 ms sync on the dispatcher", true);
 }
+
+#[test]
+fn a_submit_that_waits_too_long_for_the_disk_is_told_so() {
+    let mut cluster = Cluster::start(1, Options::default());
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.env.push(("RELAIS_TEST_SYNC_DELAY_MS".to_owned(), "4000".to_owned()));
+    node.start();
+    until("an answer that names the cause", Duration::from_secs(180), || {
+        let answer = node.ask("POST", "/v1/jobs", r#"{"kind": "noop", "payload": {}}"#)?;
+        let cause = "the dispatcher n1 has not stored the request in time, so a voter's disk";
+        (answer.status == 503 && answer.text().contains(cause)).then_some(())
+    });
+}

@@ -158,9 +158,9 @@ impl Nodes {
         self.matching(requires).filter(fits).map(|row| row.id).collect()
     }
 
-    /// Returns the number of free slots on all nodes that accept work.
-    pub(super) fn free_slots(&self) -> u32 {
-        self.accepting_work().map(|row| row.slots().saturating_sub(self.used(row.id).slots)).sum()
+    /// Returns whether a node that accepts work has a free slot.
+    pub(super) fn has_free_slot(&self) -> bool {
+        self.accepting_work().any(|row| row.slots() > self.used(row.id).slots)
     }
 }
 

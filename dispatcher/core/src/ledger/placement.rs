@@ -89,7 +89,7 @@ impl Ledger {
         self.serve_queues(
             &[],
             |ledger, requires| ledger.nodes.has_room(requires),
-            |ledger, queue| (ledger.nodes.free_slots() > 0).then(|| ledger.place_next_of(queue, &mut too_large)),
+            |ledger, queue| ledger.nodes.has_free_slot().then(|| ledger.place_next_of(queue, &mut too_large)),
         );
     }
 

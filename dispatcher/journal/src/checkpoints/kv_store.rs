@@ -26,6 +26,9 @@ const TOUCHES: usize = 3;
 const LARGE: usize = 1_000;
 /// Sled's file is up to about this many times as large as its values.
 const FILE_FACTOR: u64 = 4;
+/// How far a writer may be ahead of the disk. Sled writes each 512 KiB on one of seven threads. If all seven have such
+/// work, it can deadlock: the writer holds a lock that they need, and waits for one of them to shorten the file.
+const UNWRITTEN_BYTES_MAX: sled::Lsn = 1 << 20;
 
 impl From<sled::Error> for StoreError {
     fn from(error: sled::Error) -> Self {
@@ -41,6 +44,13 @@ fn touch(db: &sled::Db, key: &[u8]) -> Result<(), StoreError> {
         db.get(key)?;
     }
     Ok(())
+}
+
+/// Returns the end of sled's log. Sled tells it only to a writer, so this reserves a message and cancels it, as sled
+/// itself does when it loses a race.
+fn end_of_log(db: &sled::Db) -> Result<sled::Lsn, StoreError> {
+    let reservation = db.context.pagecache.log.reserve(sled::LogKind::Link, 0, &0_u8, &sled::pin())?;
+    Ok(reservation.abort()?.0)
 }
 
 /// A key with its new value, or `None` to delete it.
@@ -72,7 +82,7 @@ impl KvStore {
         Ok(Self { db: RwLock::new(Some(db)), file, bytes: AtomicU64::new(0), peak_bytes: AtomicU64::new(0) })
     }
 
-    /// Returns the size of all values, and the largest such size that the file has held. The file never shrinks.
+    /// Returns the size of all values, and the largest such size that the file has held. The file hardly ever shrinks.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         (self.bytes.load(Ordering::Relaxed), self.peak_bytes.load(Ordering::Relaxed))
     }
@@ -105,9 +115,10 @@ impl KvStore {
         Ok(found.map(|(key, _)| key.to_vec()))
     }
 
-    /// Writes or deletes a value. Does not sync.
+    /// Writes or deletes a value. Waits if the disk is behind, but does not sync.
     pub(crate) fn write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
         let db = self.db()?;
+        db.context.pagecache.log.make_stable(end_of_log(&db)? - UNWRITTEN_BYTES_MAX)?;
         let old = match value {
             Some(value) => db.insert(key, value)?,
             None => db.remove(key)?,
@@ -156,5 +167,22 @@ impl KvStore {
     /// Closes the store. All later calls fail, and the folder can be opened again.
     pub(crate) fn close(&self) {
         drop(self.db.write().take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_writer_never_gives_work_to_all_threads_of_sled() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = KvStore::open(dir.path()).unwrap();
+        let db = store.db().unwrap();
+        for number in 0..20_000_u32 {
+            store.write(&(number % 2_000).to_be_bytes(), Some(&[number.to_le_bytes()[0]; 4_000])).unwrap();
+            let unwritten = end_of_log(&db).unwrap() - db.context.pagecache.log.stable_offset();
+            assert!(unwritten < 4 * 512 * 1024, "{unwritten} bytes wait for the disk after write {number}");
+        }
     }
 }

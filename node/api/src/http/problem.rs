@@ -195,10 +195,10 @@ fn pointer_text(pointer: &str) -> &str {
 impl From<ProposeFailed> for Problem {
     fn from(failed: ProposeFailed) -> Self {
         match failed {
-            ProposeFailed::NoDispatcher(why) => Self::new(
+            ProposeFailed::NoDispatcher(_) | ProposeFailed::TimedOut(_) => Self::new(
                 ProblemKind::NoDispatcher,
                 format!(
-                    "there is no dispatcher: {why}. The request may or may not have been carried out. Send it again; \
+                    "{failed}. The request may or may not have been carried out. Send it again; \
                      with an Idempotency-Key, a submit never creates a second job"
                 ),
             ),
