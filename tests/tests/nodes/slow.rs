@@ -59,15 +59,20 @@ fn a_sync_of_200_ms_on_the_dispatcher_causes_no_election() {
 }
 
 #[test]
-fn a_submit_that_waits_too_long_for_the_disk_is_told_so() {
-    let mut cluster = Cluster::start(1, Options::default());
-    let node = &mut cluster.nodes[0];
-    node.kill();
-    node.env.push(("RELAIS_TEST_SYNC_DELAY_MS".to_owned(), "4000".to_owned()));
-    node.start();
-    until("an answer that names the cause", Duration::from_secs(180), || {
-        let answer = node.ask("POST", "/v1/jobs", r#"{"kind": "noop", "payload": {}}"#)?;
-        let cause = "the dispatcher n1 has not stored the request in time, so a voter's disk";
-        (answer.status == 503 && answer.text().contains(cause)).then_some(())
+fn a_submit_that_waits_too_long_for_a_disk_is_told_so() {
+    let _turn = TestPermit::exclusive();
+    let mut cluster = Cluster::start(3, Options::default());
+    let (dispatcher, _) = cluster.dispatcher();
+    let followers = cluster.others(dispatcher);
+    let slow = &mut cluster.nodes[followers[0]];
+    slow.kill();
+    slow.env.push(("RELAIS_TEST_SYNC_DELAY_MS".to_owned(), "4000".to_owned()));
+    slow.start();
+    cluster.await_whole();
+    cluster.nodes[followers[1]].kill();
+    let cause = format!("the dispatcher n{} has not stored the request in time, so a voter's disk", dispatcher + 1);
+    until("an answer that names the cause", Duration::from_secs(60), || {
+        let answer = cluster.nodes[dispatcher].ask("POST", "/v1/jobs", r#"{"kind": "noop", "payload": {}}"#)?;
+        (answer.status == 503 && answer.text().contains(&cause)).then_some(())
     });
 }
