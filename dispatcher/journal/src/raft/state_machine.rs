@@ -19,6 +19,8 @@ use tokio::sync::{oneshot, watch};
 const CHECKPOINT_BYTES: usize = 8 << 20;
 /// The number of entries since the last checkpoint at which the next one is due.
 const CHECKPOINT_ENTRIES: u64 = 20_000;
+/// The interval of warnings while entries wait for the writer of checkpoints.
+const SLOW_CHECKPOINT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The state that the state machine has reached.
 #[derive(Debug, Clone, Default)]
@@ -97,7 +99,13 @@ impl StateMachineAdapter {
 
     async fn checkpoint(&mut self, is_audit: bool) -> Result<(), StorageError> {
         // Wait for room in the queue first, because a draft holds all of its changes in memory.
-        let permit = self.writer.clone().reserve().await.ok_or_else(|| write_error("the store has failed"))?;
+        let mut room = std::pin::pin!(self.writer.clone().reserve());
+        let permit = loop {
+            match tokio::time::timeout(SLOW_CHECKPOINT, &mut room).await {
+                Ok(permit) => break permit.ok_or_else(|| write_error("the store has failed"))?,
+                Err(_) => tracing::warn!("this node applies no entries until a checkpoint is written; check its disk"),
+            }
+        };
         let draft = self.draft(is_audit);
         // Nothing waits for this checkpoint.
         drop(permit.send(|done| CheckpointCommand::Checkpoint(draft, done)));

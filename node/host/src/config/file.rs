@@ -5,7 +5,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use toml::Spanned;
+use toml::{Spanned, Value};
 
 /// The reason why a config file can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -40,12 +40,12 @@ struct Keys {
     listen: Option<Spanned<String>>,
     advertise: Option<Spanned<String>>,
     advertise_http: Option<Spanned<String>>,
-    slots: Option<Spanned<i64>>,
-    cpu: Option<Spanned<f64>>,
+    slots: Option<Spanned<Value>>,
+    cpu: Option<Spanned<Value>>,
     memory: Option<Spanned<String>>,
     job_users: Option<Spanned<String>>,
     #[serde(default)]
-    labels: BTreeMap<String, Spanned<String>>,
+    labels: BTreeMap<String, Spanned<Value>>,
     witness: Option<Spanned<bool>>,
     join: Option<Spanned<String>>,
     token: Option<Spanned<String>>,
@@ -90,10 +90,25 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
         })
     };
     let switch = |value: Option<Spanned<bool>>| value.map(|v| given(v.get_ref().to_string(), v.span().start));
-    let labels = keys.labels.into_iter().map(|(key, value)| {
-        let start = value.span().start;
-        (key, given(value.into_inner(), start))
-    });
+    // Numbers may have quotes, and labels may lack them. The label `1.10` stays as it is written.
+    let scalar = |value: Spanned<Value>| {
+        let written = match value.get_ref() {
+            Value::String(string) => string.clone(),
+            Value::Array(_) | Value::Table(_) => {
+                let (path, line) = (path.to_owned(), line_of(text, value.span().start));
+                let reason = "expected a single value; put a key in quotes if it has a dot".to_owned();
+                return Err(FileError::Malformed { path, line, reason });
+            }
+            _ => text.get(value.span()).unwrap_or_default().to_owned(),
+        };
+        Ok(given(written, value.span().start))
+    };
+    let number = |value: Spanned<Value>| match value.get_ref() {
+        Value::Integer(number) => Ok(given(number.to_string(), value.span().start)),
+        Value::Float(number) => Ok(given(number.to_string(), value.span().start)),
+        _ => scalar(value),
+    };
+    let labels = keys.labels.into_iter().map(|(key, value)| Ok((key, scalar(value)?)));
     Ok(Layer {
         name: string(keys.name),
         data_dir: string(keys.data_dir),
@@ -102,11 +117,11 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
         listen: string(keys.listen),
         advertise: string(keys.advertise),
         advertise_http: string(keys.advertise_http),
-        slots: keys.slots.map(|v| given(v.get_ref().to_string(), v.span().start)),
-        cpu: keys.cpu.map(|v| given(v.get_ref().to_string(), v.span().start)),
+        slots: keys.slots.map(number).transpose()?,
+        cpu: keys.cpu.map(number).transpose()?,
         memory: string(keys.memory),
         job_users: string(keys.job_users),
-        labels: labels.collect(),
+        labels: labels.collect::<Result<_, FileError>>()?,
         witness: switch(keys.witness),
         join: string(keys.join),
         token: string(keys.token),

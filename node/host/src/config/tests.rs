@@ -64,6 +64,17 @@ fn files_of_windows_editors_are_read() {
 }
 
 #[test]
+fn numbers_may_have_quotes_and_labels_may_lack_them() {
+    let read = |file| {
+        let config = load(Some(file), &[], Layer::default()).expect("valid");
+        (config.slots, config.cpu_millis, config.labels)
+    };
+    let clean = read("slots = 1_000\ncpu = 1.5\n[labels]\ngpu = \"true\"\nversion = \"1.10\"\n");
+    assert_eq!((clean.0, clean.1), (Some(1_000), Some(1_500)));
+    assert_eq!(read("slots = \"1000\"\ncpu = \"1.5\"\n[labels]\ngpu = true\nversion = 1.10\n"), clean);
+}
+
+#[test]
 fn flags_override_the_environment_which_overrides_the_file() {
     let file = "slots = 1\nname = \"a\"\n[labels]\nzone = \"eu\"\ndisk = \"ssd\"\n";
     let only_file = load(Some(file), &[], Layer::default()).unwrap();
@@ -87,7 +98,9 @@ fn flags_override_the_environment_which_overrides_the_file() {
 fn errors_in_the_file_have_the_line_number() {
     let table = [
         ("name = \"a\"\nslot = 4\n", "relais.toml line 2: unknown field `slot`"),
-        ("\n\nslots = \"many\"\n", "relais.toml line 3: invalid type"),
+        ("\n\nslots = \"many\"\n", "slots `many` (relais.toml line 3) is not a number"),
+        ("[labels]\nzone = [\"eu\"]\n", "relais.toml line 2: expected a single value"),
+        ("\nname = 7\n", "relais.toml line 2: invalid type"),
         ("name = \n", "relais.toml line 1:"),
         ("name = \"a\"\n\nslots = 200000\n", "slots `200000` (relais.toml line 3) is not a number from 0 to 100000"),
         ("[labels]\nzone = \"eu\"\nBAD = \"x\"\n", "label `BAD=x` (relais.toml line 3) has an invalid key"),
