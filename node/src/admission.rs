@@ -1,6 +1,7 @@
 //! Admits new nodes: the journal checks the join token, and the cluster's certificate authority signs the node's key. Nodes
 //! that have joined renew their certificates with the same request.
 
+use crate::certificate_request::{JoinReply, JoinRequest, LONG_CERTIFICATE_DAYS, certificate_days};
 use crate::client::DispatcherClient;
 use crate::node::Node;
 use crate::removal::Removal;
@@ -9,13 +10,12 @@ use bytes::Bytes;
 use relais_api::backend::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
-use relais_protocol::ids::{ClusterId, NodeId};
+use relais_protocol::ids::NodeId;
 use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
 use relais_protocol::record::{Join, Outcome, RENEWAL_SINCE, Record, Refusal, rules_of};
 use relais_protocol::token::{Token, TokenRole};
 use relais_transport::Purpose;
 use relais_transport::identity::{JoinToken, SecretHash, node_of_certificate, public_key_of, sha256};
-use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,48 +41,10 @@ impl Admission {
     }
 }
 
-/// Validity of a node's certificate, in days.
-pub(crate) const CERTIFICATE_DAYS: u32 = 90;
-/// The same while nodes of earlier versions are in the cluster: those can't renew their certificates.
-const LONG_CERTIFICATE_DAYS: u32 = 3_650;
 /// Size limit of a join request and of its reply.
 const JOIN_BYTES_MAX: usize = 64 << 10;
 /// Time for the dispatcher to admit a node.
 const ADMIT_LIMIT: Duration = Duration::from_secs(4);
-
-/// The request of a machine that wants to join the cluster.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct JoinRequest {
-    /// The secret of its join token. A node that renews its certificate sends the old certificate (DER), which may have
-    /// expired.
-    pub secret: Vec<u8>,
-    /// The name that it requests.
-    pub name: String,
-    /// Its certificate signing request, DER.
-    pub signing_request: Vec<u8>,
-    /// The version of its software.
-    pub version: String,
-}
-
-/// The reply to a join request.
-#[derive(Debug, Serialize, Deserialize)]
-pub enum JoinReply {
-    /// The machine is a node now.
-    Admitted {
-        /// The cluster.
-        cluster: ClusterId,
-        /// The id of the new node.
-        node: NodeId,
-        /// The certificate of the new node, PEM.
-        certificate: String,
-        /// The certificates of the CAs to trust, PEM. The first one issues certificates.
-        ca: String,
-        /// The nodes: id, name, QUIC address.
-        peers: Vec<(NodeId, String, String)>,
-    },
-    /// The request was refused, with the reason.
-    Refused(String),
-}
 
 /// Explains why a join was not committed, and what to do.
 fn join_not_committed(error: &ProposeFailed) -> String {
@@ -116,13 +78,6 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> String {
             format!("the cluster sent an unexpected answer ({other:?}); check the log of its dispatcher, and try again")
         }
     }
-}
-
-/// Returns the validity of a certificate that is issued now, in days.
-pub(crate) fn certificate_days(node: &Node) -> u32 {
-    let now = node.clock.unix();
-    let all_renew = node.ledger.read().check_rules(RENEWAL_SINCE, now).is_ok();
-    if all_renew { CERTIFICATE_DAYS } else { LONG_CERTIFICATE_DAYS }
 }
 
 /// Returns the public key of a signing request. The request itself differs each time, because its signature is

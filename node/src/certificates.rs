@@ -13,7 +13,7 @@ mod http;
 
 pub(crate) use http::http_names;
 
-use crate::admission::{CERTIFICATE_DAYS, JoinReply, JoinRequest, certificate_days};
+use crate::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest, certificate_days};
 use crate::client::DispatcherClient;
 use crate::clocks::Clocks;
 use crate::node::Node;

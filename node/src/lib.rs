@@ -1,10 +1,11 @@
 //! The node: one `relais` process, put together from its parts.
 
-pub mod admission;
+pub mod certificate_request;
 pub mod membership;
 pub mod program;
 
 mod actors;
+mod admission;
 mod api_backend;
 mod audit;
 mod backup;

@@ -19,6 +19,7 @@
 //! dead. This is the pre-vote of Ongaro's thesis (section 9.6) with a different question. The vote of the journal is
 //! what counts in the end: this module can't create two dispatchers with the same epoch.
 
+mod patience;
 mod prevote;
 mod ranking;
 mod types;
@@ -26,6 +27,7 @@ mod unready;
 
 pub use types::{Candidate, CandidateStatus, Cause, Effect, ElectionConfig, Input, JournalView};
 
+use patience::Patience;
 use prevote::PromisedVote;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
 use relais_protocol::message::{Heartbeat, LogPosition};
@@ -43,7 +45,7 @@ enum Phase {
     Confirmed {
         stand_at: Mono,
     },
-    VoterStatus {
+    Candidate {
         until: Mono,
     },
     Promoting,
@@ -85,6 +87,7 @@ pub struct Election {
     probed_at: Mono,
     back_off_until: Mono,
     failures: u32,
+    patience: Patience,
     round: u64,
     /// Whether a voter refused in the last round because it had promised its vote to another candidate.
     refused_for_promise: bool,
@@ -118,6 +121,7 @@ impl Election {
             probed_at: Mono(0),
             back_off_until: Mono(0),
             failures: 0,
+            patience: Patience::default(),
             round: 0,
             refused_for_promise: false,
             refused_at: None,
@@ -224,6 +228,7 @@ impl Election {
             return;
         }
         self.dispatcher_term = heartbeat.dispatcher_term;
+        self.patience.reset(self.journal.term);
         self.follow(now, heartbeat.from);
     }
 
@@ -231,6 +236,7 @@ impl Election {
     /// Otherwise, a node that has failed for long would wait for seconds while all others wait for it.
     fn voter_returned(&mut self, now: Mono) {
         self.failures = 0;
+        self.patience.reset(self.journal.term);
         self.end_back_off(now);
     }
 
@@ -249,7 +255,9 @@ impl Election {
     }
 
     fn on_gone(&mut self, now: Mono, node: NodeId) {
-        self.voters.remove(&node);
+        if self.voters.remove(&node).is_some() {
+            self.patience.reset(self.journal.term);
+        }
         if self.dispatcher == Some(node) && !self.leads() && !self.gone {
             self.gone = true;
             self.cause = Cause::Killed;
@@ -264,6 +272,7 @@ impl Election {
     fn on_journal(&mut self, now: Mono, view: JournalView, effects: &mut Vec<Effect>) {
         let led = self.journal.leads;
         self.journal = view;
+        self.patience.saw_term(now, self.journal.term);
         let begins = !matches!(self.phase, Phase::Promoting | Phase::Leading) && !self.overtaken;
         if self.journal.leads && !led && begins {
             self.majority_at = now;
@@ -312,6 +321,7 @@ impl Election {
             self.dispatcher = Some(self.me);
             self.majority_at = now;
             self.failures = 0;
+            self.patience.reset(self.journal.term);
         } else if ours {
             // The journal already had another leader when the term started.
             effects.push(Effect::Resign("the dispatcher term started too late"));
@@ -345,7 +355,12 @@ impl Election {
         self.cause = Cause::Handover;
         self.suspected_at = Some(now);
         self.confirmed_at = None;
-        self.phase = Phase::VoterStatus { until: now.plus(self.config.round_ms) };
+        self.stand(now, effects);
+    }
+
+    fn stand(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        self.phase = Phase::Candidate { until: now.plus(self.config.round_ms) };
+        self.patience.stood(now, self.journal.term);
         effects.push(Effect::Stand);
     }
 
@@ -373,6 +388,7 @@ impl Election {
         self.suspected_at = Some(suspected_at);
         self.promised = None;
         self.back_off_until = Mono(0);
+        self.patience.reset(self.journal.term);
         self.failures = 0;
     }
 
@@ -381,7 +397,7 @@ impl Election {
         match self.phase.clone() {
             Phase::Following => self.maybe_start_prevote(now, effects),
             Phase::HandingOver { requested_at } => self.hand_over(now, requested_at, effects),
-            Phase::PreVote { until, .. } | Phase::VoterStatus { until } if now >= until => {
+            Phase::PreVote { until, .. } | Phase::Candidate { until } if now >= until => {
                 self.promised = self.promised.filter(|vote| vote.to != self.me);
                 self.phase = Phase::Following;
                 self.back_off(now);
@@ -390,10 +406,7 @@ impl Election {
             Phase::Confirmed { stand_at } if now >= stand_at.plus(self.config.round_ms) => {
                 self.phase = Phase::Following;
             }
-            Phase::Confirmed { stand_at } if now >= stand_at => {
-                self.phase = Phase::VoterStatus { until: now.plus(self.config.round_ms) };
-                effects.push(Effect::Stand);
-            }
+            Phase::Confirmed { stand_at } if now >= stand_at => self.stand(now, effects),
             Phase::Leading => {
                 if self.hears_majority(now) {
                     self.majority_at = now;
@@ -447,7 +460,7 @@ impl Election {
         let since = self.suspected_at.map_or(0, |at| now.since(at));
         let steps = if can_dispatch { self.better_candidates(now) as u64 } else { unready::UNREADY_WAIT_STEPS };
         let my_turn = since >= steps * self.config.rank_step_ms;
-        if my_turn && !promised_to_other && now >= self.back_off_until {
+        if my_turn && !promised_to_other && now >= self.back_off_until && self.patience.is_over(now) {
             self.start_prevote(now, effects);
         }
     }

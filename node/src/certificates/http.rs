@@ -1,7 +1,7 @@
 //! The certificate of the HTTP API, for all names and addresses at which clients reach it.
 
 use super::{Certificates, NO_VOTER, is_due, on_disk, text};
-use crate::admission::CERTIFICATE_DAYS;
+use crate::certificate_request::CERTIFICATE_DAYS;
 use relais_host::config::StartConfig;
 use relais_host::network::ip_addresses;
 use relais_protocol::ids::NodeId;

@@ -6,7 +6,7 @@ use relais_core::election::{Election, ElectionConfig, Input as ElectionInput};
 use relais_core::ledger::Ledger;
 use relais_core::rows::MemoryRows;
 use relais_host::config::StartConfig;
-use relais_node::admission::{JoinReply, JoinRequest};
+use relais_node::certificate_request::{JoinReply, JoinRequest};
 use relais_node::membership::{Identity, Input, Membership};
 use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, Incarnation, Index, NodeId};

@@ -76,3 +76,14 @@ fn a_submit_that_waits_too_long_for_a_disk_is_told_so() {
         (answer.status == 503 && answer.text().contains(&cause)).then_some(())
     });
 }
+
+#[test]
+fn voters_that_need_half_a_second_for_each_sync_elect_a_dispatcher() {
+    let mut cluster = Cluster::start(3, Options::default());
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    for node in &mut cluster.nodes {
+        node.env.push(("RELAIS_TEST_SYNC_DELAY_MS".to_owned(), "500".to_owned()));
+        node.start();
+    }
+    until("a dispatcher", Duration::from_secs(180), || cluster.agreed(&[0, 1, 2]));
+}

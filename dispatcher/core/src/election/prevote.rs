@@ -161,8 +161,7 @@ impl Election {
         self.phase = Phase::PreVote { round: self.round, until, yes: BTreeSet::from([self.me]) };
         let others: Vec<NodeId> = self.journal.voters.iter().copied().filter(|node| *node != self.me).collect();
         if others.is_empty() || crate::planted::confirm_round_skipped() {
-            self.phase = Phase::VoterStatus { until };
-            effects.push(Effect::Stand);
+            self.stand(now, effects);
         } else {
             effects.push(Effect::Ask(others, request));
         }

@@ -2,6 +2,7 @@
 
 mod histories;
 mod promised_votes;
+mod slow_disks;
 
 use super::*;
 use relais_protocol::ids::{Epoch, Incarnation, RaftId};
