@@ -19,13 +19,17 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// The least number of jobs that the readers read. With a checkpoint every 8 MB, these cause a dozen.
 const LOOKED_AT: usize = 240;
 
-/// Sends a request until there is a dispatcher that accepts it.
+/// Sends a request until there is a dispatcher that accepts it. A request that got 503 may have been carried out, so
+/// its repetition may be a conflict.
 fn post(at: SocketAddr, target: &str, body: &Value) -> Value {
     let (headers, body) = ([("Content-Type", "application/json")], body.to_string());
+    let mut is_repeated = false;
     until(&format!("a node that accepts POST {target}"), LIMIT, || {
         let answer = Http::new(at, LIMIT).send("POST", target, &headers, body.as_bytes()).expect("an answer");
-        assert!(answer.status < 300 || answer.status == 503, "POST {target}: {} {}", answer.status, answer.text());
-        (answer.status < 300).then(|| answer.json())
+        let is_done = answer.status < 300 || answer.status == 409 && is_repeated;
+        assert!(is_done || answer.status == 503, "POST {target}: {} {}", answer.status, answer.text());
+        is_repeated = true;
+        is_done.then(|| answer.json())
     })
 }
 
@@ -107,7 +111,9 @@ fn look(at: SocketAddr, stop: &AtomicBool) -> usize {
 /// Works on the one waiting job as an external worker: fails it, retries it by hand, completes it, and deletes it.
 fn run_retry_and_delete(cluster: &Cluster, at: SocketAddr, id: &str, length: usize) {
     for (verb, body) in [("fail", json!({"error": {"message": "once"}})), ("complete", json!({"result": length}))] {
-        let leases = post(at, "/v1/leases", &json!({"queues": ["worked"], "lease": "2m", "wait": "30s"}));
+        // If the answer with a lease was lost, the job comes again when that lease ends.
+        let lease = || post(at, "/v1/leases", &json!({"queues": ["worked"], "lease": "1m", "wait": "30s"}));
+        let leases = until("a lease", LIMIT, || Some(lease()).filter(|leases| leases[0].is_object()));
         assert_eq!(leases[0]["job"]["payload"]["text"].as_str().map(str::len), Some(length));
         post(at, &format!("/v1/leases/{}:{verb}", leases[0]["lease_id"].as_str().expect("a lease")), &body);
         if verb == "fail" {
