@@ -81,6 +81,10 @@ fn a_hundred_megabytes_of_random_bytes_are_harmless() {
             let pieces = std::iter::repeat_with(|| {
                 let mut piece = vec![0; random.random_range(1..32 << 10)];
                 random.fill_bytes(&mut piece);
+                // An empty line would end the head, and make it a valid request.
+                if let Some(end) = piece.iter().position(|byte| *byte == b'\n').filter(|_| count % 3 == 2) {
+                    piece[end] = 0;
+                }
                 piece
             });
             let mut left = CONNECTION_BYTES;

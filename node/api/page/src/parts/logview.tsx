@@ -111,7 +111,9 @@ function Lines({ log, goal, needle }: { log: JobLog; goal: { line: number; turn:
     sticks.current = element.scrollHeight - element.scrollTop - element.clientHeight < LINE_PX * 1.5;
   };
   useEffect(() => {
-    if (sticks.current && box.current !== null) box.current.scrollTop = box.current.scrollHeight;
+    // New lines must not scroll a match out of sight.
+    const showsMatch = goal !== null && needle !== "";
+    if (sticks.current && !showsMatch && box.current !== null) box.current.scrollTop = box.current.scrollHeight;
   }, [turn]);
   useEffect(() => {
     const element = box.current;
