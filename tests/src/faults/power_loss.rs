@@ -86,24 +86,24 @@ fn power_cuts(run: &mut Run) {
     let _ = scenario.close(run);
 }
 
-/// Submits large jobs, if `large` is set, and deletes all of them, so that checkpoints are made all the time and the
-/// record stays small. Returns the number of deleted jobs, or `None` if the node did not answer.
+/// Deletes the large jobs, or submits new ones if there are none and `large` is set. So checkpoints are made all the time,
+/// and the disk never fills. Returns the number of deleted jobs, or `None` if the node did not answer.
 fn churn(node: SocketAddr, large: Option<&str>) -> Option<usize> {
     let mut node = Http::new(node, ANSWER_LIMIT);
     let mut ask = |method: &str, target: &str, body: &str| {
         let answer = node.send(method, target, &[("Content-Type", "application/json")], body.as_bytes());
         answer.ok().filter(|answer| answer.status < 300)
     };
-    for large in large.iter().cycle().take(LARGE_JOBS) {
-        // During a cut there is no answer. Jobs accepted anyway are in the next list.
-        ask("POST", "/v1/jobs", large)?;
-    }
     ask("POST", "/v1/queues/held:purge", "{}")?;
     let list = ask("GET", "/v1/jobs?queue=held&limit=100", "")?.json();
     let jobs = list["jobs"].as_array()?;
     for job in jobs {
         // A job that could not be deleted is in the next list.
         let _ = ask("DELETE", &format!("/v1/jobs/{}", job["id"].as_str()?), "");
+    }
+    for large in large.iter().cycle().take(if jobs.is_empty() { LARGE_JOBS } else { 0 }) {
+        // During a cut there is no answer. Jobs accepted anyway are in the next list.
+        ask("POST", "/v1/jobs", large)?;
     }
     Some(jobs.len())
 }
