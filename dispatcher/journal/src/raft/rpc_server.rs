@@ -106,27 +106,28 @@ async fn respond(
             }
         }
         Request::EndSnapshot { stage, vote, meta, rows, hash } => {
-            match writer.call(|done| CheckpointCommand::VerifySnapshot(stage, (rows, hash), done)).await {
-                Some(true) => {
-                    // Use a separate task, because this future may be dropped. Once openraft knows about the snapshot,
-                    // the rows must stay available.
-                    let task = tokio::spawn(install(raft.clone(), writer.clone(), stage, vote, meta));
-                    task.await.unwrap_or_else(|e| Response::Failed(e.to_string()))
-                }
-                Some(false) => failed("the received rows have a wrong count or hash"),
-                None => failed("the store has failed"),
-            }
+            // Use a separate task, because this future may be dropped. A verified snapshot blocks all others until it
+            // is released, and once openraft knows about it, its rows must stay available.
+            let task = tokio::spawn(install(raft.clone(), writer.clone(), stage, vote, meta, (rows, hash)));
+            task.await.unwrap_or_else(|e| Response::Failed(e.to_string()))
         }
     }
 }
 
+/// Installs a received snapshot, if its rows have the expected count and hash.
 async fn install(
     raft: Raft<TypeConfig>,
     writer: CheckpointWriterHandle,
     stage: u64,
     vote: Vote,
     meta: SnapshotMeta,
+    expected: (u64, u128),
 ) -> Response {
+    match writer.call(|done| CheckpointCommand::VerifySnapshot(stage, expected, done)).await {
+        Some(true) => {}
+        Some(false) => return Response::Failed("the received rows have a wrong count or hash".to_owned()),
+        None => return Response::Failed("the store has failed".to_owned()),
+    }
     let snapshot = Snapshot { meta, snapshot: Box::new(SnapshotData::Staged(stage)) };
     let installed = raft.install_full_snapshot(vote, snapshot).await;
     writer.call(|done| CheckpointCommand::ReleaseSnapshot(stage, done)).await;
