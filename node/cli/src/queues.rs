@@ -160,6 +160,10 @@ async fn for_each(
             Format::Quiet => printer.line(name)?,
             Format::Table => printer.line(&format!("queue {name} {}", describe(&response.json()?)))?,
         }
+        let body: Value = response.json()?;
+        for detail in body["warnings"].as_array().into_iter().flatten().filter_map(|each| each["detail"].as_str()) {
+            printer.error_bytes(format!("relais: warning: {}\n", one_line(detail)).as_bytes())?;
+        }
     }
     Ok(())
 }

@@ -44,4 +44,8 @@ fn a_paused_queue_that_is_new_is_named_with_its_nearest_neighbour() {
     assert_eq!(paused["paused"], true);
     let detail = paused["warnings"][0]["detail"].as_str().expect("a warning");
     assert!(detail.contains("did you mean `payments`?"), "{detail}");
+    for (action, name) in [("pause", "paymentss"), ("resume", "paymments")] {
+        let printed = String::from_utf8(cluster.nodes[0].relais(&["queues", action, name]).stderr).expect("text");
+        assert!(printed.contains(&format!("no queue `{name}` before; did you mean `payments`?")), "{printed}");
+    }
 }
