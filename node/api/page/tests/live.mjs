@@ -178,10 +178,20 @@ async function dispatcherDies(given, page) {
   given.say(`the dispatcher died, and the page showed the next one after ${took} ms`);
 }
 
+/** Holds back the next request that matches `pattern`, until it is released. */
+async function held(page, pattern) {
+  let request;
+  await page.route(pattern, (route) => void (request = route), { times: 1 });
+  // The page may have given the request up by then.
+  return { release: () => request.continue().catch(() => {}) };
+}
+
 /** Once there is a token, the page asks for one. */
 async function tokened(given, page) {
   const made = await ask(given.nodes[0], "/v1/tokens", { method: "POST", body: { name: "page", role: "admin" } });
   assert.equal(typeof made.token, "string", JSON.stringify(Object.keys(made)));
+  // The first request for the list has no token, and is refused only after the right token was entered.
+  const slow = await held(page, /\/v1\/jobs\?/);
   await page.goto(new URL("/jobs", given.nodes[0].url).href);
   await until("the question for a token", async () => (await page.innerText("dialog h2")) === "API token");
   await page.locator("dialog input").fill("wrong");
@@ -189,8 +199,9 @@ async function tokened(given, page) {
   await until("the refusal", async () => (await page.innerText("dialog")).includes("unknown"));
   await page.locator("dialog input").fill(made.token);
   await page.locator("dialog").getByRole("button", { name: "Use this token", exact: true }).click();
-  await until("the jobs", async () => (await page.locator("[data-row]").count()) > 5);
   await until("the page to be live", () => isLive(page));
+  await slow.release();
+  await until("the jobs", async () => (await page.locator("[data-row]").count()) > 5);
   assert.equal(await page.locator("dialog").count(), 0);
   await page.reload();
   await until("the jobs, in the same tab", async () => (await page.locator("[data-row]").count()) > 5);

@@ -97,7 +97,8 @@ export function url(path: string): string {
 /** Sends a request; the answer is a success, its body not read yet. */
 export async function send(path: string, asked: Asked = {}): Promise<Response> {
   const headers: Record<string, string> = { ...asked.headers };
-  if (token.peek() !== null) headers["Authorization"] = `Bearer ${token.peek()}`;
+  const sent = token.peek();
+  if (sent !== null) headers["Authorization"] = `Bearer ${sent}`;
   if (asked.body !== undefined) headers["Content-Type"] = "application/json";
   const signals = [asked.signal, asked.limit === undefined ? undefined : AbortSignal.timeout(asked.limit)];
   const all = signals.filter((one) => one !== undefined);
@@ -115,8 +116,20 @@ export async function send(path: string, asked: Asked = {}): Promise<Response> {
     throw new Failed("the node does not answer", 0, null);
   }
   minded(response);
-  if (!response.ok) throw await failed(response);
-  return response;
+  if (response.ok) return response;
+  const failure = await failed(response);
+  if (failure.status !== 401) throw failure;
+  // A refusal judges only the token that was sent. The user may have entered another one since.
+  if (token.peek() === sent) askForToken(failure.message);
+  else if (token.peek() !== null) return send(path, asked);
+  throw failure;
+}
+
+function askForToken(refusal: string): void {
+  const said = token.peek() === null ? (tokenAsked.peek() ?? "This cluster asks for a token.") : refusal;
+  // A wrong token is not sent again and again: each time would count as a guess.
+  if (token.peek() !== null) useToken(null);
+  if (!isDismissed) tokenAsked.value = said;
 }
 
 /** The text of the response, for users' JSON that must not change. */
@@ -149,12 +162,6 @@ async function failed(response: Response): Promise<Failed> {
     // A proxy between may answer in words of its own.
   }
   const message = problem?.detail ?? `the answer was ${response.status} ${response.statusText}`;
-  if (response.status === 401) {
-    // A wrong token is not sent again and again: each time would count as a guess.
-    const said = token.peek() === null ? (tokenAsked.peek() ?? "This cluster asks for a token.") : message;
-    if (token.peek() !== null) useToken(null);
-    if (!isDismissed) tokenAsked.value = said;
-  }
   return new Failed(message, response.status, problem);
 }
 

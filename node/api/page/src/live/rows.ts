@@ -161,8 +161,9 @@ export class JobRows {
     this.timer ??= setTimeout(() => {
       this.timer = undefined;
       if (this.isOver || document.hidden) return;
+      // An answer that is on its way may be older than the event.
       if (this.atTop && this.loading === null) void this.begin();
-      else if (!this.atTop) this.news.value = true;
+      else this.soonRead();
     }, CALM_MS);
   }
 }
