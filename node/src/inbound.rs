@@ -1,6 +1,7 @@
 //! Passes messages of other nodes to the services.
 
 use crate::actors::OrdersCall;
+use crate::certificate_request::JoinReply;
 use crate::services::Services;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -13,7 +14,8 @@ use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Reply,
 };
 use relais_transport::{
-    DisconnectReason, FrameReceiver, FrameSender, Inbound, JournalRequest, PeerInfo, Purpose, Refusal, Tunnel,
+    DisconnectReason, FrameReceiver, FrameSender, Inbound, JoinOutcome, JournalRequest, PeerInfo, Purpose, Refusal,
+    Tunnel,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -89,13 +91,13 @@ impl Inbound for NodeInbound {
         services.node.runtime.spawn(services.tunnels.clone().accept(from, tunnel));
     }
 
-    fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, Bytes> {
+    fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, JoinOutcome> {
         let services = self.0.upgrade();
         async move {
-            match services {
-                Some(services) => services.admission.clone().answer(remote, request).await,
-                None => Bytes::new(),
-            }
+            let Some(services) = services else { return JoinOutcome::default() };
+            let answer = services.admission.clone().answer(remote, request).await;
+            let reply = codec::decode(codec::FORMAT, &answer, relais_transport::JOIN_ANSWER_BYTES_MAX);
+            JoinOutcome { answer, is_admitted: matches!(reply, Ok(JoinReply::Admitted { .. })) }
         }
         .boxed()
     }

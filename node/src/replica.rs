@@ -64,8 +64,18 @@ const METADATA_AGE_MAX_MS: u64 = 10_000;
 #[derive(Debug, Default)]
 struct Metadata {
     last: Mutex<LastAnswer>,
+    sent: Mutex<Sent>,
     /// Notified when the local journal may have become a member.
     journal_changed: Notify,
+}
+
+/// The metadata that this node has sent last, as the dispatcher. Every node asks for it, and it grows with their number.
+#[derive(Debug, Default)]
+struct Sent {
+    /// The last entry of the ledger from which it was taken.
+    applied: Index,
+    hash: u64,
+    metadata: ClusterMetadata,
 }
 
 /// The last answer of the dispatcher.
@@ -357,10 +367,17 @@ impl Replica {
         };
         let status = journal.status().borrow().clone();
         let applied = status.applied.unwrap_or_default();
-        let mut metadata = self.node.ledger.own().cluster_metadata();
-        (metadata.voters, metadata.learners) = (status.voters, status.learners);
-        let news = (metadata.hash() != have).then(|| Box::new(metadata));
-        Reply::ClusterMetadata { applied, news }
+        let ledger = self.node.ledger.own();
+        let mut sent = self.metadata.sent.lock();
+        let is_current = (sent.applied, sent.metadata.dispatcher_term) == (ledger.applied(), ledger.dispatcher_term())
+            && (&sent.metadata.voters, &sent.metadata.learners) == (&status.voters, &status.learners);
+        if !is_current {
+            let metadata =
+                ClusterMetadata { voters: status.voters, learners: status.learners, ..ledger.cluster_metadata() };
+            *sent = Sent { applied: ledger.applied(), hash: metadata.hash(), metadata };
+        }
+        drop(ledger);
+        Reply::ClusterMetadata { applied, news: (sent.hash != have).then(|| Box::new(sent.metadata.clone())) }
     }
 
     /// Explains why the cluster metadata is too old to serve requests, if it is.

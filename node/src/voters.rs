@@ -1,9 +1,9 @@
 //! Keeps the right number of voters, and the list of peers up to date.
 
+mod peers;
 mod selection;
 
 use crate::certificates::Certificates;
-use crate::election::ElectionView;
 use crate::node::{Node, failure_domain};
 use crate::secret_keys::SecretKeys;
 use crate::voters::selection::{Absences, Candidate, Members, Rules, Selection};
@@ -13,7 +13,6 @@ use relais_journal::{Journal, JournalStatus, Role};
 use relais_protocol::ids::{Incarnation, NodeId, RaftId};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Record;
-use relais_transport::Peer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,27 +66,10 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const CHANGE_LIMIT: Duration = Duration::from_secs(15);
 /// An unfinished change of voters that is older than this was abandoned by another dispatcher, in ms.
 const ABANDONED_MS: u64 = 5_000;
-/// The number of nodes that are dialled without delay while the voters are not known. There are never more voters.
-const NEAR_NODES_MAX: usize = 7;
 /// Time to remove a voter that stops.
 const REMOVE_LIMIT: Duration = Duration::from_secs(2);
 /// Time to take a node out of the journal, before it is removed from the cluster.
 const RELEASE_LIMIT: Duration = Duration::from_secs(8);
-
-/// Returns the peers to which this node keeps a connection. A voter connects to all nodes. A non-voter connects to the
-/// voters, which relay its messages to other nodes. While the voters are not known, a node tries all, the oldest first.
-/// Between voters, silence must be noticed soon. For non-voters the leases are enough, and a new dispatcher contacts
-/// them itself.
-fn peers_to_connect(view: &ElectionView, addresses: &BTreeMap<NodeId, (String, SocketAddr)>) -> Vec<Peer> {
-    let known = addresses.iter().enumerate();
-    let chosen = known.filter(|(_, (node, _))| !view.is_non_voter() || view.voters.contains(node));
-    let peer = |(place, (node, (_, addr))): (usize, (&NodeId, &(String, SocketAddr)))| Peer {
-        node: *node,
-        addr: *addr,
-        near: if view.voters.is_empty() { place < NEAR_NODES_MAX } else { view.is_voter && view.voters.contains(node) },
-    };
-    chosen.map(peer).collect()
-}
 
 fn log_failure<E: std::fmt::Display>(result: Result<(), E>, what: &str) {
     if let Err(error) = result {
@@ -98,8 +80,9 @@ fn log_failure<E: std::fmt::Display>(result: Result<(), E>, what: &str) {
 impl Voters {
     /// Keeps the voters and the peers up to date, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
+        let started = self.node.clock.mono();
         loop {
-            self.update_peers();
+            self.update_peers(self.node.clock.mono().since(started));
             if self.node.election.view().is_dispatcher {
                 self.clone().bootstrap().await;
                 self.reconcile().await;
@@ -132,7 +115,7 @@ impl Voters {
     }
 
     /// Updates the addresses of the other nodes from the ledger, and saves them for the next start.
-    fn update_peers(&self) {
+    fn update_peers(&self, age_ms: u64) {
         let mut addresses = self.node.addresses.read().clone();
         for row in self.node.ledger.read().nodes() {
             if let Ok(addr) = row.facts.quic.parse::<SocketAddr>() {
@@ -147,7 +130,8 @@ impl Voters {
             .collect();
         self.node.state_file.peers(known);
         if let Some(net) = self.node.transport() {
-            net.set_peers(peers_to_connect(&self.node.election.view(), &addresses));
+            let known = addresses.iter().map(|(node, (_, addr))| (*node, *addr));
+            net.set_peers(peers::to_connect(&self.node.election.view(), known, age_ms));
         }
         *self.node.addresses.write() = addresses;
     }

@@ -26,8 +26,8 @@ use tokio::task::JoinHandle;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(30);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// Pauses for peers that are not `near`. They are longer, so that many nodes that start together don't overload each
-/// other with handshakes.
+/// Pauses for peers that are neither `near` nor `urgent`. They are longer, so that many nodes that start together don't
+/// overload each other with handshakes.
 const FAR_FIRST_PAUSE: Duration = Duration::from_secs(2);
 const FAR_LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Time limit for the TLS handshake of one attempt. It is long enough for slow links, since attempts overlap.
@@ -81,7 +81,12 @@ pub(super) async fn dial_peers(dialler: Dialler, mut peers: watch::Receiver<Vec<
                 let (sender, receiver) = watch::channel(peer);
                 PeerTask {
                     peer: sender,
-                    task: tokio::spawn(keep_connected(dialler.clone(), node, receiver, is_unknown && peer.near)),
+                    task: tokio::spawn(keep_connected(
+                        dialler.clone(),
+                        node,
+                        receiver,
+                        is_unknown && is_hurried(&peer),
+                    )),
                 }
             });
             dialling.peer.send_if_modified(|now| std::mem::replace(now, peer) != peer);
@@ -136,9 +141,13 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
     }
 }
 
+fn is_hurried(settings: &Peer) -> bool {
+    settings.near || settings.urgent
+}
+
 /// Returns the first and the longest pause between attempts.
 fn pause_range(settings: &Peer) -> (Duration, Duration) {
-    if settings.near { (FIRST_PAUSE, LONGEST_PAUSE) } else { (FAR_FIRST_PAUSE, FAR_LONGEST_PAUSE) }
+    if is_hurried(settings) { (FIRST_PAUSE, LONGEST_PAUSE) } else { (FAR_FIRST_PAUSE, FAR_LONGEST_PAUSE) }
 }
 
 /// Starts a new attempt after each pause, until one completes its TLS handshake.

@@ -19,6 +19,17 @@ pub struct Peer {
     pub addr: SocketAddr,
     /// Whether the loss of this peer must be detected quickly. It needs frequent keep-alive packets.
     pub near: bool,
+    /// Whether to dial again after short pauses, although the peer is not `near`.
+    pub urgent: bool,
+}
+
+/// What a node made of a join request.
+#[derive(Clone, Debug, Default)]
+pub struct JoinOutcome {
+    /// The answer for the client.
+    pub answer: Bytes,
+    /// Whether the client was admitted. Only other requests count towards the rate limits.
+    pub is_admitted: bool,
 }
 
 /// The range of protocol versions that a node supports, inclusive.
@@ -97,7 +108,7 @@ pub trait Inbound: Send + Sync + 'static {
 
     /// Handles a join request from a client without a certificate. The request has up to 16 KiB, the answer up to 64
     /// KiB, and both must be done within 5 s.
-    fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, Bytes>;
+    fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, JoinOutcome>;
 
     /// The peer `by` refused this process for good: another process with this node's identity is connected to it
     /// ([`Refusal::Copied`]), or this node was removed from the cluster ([`Refusal::Removed`]).

@@ -8,6 +8,7 @@
 use crate::counters::count;
 use crate::handshake::HANDSHAKE_TIMEOUT;
 use crate::identity::{node_of_certificate, sha256};
+use crate::inbound::JoinOutcome;
 use crate::quic::{self, CLOSE_BUSY, CLOSE_DONE, CLOSE_REFUSED};
 use crate::refusal::Refusal;
 use crate::shared::Shared;
@@ -31,8 +32,8 @@ pub const JOIN_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// The highest number of join requests that are served at the same time.
 const CONCURRENT_MAX: usize = 16;
-/// The highest number of requests in each window of ten seconds. The limits protect the node from load; the secret has
-/// 128 bits and can't be guessed.
+/// The highest number of requests in each window of ten seconds, without those that were admitted. The limits protect
+/// the node from load; the secret has 128 bits and can't be guessed.
 const PER_WINDOW_MAX: usize = 60;
 /// The same for the requests from one address.
 const PER_ADDRESS_MAX: usize = 20;
@@ -216,20 +217,33 @@ impl JoinLimiter {
         }
         free
     }
+
+    /// Stops counting the request that was allowed at this time.
+    fn forget(&self, at: Instant, from: IpAddr) {
+        let mut recent = self.recent.lock();
+        if let Some(place) = recent.iter().position(|request| *request == (at, from)) {
+            recent.remove(place);
+        }
+    }
 }
 
 /// Serves one join request. The caller limits the time.
 pub(super) async fn serve(shared: &Arc<Shared>, connection: Connection, limiter: &JoinLimiter) {
     let remote = connection.remote_address();
-    let permit = limiter.concurrent.try_acquire();
-    if permit.is_err() || !limiter.allow(Instant::now(), remote.ip()) {
+    let (permit, now) = (limiter.concurrent.try_acquire(), Instant::now());
+    if permit.is_err() || !limiter.allow(now, remote.ip()) {
         shared.refusals.note(remote.ip(), Refusal::Busy, "too many join requests");
         connection.close(VarInt::from_u32(CLOSE_BUSY), b"too many join requests, try again");
         return;
     }
     match serve_request(shared, &connection).await {
-        // The joining node closes the connection after it has read the answer.
-        Ok(()) => drop(connection.closed().await),
+        Ok(is_admitted) => {
+            if is_admitted {
+                limiter.forget(now, remote.ip());
+            }
+            // The joining node closes the connection after it has read the answer.
+            connection.closed().await;
+        }
         Err(reason) => {
             shared.refusals.note(remote.ip(), Refusal::Other, format!("join request: {reason}"));
             connection.close(VarInt::from_u32(CLOSE_REFUSED), b"bad join request");
@@ -237,16 +251,18 @@ pub(super) async fn serve(shared: &Arc<Shared>, connection: Connection, limiter:
     }
 }
 
-async fn serve_request(shared: &Arc<Shared>, connection: &Connection) -> Result<(), String> {
+/// Returns whether the client was admitted.
+async fn serve_request(shared: &Arc<Shared>, connection: &Connection) -> Result<bool, String> {
     let (mut send, mut recv) = connection.accept_bi().await.map_err(|e| e.to_string())?;
     let request = recv.read_to_end(JOIN_REQUEST_BYTES_MAX).await.map_err(|e| e.to_string())?;
     count(&shared.counters.joins, 1);
     let (inbound, remote) = (shared.inbound.clone(), connection.remote_address());
     let work = shared.main_runtime.spawn(async move { inbound.join(remote, request.into()).await });
-    let answer = work.await.map_err(|_| "the handler panicked".to_owned())?;
+    let JoinOutcome { answer, is_admitted } = work.await.map_err(|_| "the handler panicked".to_owned())?;
     if answer.len() > JOIN_ANSWER_BYTES_MAX {
         return Err(format!("the answer of {} bytes is longer than {JOIN_ANSWER_BYTES_MAX}", answer.len()));
     }
     send.write_all(&answer).await.map_err(|e| e.to_string())?;
-    send.finish().map_err(|e| e.to_string())
+    send.finish().map_err(|e| e.to_string())?;
+    Ok(is_admitted)
 }

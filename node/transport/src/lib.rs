@@ -39,7 +39,7 @@ mod tls;
 mod tunnel;
 
 pub use counters::NetCounters;
-pub use inbound::{DisconnectReason, Inbound, Peer, PeerInfo, Tunnel, VersionRange};
+pub use inbound::{DisconnectReason, Inbound, JoinOutcome, Peer, PeerInfo, Tunnel, VersionRange};
 pub use join::{JOIN_ANSWER_BYTES_MAX, JOIN_REQUEST_BYTES_MAX, JoinAnswer, JoinError, join};
 pub use probe::{ClosedPortProbe, Probe};
 pub use refusal::Refusal;

@@ -118,6 +118,15 @@ async fn a_server_that_refuses_the_handshake_is_reported_as_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn admitted_nodes_do_not_count_towards_the_rate_limit() {
+    let cluster = Cluster::new(5);
+    let node = cluster.node(1);
+    for _ in 0..70 {
+        join(node.net.local_addr(), cluster.ca.sha256(), Bytes::from_static(b"valid"), &cluster.clock).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn join_requests_are_limited_in_size_time_and_rate() {
     let cluster = Cluster::new(5);
     let node = cluster.node(1);

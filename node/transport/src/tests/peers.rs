@@ -90,7 +90,7 @@ async fn a_slow_and_lossy_path_causes_no_disconnect() {
     let cluster = Cluster::new(1);
     let (low, high) = (cluster.node(1), cluster.node(2));
     let way = relay(high.net.local_addr(), Duration::from_millis(100), 5).await;
-    low.net.set_peers(vec![Peer { node: high.id, addr: way, near: true }]);
+    low.net.set_peers(vec![Peer { node: high.id, addr: way, near: true, urgent: false }]);
     eventually("connected", || low.net.connected() == [high.id] && high.net.connected() == [low.id]).await;
     let began = tokio::time::Instant::now();
     for n in 1..=3 {

@@ -69,13 +69,13 @@ impl Inbound for Seen {
         self.refused_by.lock().push((by, refusal));
     }
 
-    fn join(&self, _remote: SocketAddr, request: Bytes) -> BoxFuture<'static, Bytes> {
+    fn join(&self, _remote: SocketAddr, request: Bytes) -> BoxFuture<'static, crate::JoinOutcome> {
         self.joins.lock().push(request.clone());
         async move {
             if request == "hang" {
                 futures::future::pending::<()>().await;
             }
-            Bytes::from([b"welcome ", &request[..]].concat())
+            crate::JoinOutcome { answer: [b"welcome ", &request[..]].concat().into(), is_admitted: request == "valid" }
         }
         .boxed()
     }
@@ -165,7 +165,7 @@ impl Node {
     }
 
     pub(super) fn peer(&self) -> Peer {
-        Peer { node: self.id, addr: self.net.local_addr(), near: true }
+        Peer { node: self.id, addr: self.net.local_addr(), near: true, urgent: false }
     }
 
     pub(super) async fn echo(&self, to: &Self, purpose: Purpose, text: &'static str) -> Result<Bytes, CallError> {
