@@ -18,6 +18,28 @@ pub trait Rows: Send + Sync {
 /// Changed rows by key; `None` for deleted ones.
 pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
+/// Returns the changes of all `layers` in a range of keys, in order or in reverse. Of two changes of a row, that of the
+/// earlier layer wins. It works row by row, because most scans stop early.
+pub fn merge<'a>(
+    layers: impl Iterator<Item = &'a Changes>,
+    range: (Bound<&[u8]>, Bound<&[u8]>),
+    reverse: bool,
+) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
+    let rows_of = |layer: &'a Changes| {
+        let mut rows = layer.range::<[u8], _>(range);
+        std::iter::from_fn(move || if reverse { rows.next_back() } else { rows.next() }).peekable()
+    };
+    let mut layers: Vec<_> = layers.map(rows_of).collect();
+    std::iter::from_fn(move || {
+        let heads = layers.iter_mut().filter_map(|layer| layer.peek().copied());
+        let (key, value) = heads.min_by(|a, b| if reverse { b.0.cmp(a.0) } else { a.0.cmp(b.0) })?;
+        for layer in &mut layers {
+            layer.next_if(|(other, _)| *other == key);
+        }
+        Some((key.as_slice(), value.as_deref()))
+    })
+}
+
 /// Rows in memory, for tests, the simulator and ledgers without a store.
 #[derive(Default)]
 pub struct MemoryRows(parking_lot::RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
@@ -105,23 +127,8 @@ impl Overlay {
 
     /// Calls `visit` for all current rows with `from <= key < to`, in order or in reverse, until it returns `false`.
     pub fn scan(&self, from: &[u8], to: &[u8], reverse: bool, mut visit: impl FnMut(&[u8], &[u8]) -> bool) {
-        // Most scans stop early, so the layers are merged row by row. The newest one comes first, and wins.
-        let mut layers: Vec<_> = std::iter::once(&self.changed)
-            .chain(self.in_flight.iter().rev().map(Arc::as_ref))
-            .map(|layer| {
-                let mut rows = layer.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-                std::iter::from_fn(move || if reverse { rows.next_back() } else { rows.next() }).peekable()
-            })
-            .collect();
-        let merged = std::iter::from_fn(|| {
-            let heads = layers.iter_mut().filter_map(|layer| layer.peek().copied());
-            let (key, value) = heads.min_by(|a, b| if reverse { b.0.cmp(a.0) } else { a.0.cmp(b.0) })?;
-            for layer in &mut layers {
-                layer.next_if(|(other, _)| *other == key);
-            }
-            Some((key.as_slice(), value.as_deref()))
-        });
-        let mut over = merged.peekable();
+        let layers = std::iter::once(&self.changed).chain(self.in_flight.iter().rev().map(Arc::as_ref));
+        let mut over = merge(layers, (Bound::Included(from), Bound::Excluded(to)), reverse).peekable();
         let mut going = true;
         self.base.scan(from, to, reverse, &mut |key, value| {
             while let Some((over_key, over_value)) = over.peek().copied() {

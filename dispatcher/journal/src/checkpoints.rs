@@ -18,18 +18,17 @@ use crate::checkpoints::blocks::BlockCache;
 use crate::checkpoints::database::Database;
 use crate::checkpoints::database::snapshot_reader::SnapshotReader;
 use crate::checkpoints::meta::{Checkpoint, CheckpointMeta};
-use crate::checkpoints::page::{Page, read_page};
+use crate::checkpoints::page::{Page, PageSize, read_page};
 use crate::disk::StoreError;
 use crate::disk::syncer::{Counters, Syncer};
 use parking_lot::{Mutex, MutexGuard};
 use relais_core::rows::Changes;
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The number of rows that a scan reads from disk at a time.
-const SCAN_ROWS: usize = 512;
+/// What a scan reads from disk at a time. The ledger applies no entries meanwhile, and the scan may need only one row.
+const SCAN_PAGE: PageSize = PageSize::Enough { rows: 256, bytes: 256 << 10 };
 
 /// The newest checkpoint, and the changes that are not on disk yet.
 pub(crate) struct CheckpointStore {
@@ -142,17 +141,11 @@ impl CheckpointStore {
         space.read_row_cached(&mut state.block_cache, &state.database.kv, key)
     }
 
-    fn scan_page(&self, from: &[u8], to: &[u8], reverse: bool) -> Result<Page, StoreError> {
+    /// Reads the next rows of a scan.
+    pub(crate) fn scan_page(&self, from: &[u8], to: &[u8], reverse: bool) -> Result<Page, StoreError> {
         let state = self.state.lock();
-        let mut over = Cow::Owned(Changes::new());
-        for (n, changes) in state.overlays.iter().enumerate() {
-            if n == 0 {
-                over = Cow::Borrowed(changes.as_ref());
-            } else {
-                over.to_mut().extend(changes.iter().map(|(key, row)| (key.clone(), row.clone())));
-            }
-        }
-        read_page(&state.database.kv, state.meta.space(), &over, (from, to), reverse, (SCAN_ROWS, usize::MAX))
+        let overlays = state.overlays.iter().rev().map(Arc::as_ref);
+        read_page(&state.database.kv, state.meta.space(), overlays, (from, to), reverse, SCAN_PAGE)
     }
 
     /// Calls `read`. A failure stops the store, because a missing row would be a wrong answer. If the data seems

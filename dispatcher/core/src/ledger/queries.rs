@@ -115,7 +115,9 @@ impl Ledger {
             if filter.passes(job) {
                 found.push(job.clone());
             }
-            true
+            // After a large row, the next one may be too large to read it only to see that it exists.
+            more = job.weight() > 1 && rows_read >= max_rows && found.len() < limit;
+            !more
         });
         (found, last.filter(|_| more))
     }

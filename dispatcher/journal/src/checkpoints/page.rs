@@ -3,7 +3,7 @@
 use crate::checkpoints::key_space::KeySpace;
 use crate::checkpoints::kv_store::KvStore;
 use crate::disk::StoreError;
-use relais_core::rows::Changes;
+use relais_core::rows::{Changes, merge};
 use std::ops::Bound;
 
 /// Some rows, in order.
@@ -15,46 +15,58 @@ pub(crate) struct Page {
     pub(crate) is_last: bool,
 }
 
-type Overlay<'o> = Box<dyn Iterator<Item = (&'o Vec<u8>, &'o Option<Vec<u8>>)> + 'o>;
+/// The size of a page. It has at least one row if there is any.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PageSize {
+    /// It has no more bytes than this. One more row is read to find that out.
+    AtMost(usize),
+    /// It ends with the row that reaches one of these numbers. So the last page can be empty.
+    Enough {
+        /// The number of rows.
+        rows: usize,
+        /// The number of their bytes.
+        bytes: usize,
+    },
+}
 
 struct PageBuilder {
     page: Page,
     bytes: usize,
-    max: (usize, usize),
+    size: PageSize,
 }
 
 impl PageBuilder {
-    /// Adds a row. Returns `false` if the page is kv_key.
+    /// Adds a row, if it fits. Returns `false` if the page is full.
     fn add(&mut self, key: Vec<u8>, value: Vec<u8>) -> bool {
-        let bytes = self.bytes + key.len() + value.len() + 8;
-        let is_full = self.page.rows.len() >= self.max.0 || (bytes > self.max.1 && !self.page.rows.is_empty());
-        if is_full {
-            self.page.is_last = false;
-            return false;
+        self.bytes += key.len() + value.len() + 8;
+        let (fits, has_room) = match self.size {
+            PageSize::AtMost(bytes) => [self.bytes <= bytes || self.page.rows.is_empty(); 2].into(),
+            PageSize::Enough { rows, bytes } => (true, self.page.rows.len() + 1 < rows && self.bytes < bytes),
+        };
+        if fits {
+            self.page.rows.push((key, value));
         }
-        self.bytes = bytes;
-        self.page.rows.push((key, value));
-        true
+        self.page.is_last = has_room;
+        has_room
     }
 }
 
-/// Reads the rows `from..to`, in order or in reverse order. An empty `to` means no upper bound. Rows of `overlay`
-/// replace stored ones. `max` limits the number of rows and their size, but a page has at least one row if there is
-/// any.
-pub(crate) fn read_page(
+/// Reads the rows `from..to`, in order or in reverse order. An empty `to` means no upper bound. Rows of `overlays`, the
+/// newest first, replace stored ones.
+pub(crate) fn read_page<'o>(
     kv: &KvStore,
     space: KeySpace,
-    overlay: &Changes,
+    overlays: impl Iterator<Item = &'o Changes>,
     (from, to): (&[u8], &[u8]),
     reverse: bool,
-    max: (usize, usize),
+    size: PageSize,
 ) -> Result<Page, StoreError> {
-    let mut builder = PageBuilder { page: Page { rows: Vec::new(), is_last: true }, bytes: 0, max };
+    let mut builder = PageBuilder { page: Page { rows: Vec::new(), is_last: true }, bytes: 0, size };
+    if !to.is_empty() && from >= to {
+        return Ok(builder.page);
+    }
     let end = if to.is_empty() { Bound::Unbounded } else { Bound::Excluded(to) };
-    let is_empty = !to.is_empty() && from >= to;
-    let range = (!is_empty).then(|| overlay.range::<[u8], _>((Bound::Included(from), end)));
-    let range = range.into_iter().flatten();
-    let mut overlay: Overlay<'_> = if reverse { Box::new(range.rev()) } else { Box::new(range) };
+    let mut overlay = merge(overlays, (Bound::Included(from), end), reverse);
     let mut next = overlay.next();
     let end = if to.is_empty() { space.end() } else { space.key(to) };
     let mut has_room = true;
@@ -67,14 +79,14 @@ pub(crate) fn read_page(
         for (key, row) in rows {
             let is_before = |overlay: &[u8]| if reverse { overlay > key.as_slice() } else { overlay < key.as_slice() };
             while let Some((overlay_key, row)) = next.filter(|(overlay_key, _)| has_room && is_before(overlay_key)) {
-                has_room = row.as_ref().is_none_or(|row| builder.add(overlay_key.clone(), row.clone()));
+                has_room = row.is_none_or(|row| builder.add(overlay_key.to_vec(), row.to_vec()));
                 next = overlay.next();
             }
             if !has_room {
                 break;
             }
-            if let Some((overlay_key, row)) = next.filter(|(overlay_key, _)| **overlay_key == key) {
-                has_room = row.as_ref().is_none_or(|row| builder.add(overlay_key.clone(), row.clone()));
+            if let Some((overlay_key, row)) = next.filter(|(overlay_key, _)| *overlay_key == key) {
+                has_room = row.is_none_or(|row| builder.add(overlay_key.to_vec(), row.to_vec()));
                 next = overlay.next();
             } else {
                 has_room = builder.add(key, row);
@@ -83,7 +95,7 @@ pub(crate) fn read_page(
         Ok(has_room)
     })?;
     while let Some((overlay_key, row)) = next.filter(|_| has_room) {
-        has_room = row.as_ref().is_none_or(|row| builder.add(overlay_key.clone(), row.clone()));
+        has_room = row.is_none_or(|row| builder.add(overlay_key.to_vec(), row.to_vec()));
         next = overlay.next();
     }
     Ok(builder.page)

@@ -220,3 +220,15 @@ async fn the_space_of_deleted_rows_is_returned_unless_a_snapshot_reads_them() {
     assert!(largest_file() < full / 4, "{} of {full} bytes", largest_file());
     assert_eq!(fixture.store.syncer.counters.compactions.load(std::sync::atomic::Ordering::Relaxed), 2);
 }
+
+#[tokio::test]
+async fn a_scan_does_not_read_far_ahead_among_large_rows() {
+    let mut fixture = Fixture::new(1).await;
+    let draft = fixture.draft_of((0..20).map(|key| (vec![0, key], Some(vec![key; 500_000]))).collect());
+    fixture.store.checkpoint_writer.call(|done| CheckpointCommand::Checkpoint(draft, done)).await.unwrap();
+    for reverse in [false, true] {
+        let page = fixture.store.checkpoints.scan_page(&[], &[], reverse).unwrap();
+        assert_eq!((page.rows.len(), page.is_last), (1, false));
+    }
+    fixture.check_reads();
+}

@@ -6,7 +6,7 @@
 
 use crate::checkpoints::database::Database;
 use crate::checkpoints::meta::CheckpointMeta;
-use crate::checkpoints::page::read_page;
+use crate::checkpoints::page::{PageSize, read_page};
 use crate::checkpoints::row_codec;
 use crate::disk::StoreError;
 use parking_lot::Mutex;
@@ -90,8 +90,8 @@ impl SnapshotReader {
             return Ok(None);
         }
         let range = (state.next_key.as_slice(), [].as_slice());
-        let max = (usize::MAX, PAGE_BYTES);
-        let page = read_page(&self.database.kv, self.meta.space(), &state.preserved, range, false, max)?;
+        let (overlay, max) = (std::iter::once(&state.preserved), PageSize::AtMost(PAGE_BYTES));
+        let page = read_page(&self.database.kv, self.meta.space(), overlay, range, false, max)?;
         drop(readers);
         let mut bytes = Vec::new();
         for (key, value) in &page.rows {
