@@ -69,8 +69,10 @@ fn listed(node: &Node) -> Result<BTreeSet<u128>, Failed> {
     let mut connection = node.connect()?;
     let mut listed = BTreeSet::new();
     let mut cursor = String::new();
+    // The released program always sends whole jobs.
+    let fields = if node.read("/v1/jobs?limit=1&fields=id").is_ok() { "&fields=id" } else { "" };
     loop {
-        let answer = connection.send(&request("GET", &format!("/v1/jobs?limit=500{cursor}"), "", b""))?;
+        let answer = connection.send(&request("GET", &format!("/v1/jobs?limit=500{fields}{cursor}"), "", b""))?;
         let page: Page = serde_json::from_slice(&answer.body)
             .map_err(|error| Failed::Answer(format!("GET /v1/jobs ({}): {error}", answer.status)))?;
         for row in page.jobs {

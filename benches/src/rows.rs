@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod completion;
+mod expensive_work;
 mod failover;
 mod idle;
 mod long_queue;
@@ -39,7 +40,7 @@ pub enum Row {
     W8,
     /// The cost of checkpoints.
     W9,
-    /// Submits beside expensive reads.
+    /// Expensive work, and submits beside it.
     W10,
     /// Submits beside a copy job.
     W11,
@@ -82,7 +83,7 @@ impl Row {
             Self::W7 => "growth with what is queued",
             Self::W8 => "three voters and many workers",
             Self::W9 => "W2 beside jobs that save checkpoints",
-            Self::W10 => "submits beside expensive reads",
+            Self::W10 => "expensive work, and submits beside it",
             Self::W11 => "submits beside a copy job",
             Self::W12 => "CPU of idle nodes",
             Self::W13 => "joins, spread and failover with very many workers",
@@ -92,7 +93,7 @@ impl Row {
     /// Returns whether the released program can do this work.
     #[must_use]
     pub fn is_for_released(self) -> bool {
-        !matches!(self, Self::W9 | Self::W11)
+        !matches!(self, Self::W9 | Self::W10 | Self::W11)
     }
 
     /// Runs the row. If it fails, adds the reason to the run.
@@ -116,7 +117,7 @@ impl Row {
             Self::W7 => long_queue::with_depth(run),
             Self::W8 => many_workers::run(run),
             Self::W9 => checkpoints::run(run),
-            Self::W10 => neighbours::readers(run),
+            Self::W10 => expensive_work::run(run),
             Self::W11 => neighbours::copy(run),
             Self::W12 => idle::run(run),
             Self::W13 => many_workers::largest(run),

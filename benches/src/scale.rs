@@ -20,7 +20,7 @@ pub struct Scale {
     pub done_jobs: usize,
     /// W3: jobs per round.
     pub waits: usize,
-    /// W4, W7 and W10: queued jobs. W11: kilobytes.
+    /// W4 and W7: queued jobs. W10: a tenth of them. W11: kilobytes.
     pub queued: usize,
     /// W5: processes per round. W9: running jobs.
     pub processes: usize,

@@ -141,6 +141,17 @@ pub fn await_count(node: &Node, done: u64) -> Result<(), Failed> {
     })
 }
 
+/// Waits until no job is in this state.
+///
+/// # Errors
+/// When that takes too long.
+pub fn await_none(node: &Node, state: &str) -> Result<(), Failed> {
+    until(&format!("no job to be {state}"), END_LIMIT, || {
+        let counts = node.read("/v1/jobs:count?group_by=state").ok()?;
+        (counts["groups"][state].as_u64().unwrap_or(0) == 0).then_some(())
+    })
+}
+
 /// Submits `jobs` jobs to a node, each after the one before it has succeeded. Returns the time of each.
 ///
 /// # Errors

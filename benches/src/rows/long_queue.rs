@@ -84,10 +84,7 @@ fn dispatch(run: &Run, ours: &RelaisCluster, queued: usize) -> Result<f64, Faile
     workloads::await_count(&cluster.nodes[0], before + jobs as u64)?;
     let took = start.elapsed();
     cluster.set_slots(0..cluster::VOTERS, 0)?;
-    cluster::until("the running jobs to end", RESTART_LIMIT, || {
-        let counts = cluster.nodes[0].read("/v1/jobs:count?group_by=state").ok()?;
-        (counts["groups"]["running"].as_u64().unwrap_or(0) == 0).then_some(())
-    })?;
+    workloads::await_none(&cluster.nodes[0], "running")?;
     Ok(jobs as f64 / took.as_secs_f64())
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// Slots of each node in the large cluster.
 const SLOTS: u32 = 4;
 /// A job that runs until all others are placed.
-const LONG_JOB: &str = r#"{"kind":"noop","payload":{"sleep_ms":2000},"queue":"bench"}"#;
+const LONG_JOB: &str = r#"{"kind":"noop","payload":{"sleep":"2s"},"queue":"bench"}"#;
 
 /// Runs W8.
 pub(super) fn run(run: &mut Run) -> Result<(), Failed> {

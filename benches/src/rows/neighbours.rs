@@ -1,12 +1,12 @@
-//! W10 and W11: how much the expensive work of one client slows the submits of another.
+//! How much the work of one client slows the submits of another. W11: beside a copy job.
 
 use crate::Failed;
 use crate::cluster::until;
 use crate::figure::{Aim, Figure, ms};
 use crate::http::{Connection, request};
 use crate::open_loop::wait_until;
-use crate::run::{RelaisCluster, Run, print_progress};
-use crate::workloads::{self, BATCH_CONNECTIONS, BATCH_JOBS, Batches, SequentialLatencies, call};
+use crate::run::{RelaisCluster, Run};
+use crate::workloads::{self, SequentialLatencies, call};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,13 +14,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const SUBMIT_INTERVAL: Duration = Duration::from_millis(10);
+const REQUEST_LIMIT: Duration = Duration::from_secs(120);
 
-fn connect(ours: &RelaisCluster) -> Result<Connection, Failed> {
-    Ok(ours.cluster.nodes[ours.dispatcher()].connect()?)
+/// Connects to the dispatcher.
+pub(super) fn connect(ours: &RelaisCluster) -> Result<Connection, Failed> {
+    Ok(Connection::open(ours.cluster.nodes[ours.dispatcher()].http, REQUEST_LIMIT)?)
 }
 
 /// Submits one job after the other at the dispatcher, while `clients` others repeat `work` there.
-fn submits_beside(
+pub(super) fn submits_beside(
     run: &Run,
     ours: &RelaisCluster,
     clients: usize,
@@ -45,55 +47,6 @@ fn submits_beside(
         ended.store(true, Relaxed);
         others.into_iter().try_for_each(|other| other.join().expect("no panic")).and(times.map(SequentialLatencies))
     })
-}
-
-fn submit_all(ours: &RelaisCluster, specs: impl Iterator<Item = Value>, per_batch: usize) -> Result<(), Failed> {
-    let mut connection = connect(ours)?;
-    for batch in specs.map(|spec| format!("{spec}\n")).collect::<Vec<_>>().chunks(per_batch) {
-        let whole =
-            request("POST", "/v1/jobs:batch", "Content-Type: application/x-ndjson\r\n", batch.concat().as_bytes());
-        let answer = connection.send(&whole)?;
-        if answer.ids().count() != batch.len() {
-            return Err(workloads::unexpected(&answer, "a batch"));
-        }
-        ours.record.note(answer.ids());
-    }
-    Ok(())
-}
-
-/// Runs W10. Each case adds its data to that of the cases before it.
-pub(super) fn readers(run: &mut Run) -> Result<(), Failed> {
-    let (ours, size) = (RelaisCluster::start(run, 4)?, run.scale.queued);
-    let alone = submits_beside(run, &ours, 0, |_| Ok(()))?.at(0.5);
-    let case = |run: &mut Run, what: String, clients, target: &str| {
-        print_progress(&format!("W10, {what}"));
-        let read = |connection: &mut Connection| call(connection, "GET", target, &Value::Null).map(drop);
-        let median = submits_beside(run, &ours, clients, read)?.at(0.5);
-        let figure = Figure::new("W10", format!("median submit, {what}, ms"), vec![median]);
-        run.add_figure(figure.beside("empty and alone", vec![alone]).aim(Aim::TimesAtMost(2.0)));
-        Ok::<_, Failed>(())
-    };
-    let waiting = |queue: String| json!({"kind": "external", "queue": queue, "payload": {}});
-
-    let (mut connection, schedule) = (connect(&ours)?, json!({"cron": "0 3 1 1 *", "job": waiting("yearly".into())}));
-    for number in 0..size / 100 {
-        call(&mut connection, "PUT", &format!("/v1/schedules/s{number}"), &schedule)?;
-    }
-    case(run, format!("two clients list {} schedules", size / 100), 2, "/v1/schedules")?;
-
-    let count = size / BATCH_JOBS / BATCH_CONNECTIONS;
-    let batches = Batches { spec: &waiting("long".into()).to_string(), jobs: BATCH_JOBS, count };
-    workloads::submit_batches_of(&ours.cluster, &ours.record, batches)?;
-    case(run, format!("two clients search {size} jobs for an absent label"), 2, "/v1/jobs?label=no:such")?;
-
-    submit_all(&ours, (0..size / 10).map(|number| waiting(format!("q{number}"))), BATCH_JOBS)?;
-    case(run, format!("{} queues have jobs that no node can take", size / 10), 0, "")?;
-    case(run, "two clients list these queues as the page does".to_owned(), 2, "/v1/queues?limit=100")?;
-
-    let large = json!({"kind": "external", "queue": "large", "payload": {"text": "x".repeat(500_000)}});
-    submit_all(&ours, std::iter::repeat_n(large, size / 2_000), 4)?;
-    case(run, "two clients list jobs of 500 KB with their payloads".to_owned(), 2, "/v1/jobs?queue=large&limit=500")?;
-    ours.finish(run)
 }
 
 /// Runs W11. The copy writes to the disk of the journals, unless `RELAIS_BENCH_COPY_DIR` names another folder.
