@@ -133,21 +133,21 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let (backend, caller, name) = (api.backend.clone(), request.caller.clone(), name.to_owned());
     let page = move || {
-        let (now, mut queues, mut after) = (backend.now(), Vec::new(), None);
+        let (now, mut queues, mut after, mut total) = (backend.now(), Vec::new(), None, 0);
         loop {
             // In pieces, because the node can't apply journal entries while the ledger is held.
             let piece: Vec<QueueView> = backend.ledger().queues_after(after).take(QUEUES_PER_READ).collect();
             let Some(last) = piece.last() else { break };
             after = Some(parse_name(&last.name)?);
             let matching = piece.into_iter().filter(|queue| queue.name.contains(&name) && caller.may_use(&queue.name));
-            queues.extend(matching.map(|queue| row(queue, now)));
+            queues.extend(matching.inspect(|_| total += 1).map(|queue| row(queue, now)));
+            if let Some(limit) = limit {
+                queues
+                    .sort_by_key(|row| (row.unschedulable.is_none(), Reverse(row.queued + row.running + row.retrying)));
+                queues.truncate(limit as usize);
+            }
         }
-        let total = limit.map(|_| queues.len());
-        if let Some(limit) = limit {
-            queues.sort_by_key(|row| (row.unschedulable.is_none(), Reverse(row.queued + row.running + row.retrying)));
-            queues.truncate(limit as usize);
-        }
-        Response::json(&QueuePage { queues, total })
+        Response::json(&QueuePage { queues, total: limit.map(|_| total) })
     };
     Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
 }

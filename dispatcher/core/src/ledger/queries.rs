@@ -125,13 +125,7 @@ impl Ledger {
     /// Returns the number of jobs by state, in the order of [`StateName::ALL`].
     #[must_use]
     pub fn counts(&self) -> [u64; StateName::ALL.len()] {
-        let mut sum = [0; StateName::ALL.len()];
-        for (_, queue) in self.ready_queues.queues() {
-            for (total, count) in sum.iter_mut().zip(queue.counts) {
-                *total += count;
-            }
-        }
-        sum
+        self.ready_queues.counts()
     }
 
     /// Returns all nodes that have joined and were not removed, by id.

@@ -30,6 +30,7 @@ pub(super) use concurrency_group::{SchedulingKey, eligible_since};
 pub(super) use queue::Queue;
 
 use concurrency_keys::ConcurrencyKeys;
+use queue::Counts;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::queue::{PASS_PER_SLOT, QueuePattern, QueueRow, QueueUsage, selects};
@@ -43,6 +44,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadyQueues {
     queues: BTreeMap<QueueName, Queue>,
+    /// The number of jobs in all queues, by state.
+    counts: Counts,
     /// The queues with jobs that can start, by pass.
     ready: BTreeSet<(u64, QueueName)>,
     /// Ready queues without a job that fits, until the end of the current placement.
@@ -429,20 +432,30 @@ impl ReadyQueues {
         self.next_job_due().into_iter().chain(opens).min()
     }
 
+    /// Returns the number of jobs in all queues by state.
+    pub(super) fn counts(&self) -> Counts {
+        self.counts
+    }
+
     /// Returns the number of jobs in a queue by state.
-    pub(super) fn counts_of(&self, name: &QueueName) -> Option<[u64; StateName::ALL.len()]> {
+    pub(super) fn counts_of(&self, name: &QueueName) -> Option<Counts> {
         self.queues.get(name).map(|queue| queue.counts)
     }
 
     /// Updates the number of jobs by state when a job is created, changes its state or is deleted.
     pub(super) fn count(&mut self, name: &QueueName, from: Option<StateName>, to: Option<StateName>) {
+        let update = |counts: &mut Counts| {
+            if let Some(from) = from {
+                counts[from as usize] = counts[from as usize].saturating_sub(1);
+            }
+            if let Some(to) = to {
+                counts[to as usize] += 1;
+            }
+        };
+        update(&mut self.counts);
         let queue = self.queue_mut(name);
-        if let Some(from) = from {
-            queue.counts[from as usize] = queue.counts[from as usize].saturating_sub(1);
-        }
-        if let Some(to) = to {
-            queue.counts[to as usize] += 1;
-        } else if queue.is_unused() {
+        update(&mut queue.counts);
+        if to.is_none() && queue.is_unused() {
             self.queues.remove(name);
         }
     }
