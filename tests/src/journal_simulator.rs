@@ -19,7 +19,7 @@
 //! starts at a random branch, and the store has threads. So the checks are properties that hold in every run. To
 //! reproduce a violation, run its seed several times.
 //!
-//! **Properties.** Besides the shared checkers: one leader per term, one final entry per index, linearizable reads, and
+//! **Properties.** Besides the shared checkers: votes that are kept, one final entry per index, linearizable reads, and
 //! stores that open after every crash and fail only when told to.
 
 mod clients;
@@ -27,6 +27,7 @@ mod disk;
 mod faults;
 mod final_checks;
 mod host;
+mod leaders;
 mod observer;
 mod plan;
 mod process;

@@ -1,6 +1,6 @@
 //! The rows of the ledger: the last checkpoint on disk, and the changes since.
 //!
-//! A [`Overlay`] combines both. It does not write to disk: the store takes the changes with [`Overlay::drain`] and confirms
+//! An [`Overlay`] combines both. It does not write to disk: the store takes the changes with [`Overlay::drain`] and confirms
 //! them with [`Overlay::kept`].
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
-//! Records the history of a run, and checks the properties of the replicated log as it runs: one entry per index, one
-//! leader per term, entries applied in order.
+//! Records the history of a run, and checks the properties of the replicated log as it runs: one entry per index, votes
+//! that are kept, entries applied in order.
 
+use super::leaders::Leaders;
 use crate::checkers::Violation;
 use crate::history::{At, Digest, History};
 use parking_lot::Mutex;
@@ -53,7 +54,7 @@ pub(crate) struct Observer {
 #[derive(Default)]
 struct Observations {
     entries: BTreeMap<Index, (u64, RaftId)>,
-    leaders: BTreeMap<u64, RaftId>,
+    leaders: Leaders,
     history: History,
     counts: Counts,
     broken: Vec<Violation>,
@@ -107,7 +108,7 @@ impl Observer {
     /// Takes the observations.
     pub(crate) fn take(&self) -> (History, Counts, Vec<Violation>) {
         let mut seen = self.seen.lock();
-        let leaders = seen.leaders.len() as u64;
+        let leaders = seen.leaders.terms() as u64;
         seen.counts.leaders = leaders;
         (std::mem::take(&mut seen.history), seen.counts.clone(), std::mem::take(&mut seen.broken))
     }
@@ -136,11 +137,14 @@ impl Observer {
                 status.id, status.role, status.term, status.leader, status.last_log, status.committed
             )
         });
+        if status.role == Role::Candidate {
+            self.seen.lock().leaders.stands(status.term, status.id);
+        }
         let leader = if status.role == Role::Leader { Some(status.id) } else { status.leader };
         let Some(leader) = leader else { return };
-        let known = *self.seen.lock().leaders.entry(status.term).or_insert(leader);
-        if known != leader {
-            self.report_violation("one-leader-per-term", format!("{known} and {leader} lead term {}", status.term));
+        let checked = self.seen.lock().leaders.leads(status.term, leader);
+        if let Err(before) = checked {
+            self.report_violation("votes-are-kept", format!("{leader} won term {} after {before}", status.term));
         }
     }
 
