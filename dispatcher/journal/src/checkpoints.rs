@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// What a scan reads from disk at a time. The ledger applies no entries meanwhile, and the scan may need only one row.
+/// A scan reads this much at a time. The ledger applies no entries meanwhile, and the scan may need only one row.
 const SCAN_PAGE: PageSize = PageSize::Enough { rows: 256, bytes: 256 << 10 };
 
 /// The newest checkpoint, and the changes that are not on disk yet.

@@ -23,7 +23,7 @@ pub struct Peer {
     pub urgent: bool,
 }
 
-/// What a node made of a join request.
+/// The result of a join request.
 #[derive(Clone, Debug, Default)]
 pub struct JoinOutcome {
     /// The answer for the client.

@@ -115,7 +115,7 @@ impl Ledger {
             if filter.passes(job) {
                 found.push(job.clone());
             }
-            // After a large row, the next one may be too large to read it only to see that it exists.
+            // Stop after a large row without looking at the next one, which may be large, too.
             more = job.weight() > 1 && rows_read >= max_rows && found.len() < limit;
             !more
         });
