@@ -1,6 +1,7 @@
 //! The consistency check of the ledger. It runs in tests and after each step of the simulator.
 
 use super::Ledger;
+use super::dependencies::ParentCounts;
 use super::resources::Resources;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
@@ -16,7 +17,7 @@ pub struct Violation(pub String);
 struct Expected {
     running: BTreeMap<(NodeId, JobId), Fence>,
     counts: [u64; StateName::ALL.len()],
-    unfinished_parents: BTreeMap<JobId, usize>,
+    parents: BTreeMap<JobId, ParentCounts>,
 }
 
 impl Ledger {
@@ -31,7 +32,7 @@ impl Ledger {
             expected.counts[job.state.name() as usize] += 1;
             match job.state {
                 JobState::Blocked => {
-                    expected.unfinished_parents.insert(job.id, self.waits_for(job, 0).1);
+                    expected.parents.insert(job.id, ParentCounts::of(job, |id| self.jobs.state(&self.overlay, id)));
                 }
                 JobState::Running { node, fence, .. } => {
                     expected.running.insert((node, job.id), fence);
@@ -51,9 +52,9 @@ impl Ledger {
     }
 
     fn check_dependencies(&self, expected: &Expected) -> Option<String> {
-        let (unfinished, indexed) = (&expected.unfinished_parents, self.dependencies.unfinished());
-        if indexed != unfinished {
-            return Some(format!("the unfinished parents are {unfinished:?}, but the index has {indexed:?}"));
+        let (parents, indexed) = (&expected.parents, self.dependencies.all_counts());
+        if indexed != *parents {
+            return Some(format!("the parents are {parents:?}, but the index has {indexed:?}"));
         }
         let outdated = self.dependencies.states().find(|(id, state)| self.jobs.state(&self.overlay, *id) != *state);
         outdated.map(|(id, state)| format!("the cached state {state:?} of job {id} is outdated"))

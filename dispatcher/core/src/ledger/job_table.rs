@@ -9,7 +9,7 @@ use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The approximate size of a row without its payload and attempts, in bytes.
+/// The approximate size of a row without its texts, dependencies and attempts, in bytes.
 const ROW_BYTES: usize = 300;
 
 /// Reads and writes jobs. Keeps a job in memory while it runs, and after a change until the next checkpoint.
@@ -69,8 +69,9 @@ impl JobTable {
     /// Stores a new or changed job.
     pub(super) fn put(&mut self, job: Job) {
         if self.changed.insert(job.id) {
-            let payload = job.spec.payload.len();
-            self.changed_bytes += ROW_BYTES + payload + job.attempts.len() * ROW_BYTES;
+            let options = job.spec.options();
+            let texts = job.spec.payload.len() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
+            self.changed_bytes += (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on);
         }
         self.note_creation(&job);
         self.deleted.remove(&job.id);

@@ -252,7 +252,7 @@ impl Ledger {
         self.pending_webhooks.remove(job.id);
         self.groups.remove_member(job.id, job.state.name());
         if job.state == JobState::Blocked {
-            self.dependencies.remove(job);
+            self.dependencies.remove(job.id);
         }
         if let JobState::Running { node, .. } = job.state {
             self.nodes.release(node, job.id);

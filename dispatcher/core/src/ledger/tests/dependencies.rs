@@ -93,3 +93,24 @@ fn blocked_jobs_can_be_cancelled_and_expire() {
     fixture.apply(Record::Tick);
     assert_eq!((fixture.state(2), fixture.state(3)), (StateName::Cancelled, StateName::Expired));
 }
+
+#[test]
+fn jobs_with_the_same_parents_keep_their_own_conditions_and_fates() {
+    let mut fixture = Fixture::new(9);
+    fixture.apply(submit(1, JobOptions::default()));
+    fixture.apply(submit(2, JobOptions::default()));
+    let (first, second) = ((1, Condition::Finished), (2, Condition::Succeeded));
+    fixture.apply(submit(3, after(&[first, second])));
+    fixture.apply(submit(4, after(&[second, first, second])));
+    fixture.apply(submit(5, after(&[first, second, (1, Condition::Succeeded)])));
+    fixture.apply(Record::Cancel { job: JobId(3), reason: String::new() });
+    end(&mut fixture, 1, AttemptOutcome::Failed);
+    assert_eq!((fixture.state(4), fixture.state(5)), (StateName::Blocked, StateName::Cancelled));
+    assert_eq!(fixture.apply(Record::Delete { job: JobId(1) }), Outcome::Refused(Refusal::JobNeeded(JobId(4))));
+    fixture.apply(submit(6, after(&[first, second])));
+    fixture.apply(Record::Retry { job: JobId(1) });
+    end(&mut fixture, 2, AttemptOutcome::Succeeded);
+    assert_eq!((fixture.state(4), fixture.state(6)), (StateName::Blocked, StateName::Blocked));
+    end(&mut fixture, 1, AttemptOutcome::Succeeded);
+    assert_eq!([3, 4, 6].map(|id| fixture.state(id)), [StateName::Cancelled, StateName::Running, StateName::Running]);
+}

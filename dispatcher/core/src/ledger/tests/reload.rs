@@ -32,7 +32,7 @@ pub(super) fn tables(ledger: &Ledger) -> Vec<String> {
         format!("lineage {:?}", ledger.lineage),
         format!("notices {:?}", ledger.pending_webhooks().collect::<Vec<_>>()),
         format!("deadlines {:?}", ledger.deadlines),
-        format!("blocked {:?} {waiting:?} {}", ledger.dependencies.unfinished(), ledger.dependencies.has_ready()),
+        format!("blocked {:?} {waiting:?} {}", ledger.dependencies.all_counts(), ledger.dependencies.has_ready()),
     ]
 }
 
