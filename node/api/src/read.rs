@@ -12,6 +12,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a read waits for the ledger to catch up.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(3);
+/// A piece of a long read that takes longer than this is followed by a pause.
+const SLOW_PIECE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The minimum number of hex digits in a short job id.
 const PREFIX_DIGITS_MIN: usize = 4;
 /// The maximum number of candidates in the error for an ambiguous short id.
@@ -38,15 +41,20 @@ pub(crate) async fn refresh(api: &Api, local: bool) -> Freshness {
 }
 
 /// Does a piece of a long read on another thread. All long reads of a node take turns, so together they use one core at
-/// most, and no thread that serves requests.
+/// most, and no thread that serves requests. After a slow piece, the next turn waits as long again: its large answer
+/// keeps the machine busy while it is sent.
 pub(crate) async fn in_turn<T: Send + 'static>(
     api: &Api,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let turn = api.long_reads.clone().lock_owned().await;
-    let done = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        work()
+    let (sender, done) = tokio::sync::oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let (_turn, began) = (turn, Instant::now());
+        drop(sender.send(work()));
+        if began.elapsed() > SLOW_PIECE {
+            std::thread::sleep(began.elapsed().min(PAUSE_MAX));
+        }
     });
     done.await.map_err(|error| Problem::new(ProblemKind::Internal, format!("the read was aborted: {error}")))
 }
