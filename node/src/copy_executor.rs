@@ -40,7 +40,7 @@ pub(crate) struct CopyExecutor {
 
 impl CopyExecutor {
     async fn attempt(&self, mut task: Task, stop: StopSignal) -> AttemptResult {
-        task.extra_env.extend(copy_tasks::inherited_env());
+        task.extra_env.extend(copy_tasks::engine_env(&self.node));
         let shares = self.write_shares(shares_file(&mut task));
         let copy = match copy_tasks::task_in(&task.payload) {
             Some(EngineTask::Copy(copy)) => Some(copy),

@@ -4,7 +4,7 @@ use crate::copy_increments;
 use crate::node::Node;
 use crate::secrets::Access;
 use relais_api::labels_for;
-use relais_copy_spec::{Connection, CopyTask, End, FarEnd, Payload, Secrets, Task, TestTask};
+use relais_copy_spec::{Connection, CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::definition::DefinitionKind;
 use relais_protocol::group::GroupId;
@@ -17,6 +17,7 @@ use relais_protocol::time::UnixMs;
 use relais_worker::executor::InputError;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 
 /// The argument with which this program runs a copy.
 pub(crate) const ENGINE_COMMAND: &str = "__copy";
@@ -36,8 +37,10 @@ pub(crate) enum Side {
 }
 
 /// Returns the variables that an engine gets from its node.
-pub(crate) fn inherited_env() -> impl Iterator<Item = (String, String)> {
-    INHERITED.iter().filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
+pub(crate) fn engine_env(node: &Node) -> impl Iterator<Item = (String, String)> {
+    let journal = node.folders.journal().metadata().ok().filter(|_| !node.election.view().is_non_voter());
+    let inherited = INHERITED.iter().filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)));
+    inherited.chain(journal.map(|journal| (JOURNAL_DEVICE_VARIABLE.to_owned(), journal.dev().to_string())))
 }
 
 /// Returns the task in a payload that [`input`] has made.

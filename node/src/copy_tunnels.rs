@@ -209,7 +209,7 @@ impl CopyTunnels {
             payload,
             timeout_ms: None,
             node_name: self.node.name.clone(),
-            extra_env: copy_tasks::inherited_env().chain([socket.variable()]).collect(),
+            extra_env: copy_tasks::engine_env(&self.node).chain([socket.variable()]).collect(),
             work_dir: folder.clone(),
             // The engine acts only on requests of the attempt, which has a lease.
             leased: false,

@@ -57,8 +57,10 @@ pub(super) fn copy(run: &mut Run) -> Result<(), Failed> {
     let mut file = std::fs::File::create(folder.path().join("large"))?;
     std::io::copy(&mut std::fs::File::open("/dev/urandom")?.take(run.scale.queued as u64 * 1_000), &mut file)?;
     file.sync_all()?;
-    let payload = json!({"from": {"path": folder.path()}, "to": {"path": target.path()}, "existing": "overwrite"});
     let copy = |connection: &mut Connection| {
+        // To replace a file would measure how long the disk takes to discard its blocks.
+        let new_folder = tempfile::tempdir_in(target.path())?.keep();
+        let payload = json!({"from": {"path": folder.path()}, "to": {"path": new_folder}});
         let answer = call(connection, "POST", "/v1/jobs", &json!({"kind": "copy", "payload": payload}))?;
         ours.record.note([workloads::created(&answer)?]);
         let target = format!("/v1/jobs/{}?wait=5s", answer.json()["id"].as_str().unwrap_or_default());

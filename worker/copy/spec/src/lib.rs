@@ -22,4 +22,4 @@ pub use format::{Compression, FileType, Format};
 pub use json::Invalid;
 pub use path::{check_name, expand};
 pub use payload::Payload;
-pub use task::{CopyTask, FarEnd, SOCKET_VARIABLE, Secrets, Task, TestTask};
+pub use task::{CopyTask, FarEnd, JOURNAL_DEVICE_VARIABLE, SOCKET_VARIABLE, Secrets, Task, TestTask};

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 /// The environment variable with the socket that leads to the other engine: its name, a space, and a token.
 pub const SOCKET_VARIABLE: &str = "RELAIS_COPY_SOCKET";
 
+/// The environment variable with the number of the device that has the node's journal. It is set on voters only.
+pub const JOURNAL_DEVICE_VARIABLE: &str = "RELAIS_COPY_JOURNAL_DEVICE";
+
 /// The values of secrets by their names.
 pub type Secrets = BTreeMap<String, String>;
 

@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::RwLock;
 
-const READ_BACK_STEP: usize = 256 << 10;
 const UNSYNCED_MAX: usize = 1_000;
 
 pub(crate) struct Local {
@@ -112,8 +111,9 @@ impl Root {
     }
 
     fn read(&self, entry: &Entry, offset: u64, mut data: Vec<u8>) -> Result<Bytes> {
-        let file = self.file(&entry.name, OFlags::RDONLY)?;
-        match file.read_exact_at(&mut data, offset) {
+        let (file, bytes) = (self.file(&entry.name, OFlags::RDONLY)?, data.len());
+        let read = |step: Range<usize>| file.read_exact_at(&mut data[step.clone()], offset + step.start as u64);
+        match host::steps(bytes).try_for_each(read) {
             Ok(()) if describe(String::new(), &file)?.is_version_of(entry) => Ok(data.into()),
             Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error.into()),
             _ => Err(Error::changed()),
@@ -122,7 +122,13 @@ impl Root {
 
     fn write(&self, piece: &Piece) -> Result<()> {
         let file = if piece.offset == 0 { self.create(&piece.name)? } else { self.file(&piece.name, OFlags::RDWR)? };
-        file.write_all_at(&piece.data, piece.offset)?;
+        for step in host::steps(piece.data.len()) {
+            // A sync of the journal waits for all that its disk has taken. So that disk gets one step at a time.
+            if step.start > 0 && host::journal_device() == Some(file.metadata()?.dev()) {
+                file.sync_data()?;
+            }
+            file.write_all_at(&piece.data[step.clone()], piece.offset + step.start as u64)?;
+        }
         if let Some(source) = &piece.completes {
             // Some shares keep neither permissions nor times. The content is right without them.
             let _ = fs::fchmod(&file, Mode::from_raw_mode(source.mode.unwrap_or(0o644)));
@@ -132,11 +138,11 @@ impl Root {
         }
         file.sync_all()?;
         if piece.reads_back {
-            let mut buffer = vec![0; piece.data.len().min(READ_BACK_STEP)];
-            for (index, sent) in piece.data.chunks(READ_BACK_STEP).enumerate() {
-                let stored = &mut buffer[..sent.len()];
-                file.read_exact_at(stored, piece.offset + (index * READ_BACK_STEP) as u64)?;
-                if stored != sent {
+            let mut buffer = vec![0; piece.data.len().min(host::STEP_BYTES)];
+            for step in host::steps(piece.data.len()) {
+                let stored = &mut buffer[..step.len()];
+                file.read_exact_at(stored, piece.offset + step.start as u64)?;
+                if *stored != piece.data[step] {
                     return Err(Error::damaged());
                 }
             }

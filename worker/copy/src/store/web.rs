@@ -374,7 +374,8 @@ pub(super) async fn md5(data: Bytes) -> [u8; 16] {
     if data.len() < 32 << 10 {
         Md5::digest(&data).into()
     } else {
-        host::blocking(move || Md5::digest(&data).into()).await
+        let hash = move || host::steps(data.len()).fold(Md5::new(), |md5, step| md5.chain_update(&data[step]));
+        host::blocking(hash).await.finalize().into()
     }
 }
 
