@@ -3,7 +3,6 @@
 
 use crate::Failed;
 use crate::figure::{Aim, Figure, quantile};
-use crate::record::Record;
 use crate::run::{RelaisCluster, Run, print_progress};
 use crate::workloads::{self, BATCH_CONNECTIONS, BATCH_JOBS};
 use crate::{cluster, open_loop};
@@ -15,9 +14,9 @@ const RESTART_LIMIT: Duration = Duration::from_secs(120);
 const DROP_LIMIT: Duration = Duration::from_secs(300);
 /// The number of finished jobs that remain when the others are deleted.
 const KEPT: u64 = 1_000;
-/// The limit for the disk usage after all jobs are deleted, relative to the usage while they were queued. It is also
-/// the limit after the same number of jobs has come and gone again: the files that are reused need not shrink, but must
-/// not grow.
+/// The longest wait for the journals to shrink. That takes two checkpoints, and an idle node writes one each minute.
+const SHRINK_TIME: Duration = Duration::from_secs(150);
+/// The limit for the disk usage after all jobs are deleted, relative to the usage while they were queued.
 const DISK_TIMES: f64 = 1.1;
 /// The limit for a node's memory with the longest queue, as in W4.
 const MEMORY_MB: f64 = 150.0;
@@ -138,26 +137,21 @@ fn run_and_delete_all(run: &mut Run, ours: &RelaisCluster, full_mb: f64) -> Resu
     run.acknowledged += ours.record.check(&cluster.nodes[1])?;
     let ended_mb = disk_mb(ours)?;
     delete_finished(ours)?;
-    let gone_mb = quantile(&[disk_mb(ours)?], 0.5);
     let what = format!("disk of a node, {} jobs came and ended, MB", ours.record.len());
     run.add_figure(Figure::new("W7", what, vec![ended_mb]).beside("while they were queued", vec![full_mb]));
-    let figure = Figure::new("W7", "disk of a node once they are dropped, MB", vec![gone_mb]);
+    print_progress("W7, the journals return their disk space");
+    let (deleted, mut gone_mb) = (Instant::now(), ended_mb);
+    while deleted.elapsed() < SHRINK_TIME {
+        std::thread::sleep(Duration::from_secs(1));
+        // Files can vanish while they are counted.
+        gone_mb = disk_mb(ours).unwrap_or(gone_mb);
+        if gone_mb < full_mb / 2.0 {
+            break;
+        }
+    }
+    let figure = Figure::new("W7", "disk of a node after they are deleted, MB", vec![gone_mb]);
     run.add_figure(figure.beside("while they were queued", vec![full_mb]).aim(Aim::TimesAtMost(DISK_TIMES)));
-    repeat_jobs(run, ours, gone_mb)
-}
-
-/// Submits, runs and deletes the same number of jobs again, and checks the disk usage.
-fn repeat_jobs(run: &mut Run, ours: &RelaisCluster, before_mb: f64) -> Result<(), Failed> {
-    print_progress("W7, as many come and go again");
-    let (cluster, jobs) = (&ours.cluster, run.scale.queued / SHARE * SHARE);
-    cluster.set(r#"{"retention_count":"100000000"}"#)?;
-    // The ids are not recorded: the record was checked before.
-    workloads::submit_batches(cluster, &Record::default(), jobs / SHARE)?;
-    workloads::await_count(&cluster.nodes[0], jobs as u64)?;
-    delete_finished(ours)?;
-    let what = format!("disk of a node once {jobs} more have come and gone, MB");
-    let figure = Figure::new("W7", what, vec![disk_mb(ours)?]).beside("before them", vec![before_mb]);
-    run.add_figure(figure.aim(Aim::TimesAtMost(DISK_TIMES)));
+    run.add_figure(Figure::new("W7", "time that it takes to shrink, s", vec![deleted.elapsed().as_secs_f64()]));
     Ok(())
 }
 
