@@ -179,6 +179,11 @@ fn ahead(own: UnixMs, round_trip_ms: u64, theirs: UnixMs) -> i64 {
     if theirs < own { -apart } else { apart }
 }
 
+/// Writes the error of a clock in whole seconds. It is not known more exactly.
+fn rounded_text(ms: u64) -> String {
+    duration_text(ms.saturating_add(500) / 1_000 * 1_000)
+}
+
 impl Clocks {
     /// Creates the service.
     #[must_use]
@@ -271,14 +276,14 @@ impl Clocks {
             };
             return Some(format!(
                 "the cluster's time is {} ahead of this node's clock: {next}",
-                duration_text(ahead_ms)
+                rounded_text(ahead_ms)
             ));
         }
         let correction = correction.filter(|correction| now.since(correction.to) < WARNING_MS)?;
         Some(format!(
             "the cluster's time was {} ahead and was corrected at {}: jobs that became due meanwhile have run too \
              early; make sure that NTP sets the clocks of all machines",
-            duration_text(correction.error.ms),
+            rounded_text(correction.error.ms),
             correction.to
         ))
     }
@@ -349,6 +354,11 @@ mod tests {
         assert_eq!([next(), next(), next()], [[2, 3, 4, 5], [7, 9, 2, 3], [4, 5, 7, 9]]);
         assert_eq!(in_turn(&[], &mut last), []);
         assert_eq!(in_turn(&nodes[..2], &mut NodeId(9)), [2, 9].map(NodeId));
+    }
+
+    #[test]
+    fn a_warning_rounds_the_error_of_a_clock() {
+        assert_eq!([3_599_999, 3_600_002, 5_600].map(rounded_text), ["1h", "1h", "6s"]);
     }
 
     #[test]

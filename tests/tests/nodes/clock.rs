@@ -1,6 +1,6 @@
 //! A node whose wall clock is wrong for a while, and one that was off for a while.
 
-use relais_protocol::time::UnixMs;
+use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -61,11 +61,12 @@ fn times_are_corrected_after_a_clock_was_ahead() {
     cluster.await_row(&delayed, "corrected", |row| is_due_in(row, 10 * MINUTE));
     assert_eq!(time(&cluster.row(&long_before)["due_at"]), due, "it was submitted before");
     let soon = submit(&cluster, json!({"run_at": cluster.now().plus(20 * MINUTE).rfc3339()}));
-    let warned = |cluster: &Cluster| {
+    let error = cluster.until("a warning", |cluster| {
         let seen = cluster.nodes[0].read("/v1/cluster")?;
-        seen["warnings"][0].as_str().filter(|text| text.contains("was 1h")).map(str::to_owned)
-    };
-    cluster.until("a warning", warned);
+        let rest = seen["warnings"][0].as_str()?.strip_prefix("the cluster's time was ")?;
+        parse_duration_ms(rest.split(' ').next()?).ok()
+    });
+    assert!(error.abs_diff(HOUR) < SPARE, "the warning names an error of {error} ms");
     assert!(cluster.nodes[0].log().contains("is set back"), "the log tells of it");
 
     cluster.nodes[0].stop(STOP_LIMIT);
