@@ -26,7 +26,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(crate) struct Ends {
     pub(crate) source: Arc<dyn Source>,
-    /// The source again, unless it is a web server.
+    /// The source again, unless it is a web server or a merge.
     pub(crate) source_store: Option<Arc<dyn Store>>,
     pub(crate) source_path: String,
     /// The name that the source has in a target folder, if it is one file.
@@ -135,14 +135,16 @@ impl Ends {
             _ => split(&from.path).1.to_owned(),
         };
         let target = target.expect("a web server was refused as the target");
-        if let Some(store) = source_store.take_if(|_| spec.layout == Layout::Merge) {
+        if spec.layout == Layout::Merge {
             let (folder, merged) = (as_folder(&from.path), target.address() + &to.path);
-            if merged.strip_prefix(&(store.address() + &folder)).is_some_and(|name| spec.filter.takes(name)) {
+            if let Some(store) = source_store.take()
+                && merged.strip_prefix(&(store.address() + &folder)).is_some_and(|name| spec.filter.takes(name))
+            {
                 return Err(
                     Kind::Fatal.because("the merged file would be one of its sources; exclude it, or put it elsewhere")
                 );
             }
-            let merging = Merged::of(store, &folder, &spec.filter, spec.filter.window(task));
+            let merging = Merged::of(source, &folder, &spec.filter, spec.filter.window(task));
             source = Arc::new(merging.await.map_err(Error::of_source)?);
         }
         Ok(Self {

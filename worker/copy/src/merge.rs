@@ -1,7 +1,7 @@
 //! The source of `layout: merge`: one file that consists of the files of a folder, in the order of their paths.
 
 use crate::error::{Kind, Result};
-use crate::store::{Entry, Source, Store, Type, Visitor, short_hash};
+use crate::store::{Entry, Source, Type, Visitor, short_hash};
 use crate::throttle::Throttle;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ const FILES_MAX: usize = 100_000;
 const READS_AT_ONCE: usize = 8;
 
 pub(crate) struct Merged {
-    store: Arc<dyn Store>,
+    source: Arc<dyn Source>,
     /// Each file with the place where it begins.
     files: Vec<(u64, Entry)>,
     whole: Entry,
@@ -54,13 +54,13 @@ impl Visitor for Found<'_> {
 
 impl Merged {
     pub(crate) async fn of(
-        store: Arc<dyn Store>,
+        source: Arc<dyn Source>,
         folder: &str,
         filter: &Filter,
         window: Range<UnixMs>,
     ) -> Result<Self> {
         let mut found = Found { folder, filter, window, files: Vec::new() };
-        store.list(folder, &mut found).await?;
+        source.list(folder, &mut found).await?;
         if found.files.is_empty() {
             return Err(Kind::Missing.because("there is no file to merge; check the path and the filters"));
         }
@@ -73,13 +73,13 @@ impl Merged {
             whole.size += file.size;
             files.push((whole.size - file.size, file));
         }
-        Ok(Self { store, files, whole })
+        Ok(Self { source, files, whole })
     }
 
     async fn piece(&self, index: usize, range: &Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
         let (start, file) = &self.files[index];
         let read =
-            self.store.read(file, range.start.saturating_sub(*start)..file.size.min(range.end - start), throttle);
+            self.source.read(file, range.start.saturating_sub(*start)..file.size.min(range.end - start), throttle);
         read.await.map_err(|error| error.about(&format!("\"{:.200}\"", file.name)))
     }
 }
@@ -87,7 +87,7 @@ impl Merged {
 #[async_trait]
 impl Source for Merged {
     async fn check(&self, folder: &str) -> Result<()> {
-        self.store.check(folder).await
+        self.source.check(folder).await
     }
 
     async fn stat(&self, _: &str) -> Result<Entry> {

@@ -3,7 +3,7 @@
 use crate::ends::Ends;
 use crate::error::{Error, Kind, Result, if_present};
 use crate::listing::{Key, Listing};
-use crate::store::{Entry, Store, Type, Visitor, as_folder, split};
+use crate::store::{Entry, Type, Visitor, as_folder, split};
 use relais_copy_spec::{CopySpec, Layout, check_name};
 
 #[derive(Default)]
@@ -78,8 +78,9 @@ async fn target_of_file(ends: &Ends) -> Result<String> {
         }
         ends.target.check(&as_folder(path)).await?;
     }
-    check_name(&ends.file_name)
-        .map_err(|_| Kind::Fatal.because("the source has no file name; end the path with one"))?;
+    check_name(&ends.file_name).map_err(|_| {
+        Kind::Fatal.because("the source has no file name, and is no index page; end the target's path with a name")
+    })?;
     Ok(as_folder(path) + &ends.file_name)
 }
 
@@ -87,11 +88,14 @@ impl Plan {
     /// Makes the plan. `may_be_moved` says that another shard or attempt may have moved the whole source already.
     pub(crate) async fn make(ends: &Ends, spec: &CopySpec, may_be_moved: bool) -> Result<Self> {
         let path = &ends.source_path;
-        let Some(store) = &ends.source_store else {
-            return Self::of_file(ends, spec, ends.source.stat(path).await.map_err(Error::of_source)?).await;
-        };
-        if !names_folder(path) {
-            match store.stat(path).await {
+        if ends.source_store.is_none() {
+            // The form of a URL does not tell a file from a folder.
+            let found = ends.source.stat(path).await.map_err(Error::of_source)?;
+            if found.kind == Type::File {
+                return Self::of_file(ends, spec, found).await;
+            }
+        } else if !names_folder(path) {
+            match ends.source.stat(path).await {
                 Ok(file) if file.kind == Type::File => return Self::of_file(ends, spec, file).await,
                 Err(error) if error.kind == Kind::Failed => return Err(error.of_source()),
                 Err(error) if error.kind == Kind::Missing && may_be_moved => {
@@ -104,7 +108,7 @@ impl Plan {
                 _ => {}
             }
         }
-        Self::of_folder(ends, &**store, spec, may_be_moved).await
+        Self::of_folder(ends, spec, may_be_moved).await
     }
 
     async fn of_file(ends: &Ends, spec: &CopySpec, file: Entry) -> Result<Self> {
@@ -125,22 +129,26 @@ impl Plan {
         Ok(plan)
     }
 
-    async fn of_folder(ends: &Ends, store: &dyn Store, spec: &CopySpec, may_be_moved: bool) -> Result<Self> {
+    async fn of_folder(ends: &Ends, spec: &CopySpec, may_be_moved: bool) -> Result<Self> {
         let (source_folder, target_folder) = (as_folder(&ends.source_path), as_folder(&ends.target_path));
-        let (from, to) = (store.address() + &source_folder, ends.target.address() + &target_folder);
-        let inner = to.strip_prefix(&from).or_else(|| from.strip_prefix(&to));
+        let from = ends.source_store.as_ref().map(|store| store.address() + &source_folder);
+        let to = ends.target.address() + &target_folder;
+        let inner = from.as_ref().and_then(|from| to.strip_prefix(from).or_else(|| from.strip_prefix(&to)));
         if inner.is_some_and(|inner| inner.is_empty() || !spec.filter.excludes_folder(inner.trim_end_matches('/'))) {
             return Err(overlap());
         }
         let (mut sources, mut targets) = (Listing::default(), Listing::default());
         let collector =
             |folder, is_source, listing| Collector { spec, folder, is_source, listing, has_seen_any: false };
-        let about_source = |error: Error| error.about(&format!("source {}", from.trim_end_matches('/')));
+        let about_source = |error: Error| match &from {
+            Some(from) => error.about(&format!("source {}", from.trim_end_matches('/'))),
+            None => error.of_source(),
+        };
         let mut found = collector(&source_folder, true, &mut sources);
-        store.list(&source_folder, &mut found).await.map_err(about_source)?;
+        ends.source.list(&source_folder, &mut found).await.map_err(about_source)?;
         if !found.has_seen_any && !names_folder(&ends.source_path) && !may_be_moved {
             // In an object store, a mistyped name looks like an empty folder.
-            store.stat(&ends.source_path).await.map_err(about_source)?;
+            ends.source.stat(&ends.source_path).await.map_err(about_source)?;
         }
         let listed = ends.target.list(&target_folder, &mut collector(&target_folder, false, &mut targets)).await;
         if_present(listed).map_err(Error::of_target)?;

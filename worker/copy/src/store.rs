@@ -3,6 +3,7 @@
 pub(crate) mod azure;
 pub(crate) mod folders;
 pub(crate) mod http;
+mod index;
 pub(crate) mod local;
 mod retry;
 pub(crate) mod s3;
@@ -117,19 +118,21 @@ pub(crate) trait Source: Send + Sync {
     /// Checks that the store answers and accepts the credentials.
     async fn check(&self, folder: &str) -> Result<()>;
     async fn stat(&self, name: &str) -> Result<Entry>;
+    /// Lists all but the folders below `folder`, in any order. `folder` is empty or ends with a slash.
+    async fn list(&self, _folder: &str, _visitor: &mut dyn Visitor) -> Result<()> {
+        Err(Kind::Fatal.because("the source is one file and has no folders; check the path"))
+    }
     /// Reads a range of exactly this version of a file.
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes>;
 }
 
-/// A source that can also list, write and delete.
+/// A source that can also write and delete.
 #[async_trait]
 pub(crate) trait Store: Source {
     /// Returns the address of the root, with a slash at the end.
     fn address(&self) -> String;
     /// Checks that the store can hold a name. The error is the rest of a sentence that begins with "the name".
     fn check_name(&self, name: &str) -> std::result::Result<(), &'static str>;
-    /// Lists all but the folders below `folder`, in any order. `folder` is empty or ends with a slash.
-    async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()>;
     /// Returns whether `own` is a copy of this version of `source`, without reading them.
     async fn is_copy(&self, own: &Entry, source: &Entry) -> Result<bool>;
     /// Writes a whole file.

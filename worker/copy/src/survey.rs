@@ -85,9 +85,12 @@ pub(crate) async fn probe(ends: &Ends, plan: &Plan, marker: &str) -> Result<bool
     let name = format!("{}{marker}", plan.target_folder);
     ends.target.put(&name, &Entry::default(), Bytes::new(), &ends.writing).await.map_err(Error::of_target)?;
     let in_capitals = ends.target.stat(&format!("{}{}", plan.target_folder, marker.to_uppercase())).await;
-    let in_source = ends.source.stat(&format!("{}{marker}", plan.source_folder)).await;
+    let in_source = match &ends.source_store {
+        Some(store) => if_present(store.stat(&format!("{}{marker}", plan.source_folder)).await),
+        None => Ok(None),
+    };
     ends.target.delete(&name).await.map_err(Error::of_target)?;
-    if if_present(in_source).map_err(Error::of_source)?.is_some() {
+    if in_source.map_err(Error::of_source)?.is_some() {
         return Err(plan::overlap());
     }
     Ok(if_present(in_capitals).map_err(Error::of_target)?.is_some())

@@ -53,7 +53,7 @@ pub enum End {
     },
     /// An absolute path on the node.
     Local(String),
-    /// A file on a web server.
+    /// A file or a folder on a web server.
     Url(String),
 }
 
@@ -247,14 +247,14 @@ impl CopySpec {
     /// Checks that the connections of the two ends can do what the copy asks for.
     ///
     /// # Errors
-    /// If the copy would write, list or delete on a web server, or takes a database for a store of files.
+    /// If the copy would write or delete on a web server, or takes a database for a store of files.
     pub fn check_connections(&self, from: Option<&Connection>, to: Option<&Connection>) -> Result<(), Invalid> {
         let is_http = |end: Option<&Connection>| end.is_some_and(|end| matches!(end.service, Service::Http(_)));
         if is_http(to) {
             return Err(Invalid::new("/to/connection", "an http connection is read-only; choose another target"));
         }
-        if (is_http(from) || matches!(self.from, End::Url(_))) && matches!(self.mode, Mode::Sync | Mode::Move) {
-            return Err(Invalid::new("/mode", "a web server can't list or delete files; use the mode copy or check"));
+        if (is_http(from) || matches!(self.from, End::Url(_))) && self.mode == Mode::Move {
+            return Err(Invalid::new("/mode", "a web server can't delete files; use the mode copy, sync or check"));
         }
         table::check_connections(self, from, to)
     }

@@ -108,6 +108,17 @@ impl Source for FarStore {
         self.ask(Call::Stat(name.to_owned())).await
     }
 
+    async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
+        let mut sent = self.send(Call::List(folder.to_owned()), Bytes::new());
+        loop {
+            let page: Vec<Entry> = sent.answer().await?;
+            if page.is_empty() {
+                return Ok(());
+            }
+            page.into_iter().try_for_each(|entry| visitor.visit(entry))?;
+        }
+    }
+
     async fn read(&self, file: &Entry, range: Range<u64>, _: &Arc<Throttle>) -> Result<Bytes> {
         let answer = self.send(Call::Read(file.clone(), range), Bytes::new()).answers.recv().await.ok_or_else(lost)?;
         answer.head.map(|_| answer.data)
@@ -124,17 +135,6 @@ impl Store for FarStore {
     /// The far engine checks each name before it writes.
     fn check_name(&self, _: &str) -> std::result::Result<(), &'static str> {
         Ok(())
-    }
-
-    async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
-        let mut sent = self.send(Call::List(folder.to_owned()), Bytes::new());
-        loop {
-            let page: Vec<Entry> = sent.answer().await?;
-            if page.is_empty() {
-                return Ok(());
-            }
-            page.into_iter().try_for_each(|entry| visitor.visit(entry))?;
-        }
     }
 
     async fn is_copy(&self, own: &Entry, source: &Entry) -> Result<bool> {

@@ -3,7 +3,7 @@
 use super::{Answer, Begun, Call, Frame, Step, connect, lost};
 use crate::error::{Kind, Result};
 use crate::listing::Listing;
-use crate::store::{Entry, Opened, Store, Upload, Visitor, as_folder, split};
+use crate::store::{Entry, Opened, Source, Store, Upload, Visitor, as_folder, split};
 use crate::throttle::Throttle;
 use bytes::Bytes;
 use futures::stream::{self, FuturesUnordered};
@@ -151,7 +151,7 @@ impl Server {
             Call::Stat(name) => return Ok(Some(json!(source.stat(&name).await?))),
             Call::IsCopy(own, file) => return Ok(Some(json!(store()?.is_copy(&own, &file).await?))),
             Call::Put(name, file) => return Ok(Some(json!(store()?.put(&name, &file, data, &self.throttle).await?))),
-            Call::List(folder) => return self.list(number, store()?, &folder).await.map(|()| None),
+            Call::List(folder) => return self.list(number, &*source, &folder).await.map(|()| None),
             Call::Begin(name, file) => return self.upload(number, store()?, &name, &file).await.map(|()| None),
             Call::Read(file, range) => {
                 let data = source.read(&file, range, &self.throttle).await?;
@@ -172,9 +172,9 @@ impl Server {
         Ok(Some(Value::Null))
     }
 
-    async fn list(&self, number: u64, store: &dyn Store, folder: &str) -> Result<()> {
+    async fn list(&self, number: u64, source: &dyn Source, folder: &str) -> Result<()> {
         let mut found = Found { folder, filter: self.grant.filter.as_ref(), listing: Listing::default() };
-        store.list(folder, &mut found).await?;
+        source.list(folder, &mut found).await?;
         let mut cursor = found.listing.cursor()?;
         loop {
             let entries = std::iter::from_fn(|| cursor.pop().transpose()).take(PAGE_ENTRIES);

@@ -130,6 +130,24 @@ impl Source for Container {
         Ok(Entry { kind, ..web::entry(name, &headers) })
     }
 
+    async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
+        let mut marker = String::new();
+        loop {
+            let page = self.page(folder, &marker, "1000").await?;
+            for Blob { name, properties: Properties { size, modified, etag, resource_type } } in page.blobs.all {
+                let is_folder = resource_type == "directory" || (size == 0 && name.ends_with('/'));
+                if !is_folder && let Some(name) = name.strip_prefix(&self.root) {
+                    let (modified, tag) = (http_time(&modified), unquoted(&etag));
+                    visitor.visit(Entry { name: name.to_owned(), size, modified, tag, ..Entry::default() })?;
+                }
+            }
+            if page.next_marker.is_empty() {
+                return Ok(());
+            }
+            marker = page.next_marker;
+        }
+    }
+
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
         self.web.read(self.blob(Method::GET, &file.name), file, range, throttle).await
     }
@@ -148,24 +166,6 @@ impl Store for Container {
             Err("has a backslash or ends with a dot, which Azure would change")
         } else {
             Ok(())
-        }
-    }
-
-    async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
-        let mut marker = String::new();
-        loop {
-            let page = self.page(folder, &marker, "1000").await?;
-            for Blob { name, properties: Properties { size, modified, etag, resource_type } } in page.blobs.all {
-                let is_folder = resource_type == "directory" || (size == 0 && name.ends_with('/'));
-                if !is_folder && let Some(name) = name.strip_prefix(&self.root) {
-                    let (modified, tag) = (http_time(&modified), unquoted(&etag));
-                    visitor.visit(Entry { name: name.to_owned(), size, modified, tag, ..Entry::default() })?;
-                }
-            }
-            if page.next_marker.is_empty() {
-                return Ok(());
-            }
-            marker = page.next_marker;
         }
     }
 

@@ -114,27 +114,6 @@ impl Source for Folders {
         self.retry.run(|| self.system.stat(name)).await
     }
 
-    async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
-        self.retry.run(|| self.system.read(file, range.clone(), throttle)).await
-    }
-}
-
-#[async_trait]
-impl Store for Folders {
-    fn address(&self) -> String {
-        self.system.address()
-    }
-
-    fn check_name(&self, name: &str) -> std::result::Result<(), &'static str> {
-        if name.split('/').any(|part| part.len() > 255) {
-            Err("has a part that is longer than the 255 bytes that file systems allow")
-        } else if parse_partial(name).is_some() {
-            Err("is reserved for partial files")
-        } else {
-            Ok(())
-        }
-    }
-
     async fn list(&self, top: &str, visitor: &mut dyn Visitor) -> Result<()> {
         let mut open = vec![top.to_owned()];
         while let Some(folder) = open.pop() {
@@ -156,6 +135,27 @@ impl Store for Folders {
             }
         }
         Ok(())
+    }
+
+    async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
+        self.retry.run(|| self.system.read(file, range.clone(), throttle)).await
+    }
+}
+
+#[async_trait]
+impl Store for Folders {
+    fn address(&self) -> String {
+        self.system.address()
+    }
+
+    fn check_name(&self, name: &str) -> std::result::Result<(), &'static str> {
+        if name.split('/').any(|part| part.len() > 255) {
+            Err("has a part that is longer than the 255 bytes that file systems allow")
+        } else if parse_partial(name).is_some() {
+            Err("is reserved for partial files")
+        } else {
+            Ok(())
+        }
     }
 
     async fn is_copy(&self, own: &Entry, source: &Entry) -> Result<bool> {

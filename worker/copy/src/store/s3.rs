@@ -205,21 +205,6 @@ impl Source for Bucket {
         Ok(if is_folder { Entry { kind: super::Type::Folder, ..entry } } else { entry })
     }
 
-    async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
-        self.web.read(self.object(Method::GET, &file.name), file, range, throttle).await
-    }
-}
-
-#[async_trait]
-impl Store for Bucket {
-    fn address(&self) -> String {
-        format!("{}/{}", self.url, self.root)
-    }
-
-    fn check_name(&self, name: &str) -> std::result::Result<(), &'static str> {
-        if self.key(name).len() > 1_024 { Err("is longer than the 1024 bytes that S3 allows") } else { Ok(()) }
-    }
-
     async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
         let mut token = String::new();
         loop {
@@ -252,6 +237,21 @@ impl Store for Bucket {
             }
             token = page.next_continuation_token;
         }
+    }
+
+    async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
+        self.web.read(self.object(Method::GET, &file.name), file, range, throttle).await
+    }
+}
+
+#[async_trait]
+impl Store for Bucket {
+    fn address(&self) -> String {
+        format!("{}/{}", self.url, self.root)
+    }
+
+    fn check_name(&self, name: &str) -> std::result::Result<(), &'static str> {
+        if self.key(name).len() > 1_024 { Err("is longer than the 1024 bytes that S3 allows") } else { Ok(()) }
     }
 
     async fn is_copy(&self, own: &Entry, source: &Entry) -> Result<bool> {

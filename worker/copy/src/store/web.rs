@@ -60,9 +60,13 @@ pub(super) struct Request {
 impl Request {
     /// Addresses `name` below `base`, or `base` itself if the name is empty.
     pub(super) fn new(method: Method, base: &str, name: &str) -> Self {
-        let slash = if name.is_empty() { "" } else { "/" };
+        let slash = if name.is_empty() || base.ends_with('/') { "" } else { "/" };
         let url = format!("{base}{slash}{}", utf8_percent_encode(name, IN_PATH));
         Self { method, url, headers: Vec::new(), body: Bytes::new(), throttle: Arc::default() }
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.url
     }
 
     pub(super) fn query(mut self, name: &str, value: &str) -> Self {
@@ -136,9 +140,14 @@ impl Web {
     }
 
     pub(super) async fn xml_once<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
-        let body = self.content(&mut self.open(request).await?, DOCUMENT_MAX, &request.throttle).await?;
+        let body = self.document(&mut self.open(request).await?).await?;
         quick_xml::de::from_str(&String::from_utf8_lossy(&body))
             .map_err(|_| Kind::Transient.because("the answer is not the XML of this type of store; check `endpoint`"))
+    }
+
+    /// Reads an answer that is not the content of a file.
+    pub(super) async fn document(&self, response: &mut Response) -> Result<Bytes> {
+        self.content(response, DOCUMENT_MAX, &Throttle::default()).await
     }
 
     /// Reads a range of this version of a file. A whole file is compared with the MD5 that the store reports.

@@ -91,7 +91,7 @@ async fn list(attempt: &Attempt<'_>) -> Result<Listing> {
             _ => {}
         }
     }
-    attempt.store().list(&as_folder(path), &mut found).await?;
+    attempt.files.source.list(&as_folder(path), &mut found).await?;
     if !found.any && filter.since.is_none() {
         return Err(Kind::Missing.because("there is no file to load; check the path and the patterns"));
     }

@@ -12,3 +12,4 @@ mod resume;
 mod run;
 mod servers;
 mod tables;
+mod web_folders;

@@ -1,40 +1,77 @@
 //! Copies between all types of stores.
 
-use crate::run::{Copy, Folder, MIB, Process, THEN, size};
+use crate::run::{Copy, End, Folder, MIB, Process, THEN, size};
 use crate::servers::{self, KEY, with_stores};
 use serde_json::json;
 use std::process::Command;
 
-#[test]
-fn every_pair_of_stores_copies_exactly() {
-    let source = Folder::of(&["a b+c%20&<d>#?.txt", "é/日本語", "$(touch x);'`\"*", "-rf", " space ", "Twin", "twin"]);
-    source.write("empty", "", THEN);
-    source.small_files(size("RELAIS_COPY_FILES", 5));
-    source.large_file(size("RELAIS_COPY_MIB", 8) * MIB + 77, 0);
-    let count = source.names().len() as u64;
-    with_stores(|ends| {
-        for from in ends.iter().map(|end| end.at("pairs/source")) {
-            Copy::new(&source.end(), &from).run().ok();
-            for to in ends.iter().map(|end| end.at(&format!("pairs/{}", from.kind()))) {
-                let ended = Copy::new(&from, &to).run().ok();
-                println!("{} to {}: {}", from.kind(), to.kind(), ended.costs);
-                let proof = if matches!(to.kind(), "s3" | "azure") { "md5" } else { "read_back" };
-                assert_eq!(ended.result["verified"], json!({proof: count}));
-                assert!(ended.peak < 200_000_000);
-                assert_eq!(Copy::new(&from, &to).run().ok().count("same"), count);
-                let fetched = Folder::new();
-                Copy::new(&to, &fetched.end()).set("mode", "move").run().ok();
-                fetched.assert_equals(&source);
-            }
-        }
+/// Makes files with odd names, an empty one, many small ones and a large one.
+fn samples() -> Folder {
+    let folder = Folder::of(&["a b+c%20&<d>#?.txt", "é/日本語", "$(touch x);'`\"*", "-rf", " space ", "Twin", "twin"]);
+    folder.write("empty", "", THEN);
+    folder.small_files(size("RELAIS_COPY_FILES", 5));
+    folder.large_file(size("RELAIS_COPY_MIB", 8) * MIB + 77, 0);
+    folder
+}
+
+/// Copies `from`, which has the files of `samples`, to each of the `stores`, and compares what arrives.
+fn copy_to_each(stores: &[End], from: &End, samples: &Folder) {
+    let count = samples.names().len() as u64;
+    for to in stores.iter().map(|end| end.at(&format!("pairs/from-{}", from.kind()))) {
+        let ended = Copy::new(from, &to).run().ok();
+        println!("{} to {}: {}", from.kind(), to.kind(), ended.costs);
+        let proof = if matches!(to.kind(), "s3" | "azure") { "md5" } else { "read_back" };
+        assert_eq!(ended.result["verified"], json!({proof: count}));
+        assert!(ended.peak < 200_000_000);
+        assert_eq!(Copy::new(from, &to).run().ok().count("same"), count);
+        let fetched = Folder::new();
+        Copy::new(&to, &fetched.end()).set("mode", "move").run().ok();
+        fetched.assert_equals(samples);
+    }
+}
+
+fn store_is_a_source(kind: &str) {
+    with_stores(|stores| {
+        let Some(store) = stores.iter().find(|store| store.kind() == kind) else { return };
+        let (samples, from) = (samples(), store.at("pairs/source"));
+        Copy::new(&samples.end(), &from).run().ok();
+        copy_to_each(stores, &from, &samples);
     });
 }
 
 #[test]
+fn a_folder_is_a_source_for_every_store() {
+    let samples = samples();
+    with_stores(|stores| copy_to_each(stores, &samples.end(), &samples));
+}
+
+#[test]
+fn s3_is_a_source_for_every_store() {
+    store_is_a_source("s3");
+}
+
+#[test]
+fn azure_is_a_source_for_every_store() {
+    store_is_a_source("azure");
+}
+
+#[test]
+fn sftp_is_a_source_for_every_store() {
+    store_is_a_source("sftp");
+}
+
+#[test]
 fn a_web_server_is_a_source_for_every_store() {
+    let samples = samples();
+    let Some(server) = servers::http(&samples) else { return };
+    with_stores(|stores| copy_to_each(stores, &server.end, &samples));
+}
+
+#[test]
+fn one_file_of_a_web_server_is_verified_as_asked() {
     let source = Folder::new();
     source.write("no bytes", "", THEN);
-    source.large_file(size("RELAIS_COPY_MIB", 8) * MIB + 77, 0);
+    source.large_file(8 * MIB + 77, 0);
     let Some(server) = servers::http(&source) else { return };
     with_stores(|ends| {
         for to in ends.iter().map(|end| end.at("web/")) {

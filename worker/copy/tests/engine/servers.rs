@@ -200,6 +200,14 @@ pub(crate) fn http(root: &Folder) -> Option<Server> {
     Some(Server::start(rclone, &arguments, Folder::new(), port, End::new(connection).secret("password", KEY)))
 }
 
+/// Serves a folder with Python's web server, which can't send ranges.
+pub(crate) fn http_without_ranges(root: &Folder) -> Option<Server> {
+    let (python, port) = (program("python3")?, free_port());
+    let arguments = format!("-m http.server --bind 127.0.0.1 --directory {} {port}", root.display());
+    let connection = json!({"type": "http", "endpoint": format!("http://127.0.0.1:{port}")});
+    Some(Server::start(python, &arguments, Folder::new(), port, End::new(connection)))
+}
+
 /// Hands `test` one end of each type that can be written.
 pub(crate) fn with_stores(test: impl FnOnce(&[End])) {
     let (local, remote) = (Folder::new(), Folder::new());
