@@ -192,10 +192,10 @@ pub(crate) fn sftp_without_case(root: &Folder) -> Option<Server> {
     Some(Server::start(rclone, &arguments, home, port, End::new(connection).secret("password", KEY)))
 }
 
+/// Serves a folder with rclone. It caches listings, so it does not see later changes.
 pub(crate) fn http(root: &Folder) -> Option<Server> {
     let (rclone, port) = (program("rclone")?, free_port());
-    let arguments =
-        format!("serve http {} --addr 127.0.0.1:{port} --user me --pass {KEY} --dir-cache-time 0", root.display());
+    let arguments = format!("serve http {} --addr 127.0.0.1:{port} --user me --pass {KEY}", root.display());
     let connection = json!({"type": "http", "endpoint": format!("http://127.0.0.1:{port}"), "user": "me"});
     Some(Server::start(rclone, &arguments, Folder::new(), port, End::new(connection).secret("password", KEY)))
 }

@@ -24,11 +24,12 @@ fn a_folder_is_mirrored_with_and_without_ranges() {
         source.write("empty", "", THEN);
         source.large_file(17 * MIB, 0);
         let Some(server) = serve(&source) else { continue };
-        let sync = || Copy::new(&server.end, &target.end()).set("mode", "sync").set("delete.max", 1).run().ok();
-        assert_eq!(sync().paths("deleted"), ["old"]);
+        let sync = |site: &End| Copy::new(site, &target.end()).set("mode", "sync").set("delete.max", 1).run().ok();
+        assert_eq!(sync(&server.end).paths("deleted"), ["old"]);
         target.assert_equals(&source);
         source.write("a", "b", THEN + 5);
-        assert_eq!(sync().paths("copied"), ["a"]);
+        let server = serve(&source).unwrap();
+        assert_eq!(sync(&server.end).paths("copied"), ["a"]);
         assert_eq!(Copy::new(&server.end, &target.end()).set("mode", "check").run().ok().count("same"), 6);
         Copy::new(&server.end, &target.end()).set("mode", "move").run().fails(2, "can't delete");
 
