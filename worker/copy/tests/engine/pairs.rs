@@ -24,9 +24,7 @@ fn copy_to_each(stores: &[End], from: &End, samples: &Folder) {
         assert_eq!(ended.result["verified"], json!({proof: count}));
         assert!(ended.peak < 200_000_000);
         assert_eq!(Copy::new(from, &to).run().ok().count("same"), count);
-        let fetched = Folder::new();
-        Copy::new(&to, &fetched.end()).set("mode", "move").run().ok();
-        fetched.assert_equals(samples);
+        to.fetch().assert_equals(samples);
     }
 }
 
@@ -65,6 +63,20 @@ fn a_web_server_is_a_source_for_every_store() {
     let samples = samples();
     let Some(server) = servers::http(&samples) else { return };
     with_stores(|stores| copy_to_each(stores, &server.end, &samples));
+}
+
+#[test]
+fn a_move_empties_every_store() {
+    let samples = samples();
+    with_stores(|stores| {
+        for from in stores.iter().map(|end| end.at("emptied/")) {
+            let moved = Folder::new();
+            Copy::new(&samples.end(), &from).run().ok();
+            Copy::new(&from, &moved.end()).set("mode", "move").run().ok();
+            moved.assert_equals(&samples);
+            assert!(from.fetch().names().is_empty());
+        }
+    });
 }
 
 #[test]

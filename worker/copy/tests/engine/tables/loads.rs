@@ -123,6 +123,6 @@ fn a_file_is_loaded_from_a_web_server() {
     database.load(&server.end.at("a.csv"), "t").set("to.bad_rows", "bad/").run().fails(2, "web server");
     database.load(&server.end.at("a.csv"), "t").run().ok();
     assert_eq!(database.sql("SELECT id FROM t"), "1\n2");
-    database.load(&server.end, "t").set("from.include", ["a.csv"]).run().ok();
+    database.load(&server.end, "t").set("from.include", ["a.csv"]).set("from.format", "csv").run().ok();
     assert_eq!(database.sql("SELECT id FROM t"), "1\n2\n1\n2");
 }
