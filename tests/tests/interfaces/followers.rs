@@ -145,6 +145,16 @@ fn newest(node: &Node) -> String {
     id.unwrap_or_else(|| panic!("no event yet: {events}")).to_owned()
 }
 
+/// Returns whether the node's end of the connection from a client's port is established.
+fn is_connected(node: &Node, client_port: u16) -> bool {
+    let ends = [format!(":{:04X}", node.http.port()), format!(":{client_port:04X}")];
+    let sockets = std::fs::read_to_string("/proc/net/tcp").expect("the table of sockets");
+    sockets.lines().any(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, local, remote, "01", ..] => local.ends_with(&ends[0]) && remote.ends_with(&ends[1]),
+        _ => false,
+    })
+}
+
 /// Runs all jobs, and returns the node's peak memory and the duration.
 fn run(cluster: &Cluster) -> (Memory, Duration) {
     let node = &cluster.nodes[0];
@@ -190,6 +200,10 @@ fn five_hundred_clients_see_every_event_in_little_memory() {
     until("all clients to follow", LIMIT, || (joined.load(Ordering::Relaxed) == CLIENTS).then_some(()));
     let mut deaf: Vec<Follower> = (0..DEAF).map(|_| Follower::new(node.http, &from, &end)).collect();
     let held: Vec<TcpStream> = deaf.iter_mut().map(|one| one.connect(Some(4_096))).collect();
+    let deaf_ports: Vec<u16> = held.iter().map(|stream| stream.local_addr().expect("an address").port()).collect();
+    until("the node to see the clients that don't read", LIMIT, || {
+        deaf_ports.iter().all(|port| is_connected(node, *port)).then_some(())
+    });
 
     let (crowded, took) = run(&cluster);
     let last = newest(node);
@@ -199,13 +213,9 @@ fn five_hundred_clients_see_every_event_in_little_memory() {
     let seen: Vec<(Seen, usize)> = clients.into_iter().map(|client| client.join().expect("it followed")).collect();
 
     // The node frees the buffers of clients that don't read, and they miss nothing when they reconnect.
-    let files = || node.figure("process_open_fds").expect("a figure");
-    let begun = Instant::now();
-    let with_deaf = files();
-    until("connections of who takes nothing to be given up", LIMIT, || {
-        (files() + DEAF as u64 <= with_deaf).then_some(())
+    until("the node to close the connections that are not read", LIMIT, || {
+        deaf_ports.iter().all(|port| !is_connected(node, *port)).then_some(())
     });
-    println!("who takes nothing was given up {:.1} s after the end", begun.elapsed().as_secs_f64());
     let after = Memory::of(node);
     for (mut one, stream) in deaf.into_iter().zip(held) {
         assert!(!one.read(stream, usize::MAX, || ()), "it was cut off before the end");
