@@ -27,6 +27,8 @@ use xxhash_rust::xxh3::Xxh3;
 const WHOLE: &str = "whole ";
 /// How many links of an index page are looked up at a time.
 const PROBES_AT_ONCE: usize = 16;
+/// How deep folders may be. A server that answers every path with the same page has folders without end.
+const DEPTH_MAX: usize = 100;
 
 pub(crate) struct Site {
     web: Web,
@@ -164,6 +166,11 @@ impl Source for Site {
     async fn list(&self, top: &str, visitor: &mut dyn Visitor) -> Result<()> {
         let mut open = vec![top.to_owned()];
         while let Some(folder) = open.pop() {
+            if folder[top.len()..].matches('/').count() > DEPTH_MAX {
+                return Err(Kind::Fatal.because(format!(
+                    "\"{folder:.60}…\" is more than {DEPTH_MAX} folders deep; if its pages link in a circle, exclude it"
+                )));
+            }
             let names = match self.read_folder(&folder).await {
                 // A link that leads nowhere does not show that the folder is gone, so `sync` must not delete its files.
                 Err(error) if folder != top && matches!(error.kind, Kind::Missing | Kind::Forbidden) => {

@@ -82,6 +82,14 @@ fn a_login_form_is_no_empty_folder() {
 }
 
 #[test]
+fn folders_without_end_fail_the_job_unless_they_are_excluded() {
+    let site = site_at(web_server(|_, _| answer(PAGE, &links(&["left/", "right/"]))));
+    let target = Folder::new();
+    Copy::new(&site, &target.end()).run().fails(2, "more than 100 folders deep");
+    Copy::new(&site, &target.end()).set("from.exclude", ["left/**", "right/**"]).run().ok();
+}
+
+#[test]
 fn a_file_without_a_time_is_copied_again_only_if_its_content_changes() {
     let Some(bucket) = servers::s3().map(|server| server.end.at("timeless")) else { return };
     let version = Arc::new(AtomicU64::new(1));
