@@ -106,6 +106,16 @@ pub(crate) fn nothing_changed() {
     let _ = CURRENT.try_with(|request| request.is_settled.store(true, Ordering::Relaxed));
 }
 
+/// Returns the number of changes that the current request has made in all its tries, as far as this node has applied
+/// them. `None` if the trail does not have the request.
+///
+/// When the dispatcher changes before it answers, a node sends a request again. The outcomes are then those of the last
+/// try, and only the trail knows what the first one did.
+pub(crate) fn changes_made(api: &Api) -> Option<u64> {
+    let id = CURRENT.try_with(|request| request.entry.id).ok()?;
+    api.backend.ledger().audit_row(id).filter(|row| row.entry.result == AuditResult::Done).map(|row| row.count)
+}
+
 /// Commits records. If they belong to a request that comes into the trail, its entry is in the same journal entry.
 pub(crate) async fn propose(api: &Api, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
     // The files of a schedule are stored before it, and change nothing yet.

@@ -8,10 +8,24 @@ use std::time::Duration;
 
 /// How long a response waits until this node has applied the change.
 const APPLY_TIME_MAX: Duration = Duration::from_millis(500);
+/// How long a refusal waits for the audit trail. A node can be behind just after a failover.
+const TRAIL_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Commits one record. A refusal becomes a problem.
+/// Commits the record of a request. A refusal becomes a problem, unless an earlier try of the same request has made the
+/// change: a cancel must not be told that the job has already ended, if it ended the job itself.
 pub(crate) async fn commit(api: &Api, record: Record) -> Result<(Outcome, Index), Problem> {
-    only_outcome(commit_all(api, vec![record]).await?)
+    let committed = commit_all(api, vec![record]).await?;
+    if changes_despite_refusal(api, &committed).await.is_some() {
+        return Ok((Outcome::Done, committed.index));
+    }
+    only_outcome(committed)
+}
+
+/// If a record was refused, returns the number of changes that the request has made in all its tries.
+pub(crate) async fn changes_despite_refusal(api: &Api, committed: &Committed) -> Option<u64> {
+    committed.outcomes.each.iter().find(|outcome| matches!(outcome, Outcome::Refused(_)))?;
+    drop(tokio::time::timeout(TRAIL_TIME_MAX, api.backend.wait_until_applied(committed.index)).await);
+    audit::changes_made(api)
 }
 
 /// The outcome of a single record. A refusal becomes a problem.

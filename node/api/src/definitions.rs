@@ -8,7 +8,7 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
-use crate::{Api, read, spelling};
+use crate::{Api, audit, read, spelling};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::Ledger;
@@ -146,9 +146,12 @@ impl Change {
 pub(crate) async fn delete(api: &Api, request: &Request, id: DefinitionId) -> HandlerResult {
     request.query.allow_only(&[])?;
     let change = Change::begin(api, id).await?;
-    if change.before.is_none() {
+    if change.before.is_some() {
+        change.commit(api, None).await?;
+    } else if audit::changes_made(api).is_some() {
+        audit::nothing_changed();
+    } else {
         return Err(Problem::new(ProblemKind::NotFound, missing(&api.backend.ledger(), &change.id)));
     }
-    change.commit(api, None).await?;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }

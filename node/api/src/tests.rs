@@ -18,6 +18,7 @@ mod logs;
 mod nodes;
 mod queue_access;
 mod queues;
+mod repeats;
 mod schedules;
 mod settings;
 mod tokens;

@@ -52,7 +52,9 @@ impl Ledger {
         ids.filter_map(|id| self.audit_row(*id)).take(limit).collect()
     }
 
-    fn audit_row(&self, id: AuditId) -> Option<AuditRow> {
+    /// Returns the entry with this id.
+    #[must_use]
+    pub fn audit_row(&self, id: AuditId) -> Option<AuditRow> {
         let key = row_key(id);
         self.audit_trail.0.contains(&id).then(|| tables::decode_row(&key, &self.overlay.read(&key)?).ok()).flatten()
     }

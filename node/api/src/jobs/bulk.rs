@@ -3,7 +3,7 @@
 //! The filter has the parameters of `GET /v1/jobs`, so that you can list the jobs first. `dry_run=true` only counts
 //! them. To change all jobs, `all=true` is required; an empty filter is an error.
 
-use crate::commit::commit_all;
+use crate::commit::{changes_despite_refusal, commit_all};
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -90,7 +90,13 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     }
     for part in ids.chunks(JOBS_AN_ENTRY) {
         let records = part.iter().map(|id| record(*id)).collect();
-        count(&commit_all(api, records).await?.outcomes.each, &mut outcome)?;
+        let committed = commit_all(api, records).await?;
+        count(&committed.outcomes.each, &mut outcome)?;
+        if let Some(changed) = changes_despite_refusal(api, &committed).await {
+            let by_earlier_tries = (changed as usize).saturating_sub(outcome.changed).min(outcome.refused);
+            outcome.changed += by_earlier_tries;
+            outcome.refused -= by_earlier_tries;
+        }
     }
     Response::json(&outcome)
 }

@@ -74,7 +74,7 @@ async fn a_node_without_a_ledger_forwards_requests() {
     assert_eq!(asked, expected);
 }
 
-fn asked(method: &str, target: &str, body: &str) -> ForwardedRequest {
+pub(super) fn asked(method: &str, target: &str, body: &str) -> ForwardedRequest {
     ForwardedRequest {
         method: method.to_owned(),
         target: target.to_owned(),

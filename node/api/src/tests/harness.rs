@@ -43,6 +43,8 @@ pub(crate) struct TestNode {
     pub(crate) has_dispatcher: AtomicBool,
     pub(crate) has_ledger: AtomicBool,
     pub(crate) disk_full: AtomicBool,
+    /// Whether each proposal is applied twice, as when the dispatcher dies between its commit and its answer.
+    pub(crate) repeats_proposals: AtomicBool,
     is_rotating: AtomicBool,
     events: broadcast::Sender<Arc<(Index, Vec<Event>)>>,
     pub(crate) outputs: Mutex<Outputs>,
@@ -63,6 +65,7 @@ impl TestNode {
             has_dispatcher: AtomicBool::new(true),
             has_ledger: AtomicBool::new(true),
             disk_full: AtomicBool::new(false),
+            repeats_proposals: AtomicBool::new(false),
             is_rotating: AtomicBool::new(false),
             events: broadcast::channel(64).0,
             outputs: Mutex::default(),
@@ -261,7 +264,11 @@ impl Backend for TestNode {
                 let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
                 let mut records = records.into_iter().peekable();
                 while records.peek().is_some() {
-                    let committed = self.apply(records.by_ref().take(BATCH_RECORDS_MAX).collect());
+                    let part: Vec<Record> = records.by_ref().take(BATCH_RECORDS_MAX).collect();
+                    if self.repeats_proposals.load(Ordering::SeqCst) {
+                        self.apply(part.clone());
+                    }
+                    let committed = self.apply(part);
                     all.index = committed.index;
                     all.outcomes.each.extend(committed.outcomes.each);
                 }
