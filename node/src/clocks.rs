@@ -13,6 +13,8 @@
 
 use crate::node::Node;
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use relais_core::dispatcher::{ClockStatus, Input, Now};
 use relais_core::ledger::TOLERANCE_MS;
@@ -205,13 +207,12 @@ impl Clocks {
             }
             let began = self.now();
             let asked = self.next_to_ask(&mut asked_last).into_iter().map(|node| self.ask_time(node));
-            futures::future::join_all(asked).await;
-            let voters = self.node.election.view().voters.clone();
-            // The status is that of the clock before the comparison.
-            if let Some(status) = clock_status(self.node.id, began, &self.offsets.now(began), &voters) {
-                self.node.dispatcher.input(Input::Clock(status));
-                is_compared = true;
+            let mut answers: FuturesUnordered<_> = asked.collect();
+            while answers.next().await.is_some() {
+                // A new dispatcher waits for the first status. It must not wait for the answer of the dead one.
+                is_compared = is_compared || self.report_status(began);
             }
+            is_compared |= self.report_status(began);
             let now = self.node.clock.mono();
             for (node, skew) in self.skews() {
                 if self.offsets.is_due(node, now) {
@@ -220,6 +221,15 @@ impl Clocks {
                 }
             }
         }
+    }
+
+    /// Tells the dispatcher whether the clock was right at `began`, before the comparison. Returns `false` if the answers
+    /// don't decide that.
+    fn report_status(&self, began: Now) -> bool {
+        let voters = self.node.election.view().voters.clone();
+        let Some(status) = clock_status(self.node.id, began, &self.offsets.now(began), &voters) else { return false };
+        self.node.dispatcher.input(Input::Clock(status));
+        true
     }
 
     /// Returns all connected voters, and those of the other nodes whose turn it is.
