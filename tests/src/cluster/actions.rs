@@ -127,7 +127,17 @@ impl Cluster {
     /// # Panics
     /// When that does not come about in time.
     pub fn fail_over(&mut self) -> (usize, usize) {
+        self.fail_over_after(|_| {})
+    }
+
+    /// The same, right after `work` returns. No request comes between the two, so jobs that `work` has seen under way
+    /// are still under way.
+    ///
+    /// # Panics
+    /// When that does not come about in time.
+    pub fn fail_over_after(&mut self, work: impl FnOnce(&Self)) -> (usize, usize) {
         let (old, epoch) = self.dispatcher();
+        work(self);
         self.nodes[old].kill();
         let (next, _) = self.successor(old, epoch);
         self.nodes[old].start();

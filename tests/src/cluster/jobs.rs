@@ -52,6 +52,23 @@ fn time(value: &Value) -> Option<UnixMs> {
     UnixMs::parse_rfc3339(value.as_str()?).ok()
 }
 
+/// Returns the largest number of attempts that ran at once. An attempt that started in the entry in which another one
+/// ended started after that.
+pub fn most_at_once<'a>(attempts: impl IntoIterator<Item = &'a Attempt>) -> i64 {
+    let mut steps: Vec<(UnixMs, i64)> = Vec::new();
+    for attempt in attempts {
+        steps.push((attempt.started_at, 1));
+        steps.extend(attempt.finished_at.map(|at| (at, -1)));
+    }
+    steps.sort_unstable();
+    let (mut now, mut most) = (0, 0);
+    for (_, step) in steps {
+        now += step;
+        most = most.max(now);
+    }
+    most
+}
+
 impl Job {
     /// Reads a job from the API's JSON.
     ///
@@ -154,6 +171,17 @@ impl Node {
 }
 
 impl Cluster {
+    /// Waits until `count` jobs have succeeded.
+    ///
+    /// # Panics
+    /// When that takes longer than `limit`.
+    pub fn await_succeeded(&self, count: usize, limit: Duration) {
+        super::wait::until("a part of the jobs to be done", limit, || {
+            let counts = self.running().into_iter().find_map(|node| self.nodes[node].read("/v1/jobs:count"))?;
+            (counts["groups"]["succeeded"].as_u64()? >= count as u64).then_some(())
+        });
+    }
+
     /// Waits until every job in the record has ended.
     ///
     /// # Panics

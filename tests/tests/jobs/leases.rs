@@ -1,9 +1,8 @@
 //! External workers: their leases survive a failover, end once and expire; limits count their jobs; and the example
 //! workers in Python and bash work.
 
-use relais_protocol::time::UnixMs;
 use relais_tests::cluster::http::{Answer, Http};
-use relais_tests::cluster::jobs::Job;
+use relais_tests::cluster::jobs::most_at_once;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
@@ -46,30 +45,16 @@ fn external(queue: &str, payload: &Value) -> Value {
     json!({"kind": "external", "payload": payload, "queue": queue, "retry": {"max_lost": 100}})
 }
 
-fn submit_all(cluster: &Cluster, specs: &[Value]) -> Vec<String> {
-    let answer = retry_until_accepted(&addresses(cluster), "/v1/jobs:batch", &Value::from(specs.to_vec())).json();
-    let results = answer["results"].as_array().expect("results");
-    results.iter().map(|result| result["id"].as_str().expect("an id").to_owned()).collect()
-}
-
 fn job(cluster: &Cluster, id: &str) -> Value {
     cluster.until("a job", |cluster| {
         cluster.running().iter().find_map(|node| cluster.nodes[*node].read(&format!("/v1/jobs/{id}")))
     })
 }
 
-fn fail_over(cluster: &mut Cluster) {
-    let (old, epoch) = cluster.dispatcher();
-    cluster.nodes[old].kill();
-    let _ = cluster.successor(old, epoch);
-    cluster.nodes[old].start();
-    cluster.await_whole();
-}
-
 #[test]
 fn leases_survive_a_failover_end_once_and_expire() {
     let mut cluster = Cluster::start(3, Options::default());
-    let ids = submit_all(&cluster, &[json!(1), json!(2), json!(3)].map(|n| external("jobs", &n)));
+    let ids = cluster.submit_all(&[json!(1), json!(2), json!(3)].map(|n| external("jobs", &n)));
     let all = addresses(&cluster);
     let leases = lease(&all[1..], &json!({"max": 3, "lease": "6s", "worker": "w1", "queues": ["jobs"]}));
     assert_eq!(leases.len(), 3);
@@ -133,7 +118,7 @@ fn waiting_workers_get_new_jobs_and_disconnected_ones_get_none() {
         let (all, wish) = (all.clone(), wish);
         move || lease(&all[2..], &wish)
     });
-    let id = submit_all(&cluster, &[external("late", &json!({}))]).remove(0);
+    let id = cluster.submit_all(&[external("late", &json!({}))]).remove(0);
     let leases = waits.join().expect("an answer");
     assert_eq!(leases.len(), 1, "the one who waits has it");
     assert_eq!(leases[0]["job"]["id"], id.as_str());
@@ -143,29 +128,13 @@ fn waiting_workers_get_new_jobs_and_disconnected_ones_get_none() {
     assert!(job["attempts"].as_array().unwrap().iter().all(|one| one["outcome"] != "lost"), "{job}");
 }
 
-/// Returns the largest number of attempts that ran at once, according to the record.
-fn most_at_once(jobs: &[Job]) -> i64 {
-    let mut steps: Vec<(UnixMs, i64)> = Vec::new();
-    for attempt in jobs.iter().flat_map(|job| &job.attempts) {
-        steps.push((attempt.started_at, 1));
-        steps.extend(attempt.finished_at.map(|at| (at, -1)));
-    }
-    steps.sort_unstable();
-    let (mut now, mut most) = (0, 0);
-    for (_, step) in steps {
-        now += step;
-        most = most.max(now);
-    }
-    most
-}
-
 #[test]
 fn a_queue_limit_holds_for_external_workers_across_a_failover() {
     const JOBS: usize = 300;
     let mut cluster = Cluster::start(3, Options::default());
     let put = cluster.nodes[0].ask("PUT", "/v1/queues/few", &json!({"concurrency": 4}).to_string());
     assert_eq!(put.expect("an answer").status, 200);
-    submit_all(&cluster, &vec![external("few", &json!({})); JOBS]);
+    let _ = cluster.submit_all(&vec![external("few", &json!({})); JOBS]);
     let (done, over) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
     let workers: Vec<_> = (0..6)
         .map(|number| {
@@ -184,15 +153,16 @@ fn a_queue_limit_holds_for_external_workers_across_a_failover() {
         })
         .collect();
     until("a part of the jobs to be done", LIMIT, || (done.load(Ordering::Relaxed) > JOBS / 4).then_some(()));
-    fail_over(&mut cluster);
+    cluster.fail_over();
     cluster.await_all_ended(0, LIMIT);
     over.store(true, Ordering::Relaxed);
     workers.into_iter().for_each(|worker| worker.join().expect("a worker"));
     let jobs = cluster.nodes[0].jobs();
     assert!(jobs.len() == JOBS && jobs.iter().all(|job| job.state == "succeeded"), "all end well");
     let attempts: usize = jobs.iter().map(|job| job.attempts.len()).sum();
-    println!("{JOBS} jobs in {attempts} attempts, {} at once at most", most_at_once(&jobs));
-    assert_eq!(most_at_once(&jobs), 4, "the limit is used, and never exceeded");
+    let most = most_at_once(jobs.iter().flat_map(|job| &job.attempts));
+    println!("{JOBS} jobs in {attempts} attempts, {most} at once at most");
+    assert_eq!(most, 4, "the limit is used, and never exceeded");
 }
 
 /// A child process that is killed at the end of the test.
@@ -252,13 +222,13 @@ fn example_workers_run_jobs_across_a_failover() {
             .flat_map(|queue| (from..from + JOBS / 2).map(|n| external(queue, &payload(n))))
             .collect::<Vec<_>>()
     };
-    let first = submit_all(&cluster, &specs(0));
+    let first = cluster.submit_all(&specs(0));
     until("a part of the jobs to be done", LIMIT, || {
         let counts = cluster.nodes[0].read("/v1/jobs:count")?;
         (queues.is_empty() || counts["groups"]["succeeded"].as_u64()? > 2).then_some(())
     });
-    fail_over(&mut cluster);
-    let second = submit_all(&cluster, &specs(JOBS / 2));
+    cluster.fail_over();
+    let second = cluster.submit_all(&specs(JOBS / 2));
     cluster.await_all_ended(0, LIMIT);
     for id in first.iter().chain(&second) {
         let job = job(&cluster, id);
@@ -269,7 +239,7 @@ fn example_workers_run_jobs_across_a_failover() {
         assert_eq!(job["result"], result, "{job}");
     }
     let Some(queue) = queues.first() else { return };
-    let bad = submit_all(&cluster, &[external(queue, &json!({"numbers": ["x"]}))]).remove(0);
+    let bad = cluster.submit_all(&[external(queue, &json!({"numbers": ["x"]}))]).remove(0);
     cluster.await_all_ended(0, LIMIT);
     if *queue == "python" {
         let job = job(&cluster, &bad);

@@ -28,13 +28,6 @@ fn pause(cluster: &Cluster, queues: &[&str], on: bool) {
     }
 }
 
-fn await_succeeded(cluster: &Cluster, count: u64) {
-    until("a part of the jobs to be done", LIMIT, || {
-        let counts = cluster.running().into_iter().find_map(|node| cluster.nodes[node].read("/v1/jobs:count"))?;
-        (counts["groups"]["succeeded"].as_u64()? >= count).then_some(())
-    });
-}
-
 /// Returns every job by the time of its first start, with the epoch of that time.
 fn first_starts(cluster: &Cluster) -> Vec<(UnixMs, u64, Job)> {
     let jobs = cluster.nodes[0].jobs().into_iter().filter(|job| !job.attempts.is_empty());
@@ -53,10 +46,11 @@ fn higher_priorities_run_first_before_and_after_a_failover() {
     let mixed = (0..jobs).map(|n| priorities[n % priorities.len()]);
     let _ =
         cluster.submit_all(&mixed.map(|priority| spec("line", priority, &priority.to_string())).collect::<Vec<_>>());
-    pause(&cluster, &["line"], false);
-    // In the middle of the third of five groups.
-    await_succeeded(&cluster, (EACH * 5 / 2) as u64);
-    cluster.fail_over();
+    cluster.fail_over_after(|cluster| {
+        pause(cluster, &["line"], false);
+        // In the middle of the second of five groups.
+        cluster.await_succeeded(EACH * 3 / 2, LIMIT);
+    });
     cluster.await_all_ended(0, LIMIT);
     let starts = first_starts(&cluster);
     assert_eq!(starts.len(), jobs);
@@ -80,9 +74,10 @@ fn queues_share_slots_by_weight_before_and_after_a_failover() {
     pause(&cluster, &["heavy", "light"], true);
     let turn = |n: usize| ["heavy", "light"][n % 2];
     let _ = cluster.submit_all(&(0..JOBS).map(|n| spec(turn(n), 50, turn(n))).collect::<Vec<_>>());
-    pause(&cluster, &["heavy", "light"], false);
-    await_succeeded(&cluster, 100);
-    cluster.fail_over();
+    cluster.fail_over_after(|cluster| {
+        pause(cluster, &["heavy", "light"], false);
+        cluster.await_succeeded(100, LIMIT);
+    });
     cluster.await_all_ended(0, LIMIT);
     let starts = first_starts(&cluster);
     // The first few started while only one queue was resumed. Of 500 jobs, both queues have some left until 333 have
@@ -108,9 +103,9 @@ fn low_priorities_start_within_their_bound_across_a_failover() {
     let low = cluster.submit_all(&[spec("urgent", 10, "low")]).remove(0);
     let clients = |count: usize| vec![spec("urgent", 90, "high"); count];
     let _ = cluster.submit_all(&clients(200));
-    pause(&cluster, &["urgent"], false);
     let (dispatcher, epoch) = cluster.dispatcher();
-    await_succeeded(&cluster, 20);
+    pause(&cluster, &["urgent"], false);
+    cluster.await_succeeded(20, LIMIT);
     cluster.nodes[dispatcher].kill();
     let _ = cluster.successor(dispatcher, epoch);
     cluster.nodes[dispatcher].start();

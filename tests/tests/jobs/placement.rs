@@ -1,13 +1,12 @@
 //! Placement: cores and memory are never assigned twice, also not after a failover; labels, `pack` and `spread`; slots
 //! and labels that change while a node runs; progress, read from any node.
 
-use relais_protocol::time::UnixMs;
-use relais_tests::cluster::jobs::Job;
+use relais_tests::cluster::jobs::{Job, most_at_once};
 use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
@@ -27,18 +26,6 @@ fn three() -> Cluster {
     Cluster::start(3, Options { slots: 8, env, ..Options::default() })
 }
 
-/// Sends a request to the nodes in turn until one succeeds. The request must be safe to repeat.
-fn retry_until_accepted(cluster: &Cluster, method: &str, target: &str, body: &Value) -> Value {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    cluster.until(&format!("{method} {target}"), |cluster| {
-        cluster.running().into_iter().find_map(|number| {
-            let answer = cluster.nodes[number].ask(method, target, &body)?;
-            assert!(answer.status < 400 || answer.status >= 500, "{method} {target}: {}", answer.text());
-            (answer.status < 300).then(|| answer.json())
-        })
-    })
-}
-
 fn sleeper(more: Value) -> Value {
     let mut spec = json!({"kind": "noop", "payload": {"sleep": "1h"}});
     for (key, value) in more.as_object().into_iter().flatten() {
@@ -50,42 +37,19 @@ fn sleeper(more: Value) -> Value {
 /// Submits a job that sleeps, and returns its id and its node, if it runs.
 fn start(cluster: &Cluster, more: Value) -> (String, Option<String>) {
     let id = cluster.nodes[0].submit(&sleeper(more));
-    let job = retry_until_accepted(cluster, "GET", &format!("/v1/jobs/{id}"), &Value::Null);
+    let job = cluster.retry_until_accepted("GET", &format!("/v1/jobs/{id}"), &Value::Null);
     let node = job["node"].as_str().map(str::to_owned);
     (id, node)
 }
 
 fn cancel_all(cluster: &Cluster) {
-    retry_until_accepted(cluster, "POST", "/v1/jobs:cancel?state=queued,running", &json!({}));
+    cluster.retry_until_accepted("POST", "/v1/jobs:cancel?state=queued,running", &json!({}));
     cluster.await_all_ended(0, LIMIT);
 }
 
 fn why(cluster: &Cluster, id: &str) -> String {
-    let said = retry_until_accepted(cluster, "GET", &format!("/v1/jobs/{id}/explain"), &Value::Null);
+    let said = cluster.retry_until_accepted("GET", &format!("/v1/jobs/{id}/explain"), &Value::Null);
     said["why"].as_str().unwrap_or_default().to_owned()
-}
-
-/// Returns the largest number of attempts that ran at once on each node. One that started in the entry in which another
-/// one ended started after that.
-fn most_at_once(jobs: &[Job]) -> BTreeMap<String, i64> {
-    let mut steps: BTreeMap<String, Vec<(UnixMs, i64)>> = BTreeMap::new();
-    for attempt in jobs.iter().flat_map(|job| &job.attempts) {
-        let steps = steps.entry(attempt.node.clone()).or_default();
-        steps.push((attempt.started_at, 1));
-        steps.extend(attempt.finished_at.map(|at| (at, -1)));
-    }
-    let most = |mut steps: Vec<(UnixMs, i64)>| {
-        steps.sort_unstable();
-        steps
-            .into_iter()
-            .scan(0, |now, (_, step)| {
-                *now += step;
-                Some(*now)
-            })
-            .max()
-            .unwrap_or(0)
-    };
-    steps.into_iter().map(|(node, steps)| (node, most(steps))).collect()
 }
 
 #[test]
@@ -95,26 +59,19 @@ fn cores_and_memory_are_never_assigned_twice() {
     // The cores allow 4, 2 and 1 jobs at once, the memory 8, 4 and 2.
     let spec = json!({"kind": "noop", "payload": {"sleep": "100ms"}, "retry": {"max_lost": 100},
         "requires": {"cpu": 1, "memory": "1GiB"}});
-    let batch = Value::from(vec![spec; JOBS]).to_string();
-    assert_eq!(cluster.nodes[1].ask("POST", "/v1/jobs:batch", &batch).expect("an answer").status, 200);
-    until("a part of the jobs to be done", LIMIT, || {
-        let counts = cluster.nodes[0].read("/v1/jobs:count")?;
-        (counts["groups"]["succeeded"].as_u64()? as usize >= JOBS / 4).then_some(())
+    cluster.fail_over_after(|cluster| {
+        let _ = cluster.submit_all(&vec![spec; JOBS]);
+        cluster.await_succeeded(JOBS / 4, LIMIT);
     });
-    let (old, epoch) = cluster.dispatcher();
-    cluster.nodes[old].kill();
-    let _ = cluster.successor(old, epoch);
-    cluster.nodes[old].start();
-    cluster.await_whole();
     cluster.await_all_ended(0, LIMIT);
     let jobs = cluster.nodes[0].jobs();
     assert!(jobs.len() == JOBS && jobs.iter().all(|job| job.state == "succeeded"), "all end well");
-    let most = most_at_once(&jobs);
-    let epochs: BTreeSet<u64> = jobs.iter().flat_map(|job| &job.attempts).map(|attempt| attempt.epoch).collect();
+    let attempts = || jobs.iter().flat_map(|job| &job.attempts);
+    let most = ["n1", "n2", "n3"].map(|node| most_at_once(attempts().filter(|attempt| attempt.node == node)));
+    let epochs: BTreeSet<u64> = attempts().map(|attempt| attempt.epoch).collect();
     println!("at once at most: {most:?}, epochs {epochs:?}");
-    let right = [("n1", 4), ("n2", 2), ("n3", 1)].map(|(node, most)| (node.to_owned(), most));
     assert!(epochs.len() >= 2, "{epochs:?}");
-    assert_eq!(most, BTreeMap::from(right), "all cores are used, and none twice");
+    assert_eq!(most, [4, 2, 1], "all cores are used, and none twice");
     let table = [
         (json!({"requires": {"memory": "64GiB"}}), "no online node has 64 GiB of memory; the largest has 8 GiB"),
         (json!({"requires": {"cpu": 4.5}}), "no online node has 4.5 cores; the largest has 4 cores"),
@@ -191,7 +148,7 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
     cluster.nodes[old].kill();
     let _ = cluster.successor(old, epoch);
     let shown = |cluster: &Cluster| {
-        let node = retry_until_accepted(cluster, "GET", "/v1/nodes/n2", &Value::Null);
+        let node = cluster.retry_until_accepted("GET", "/v1/nodes/n2", &Value::Null);
         let mut labels = node["labels"].clone();
         labels.as_object_mut().map(|labels| labels.remove("relais/limits"));
         (node["slots"].as_u64(), labels, node["started_with"]["slots"].as_u64())
@@ -210,7 +167,7 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
         said.contains("11 of 11 in use (from `relais node set`; started with 8)") && said.contains("gpu=yes"),
         "{said}"
     );
-    retry_until_accepted(&cluster, "PATCH", "/v1/nodes/n2", &json!({"slots": null, "labels": null}));
+    cluster.retry_until_accepted("PATCH", "/v1/nodes/n2", &json!({"slots": null, "labels": null}));
     assert_eq!(shown(&cluster), (Some(8), json!({"zone": "b"}), Some(8)));
     assert_eq!(running(&cluster), 10, "what runs goes on");
     cancel_all(&cluster);

@@ -1,9 +1,8 @@
 //! Queues, keys and retention while the dispatcher is killed: limits are exact, settings are kept, a key makes one job,
 //! and ended jobs are deleted after their time.
 
-use relais_protocol::time::UnixMs;
 use relais_tests::cluster::http::Http;
-use relais_tests::cluster::jobs::Job;
+use relais_tests::cluster::jobs::{Job, most_at_once};
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit};
 use serde_json::{Value, json};
@@ -15,33 +14,6 @@ use std::time::Duration;
 /// The time limit for each step on a busy machine.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// Sends a request to the nodes in turn until one succeeds. The request must be safe to repeat.
-fn retry_until_accepted(cluster: &Cluster, method: &str, target: &str, body: &Value) -> Value {
-    cluster.until(&format!("{method} {target}"), |cluster| {
-        cluster.running().into_iter().find_map(|number| {
-            let answer = cluster.nodes[number].ask(method, target, &body.to_string())?;
-            assert!(answer.status < 400 || answer.status >= 500, "{method} {target}: {}", answer.text());
-            (answer.status < 300).then(|| answer.json())
-        })
-    })
-}
-
-fn submit_all(cluster: &Cluster, specs: &[Value]) -> Vec<String> {
-    let answer = cluster.nodes[0].ask("POST", "/v1/jobs:batch", &Value::from(specs.to_vec()).to_string());
-    let answer = answer.expect("an answer to a batch").json();
-    let results = answer["results"].as_array().expect("results");
-    results.iter().map(|result| result["id"].as_str().expect("an id").to_owned()).collect()
-}
-
-/// Kills the dispatcher, waits for its successor, and restarts it.
-fn fail_over(cluster: &mut Cluster) {
-    let (old, epoch) = cluster.dispatcher();
-    cluster.nodes[old].kill();
-    let _ = cluster.successor(old, epoch);
-    cluster.nodes[old].start();
-    cluster.await_whole();
-}
-
 fn jobs(cluster: &Cluster) -> Vec<Job> {
     cluster.until("all jobs", |cluster| {
         cluster.nodes[0].read("/v1/jobs:count")?;
@@ -49,25 +21,8 @@ fn jobs(cluster: &Cluster) -> Vec<Job> {
     })
 }
 
-/// Returns the largest number of attempts that ran at once. An attempt that started in the entry in which another one
-/// ended started after that.
-fn most_at_once<'a>(jobs: impl Iterator<Item = &'a Job>) -> i64 {
-    let mut steps: Vec<(UnixMs, i64)> = Vec::new();
-    for attempt in jobs.flat_map(|job| &job.attempts) {
-        steps.push((attempt.started_at, 1));
-        steps.extend(attempt.finished_at.map(|at| (at, -1)));
-    }
-    steps.sort_unstable();
-    let (mut now, mut most) = (0, 0);
-    for (_, step) in steps {
-        now += step;
-        most = most.max(now);
-    }
-    most
-}
-
 fn queue(cluster: &Cluster, name: &str) -> Value {
-    retry_until_accepted(cluster, "GET", &format!("/v1/queues/{name}"), &Value::Null)
+    cluster.retry_until_accepted("GET", &format!("/v1/queues/{name}"), &Value::Null)
 }
 
 #[test]
@@ -75,15 +30,11 @@ fn a_queue_limit_holds_across_two_failovers() {
     let _turn = TestPermit::exclusive();
     const JOBS: usize = 2_000;
     let mut cluster = Cluster::start(3, Options { slots: 16, ..Options::default() });
-    retry_until_accepted(&cluster, "PUT", "/v1/queues/few", &json!({"concurrency": 4}));
+    cluster.retry_until_accepted("PUT", "/v1/queues/few", &json!({"concurrency": 4}));
     let spec = json!({"kind": "noop", "payload": {"sleep": "4ms"}, "queue": "few", "retry": {"max_lost": 100}});
-    let ids = submit_all(&cluster, &vec![spec; JOBS]);
+    let ids = cluster.submit_all(&vec![spec; JOBS]);
     for part in [1, 2] {
-        until("a part of the jobs to be done", LIMIT, || {
-            let counts = cluster.nodes[0].read("/v1/jobs:count")?;
-            (counts["groups"]["succeeded"].as_u64()? as usize >= JOBS * part / 4).then_some(())
-        });
-        fail_over(&mut cluster);
+        cluster.fail_over_after(|cluster| cluster.await_succeeded(JOBS * part / 4, LIMIT));
     }
     cluster.await_all_ended(0, LIMIT);
     let jobs = jobs(&cluster);
@@ -91,7 +42,7 @@ fn a_queue_limit_holds_across_two_failovers() {
     assert!(jobs.iter().all(|job| job.state == "succeeded"), "all end well");
     let epochs: BTreeSet<u64> = jobs.iter().flat_map(|job| &job.attempts).map(|attempt| attempt.epoch).collect();
     let nodes: BTreeSet<&str> = jobs.iter().flat_map(|job| &job.attempts).map(|one| one.node.as_str()).collect();
-    let most = most_at_once(jobs.iter());
+    let most = most_at_once(jobs.iter().flat_map(|job| &job.attempts));
     println!("limit 4: {most} at once at most, epochs {epochs:?}, on {nodes:?}");
     assert!(epochs.len() >= 3 && nodes.len() == 3, "epochs {epochs:?}, nodes {nodes:?}");
     assert_eq!(most, 4, "the limit is used, and never exceeded");
@@ -156,44 +107,44 @@ fn concurrency_and_unique_keys_hold_across_a_failover() {
         json!({"kind": "noop", "payload": {"sleep": "40ms"}, "queue": format!("q{}", number % 2), "concurrency": key,
             "name": format!("tenant-{}", number % 3), "retry": {"max_lost": 100}})
     };
-    submit_all(&cluster, &(0..240).map(tenant).collect::<Vec<_>>());
+    let _ = cluster.submit_all(&(0..240).map(tenant).collect::<Vec<_>>());
     let newest = json!({"kind": "exec", "payload": {"command": ["sleep", "600"]}, "queue": "other",
         "unique": {"key": "newest", "on_conflict": "replace"}});
     let first = cluster.nodes[0].submit(&newest);
-    fail_over(&mut cluster);
+    cluster.fail_over();
     let second = cluster.nodes[0].submit(&newest);
     cluster.until("the first to be cancelled", |cluster| {
         (cluster.nodes[0].job(&first)?.state == "cancelled").then_some(())
     });
     let row = cluster.nodes[0].read(&format!("/v1/jobs/{first}")).expect("the replaced job");
     assert_eq!(row["replaced_by"], second.as_str());
-    retry_until_accepted(&cluster, "POST", &format!("/v1/jobs/{second}:cancel"), &json!({}));
+    cluster.retry_until_accepted("POST", &format!("/v1/jobs/{second}:cancel"), &json!({}));
     cluster.await_all_ended(0, LIMIT);
     let jobs = jobs(&cluster);
     for tenant in 0..3 {
         let name = format!("tenant-{tenant}");
         let own: Vec<&Job> = jobs.iter().filter(|job| job.name.as_deref() == Some(name.as_str())).collect();
         assert!(own.len() == 80 && own.iter().all(|job| job.state == "succeeded"), "{} of {name}", own.len());
-        assert_eq!(most_at_once(own.into_iter()), 2, "{name} has two at once, and never more");
+        assert_eq!(most_at_once(own.iter().flat_map(|job| &job.attempts)), 2, "{name} has two at once, and never more");
     }
 }
 
 #[test]
 fn a_pause_survives_a_failover_and_a_purge_cancels_queued_jobs() {
     let mut cluster = Cluster::start(3, Options::default());
-    retry_until_accepted(&cluster, "POST", "/v1/queues/held:pause", &json!({}));
+    cluster.retry_until_accepted("POST", "/v1/queues/held:pause", &json!({}));
     let spec = json!({"kind": "noop", "payload": {}, "queue": "held"});
-    let ids = submit_all(&cluster, &vec![spec.clone(); 20]);
-    fail_over(&mut cluster);
+    let ids = cluster.submit_all(&vec![spec.clone(); 20]);
+    cluster.fail_over();
     assert_eq!((&queue(&cluster, "held")["paused"], &queue(&cluster, "held")["queued"]), (&json!(true), &json!(20)));
     // Other queues keep running, so it is the pause that holds these jobs.
     let other = cluster.nodes[1].submit(&json!({"kind": "noop", "payload": {}}));
     cluster.until("another queue's job", |cluster| cluster.nodes[1].job(&other).filter(Job::has_ended));
     assert!(ids.iter().all(|id| cluster.nodes[1].job(id).is_some_and(|job| job.state == "queued")));
-    let purged = retry_until_accepted(&cluster, "POST", "/v1/queues/held:purge", &json!({}));
+    let purged = cluster.retry_until_accepted("POST", "/v1/queues/held:purge", &json!({}));
     assert_eq!(purged, json!({"cancelled": 20}));
     let last = cluster.nodes[2].submit(&spec);
-    retry_until_accepted(&cluster, "POST", "/v1/queues/held:resume", &json!({}));
+    cluster.retry_until_accepted("POST", "/v1/queues/held:resume", &json!({}));
     cluster.await_all_ended(0, LIMIT);
     let states: Vec<String> = ids.iter().map(|id| cluster.nodes[0].job(id).expect("a job").state).collect();
     assert!(states.iter().all(|state| state == "cancelled"), "{states:?}");
@@ -205,11 +156,11 @@ fn rate_limits_hold_across_a_failover() {
     const COUNT: usize = 10;
     const PER_MS: u64 = 1_000;
     let mut cluster = Cluster::start(3, Options::default());
-    retry_until_accepted(&cluster, "PUT", "/v1/queues/slow", &json!({"rate": {"count": COUNT, "per": "1s"}}));
+    cluster.retry_until_accepted("PUT", "/v1/queues/slow", &json!({"rate": {"count": COUNT, "per": "1s"}}));
     let spec = json!({"kind": "noop", "payload": {}, "queue": "slow", "retry": {"max_lost": 100}});
-    submit_all(&cluster, &vec![spec; 80]);
+    let _ = cluster.submit_all(&vec![spec; 80]);
     until("some of them", LIMIT, || (queue(&cluster, "slow")["queued"].as_u64()? <= 60).then_some(()));
-    fail_over(&mut cluster);
+    cluster.fail_over();
     cluster.await_all_ended(0, LIMIT);
     let jobs = jobs(&cluster);
     let mut starts: Vec<u64> = jobs.iter().flat_map(|job| &job.attempts).map(|one| one.started_at.0).collect();

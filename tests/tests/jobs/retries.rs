@@ -52,6 +52,7 @@ fn retry_delays_are_kept_across_a_failover() {
         json!({"max_attempts": attempts, "initial_interval": first, "backoff_coefficient": 30.0,
             "maximum_interval": "2s", "jitter": "none"})
     };
+    let (dispatcher, epoch) = cluster.dispatcher();
     let ids = cluster.submit_all(&[
         fails(2, policy(3, "100ms")),
         fails(99, json!({"max_attempts": 3, "initial_interval": "20ms"})),
@@ -66,7 +67,6 @@ fn retry_delays_are_kept_across_a_failover() {
     let due = time(&before["due_at"]);
     // 100 ms, and then 30 times that, capped at the maximum.
     assert_eq!(due.since(time(&before["attempts"][1]["finished_at"])), 2_000);
-    let (dispatcher, epoch) = cluster.dispatcher();
     cluster.nodes[dispatcher].kill();
     let (next, _) = cluster.successor(dispatcher, epoch);
     let between = cluster.nodes[next].read(&format!("/v1/jobs/{backs_off}")).expect("the job");

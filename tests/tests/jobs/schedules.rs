@@ -23,16 +23,6 @@ fn start() -> Cluster {
     Cluster::start(3, Options { slots: 16, ..Options::default() })
 }
 
-/// Kills the dispatcher, waits for its successor, and restarts it. Returns a node that was up all the time.
-fn failover(cluster: &mut Cluster) -> usize {
-    let (old, epoch) = cluster.dispatcher();
-    cluster.nodes[old].kill();
-    let (next, _) = cluster.successor(old, epoch);
-    cluster.nodes[old].start();
-    cluster.await_whole();
-    next
-}
-
 #[test]
 fn each_scheduled_time_runs_once_across_three_failovers() {
     let mut cluster = start();
@@ -44,7 +34,7 @@ fn each_scheduled_time_runs_once_across_three_failovers() {
     for round in 1..=FAILOVERS {
         let kill_at = began + time * round / (FAILOVERS + 1);
         until("the time of the next blow", time, || (Instant::now() >= kill_at).then_some(()));
-        failover(&mut cluster);
+        cluster.fail_over();
     }
     until("the end of the time", time, || (began.elapsed() >= time).then_some(()));
     for missed in kinds {
@@ -80,7 +70,7 @@ fn pauses_overlap_rules_and_manual_runs_survive_a_failover() {
     until("jobs that overlap", SEEN, || {
         (node.schedule_count("forbid", "skipped") > 1 && node.schedule_count("replace", "fired") > 2).then_some(())
     });
-    let up = failover(&mut cluster);
+    let (_, up) = cluster.fail_over();
     let node = &cluster.nodes[up];
     let (skipped, replaced) = (node.schedule_count("forbid", "skipped"), node.schedule_count("replace", "fired"));
     until("slots after the failover", SEEN, || {
