@@ -132,7 +132,10 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
     cluster.await_state(&second, "succeeded");
     cluster.nodes[1].start();
     for job in [&first, &second] {
-        await_copy(&cluster, 0, job, "");
+        // Right after a restart, the first attempt can go to the node's earlier process, and is lost without output.
+        let row = cluster.row(job);
+        let copy = cluster.nodes[1].data_dir.join(format!("output/copies/{job}.{}", row["attempt"]));
+        cluster.until(&format!("a copy of the output of {row}"), |_| copy.exists().then_some(()));
     }
 }
 
