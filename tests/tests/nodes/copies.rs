@@ -41,7 +41,7 @@ fn worker_and_others(cluster: &Cluster) -> (usize, usize, usize) {
 fn output_survives_its_machine() {
     let mut cluster = Cluster::start(3, Options::labelled(3, 8));
     let (lost, reader, other) = worker_and_others(&cluster);
-    let short = script(&cluster, lost, "echo one; sleep 0.3; echo two >&2; sleep 0.3; echo three");
+    let short = script(&cluster, lost, "echo one; echo two >&2; echo three");
     let long = script(&cluster, lost, &format!("seq {} {}", LINES.0, LINES.1));
     let jobs = cluster.submit_all(&[short, long, script(&cluster, lost, "true")]);
     jobs.iter().for_each(|job| drop(cluster.await_state(job, "succeeded")));
@@ -51,6 +51,10 @@ fn output_survives_its_machine() {
     assert!(cluster.others(lost).into_iter().all(|node| !has_copy(&cluster, node, silent, "")), "it wrote nothing");
     let before = cluster.nodes[reader].ask("GET", &format!("/v1/jobs/{long}/logs"), "").expect("the long output");
     assert!(before.header("relais-output-copy").is_none() && before.body.len() > 8 << 20);
+    // The two streams may arrive in any order, but the copy must have the same one.
+    let end = format!("/v1/jobs/{short}/logs?tail=10");
+    let end_before = cluster.nodes[reader].ask("GET", &end, "").expect("its end");
+    assert_eq!((end_before.body.len(), end_before.header("relais-output-copy")), (10, None));
 
     cluster.nodes[lost].kill();
     std::fs::remove_dir_all(&cluster.nodes[lost].data_dir).expect("the disk is lost, too");
@@ -62,8 +66,8 @@ fn output_survives_its_machine() {
             assert!(printed.status.success() && stdout == "one\nthree\n", "{args:?}: {stdout}{stderr}");
             assert!(stderr.ends_with("\ntwo\n") && stderr.contains(&format!("copy on node `{name}`")), "{stderr}");
         }
-        let text = cluster.nodes[node].ask("GET", &format!("/v1/jobs/{short}/logs?tail=10"), "").expect("its end");
-        assert_eq!((text.text().as_str(), text.header("relais-output-copy")), ("two\nthree\n", Some(name.as_str())));
+        let text = cluster.nodes[node].ask("GET", &end, "").expect("its end");
+        assert_eq!((&text.body, text.header("relais-output-copy")), (&end_before.body, Some(name.as_str())));
         let again = cluster.nodes[node].ask("GET", &format!("/v1/jobs/{long}/logs"), "").expect("the long output");
         assert!(again.body == before.body, "{} of {} bytes", again.body.len(), before.body.len());
         assert_eq!(again.header("relais-output-dropped"), before.header("relais-output-dropped"));
@@ -132,7 +136,6 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
     cluster.await_state(&second, "succeeded");
     cluster.nodes[1].start();
     for job in [&first, &second] {
-        // Right after a restart, the first attempt can go to the node's earlier process, and is lost without output.
         let row = cluster.row(job);
         let copy = cluster.nodes[1].data_dir.join(format!("output/copies/{job}.{}", row["attempt"]));
         cluster.until(&format!("a copy of the output of {row}"), |_| copy.exists().then_some(()));

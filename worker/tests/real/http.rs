@@ -8,7 +8,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 /// Sends `answer` on each connection and closes it. The requests are recorded.
 struct Server {
@@ -74,7 +74,10 @@ async fn an_answer_without_2xx_fails() {
 #[tokio::test]
 async fn refused_and_broken_connections_fail() {
     let node = Node::start();
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    // A socket that does not listen refuses connections, and keeps other tests from taking its port.
+    let closed = TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let free = closed.local_addr().unwrap();
     let ended = node.run(node.task("http", json!({"url": format!("http://{free}/")}))).await;
     let (error_type, message) = ended.error.unwrap();
     assert_eq!(error_type, ErrorType::Http);
@@ -90,9 +93,8 @@ async fn refused_and_broken_connections_fail() {
 #[tokio::test]
 async fn a_stop_and_a_timeout_close_the_connection() {
     let (node, server) = (Node::start(), Server::start(Vec::new()).await);
-    let mut task = node.task("http", json!({"url": server.url}));
-    task.timeout_ms = Some(200);
-    assert_eq!(node.run(task).await.outcome, Outcome::TimedOut);
+    let task = node.task("http", json!({"url": server.url}));
+    assert_eq!(node.time_out(task, || server.asked.lock().len() == 1).await.outcome, Outcome::TimedOut);
     until("the first connection is closed", || server.closed.load(Ordering::Relaxed) == 1).await;
 
     let (ended, stop) = node.begin(node.task("http", json!({"url": server.url})));

@@ -145,7 +145,7 @@ async fn a_job_has_the_rights_of_its_user_and_no_others() {
     let Some(node) = as_root(&[]) else { return };
     let script = "id -un; id -Gn; echo $HOME $USER $LOGNAME; pwd; touch \"$PWD/file\" && stat -c '%U %a' . file; \
         echo 50 > $RELAIS_PROGRESS_FILE; echo '{\"a\": 1}' > $RELAIS_RESULT_FILE; echo out > /dev/stdout; \
-        cat < /dev/stdin; ls \"$0\"";
+        cat < /dev/stdin; ls \"$0\" 2>&1";
     let work = node.folder.path().to_owned();
     std::fs::set_permissions(&work, std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
     let payload = json!({"command": ["sh", "-c", script, work], "user": "daemon", "stdin": "in\n"});

@@ -98,6 +98,25 @@ impl Node {
         let executors = self.executors.clone();
         (tokio::spawn(async move { executors.run(task, stop).await }), sender)
     }
+
+    /// Runs a task into a time-out of 200 ms. Its clock stands still until `is_ready` holds, so a slow start does not
+    /// use up that time.
+    pub(crate) async fn time_out(&self, mut task: Task, is_ready: impl Fn() -> bool) -> AttemptResult {
+        const STEP: Duration = Duration::from_millis(5);
+        task.timeout_ms = Some(200);
+        tokio::time::pause();
+        let (ended, _stop) = self.begin(task);
+        let mut waited = Duration::ZERO;
+        while !is_ready() {
+            assert!(waited < TIMEOUT, "the task is not ready within {TIMEOUT:?}");
+            // A paused clock jumps to the next timer when the runtime is idle, so this loop keeps it busy.
+            std::thread::sleep(STEP);
+            tokio::task::yield_now().await;
+            waited += STEP;
+        }
+        tokio::time::resume();
+        ended.await.unwrap()
+    }
 }
 
 /// Waits until `condition` holds.

@@ -10,9 +10,9 @@ use std::time::Duration;
 #[tokio::test]
 async fn a_timeout_sends_sigterm() {
     let node = Node::with_grace(Duration::from_secs(60));
-    let mut task = node.shell("trap 'echo bye; exit 0' TERM; while true; do sleep 0.02; done");
-    task.timeout_ms = Some(200);
-    let ended = node.run(task).await;
+    let ready = node.path("ready");
+    let script = format!("trap 'echo bye; exit 0' TERM; : > {}; while true; do sleep 0.02; done", ready.display());
+    let ended = node.time_out(node.shell(&script), || ready.exists()).await;
     assert_eq!((ended.outcome, ended.exit_code, ended.stopped), (Outcome::TimedOut, Some(0), None));
     assert_eq!(
         ended.error,
@@ -36,20 +36,17 @@ async fn processes_that_ignore_sigterm_are_killed_with_their_group() {
         "trap '' TERM; sh -c 'trap \"\" TERM; echo $$ >> {0}; sleep 600 & sleep 601' & echo $$ >> {0}; wait",
         seen.display()
     );
-    let mut task = node.shell(&script);
-    task.timeout_ms = Some(300);
-    let ended = node.run(task).await;
+    let ended = node.time_out(node.shell(&script), || pids(&seen).len() == 2).await;
     assert_eq!((ended.outcome, ended.signal), (Outcome::TimedOut, Some(9)));
-    assert_eq!(pids(&seen).len(), 2);
     assert!(!pids(&seen).into_iter().any(is_alive), "the result is returned after all processes have ended");
 }
 
 #[tokio::test]
 async fn a_suspended_process_gets_the_sigterm() {
     let node = Node::with_grace(Duration::from_secs(60));
-    let mut task = node.shell("kill -STOP $$");
-    task.timeout_ms = Some(200);
-    let ended = node.run(task).await;
+    let seen = node.path("pid");
+    let task = node.shell(&format!("echo $$ > {}; kill -STOP $$", seen.display()));
+    let ended = node.time_out(task, || pids(&seen).into_iter().any(is_suspended)).await;
     assert_eq!((ended.outcome, ended.signal), (Outcome::TimedOut, Some(15)));
 }
 
