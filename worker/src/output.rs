@@ -64,7 +64,7 @@ pub enum Stream {
 pub enum View {
     /// One stream.
     Only(Stream),
-    /// Both streams, in the order in which they were written.
+    /// Both streams, in the order in which the node received them.
     Merged,
 }
 

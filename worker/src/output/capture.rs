@@ -20,7 +20,7 @@ const READ_BYTES: usize = 64 * 1024;
 /// A summary of an attempt's output.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OutputSummary {
-    /// The last 4 KiB of both streams, in the order in which they were written.
+    /// The last 4 KiB of both streams, in the order in which the node received them.
     pub tail: Vec<u8>,
     /// Bytes written to stdout, stored or not.
     pub stdout: u64,

@@ -1,4 +1,4 @@
-//! Reads captured output: one stream, or both in the order in which they were written.
+//! Reads captured output: one stream, or both in the order in which the node received them.
 //!
 //! Segments may be appended and deleted while they are read. An incomplete frame ends the data that can be read now,
 //! and a deleted segment is a gap. The output before a gap ends with a whole line, and so begins the output after it,
@@ -213,7 +213,7 @@ struct Part {
     frame: Frame,
 }
 
-/// Reads the streams of a view in the order in which they were written.
+/// Reads the streams of a view in the order in which the node received them.
 struct Reader<'a> {
     streams: Vec<StreamFrames<'a>>,
     next: Position,

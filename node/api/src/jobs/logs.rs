@@ -1,7 +1,7 @@
 //! `GET /v1/jobs/{id}/logs`: the captured output of a job, from the node that ran it, or from a copy on another node.
 //! The header `Relais-Output-Copy` names that one.
 //!
-//! `merged` has both streams in the order in which they were written. Its offsets count the bytes of both.
+//! `merged` has both streams in the order in which the node received them. Its offsets count the bytes of both.
 
 mod follow;
 mod frame;

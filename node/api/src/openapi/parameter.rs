@@ -137,7 +137,7 @@ pub(crate) const ATOMIC: Parameter =
 pub(crate) const VERBOSE: Parameter = parameter("verbose", "Show the state of each component, as JSON.", switch);
 pub(crate) const STREAM: Parameter = parameter(
     "stream",
-    "The output stream. `merged` has both, in the order in which they were written.",
+    "The output stream. `merged` has both, in the order in which the node received them.",
     || json!({"type": "string", "enum": ["stdout", "stderr", "merged"], "default": "merged"}),
 );
 pub(crate) const ATTEMPT: Parameter =
