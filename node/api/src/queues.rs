@@ -214,6 +214,8 @@ pub(crate) async fn purge(api: &Api, request: &Request, name: &str) -> HandlerRe
                 upto = Some(end);
                 if !more {
                     wait_until_applied(api, index).await;
+                    // A step that was sent twice reports only what its second try has cancelled.
+                    let cancelled = cancelled.max(crate::audit::changes_made(api).unwrap_or(0));
                     return Response::json(&PurgedView { cancelled, warnings });
                 }
             }

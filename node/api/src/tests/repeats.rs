@@ -58,6 +58,9 @@ async fn a_bulk_change_counts_what_its_first_try_did() {
         let counts = server.post(path, "").await.json();
         assert_eq!(counts, json!({"matched": 3, "changed": 3, "refused": 0, "dry_run": false}), "{path}");
     }
+    for cancelled in [3, 0] {
+        assert_eq!(server.post("/v1/queues/default:purge", "").await.json()["cancelled"], cancelled);
+    }
 }
 
 #[actix_web::test]
