@@ -164,12 +164,25 @@ impl Voters {
             if spread.is_err() {
                 return log_failure(spread, "could not change the voters");
             }
-            self.certificates.give_ca_keys(selection.voters.difference(&status.voters).map(|raft| raft.node())).await;
+            let added = &selection.voters - &status.voters;
+            self.certificates.give_ca_keys(added.iter().map(|raft| raft.node())).await;
             // If a new voter does not catch up in time, the next run tries it again, or another node.
-            let changed = tokio::time::timeout(CHANGE_LIMIT, journal.change_voters(selection.voters)).await;
-            log_failure(changed.unwrap_or(Ok(())), "could not change the voters");
+            tokio::select! {
+                changed = journal.change_voters(selection.voters) => log_failure(changed, "could not change the voters"),
+                _ = timeout(CHANGE_LIMIT, self.await_replaced_journal(&added)) => {}
+            }
         } else if let Some(gone) = selection.remove_learner {
             log_failure(journal.remove_learner(gone).await, "could not remove an old journal");
+        }
+    }
+
+    /// Waits until the node of one of these journals has started a new one. The old one will never catch up.
+    async fn await_replaced_journal(&self, journals: &BTreeSet<RaftId>) {
+        let is_replaced = |raft: &RaftId| {
+            self.node.ledger.read().node(raft.node()).is_some_and(|row| row.facts.journal != raft.journal())
+        };
+        while !journals.iter().any(is_replaced) {
+            self.node.next_tick(INTERVAL).await;
         }
     }
 
