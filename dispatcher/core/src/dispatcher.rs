@@ -14,6 +14,7 @@ mod clock;
 mod external_workers;
 mod failover_recorder;
 mod pause;
+mod promotion;
 mod retention;
 mod schedules;
 mod workers;
@@ -264,14 +265,13 @@ impl DispatcherCore {
             Input::Paused => self.pause.begin(self.dispatcher_term.is_some()),
             Input::Propose(ticket, records) => self.propose(ticket, records, &mut effects),
             Input::Report(ticket, report) => self.report(now, ledger, ticket, *report, &mut effects),
-            Input::Promote(node, incarnation) => {
-                self.batches.promote(vec![Record::Promote { node, incarnation }]);
-            }
+            Input::Promote(node, incarnation) => self.promote(ledger, node, incarnation),
             Input::TakeOver(takeover, incarnation) => {
                 let promote = Record::Promote { node: takeover.node, incarnation };
                 self.batches.promote(vec![Record::Takeover(takeover), promote]);
             }
             Input::Committed(committed) => {
+                self.continue_promotion(ledger);
                 self.retention_step_applied(now, ledger, &committed.outcomes);
                 self.committed(now, ledger, &committed, &mut effects);
                 self.continue_due_jobs(ledger);

@@ -1,8 +1,9 @@
 //! Acknowledged jobs survive the death of all processes, since two disks had them before the acknowledgement. The
 //! processes of a node's jobs die with the node.
 
+use relais_tests::cluster::jobs::Job;
 use relais_tests::cluster::wait::{look_for, until};
-use relais_tests::cluster::{Cluster, Options};
+use relais_tests::cluster::{Cluster, Node, Options};
 use relais_tests::load_generator::{LoadGenerator, LoadReport, Outage, Plan};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ fn nothing_is_lost_when_all_nodes_are_killed() {
         node.reap(SOON);
     }
     let before = load.acknowledged();
-    cluster.nodes.iter_mut().for_each(relais_tests::cluster::Node::start);
+    cluster.nodes.iter_mut().for_each(Node::start);
     cluster.await_whole();
     let until_ms = cluster.now();
     until("acknowledged jobs after the restart", SOON, || (load.acknowledged() > before + 100).then_some(()));
@@ -42,6 +43,25 @@ fn nothing_is_lost_when_all_nodes_are_killed() {
         until_ms.since(from)
     );
     verdict.assert_flawless();
+}
+
+#[test]
+fn jobs_that_become_due_while_all_nodes_are_down_lose_no_attempt() {
+    const DELAY_MS: u64 = 2_000;
+    for count in [1, 3] {
+        let mut cluster = Cluster::start(count, Options::default());
+        let spec = json!({"kind": "noop", "payload": {}, "delay": format!("{DELAY_MS}ms")});
+        let ids = cluster.submit_all(&vec![spec; 6]);
+        let (due, (_, epoch)) = (cluster.now().plus(DELAY_MS), cluster.dispatcher());
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        cluster.until("the time of the jobs", |cluster| (cluster.now() > due).then_some(()));
+        cluster.nodes.iter_mut().for_each(Node::start);
+        for id in &ids {
+            let job = Job::of(&cluster.await_state(id, "succeeded"));
+            // On a slow machine, an attempt may have started before the nodes were killed.
+            assert!(job.attempts.iter().filter(|attempt| attempt.epoch > epoch).count() <= 1, "{job:?}");
+        }
+    }
 }
 
 /// Records the syncs of a running process with strace.

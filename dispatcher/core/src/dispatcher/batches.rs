@@ -9,6 +9,7 @@ use relais_protocol::codec;
 use relais_protocol::record::{
     BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Batch, Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal,
 };
+use relais_protocol::time::UnixMs;
 use std::collections::VecDeque;
 
 /// The most batches in flight.
@@ -32,6 +33,8 @@ pub(super) struct Batches {
     /// The total number of records in `waiting`.
     waiting_records: usize,
     promote: Option<Vec<Record>>,
+    /// A `Promote` record that waits until an empty entry is committed.
+    deferred_promote: Option<Record>,
     /// Oldest first. They end in this order.
     flights: VecDeque<Flight>,
     promoting: bool,
@@ -75,7 +78,17 @@ impl Batches {
 
     /// Makes these records the next batch, alone.
     pub(super) fn promote(&mut self, records: Vec<Record>) {
-        self.promote = Some(records);
+        (self.promote, self.deferred_promote) = (Some(records), None);
+    }
+
+    /// Makes an empty entry the next batch, alone, and keeps `promote` until that is committed.
+    pub(super) fn promote_after_empty_entry(&mut self, promote: Record) {
+        (self.promote, self.deferred_promote) = (Some(Vec::new()), Some(promote));
+    }
+
+    /// Returns the `Promote` record that waits for the oldest batch in flight.
+    pub(super) fn take_deferred_promote(&mut self) -> Option<Record> {
+        self.deferred_promote.take_if(|_| self.promote.is_none())
     }
 
     pub(super) fn in_flight(&self) -> bool {
@@ -199,6 +212,7 @@ impl Batches {
     /// Ends the oldest batch in flight as failed.
     pub(super) fn fail(&mut self, rejection: Rejection, effects: &mut Vec<Effect>) {
         if std::mem::take(&mut self.promoting) {
+            self.take_deferred_promote();
             effects.push(Effect::PromoteFailed);
         }
         for (ticket, _) in self.end_flight() {
@@ -281,7 +295,9 @@ impl DispatcherCore {
         while let Some(records) = self.batches.next(self.config.overlap_records) {
             self.counts.batches += 1;
             self.counts.records += records.len() as u64;
-            let (dispatcher_term, stamp) = (ledger.dispatcher_term(), self.stamp(now, ledger));
+            // The empty entry before a `Promote` must not make jobs due.
+            let stamp = if self.batches.deferred_promote.is_some() { UnixMs(0) } else { self.stamp(now, ledger) };
+            let dispatcher_term = ledger.dispatcher_term();
             let begun = records.iter().find_map(|record| match record {
                 Record::Takeover(takeover) => Some(takeover.generation),
                 _ => None,
@@ -302,7 +318,6 @@ mod tests {
     use super::*;
     use relais_protocol::ids::{Incarnation, NodeId};
     use relais_protocol::merge::Merge;
-    use relais_protocol::time::UnixMs;
 
     const OVERLAP: usize = 8;
 

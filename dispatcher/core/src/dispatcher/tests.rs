@@ -5,6 +5,7 @@ mod external_workers;
 mod large;
 mod merges;
 mod rest;
+mod restart;
 mod retention;
 mod role;
 mod silent_nodes;
