@@ -105,7 +105,7 @@ fn submit(id: u128, kind: &str) -> Record {
 fn releasing_leases_of_a_disconnected_client_keeps_the_order_of_batches() {
     actix::System::new().block_on(async {
         let fixture = Fixture::start_dispatcher().await;
-        fixture.handle.propose(vec![submit(1, EXTERNAL), submit(2, EXTERNAL)]).await.unwrap();
+        let before = fixture.handle.propose(vec![submit(1, EXTERNAL), submit(2, EXTERNAL)]).await.unwrap().index;
         fixture.journal.answers(false);
         let ask = LeaseRequest {
             id: LeaseRequestId(1),
@@ -128,7 +128,7 @@ fn releasing_leases_of_a_disconnected_client_keeps_the_order_of_batches() {
         fixture.journal.answers(true);
         let committed = tokio::time::timeout(LIMIT, proposing).await.expect("an answer").unwrap();
         assert!(matches!(committed.outcomes.each[..], [Outcome::Submitted { .. }]), "{committed:?}");
-        assert_eq!(committed.index, Index(5), "directly after the grant");
+        assert_eq!(committed.index, Index(before.0 + 2), "directly after the grant");
         let is_queued =
             |ledger: &Ledger, job| ledger.job(JobId(job)).is_some_and(|job| job.state.name() == StateName::Queued);
         fixture.until("both leases are released", |ledger| is_queued(ledger, 1) && is_queued(ledger, 2)).await;

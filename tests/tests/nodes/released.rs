@@ -165,9 +165,12 @@ fn nodes_of_both_versions_have_equal_ledgers() {
     relais_tests::cluster::wait::until("the end of all of them", LIMIT, || {
         (cluster.nodes[1].read("/v1/jobs:count")?["groups"]["succeeded"] == 10_000).then_some(())
     });
-    cluster.retry_until_accepted("POST", "/v1/cluster:handover", &json!({"to": "n1"}));
     let figure = |name: &str| cluster.nodes[0].figure(name).unwrap_or(0);
-    relais_tests::cluster::wait::until("a comparison with both others", LIMIT, || {
+    relais_tests::cluster::wait::until("a comparison with both others", LIMIT * 2, || {
+        // The dispatcher compares. After a stall of the machine, the released node can take that role back.
+        if cluster.view(0)?.dispatcher != Some(0) {
+            cluster.retry_until_accepted("POST", "/v1/cluster:handover", &json!({"to": "n1"}));
+        }
         (figure("relais_replicas_compared_total") >= 2).then_some(())
     });
     assert_eq!(figure("relais_replicas_differ_total"), 0, "a replica came to other rows");
