@@ -6,6 +6,7 @@ use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::time::Duration;
 
 /// Identifies the attempt that a process belongs to, by two environment variables: the job id and the fencing token.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -21,6 +22,12 @@ const FENCE_KEY: &str = "RELAIS_FENCE";
 pub const KEEP_VARIABLE: (&str, &str) = ("RELAIS_BACKGROUND", "keep");
 /// The most characters of a command line that are shown.
 const COMMAND_LINE_CHARS: usize = 80;
+/// How long to wait for a process that starts another program. It is short, because the spawner also enforces leases.
+const EXEC_WAIT_MS: u32 = 20;
+/// The numbers of fields in proc_pid_stat(5).
+const STAT_PARENT: usize = 4;
+const STAT_MEMORY_SIZE: usize = 23;
+const STAT_START_OF_CODE: usize = 26;
 
 impl AttemptTag {
     /// Returns the tag in an environment if it has both variables.
@@ -50,7 +57,34 @@ pub(super) fn is_marked_to_keep(pid: i32) -> bool {
 
 /// Reads the environment that a process was started with. It is empty if that is not possible.
 fn environment(pid: i32) -> Vec<u8> {
-    fs::read(format!("/proc/{pid}/environ")).unwrap_or_default()
+    read_between_execs(pid, "environ")
+}
+
+/// Reads a file of `/proc` that shows the memory of a process. While the process starts another program, such a file is
+/// empty or cut short. That is common at the end of a job whose last line is `setsid server &`.
+fn read_between_execs(pid: i32, name: &str) -> Vec<u8> {
+    let read = || fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default();
+    for _ in 0..EXEC_WAIT_MS {
+        let bytes = read();
+        if !is_in_exec(pid) && bytes == read() {
+            return bytes;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    read()
+}
+
+/// Returns whether the kernel is loading a new program into a process: it has memory, but no code yet.
+fn is_in_exec(pid: i32) -> bool {
+    stat_field(pid, STAT_START_OF_CODE) == Some(0) && stat_field(pid, STAT_MEMORY_SIZE) > Some(0)
+}
+
+/// Returns a number from `/proc/PID/stat`, or `None` if the process is gone.
+fn stat_field(pid: i32, field: usize) -> Option<u64> {
+    let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    // Field 2 is the name. It is in brackets, and may itself contain brackets and spaces.
+    text[text.rfind(')')? + 1..].split_ascii_whitespace().nth(field - 3)?.parse().ok()
 }
 
 fn variables(environment: &[u8]) -> impl Iterator<Item = (&str, &str)> {
@@ -66,7 +100,7 @@ pub(super) fn belongs_to(pid: i32, group: i32, tag: Option<&AttemptTag>) -> bool
 
 /// Describes a process for people, such as `sleep 1000 (pid 123)`. Returns `None` if it has ended.
 pub(super) fn describe(pid: i32) -> Option<String> {
-    let bytes = fs::read(format!("/proc/{pid}/cmdline")).ok().filter(|bytes| !bytes.is_empty())?;
+    let bytes = Some(read_between_execs(pid, "cmdline")).filter(|bytes| !bytes.is_empty())?;
     let text = String::from_utf8_lossy(&bytes).trim_end_matches('\0').replace(char::is_control, " ");
     let mut shown: String = text.chars().take(COMMAND_LINE_CHARS).collect();
     if shown.len() < text.len() {
@@ -208,11 +242,6 @@ pub(super) fn all() -> Vec<i32> {
 
 /// Returns the parent of each process.
 fn parents() -> HashMap<i32, i32> {
-    let parent = |pid: i32| {
-        let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let text = String::from_utf8_lossy(&text).into_owned();
-        // The process name before it is in brackets, and may itself contain brackets and spaces.
-        text[text.rfind(')')? + 1..].split_ascii_whitespace().nth(1)?.parse().ok()
-    };
+    let parent = |pid: i32| stat_field(pid, STAT_PARENT)?.try_into().ok();
     all().into_iter().filter_map(|pid| Some((pid, parent(pid)?))).collect()
 }

@@ -246,8 +246,10 @@ async fn the_output_names_the_processes_that_were_left_running() {
     let node = Node::start();
     let seen = node.path("pids");
     let started = "until head -c 5 /proc/$!/cmdline | grep -q sleep; do sleep 0.01; done";
-    let script =
-        format!("sleep 1001 & {started}; echo $! > {0}; setsid sleep 1002 & echo $! >> {0}; exit 3", seen.display());
+    let script = format!(
+        "sleep 1001 & {started}; echo $! > {0}; setsid sleep 1002 & {started}; echo $! >> {0}; exit 3",
+        seen.display()
+    );
     let ended = node.run(node.shell(&script)).await;
     assert_eq!((ended.outcome, ended.exit_code), (Outcome::Failed, Some(3)));
     let text = output(&ended);
