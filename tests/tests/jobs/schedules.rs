@@ -150,6 +150,8 @@ fn the_command_line_manages_schedules() {
     assert!(code == Some(0) && said.starts_with("nightly runs next at 20"), "{code:?} {said} {told}");
     let (_, said, _) = relais(&["schedules", "ls"]);
     assert!(said.contains("nightly") && said.contains("0 30 2 * * *") && said.contains("Europe/Paris"), "{said}");
+    // Before the first run, the table has no age that could change.
+    assert_eq!(relais(&["schedules"]).1, said);
     let (code, said, _) = relais(&["schedules", "trigger", "nightly"]);
     assert_eq!((code, said.trim().len()), (Some(0), 36), "{said}");
     let (code, _, told) = relais(&["wait", said.trim()]);
@@ -160,7 +162,6 @@ fn the_command_line_manages_schedules() {
     assert_eq!(relais(&["schedules", "resume", "nightly"]).1, "nightly is resumed\n");
     let (code, _, told) = relais(&["schedules", "set", "x", "--cron", "sometimes", "--", "true"]);
     assert!(code == Some(1) && told.contains("/cron"), "{code:?} {told}");
-    assert_eq!(relais(&["schedules"]).1, relais(&["schedules", "ls"]).1);
     assert_eq!(relais(&["schedules", "rm", "nightly"]).0, Some(0));
     assert_eq!(relais(&["schedules", "show", "nightly"]).0, Some(1));
 }

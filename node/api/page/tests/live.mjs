@@ -1,7 +1,8 @@
 // What happens while one looks: a job that is submitted by the form ends, a log grows and is paused, jobs are retried
 // in bulk, the node that serves the page dies, the dispatcher dies, a token is asked for.
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
 import { ask, isLive, isMarked, mark, quiet, text, until } from "./common.mjs";
 
 /** What the issue asks for. */
@@ -27,20 +28,17 @@ async function submitted(given, page) {
   await page.goto(new URL("/submit", given.nodes[0].url).href);
   await until("the form to be live", () => isLive(page));
   await mark(page);
-  await page.getByLabel("Shell command").fill("while [ ! -e gate ]; do sleep 0.1; [ $((i=i+1)) -gt 20 ] && break; done; echo from the form");
+  const gate = resolve(given.out, `gate-${process.pid}`);
+  await page.getByLabel("Shell command").fill(`while [ ! -e '${gate}' ]; do sleep 0.1; done; echo from the form`);
   await page.getByLabel("Name", { exact: true }).fill("by-the-form");
   await page.getByRole("button", { name: "Submit the job" }).click();
-  await until("the job's own page", async () => (await page.getAttribute("#job-state", "data-state")) !== null);
-  const states = new Set();
-  await until("the end of the job", async () => {
-    const state = await page.getAttribute("#job-state", "data-state");
-    states.add(state);
-    return state === "succeeded";
-  });
-  assert.ok(states.has("running") || states.has("queued"), `it was seen before its end: ${[...states]}`);
+  const is = async (state) => (await page.getAttribute("#job-state", "data-state")) === state;
+  await until("the running job on its own page", () => is("running"));
+  writeFileSync(gate, "");
+  await until("the end of the job", () => is("succeeded"));
+  rmSync(gate);
   await until("its output", async () => (await page.innerText(".log")).includes("from the form"));
   assert.ok(await isMarked(page), "without a reload");
-  given.say(`a job of the form was seen as ${[...states].join(", ")}`);
 }
 
 /** Numbers that a log shows, from all of its lines. */
