@@ -122,7 +122,8 @@ async fn a_lease_that_expires_during_a_sleep_suspends_processes_until_the_next_o
     const LEASE_MS: u64 = 5_000;
     let node = Node::start();
     let (seen, go) = (node.path("pid"), node.path("go"));
-    let script = format!("echo $$ > {}; while [ ! -e {} ]; do sleep 0.02; done", seen.display(), go.display());
+    // The shell starts no process while it waits: in the middle of a `vfork`, it would not show as suspended.
+    let script = format!("mkfifo {1}; echo $$ > {0}; read line < {1}", seen.display(), go.display());
     let mut task = node.shell(&script);
     task.leased = true;
     let (ended, _stop) = node.begin(task);
@@ -138,7 +139,8 @@ async fn a_lease_that_expires_during_a_sleep_suspends_processes_until_the_next_o
     until("the job is suspended", || is_suspended(job)).await;
     node.spawner.lease(600_000);
     until("it continues", || !is_suspended(job)).await;
-    std::fs::write(&go, "").unwrap();
+    assert!(is_alive(job));
+    std::fs::write(&go, "\n").unwrap();
     assert_eq!(ended.await.unwrap().outcome, Outcome::Succeeded);
 }
 

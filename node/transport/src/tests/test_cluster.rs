@@ -25,6 +25,11 @@ pub(super) struct Seen {
     pub(super) refused_by: Mutex<Vec<(NodeId, Refusal)>>,
 }
 
+/// Panics without a message. Printing a backtrace can block the network thread until its connections time out.
+fn panic_silently() -> ! {
+    std::panic::resume_unwind(Box::new("as requested"))
+}
+
 impl Inbound for Seen {
     fn tunnel(&self, _: NodeId, tunnel: crate::Tunnel) {
         let (mut receive, mut send) = tunnel.into_inner();
@@ -32,7 +37,9 @@ impl Inbound for Seen {
     }
 
     fn datagram(&self, from: NodeId, bytes: Bytes) {
-        assert!(bytes != "panic", "as requested");
+        if bytes == "panic" {
+            panic_silently();
+        }
         self.datagrams.lock().push((from, bytes));
     }
 
@@ -41,7 +48,7 @@ impl Inbound for Seen {
         async move {
             match &request[..] {
                 b"fail" => Err("as requested".to_owned()),
-                b"panic" => panic!("as requested"),
+                b"panic" => panic_silently(),
                 hang if hang.ends_with(b"hang") => futures::future::pending().await,
                 b"slow" => {
                     tokio::time::sleep(Duration::from_millis(500)).await;
