@@ -80,7 +80,8 @@ struct ElectionThread {
 impl ElectionThread {
     pub(super) fn new(handle: ElectionHandle, services: Weak<Services>, seed: u64) -> Self {
         let witness = services.upgrade().is_some_and(|services| services.node.facts.read().witness);
-        let config = ElectionConfig { witness, ..ElectionConfig::default() };
+        let tolerated_stall_ms = relais_core::planted::tolerated_stall_ms();
+        let config = ElectionConfig { witness, tolerated_stall_ms, ..ElectionConfig::default() };
         let election = Election::new(config, handle.me, seed, handle.clock.mono());
         Self {
             handle,

@@ -5,9 +5,9 @@
 //!      └────── NetworkProxy (optional): each node advertises a port of it
 //! ```
 //!
-//! Tests wait for conditions with a deadline, never for a fixed time. Clusters of several tests run in parallel. A test
-//! that measures times or loads the machine must take [`TestPermit::exclusive`] first. If a test fails, the logs of its
-//! nodes are printed.
+//! Tests wait for conditions with a deadline, never for a fixed time. Clusters of several tests run in parallel, so their
+//! nodes tolerate a stall of the dispatcher: see [`Options::shipped_timers`]. If a test fails, the logs of its nodes are
+//! printed.
 
 mod actions;
 pub mod http;
@@ -36,6 +36,8 @@ use wait::until;
 
 /// The time limit for a cluster to be complete.
 const COMPLETE_LIMIT: Duration = Duration::from_secs(60);
+/// How much longer than in production the nodes wait for a silent dispatcher, in ms.
+const TOLERATED_STALL_MS: u64 = 10_000;
 /// The number of log lines of each node that a failed test prints.
 const LINES_SHOWN: usize = 60;
 
@@ -46,6 +48,10 @@ pub struct Options {
     pub slots: u32,
     /// True if a network proxy is between the nodes.
     pub proxy: bool,
+    /// True if a dispatcher is replaced after 400 ms of silence, as in production. A test needs this if it pauses the
+    /// dispatcher or cuts it off, and must then expect elections at any time. Otherwise the nodes wait 10 s longer; they
+    /// still notice `kill -9` at once. A test with [`TestPermit::exclusive`] always has the timers of production.
+    pub shipped_timers: bool,
     /// More environment variables, by number of the node (0 is `n1`).
     pub env: Vec<(usize, &'static str, String)>,
     /// Data directories outside the cluster's folder, by number of the node.
@@ -72,6 +78,7 @@ impl Default for Options {
         Self {
             slots: 8,
             proxy: false,
+            shipped_timers: false,
             env: Vec::new(),
             data_dirs: Vec::new(),
             programs: Vec::new(),
@@ -91,8 +98,6 @@ pub struct ClusterView {
     pub epoch: u64,
     /// The number of nodes that are online.
     pub online: u64,
-    /// The number of voters that its journal knows; 0 if it has no journal.
-    pub voters: u64,
 }
 
 /// A running cluster.
@@ -104,7 +109,7 @@ pub struct Cluster {
     options: Options,
     clock: Clock,
     folder: TempDir,
-    _turn: TestPermit,
+    permit: TestPermit,
 }
 
 impl Cluster {
@@ -124,11 +129,11 @@ impl Cluster {
 
     /// Starts the first node and waits until others can join.
     fn first(options: Options) -> Self {
-        let turn = TestPermit::shared();
+        let permit = TestPermit::shared();
         let folder = tempfile::Builder::new().prefix("relais-test-").tempdir().expect("a folder");
         let proxy = options.proxy.then(NetworkProxy::start);
         let clock = Clock::new();
-        let mut cluster = Self { nodes: Vec::new(), proxy, options, clock, folder, _turn: turn };
+        let mut cluster = Self { nodes: Vec::new(), proxy, options, clock, folder, permit };
         cluster.add(0);
         cluster
     }
@@ -151,6 +156,7 @@ impl Cluster {
         let quic = place.map_or_else(free_address, |place| place.quic);
         let elsewhere = self.options.data_dirs.iter().find(|(of, _)| *of == number).map(|(_, dir)| dir.clone());
         let env = self.options.env.iter().filter(|(of, ..)| *of == number);
+        let has_shipped_timers = self.options.shipped_timers || self.permit.is_exclusive();
         Node {
             http: place.map_or_else(free_address, |place| place.http),
             advertise: self.proxy.as_ref().map_or(quic, |proxy| proxy.add_node(number, quic)),
@@ -159,6 +165,7 @@ impl Cluster {
             folder: self.folder.path().to_owned(),
             slots: self.options.slots,
             witness: false,
+            tolerated_stall_ms: if has_shipped_timers { 0 } else { TOLERATED_STALL_MS },
             env: env.map(|(_, name, value)| ((*name).to_owned(), value.clone())).collect(),
             join: self.join_line(),
             program: self.options.programs.iter().find(|(of, _)| *of == number).map(|(_, file)| file.clone()),
@@ -200,7 +207,6 @@ impl Cluster {
             dispatcher: name.and_then(|name| self.nodes.iter().position(|node| node.name == name)),
             epoch: cluster["epoch"].as_u64()?,
             online: cluster["nodes"]["online"].as_u64()?,
-            voters: node.figure("relais_journal_voters").unwrap_or(0),
         })
     }
 
@@ -222,17 +228,21 @@ impl Cluster {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
         let count = all.len() as u64;
         let enough = count.min(3);
-        // Only nodes with a journal know the voters.
-        let whole = |view: &ClusterView| {
-            let votes = view.voters == 0 || view.voters >= enough;
-            view.status == "running" && view.online == count && votes
-        };
+        let is_whole = |view: ClusterView| view.status == "running" && view.online == count;
         self.until("a whole cluster", |cluster| {
-            let sights: Option<Vec<ClusterView>> = all.iter().map(|number| cluster.view(*number)).collect();
-            let sights = sights.filter(|sights| sights.iter().all(whole))?;
-            let voters = sights.iter().filter(|view| view.voters > 0).count() as u64;
-            (voters >= enough).then(|| cluster.agreed(&all)).flatten()
+            all.iter().all(|number| cluster.view(*number).is_some_and(is_whole)).then_some(())?;
+            // The metrics cost most, so they come last. Only nodes with a journal know the voters.
+            let known = all.iter().map(|number| cluster.known_voters(*number)).filter(|voters| *voters > 0);
+            let known: Vec<u64> = known.collect();
+            let do_vote = known.len() as u64 >= enough && known.iter().all(|voters| *voters >= enough);
+            do_vote.then(|| cluster.agreed(&all)).flatten()
         })
+    }
+
+    /// Returns the number of voters that the journal of a node knows; 0 if it has no journal.
+    #[must_use]
+    pub fn known_voters(&self, number: usize) -> u64 {
+        self.nodes[number].figure("relais_journal_voters").unwrap_or(0)
     }
 
     /// Waits until these nodes agree on a dispatcher, and returns it with its epoch.

@@ -12,6 +12,7 @@
 //! use [`cluster`] to start nodes, [`network_proxy`] to disturb the packets between them, [`load_generator`] for
 //! clients, [`loop_disk`] for disks that can fail, [`machine`] for machines with systemd, [`network_namespaces`] for their
 //! network, [`hostile_clients`] for attacks over HTTP, and [`invalid_requests`] for requests that the API must refuse.
+//! [`tier`] tells a test how large it should be, and whether limits on times count.
 
 pub mod checkers;
 pub mod cluster;
@@ -29,3 +30,4 @@ pub mod network_namespaces;
 pub mod network_proxy;
 pub(crate) mod rng;
 pub mod simulator;
+pub mod tier;

@@ -76,6 +76,8 @@ pub struct Election {
     dispatcher_term: DispatcherTerm,
     dispatcher: Option<NodeId>,
     heard_at: Mono,
+    /// Whether the last heartbeat of `dispatcher` said that it dispatches.
+    was_dispatching: bool,
     journal_heard_at: Mono,
     gone: bool,
     voters: BTreeMap<NodeId, Voter>,
@@ -110,6 +112,7 @@ impl Election {
             dispatcher_term: DispatcherTerm::default(),
             dispatcher: None,
             heard_at: now,
+            was_dispatching: false,
             journal_heard_at: Mono(0),
             gone: false,
             voters: BTreeMap::new(),
@@ -195,7 +198,11 @@ impl Election {
         }
         let votes = self.journal.voters.is_empty() || self.journal.voters.contains(&self.me);
         let lease = if votes { self.config.lease_ms } else { self.config.non_voter_lease_ms };
-        self.dispatcher.filter(|_| !self.gone && now.since(self.heard_at) < lease)
+        self.dispatcher.filter(|_| !self.gone && now.since(self.heard_at) < lease + self.tolerated_stall_ms())
+    }
+
+    fn tolerated_stall_ms(&self) -> u64 {
+        if self.was_dispatching { self.config.tolerated_stall_ms } else { 0 }
     }
 
     fn on_heartbeat(&mut self, now: Mono, heartbeat: &Heartbeat, effects: &mut Vec<Effect>) {
@@ -207,6 +214,9 @@ impl Election {
             {
                 self.voter_returned(now);
             }
+        }
+        if self.dispatcher == Some(heartbeat.from) && !heartbeat.dispatcher {
+            self.was_dispatching = false;
         }
         // The journal can have a higher generation than all known dispatcher terms: it was just forked, or this node
         // has just started. A dispatcher with a lower generation gives way when it hears of this one.
@@ -230,6 +240,7 @@ impl Election {
         self.dispatcher_term = heartbeat.dispatcher_term;
         self.patience.reset(self.journal.term);
         self.follow(now, heartbeat.from);
+        self.was_dispatching = true;
     }
 
     /// Resets the back-off when a voter is heard again: an election that failed without a majority may succeed now.
@@ -248,6 +259,7 @@ impl Election {
     fn follow(&mut self, now: Mono, dispatcher: NodeId) {
         self.dispatcher = Some(dispatcher);
         self.heard_at = now;
+        self.was_dispatching = false;
         self.gone = false;
         self.suspected_at = None;
         self.failures = 0;
@@ -266,7 +278,7 @@ impl Election {
     }
 
     fn is_dispatcher_dead(&self, now: Mono) -> bool {
-        self.gone || now.since(self.heard_at) >= self.config.lease_ms
+        self.gone || now.since(self.heard_at) >= self.config.lease_ms + self.tolerated_stall_ms()
     }
 
     fn on_journal(&mut self, now: Mono, view: JournalView, effects: &mut Vec<Effect>) {
@@ -319,6 +331,7 @@ impl Election {
         if ours && self.journal.leads {
             self.phase = Phase::Leading;
             self.dispatcher = Some(self.me);
+            self.was_dispatching = false;
             self.majority_at = now;
             self.failures = 0;
             self.patience.reset(self.journal.term);
@@ -367,6 +380,7 @@ impl Election {
     fn on_handed_over(&mut self, now: Mono) {
         self.phase = Phase::Following;
         self.dispatcher = None;
+        self.was_dispatching = false;
         self.heard_at = now;
     }
 
@@ -384,6 +398,7 @@ impl Election {
         self.overtaken = false;
         self.phase = Phase::Following;
         self.dispatcher = None;
+        self.was_dispatching = false;
         self.cause = cause;
         self.suspected_at = Some(suspected_at);
         self.promised = None;
@@ -410,7 +425,7 @@ impl Election {
             Phase::Leading => {
                 if self.hears_majority(now) {
                     self.majority_at = now;
-                } else if now.since(self.majority_at) >= 2 * self.config.lease_ms
+                } else if now.since(self.majority_at) >= 2 * self.config.lease_ms + self.config.tolerated_stall_ms
                     && !crate::planted::is_planted("resignation-skipped")
                 {
                     self.phase = Phase::Resigned;

@@ -82,6 +82,14 @@ pub fn merge_drops_aliases() -> bool {
     is_planted("merge-drops-aliases")
 }
 
+/// Returns the [`tolerated_stall_ms`](crate::election::ElectionConfig::tolerated_stall_ms) that a test has given to its
+/// nodes. This is no bug, but no release may have it: nodes with different values could run two attempts at once.
+#[must_use]
+pub fn tolerated_stall_ms() -> u64 {
+    let given = cfg!(feature = "planted").then(|| std::env::var("RELAIS_TOLERATED_STALL_MS").ok()).flatten();
+    given.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
 /// Returns whether the bug `name` is active. Models of code in other crates use it too.
 #[must_use]
 pub fn is_planted(name: &str) -> bool {

@@ -37,6 +37,7 @@ pub struct Node {
     pub(crate) slots: u32,
     /// True if it is a witness.
     pub witness: bool,
+    pub(crate) tolerated_stall_ms: u64,
     /// More environment variables.
     pub env: Vec<(String, String)>,
     /// The address and the token to join with, if it has no data yet.
@@ -70,6 +71,7 @@ impl Node {
             folder: self.folder.clone(),
             slots: self.slots,
             witness: self.witness,
+            tolerated_stall_ms: self.tolerated_stall_ms,
             env: self.env.clone(),
             join: None,
             program: self.program.clone(),
@@ -104,6 +106,7 @@ impl Node {
         if let Some((at, token)) = &self.join {
             command.args(["--join", at]).env("RELAIS_JOIN_TOKEN", token);
         }
+        command.env("RELAIS_TOLERATED_STALL_MS", self.tolerated_stall_ms.to_string());
         command.envs(self.env.iter().map(|(name, value)| (name, value))).env("NO_COLOR", "1");
         // Signals for the test's process group must not reach the nodes.
         command.process_group(0).stdin(Stdio::piped()).stdout(self.file("out")).stderr(self.file("log"));

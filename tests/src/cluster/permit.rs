@@ -1,17 +1,17 @@
 //! Permits that share the machine's few cores among the tests of one program.
 //!
 //! Most tests wait for their clusters, so several of them run in parallel, and none of them may assert short times. A
-//! test that measures times, or loads the machine, takes [`TestPermit::exclusive`] before it starts anything, and has the
-//! whole machine.
+//! test of the long run that measures times, or loads the machine, takes [`TestPermit::exclusive`] before it starts
+//! anything, and has the whole machine.
 //!
 //! A test that wants the machine alone waits while there are enough other tests to use all permits. So the machine is
-//! emptied for many such tests at once. The number of test threads decides how many tests wait: see `.ci/run`.
+//! emptied for many such tests at once. The number of test threads decides how many tests wait: see `.cargo/config.toml`.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The number of tests that run in parallel.
-const PERMITS: usize = 4;
+const PERMITS: usize = 6;
 
 struct State {
     /// The number of free permits.
@@ -34,7 +34,7 @@ thread_local! {
 #[derive(Clone, Debug)]
 #[must_use = "it ends when it is dropped"]
 pub struct TestPermit {
-    _permits: Arc<HeldPermits>,
+    permits: Arc<HeldPermits>,
 }
 
 impl TestPermit {
@@ -51,6 +51,12 @@ impl TestPermit {
         Self::of_thread(PERMITS)
     }
 
+    /// Returns whether the test has the whole machine.
+    #[must_use]
+    pub fn is_exclusive(&self) -> bool {
+        self.permits.0 == PERMITS
+    }
+
     fn of_thread(wanted: usize) -> Self {
         HELD.with_borrow_mut(|held| {
             let permits = held.upgrade().unwrap_or_else(|| {
@@ -59,7 +65,7 @@ impl TestPermit {
                 taken
             });
             assert!(permits.0 >= wanted, "a test asks for the whole machine before it starts its first cluster");
-            Self { _permits: permits }
+            Self { permits }
         })
     }
 }

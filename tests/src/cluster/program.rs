@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+/// The released versions, with their commits.
+const RELEASES: [(&str, &str); 2] = [("0.1.0", "95774ad"), ("0.5.0", "68172c1")];
+
 /// Returns the program under test: `RELAIS_BIN`, or the one that was built with the tests.
 ///
 /// # Panics
@@ -19,6 +22,20 @@ pub fn program() -> PathBuf {
 #[must_use]
 pub fn own_kind() -> PathBuf {
     built("relais-tests-own-kind")
+}
+
+/// Returns a released program, such as `0.5.0`, from the folder `RELAIS_RELEASED`.
+///
+/// # Panics
+/// When it is not there, with what to do.
+#[must_use]
+pub fn released(version: &str) -> PathBuf {
+    let advice = "docs/contributing.md says how to build the released programs";
+    let folder = std::env::var_os("RELAIS_RELEASED").unwrap_or_else(|| panic!("RELAIS_RELEASED is not set; {advice}"));
+    let commit = RELEASES.iter().find(|(known, _)| *known == version).expect("a released version").1;
+    let names = [format!("{version}/relais"), format!("relais-{commit}")];
+    let found = names.iter().map(|name| Path::new(&folder).join(name)).find(|file| file.is_file());
+    found.unwrap_or_else(|| panic!("{} has no {}; {advice}", folder.display(), names.join(" and no ")))
 }
 
 /// Returns a program of this package. Cargo builds all of them before it runs a test program.

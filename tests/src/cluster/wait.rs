@@ -3,20 +3,21 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause between two checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The first pause between two checks, and the longest. It grows, because each check is load for the nodes.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Calls `look` until it returns something, or returns `None` after the deadline.
 pub fn look_for<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let end = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         if let Some(seen) = look() {
             return Some(seen);
         }
-        if Instant::now() >= end {
+        if began.elapsed() >= limit {
             return None;
         }
-        std::thread::sleep(CHECK_INTERVAL);
+        std::thread::sleep((began.elapsed() / 10).clamp(FIRST_PAUSE, LONGEST_PAUSE));
     }
 }
 

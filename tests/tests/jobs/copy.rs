@@ -183,7 +183,7 @@ fn a_copy_between_two_nodes_continues_when_each_returns() {
 fn copies_spare_the_voter_unless_it_must_relay() {
     let mut cluster = with_files(3, &[1 << 20], "");
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 1}));
-    cluster.until("one voter", |cluster| cluster.view(0).filter(|view| view.voters == 1));
+    cluster.until("one voter", |cluster| (cluster.known_voters(0) == 1).then_some(()));
     let voter = cluster.dispatcher().0;
     cluster.until("a copy on another node", |cluster| {
         let job = cluster.await_state(expect(cluster, "copy from: to:a/ --no-wait", true, "").trim(), "succeeded");

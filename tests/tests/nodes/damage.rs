@@ -86,7 +86,7 @@ fn survives(what: &str, damage: fn(&Path)) {
     });
     println!("{what}: {said}");
     cluster.until("a new raft id that votes", |cluster| {
-        (journal_number(cluster, hit) == number + 1 && cluster.view(hit)?.voters == 3).then_some(())
+        (journal_number(cluster, hit) == number + 1 && cluster.known_voters(hit) == 3).then_some(())
     });
     cluster.await_whole();
     // A job may have been assigned to the node before its death was detected.

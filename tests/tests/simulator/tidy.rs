@@ -55,7 +55,7 @@ fn rust_files(folder: &Path, found: &mut Vec<PathBuf>) {
 fn sources() -> Vec<(String, String)> {
     let root = root();
     let mut files = Vec::new();
-    for package in PACKAGES.iter().chain(&["node/tests", "tests/tests"]) {
+    for package in PACKAGES.iter().chain(&["node/tests", "tests/tests", "worker/tests", "worker/copy/tests"]) {
         rust_files(&root.join(package), &mut files);
     }
     assert!(files.len() > 100, "only {} files were found", files.len());
@@ -78,8 +78,7 @@ fn every_file_has_a_module_comment() {
 
 #[test]
 fn no_work_is_left_open_and_no_lint_is_switched_off() {
-    let words =
-        ["TO".to_owned() + "DO", "FIX".to_owned() + "ME", "#[ign".to_owned() + "ore", "#[all".to_owned() + "ow("];
+    let words = ["TO".to_owned() + "DO", "FIX".to_owned() + "ME", "#[all".to_owned() + "ow("];
     let mut found = Vec::new();
     for (name, text) in sources() {
         for (number, line) in text.lines().enumerate() {
@@ -88,7 +87,31 @@ fn no_work_is_left_open_and_no_lint_is_switched_off() {
             }
         }
     }
-    assert_none("open work, or lints and tests that are switched off", &found);
+    assert_none("open work, or lints that are switched off", &found);
+}
+
+/// The scripts in `.ci` choose ignored tests by their reasons. A test with another reason would never run.
+#[test]
+fn ignored_tests_say_which_command_runs_them() {
+    let attribute = "#[ign".to_owned() + "ore";
+    let is_known = |reason: &str| [" = \"needs ", " = \"long: "].iter().any(|start| reason.starts_with(start));
+    let mut found = Vec::new();
+    for (name, text) in sources() {
+        let reasons = text.lines().filter_map(|line| line.trim_start().strip_prefix(&attribute));
+        found.extend(reasons.filter(|reason| !is_known(reason)).map(|reason| format!("{name}: {reason}")));
+    }
+    assert_none("reasons that begin neither with `needs ` nor with `long: `", &found);
+}
+
+/// The test runner hides the output of a test that passes, so a test that skips itself looks like a success.
+#[test]
+fn no_test_skips_itself() {
+    let word = "\"SKIP".to_owned() + "PED: ";
+    let skips = sources().into_iter().filter(|(name, text)| !name.starts_with("benches") && text.contains(&word));
+    assert_none(
+        "tests that skip themselves instead of being ignored",
+        &skips.map(|(name, _)| name).collect::<Vec<_>>(),
+    );
 }
 
 #[test]

@@ -10,7 +10,10 @@ use std::collections::BTreeSet;
 pub struct ElectionConfig {
     /// How long a dispatcher must be silent before it counts as dead, in ms.
     pub lease_ms: u64,
-    /// The same for non-voters.
+    /// How much longer it may be silent if its last heartbeat said that it dispatches, in ms. Only tests set this, so that
+    /// a busy machine causes no election. A closed port ends the wait at once.
+    pub tolerated_stall_ms: u64,
+    /// Like `lease_ms`, for non-voters.
     pub non_voter_lease_ms: u64,
     /// How long a dispatcher must be silent before its port is probed, in ms: slightly more than the interval of
     /// heartbeats.
@@ -35,6 +38,7 @@ impl Default for ElectionConfig {
     fn default() -> Self {
         Self {
             lease_ms: 400,
+            tolerated_stall_ms: 0,
             non_voter_lease_ms: 1_500,
             probe_after_ms: 45,
             vote_lease_ms: 82,
