@@ -3,7 +3,7 @@ ones, and every answer compared with it. `:handover`, `:drain`, `:undrain` and `
 
     python3 .ci/schemathesis.py [--binary target/debug/relais] [--seconds 60] [--schemathesis PATH]
 
-Exits with 0 and says SKIPPED where schemathesis is not installed; with 1 when a check failed.
+Exits with 1 when a check failed, or when schemathesis is not installed.
 """
 import argparse
 import json
@@ -117,8 +117,7 @@ def main():
     options.add_argument("--schemathesis", default=shutil.which("schemathesis") or "")
     options = options.parse_args()
     if not options.schemathesis or not pathlib.Path(options.schemathesis).exists():
-        print("SKIPPED: schemathesis is not installed: `pip install schemathesis`, then run this again")
-        return
+        sys.exit("schemathesis is not installed: `pip install schemathesis`, then run this again")
     if not pathlib.Path(options.binary).exists():
         sys.exit(f"there is no {options.binary}; run `cargo build --release`, or give --binary")
     with tempfile.TemporaryDirectory() as folder:

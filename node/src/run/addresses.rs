@@ -177,17 +177,19 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_reaches_its_own_family_and_the_ipv6_wildcard_reaches_both() {
+    fn an_ipv4_socket_reaches_only_its_own_family() {
         let loopback = |ip: IpAddr| SocketAddr::new(ip, 9);
         let (v4, v6) = (loopback(ip("127.0.0.1")), loopback(ip("::1")));
         for listen in ["0.0.0.0", "127.0.0.1"] {
             assert_eq!(route(ip(listen), v4).unwrap(), v4.ip());
             assert!(route(ip(listen), v6).is_err());
         }
-        if UdpSocket::bind("[::1]:0").is_err() {
-            println!("SKIPPED: this machine has no IPv6");
-            return;
-        }
+    }
+
+    #[test]
+    #[ignore = "needs IPv6"]
+    fn the_ipv6_wildcard_reaches_both_families() {
+        let (v4, v6) = (SocketAddr::new(ip("127.0.0.1"), 9), SocketAddr::new(ip("::1"), 9));
         assert_eq!(route(ip("::"), v4).unwrap(), v4.ip());
         assert_eq!(route(ip("::"), v6).unwrap(), v6.ip());
         assert_eq!(route(ip("::1"), v6).unwrap(), v6.ip());

@@ -167,6 +167,7 @@ fn names_are_exact_for_changes() {
 }
 
 #[test]
+#[ignore = "needs the program `script` of util-linux"]
 fn a_person_is_asked_before_many_jobs_are_changed() {
     let node = FakeNode::new(|_, _| Reply::json(200, json!({"matched": 2, "changed": 2, "refused": 0})));
     // `script` is a part of util-linux and runs a command in a terminal of its own.
@@ -174,21 +175,18 @@ fn a_person_is_asked_before_many_jobs_are_changed() {
         let line = format!("{} {words}", env!("CARGO_BIN_EXE_relais"));
         let mut command = Command::new("script");
         command.args(["-qec", &line, "/dev/null"]).env("RELAIS_ADDR", node.address.to_string());
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program `script`");
         child.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
-        Some((output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned(), node.requests().len()))
+        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned(), node.requests().len())
     };
-    let Some((code, output, requests)) = in_terminal("cancel --queue q", "n\n") else {
-        println!("SKIPPED: it needs `script` (Debian package bsdutils)");
-        return;
-    };
+    let (code, output, requests) = in_terminal("cancel --queue q", "n\n");
     assert_eq!((code, requests), (Some(1), 1), "{output}");
     assert!(output.contains("cancel 2 jobs? [y/N]") && output.contains("nothing was changed"), "{output}");
     assert!(node.requests()[0].path.ends_with("dry_run=true"));
-    let (code, output, requests) = in_terminal("cancel --queue q", "y\n").unwrap();
+    let (code, output, requests) = in_terminal("cancel --queue q", "y\n");
     assert_eq!((code, requests), (Some(0), 3), "{output}");
-    let (code, output, requests) = in_terminal("cancel --queue q --yes", "").unwrap();
+    let (code, output, requests) = in_terminal("cancel --queue q --yes", "");
     assert_eq!((code, requests), (Some(0), 4), "{output}");
 }
 

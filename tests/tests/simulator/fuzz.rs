@@ -5,14 +5,13 @@
 //! if there is no nightly toolchain.
 
 use relais_tests::fuzz::{Mutator, Outcome, TARGETS, Target};
+use relais_tests::tier;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::Instant;
 
-/// The number of mutated inputs, unless `RELAIS_FUZZ_CASES` is set.
-const CASES: u64 = 6_000;
 /// Set for the child process that runs the targets.
 const CHILD: &str = "RELAIS_FUZZ_CHILD";
 /// The size limit of the corpus in the tree.
@@ -102,12 +101,15 @@ fn give(target: &Target, name: &str, bytes: &[u8]) -> Outcome {
     came
 }
 
-/// Runs in a child process, since the allocator is shared and other tests allocate, too.
+/// Runs itself in a child process, since the allocator is shared and other tests allocate, too.
 #[test]
 fn every_fuzz_target_survives() {
+    if std::env::var_os(CHILD).is_some() {
+        return fuzz_every_target();
+    }
     let this = std::env::current_exe().expect("a test knows its own file");
     let child = Command::new(&this)
-        .args(["--exact", "fuzz::fuzzed_child", "--nocapture"])
+        .args(["--exact", "fuzz::every_fuzz_target_survives", "--nocapture"])
         .env(CHILD, "1")
         .output()
         .expect("a test can run itself");
@@ -116,13 +118,8 @@ fn every_fuzz_target_survives() {
     assert!(child.status.success() && told.contains("in the corpus taken"), "a reader did not stand it");
 }
 
-/// Run by [`every_fuzz_target_survives`].
-#[test]
-fn fuzzed_child() {
-    if std::env::var_os(CHILD).is_none() {
-        return;
-    }
-    let cases = number("RELAIS_FUZZ_CASES").unwrap_or(CASES);
+fn fuzz_every_target() {
+    let cases = tier::count("RELAIS_FUZZ_CASES", 1_500, 20_000);
     let seed = number("RELAIS_SEED").unwrap_or(1);
     let mut corpus_bytes = 0;
     for target in TARGETS {

@@ -2,7 +2,6 @@
 //!
 //! `RELAIS_MODEL=wide` uses larger bounds. It takes minutes, so use `--release`.
 
-use relais_tests::cluster::TestPermit;
 use relais_tests::election_model::{Bounds, ElectionModel, Mutation, properties};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use std::collections::BTreeSet;
@@ -57,8 +56,8 @@ fn visit_all_states(model: ElectionModel) -> (usize, BTreeSet<&'static str>) {
 }
 
 #[test]
+#[ignore = "long: it visits millions of states"]
 fn every_state_has_every_property() {
-    let _turn = TestPermit::exclusive();
     let mut all = vec![CRASHES, RESIGNS];
     if std::env::var("RELAIS_MODEL").is_ok_and(|name| name == "wide") {
         all.extend(WIDE);
@@ -87,7 +86,6 @@ fn every_state_has_every_property() {
 /// Keeping all messages must find neither more nor fewer violations.
 #[test]
 fn dropping_stale_messages_hides_no_violation() {
-    let _turn = TestPermit::exclusive();
     for bounds in TWINS {
         let (few, found) = visit_all_states(ElectionModel::new(bounds));
         let (many, found_by_twin) =
@@ -112,7 +110,6 @@ fn broken_by(mutation: Mutation) -> &'static [&'static str] {
 
 #[test]
 fn every_planted_mistake_is_found() {
-    let _turn = TestPermit::exclusive();
     for mutation in Mutation::ALL {
         let model = ElectionModel { mutation: Some(mutation), ..ElectionModel::new(MISTAKEN) };
         let checker = model.checker().threads(threads()).timeout(TIME_MAX);

@@ -1,14 +1,14 @@
 //! Sweeps seeds of the journal simulator, and checks that planted bugs are found.
 
-use relais_tests::cluster::TestPermit;
 use relais_tests::journal_simulator::{one_seed, sweep};
+use relais_tests::tier;
 use std::process::Command;
 
-/// The number of seeds, unless `RELAIS_REPLICA_SEEDS` is set.
-const SEEDS: u64 = 200;
-/// The number of seeds in which each planted bug is searched, and how often the search is repeated.
-const PLANTED_SEEDS: u64 = 8;
-const PLANTED_TRIES: u64 = 25;
+/// The planted bugs, each with a seed that finds it. If the simulator changes, the search goes on from there.
+const PLANTED: [(&str, u64); 4] =
+    [("sync-skipped", 1), ("early-acknowledgement", 1), ("old-raft-id-reused", 1), ("read-round-skipped", 1)];
+/// The largest number of seeds in which each planted bug is searched.
+const PLANTED_SEEDS: u64 = 200;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -20,9 +20,8 @@ fn threads() -> usize {
 
 #[test]
 fn seeds_have_no_violation() {
-    let _turn = TestPermit::exclusive();
     let first = number("RELAIS_REPLICA_FIRST_SEED").unwrap_or(1);
-    let swept = sweep(first, number("RELAIS_REPLICA_SEEDS").unwrap_or(SEEDS), threads());
+    let swept = sweep(first, tier::count("RELAIS_REPLICA_SEEDS", 30, 400), threads());
     println!("{swept}");
     let complaints: Vec<String> = swept.violated().take(10).map(|report| report.failure_message()).collect();
     assert!(complaints.is_empty(), "{} seeds broke a promise\n{}", swept.violated().count(), complaints.join("\n"));
@@ -35,41 +34,36 @@ fn seeds_have_no_violation() {
 
 #[test]
 fn one_seed_again() {
-    let Some(seed) = number("RELAIS_REPLICA_SEED") else { return };
+    let seed = number("RELAIS_REPLICA_SEED").unwrap_or(1);
     let (report, _) = one_seed(seed, false);
     println!("{report:#?}");
     assert!(report.violations.is_empty(), "{}", report.failure_message());
 }
 
-/// Runs in a child process of [`planted_bugs_are_found`], since the switch is read once per process.
-#[test]
-fn planted_child() {
-    if std::env::var("RELAIS_PLANTED").is_ok_and(|name| !name.is_empty()) {
-        let tries = (0..PLANTED_TRIES).map(|n| (n + 1, sweep(1 + n * PLANTED_SEEDS, PLANTED_SEEDS, threads())));
-        let found = tries.into_iter().find(|(n, swept)| swept.violated().count() > 0 || *n == PLANTED_TRIES);
-        let (tries, swept) = found.expect("at least one try");
-        println!("FOUND IN {} of {}", swept.violated().count(), tries * PLANTED_SEEDS);
-        if let Some(report) = swept.violated().next() {
-            println!("{}: {}", report.seed, report.violations[0]);
-        }
+/// Searches the bug that is planted in this process.
+fn search_here(bug: &str) {
+    let first = PLANTED.iter().find(|(name, _)| *name == bug).map_or(1, |(_, seed)| *seed);
+    let mut reports = (first..first + PLANTED_SEEDS).map(|seed| one_seed(seed, false).0);
+    if let Some(report) = reports.find(|report| !report.violations.is_empty()) {
+        println!("FOUND IN seed {}: {}", report.seed, report.violations[0]);
     }
 }
 
+/// Runs itself in a child process for each bug, since the switch is read once per process.
 #[test]
 fn planted_bugs_are_found() {
-    let _turn = TestPermit::exclusive();
+    if let Ok(bug) = std::env::var("RELAIS_PLANTED") {
+        return search_here(&bug);
+    }
     let this = std::env::current_exe().expect("a test knows its own file");
-    for name in ["sync-skipped", "early-acknowledgement", "old-raft-id-reused", "read-round-skipped"] {
+    for (name, _) in PLANTED {
         let child = Command::new(&this)
-            .args(["--exact", "replicas::planted_child", "--nocapture"])
+            .args(["--exact", "replicas::planted_bugs_are_found", "--nocapture"])
             .env("RELAIS_PLANTED", name)
             .output()
             .expect("a test can run itself");
-        let told = String::from_utf8_lossy(&child.stdout).into_owned();
-        let mut lines = told.split("FOUND IN ").nth(1).unwrap_or("").lines();
-        let (found, example) = (lines.next().unwrap_or(""), lines.next().unwrap_or(""));
-        println!("{name}: found in {found} seeds; seed {example}");
-        let count: Option<u64> = found.split(' ').next().and_then(|count| count.parse().ok());
-        assert!(count.is_some_and(|count| count > 0), "{name} was not found: {told}");
+        let output = String::from_utf8_lossy(&child.stdout);
+        let found = output.split_once("FOUND IN ").and_then(|(_, rest)| rest.lines().next());
+        println!("{name}: found in {}", found.unwrap_or_else(|| panic!("{name} was not found: {output}")));
     }
 }

@@ -1,25 +1,20 @@
-//! Sweeps seeds of the simulator, and checks that planted bugs are found. Use `--release`.
+//! Sweeps seeds of the simulator, and checks that planted bugs are found.
 //!
 //! `RELAIS_SEEDS` and `RELAIS_FIRST_SEED` select other seeds. `RELAIS_SEED` runs one seed again, and
 //! `RELAIS_TRACE=file` writes its trace. `RELAIS_REPLAY=file` runs a trace again and shows where the runs differ.
 
-use relais_tests::cluster::TestPermit;
 use relais_tests::simulator::{Profile, one_seed, replay, search, sweep, write_trace};
+use relais_tests::tier;
 use std::path::Path;
 use std::process::Command;
 use tokio::time::Instant;
 
-/// The number of seeds, unless `RELAIS_SEEDS` is set.
+/// The number of seeds of the long run. That many must use every feature.
 const SEEDS: u64 = 2_000;
-/// The number of seeds for the other profiles, unless `RELAIS_SPECIAL_SEEDS` is set.
-const PAIR_SEEDS: u64 = 200;
-const LEASE_SEEDS: u64 = 60;
-const OUTSIDE_SEEDS: u64 = 60;
-const JOURNAL_SEEDS: u64 = 2_000;
 /// The largest number of seeds in which each planted bug is searched.
 const PLANTED_SEEDS: u64 = 1_000;
 /// With fewer seeds, the frequency of faults proves nothing.
-const SEEDS_TELLING: u64 = 500;
+const SEEDS_TELLING: u64 = 200;
 
 /// Every planted bug, its place (in one of the product's cores, or in the simulator's model of the rest), and the
 /// profile that finds it.
@@ -120,8 +115,7 @@ fn threads() -> usize {
 
 #[test]
 fn seeds_have_no_violation() {
-    let _turn = TestPermit::exclusive();
-    let (first, seeds) = (number("RELAIS_FIRST_SEED").unwrap_or(1), number("RELAIS_SEEDS").unwrap_or(SEEDS));
+    let (first, seeds) = (number("RELAIS_FIRST_SEED").unwrap_or(1), tier::count("RELAIS_SEEDS", SEEDS_TELLING, SEEDS));
     let began = Instant::now();
     let mut swept = sweep(Profile::Any, first, seeds, threads());
     swept.took = began.elapsed();
@@ -142,12 +136,11 @@ fn seeds_have_no_violation() {
     }
 }
 
-/// Sweeps one profile, and checks that there is no violation.
-fn has_no_violation(profile: Profile, seeds: u64) {
-    let _turn = TestPermit::exclusive();
+/// Sweeps one profile, and checks that there is no violation. `RELAIS_SPECIAL_SEEDS` replaces both numbers of seeds.
+fn has_no_violation(profile: Profile, quick: u64, long: u64) {
     let first = number("RELAIS_FIRST_SEED").unwrap_or(1);
     let began = Instant::now();
-    let mut swept = sweep(profile, first, number("RELAIS_SPECIAL_SEEDS").unwrap_or(seeds), threads());
+    let mut swept = sweep(profile, first, tier::count("RELAIS_SPECIAL_SEEDS", quick, long), threads());
     swept.took = began.elapsed();
     println!("{}: {swept}", profile.name());
     let complaints: Vec<String> = swept.violated().take(10).map(|report| report.failure_message()).collect();
@@ -156,22 +149,22 @@ fn has_no_violation(profile: Profile, seeds: u64) {
 
 #[test]
 fn pairs_have_no_violation() {
-    has_no_violation(Profile::Pair, PAIR_SEEDS);
+    has_no_violation(Profile::Pair, 40, 400);
 }
 
 #[test]
 fn leases_have_no_violation() {
-    has_no_violation(Profile::Leases, LEASE_SEEDS);
+    has_no_violation(Profile::Leases, 15, 120);
 }
 
 #[test]
 fn external_workers_have_no_violation() {
-    has_no_violation(Profile::Outside, OUTSIDE_SEEDS);
+    has_no_violation(Profile::Outside, 15, 120);
 }
 
 #[test]
 fn journals_have_no_violation() {
-    has_no_violation(Profile::Journals, JOURNAL_SEEDS);
+    has_no_violation(Profile::Journals, 300, 2_000);
 }
 
 #[test]
@@ -205,7 +198,7 @@ fn one_seed_again() {
         println!("{report:#?}");
         assert_eq!(differs, None, "the run is another one now");
     }
-    let Some(seed) = number("RELAIS_SEED") else { return };
+    let seed = number("RELAIS_SEED").unwrap_or(1);
     if let Ok(path) = std::env::var("RELAIS_TRACE") {
         write_trace(profile(), seed, Path::new(&path)).expect("the trace can be written");
     }
@@ -214,16 +207,13 @@ fn one_seed_again() {
     assert!(report.violations.is_empty(), "{}", report.failure_message());
 }
 
-/// Runs in a child process of [`planted_bugs_are_found`], since the switch is read once per process.
-#[test]
-fn planted_child() {
-    if std::env::var("RELAIS_PLANTED").is_ok_and(|name| !name.is_empty()) {
-        let (first, seeds) = (number("RELAIS_FIRST_SEED"), number("RELAIS_PLANTED_SEEDS"));
-        let swept = search(profile(), first.unwrap_or(1), seeds.unwrap_or(PLANTED_SEEDS), threads(), 1);
-        println!("FOUND IN {} of {}", swept.violated().count(), swept.reports.len());
-        if let Some(report) = swept.violated().next() {
-            println!("{}: {}", report.seed, report.violations[0]);
-        }
+/// Searches the bug that is planted in this process.
+fn search_here() {
+    let (first, seeds) = (number("RELAIS_FIRST_SEED"), number("RELAIS_PLANTED_SEEDS"));
+    let swept = search(profile(), first.unwrap_or(1), seeds.unwrap_or(PLANTED_SEEDS), 1, 1);
+    println!("FOUND IN {} of {}", swept.violated().count(), swept.reports.len());
+    if let Some(report) = swept.violated().next() {
+        println!("{}: {}", report.seed, report.violations[0]);
     }
 }
 
@@ -232,7 +222,7 @@ fn look_for(name: &str, place: &str, profile: Profile) -> bool {
     let this = std::env::current_exe().expect("a test knows its own file");
     let first = SELDOM.iter().find(|(seldom, _)| *seldom == name).map_or(1, |(_, seed)| *seed);
     let child = Command::new(&this)
-        .args(["--exact", "world::planted_child", "--nocapture"])
+        .args(["--exact", "world::planted_bugs_are_found", "--nocapture"])
         .env("RELAIS_PLANTED", name)
         .env("RELAIS_WORLD", profile.name())
         .env("RELAIS_FIRST_SEED", first.to_string())
@@ -246,9 +236,12 @@ fn look_for(name: &str, place: &str, profile: Profile) -> bool {
     !found.starts_with('0')
 }
 
+/// Runs itself in a child process for each bug, since the switch is read once per process.
 #[test]
 fn planted_bugs_are_found() {
-    let _turn = TestPermit::exclusive();
+    if std::env::var_os("RELAIS_PLANTED").is_some() {
+        return search_here();
+    }
     let only = std::env::var("RELAIS_PLANTED_ONLY").unwrap_or_default();
     let asked_for: Vec<_> = PLANTED.into_iter().filter(|(name, ..)| name.contains(&only)).collect();
     let missed: Vec<&str> = asked_for

@@ -1,5 +1,4 @@
 //! Tests of limits and users: a job can't use more than it has reserved, and has the rights of the user that it names.
-//! They need control groups (cgroup v2) or root, and print SKIPPED without them.
 
 use super::node::{Node, clock, is_alive, pids, until};
 use relais_worker::control_groups::ControlGroups;
@@ -11,20 +10,13 @@ use std::sync::{Arc, LazyLock};
 /// The control groups of this process. The first test opens them for all.
 static GROUPS: LazyLock<Result<ControlGroups, String>> = LazyLock::new(ControlGroups::open);
 
-/// Returns a node that limits jobs, or `None` if it can't.
-fn limiting() -> Option<Node> {
+/// Returns a node that limits jobs.
+fn limiting() -> Node {
+    let groups = GROUPS.as_ref().unwrap_or_else(|reason| panic!("this test needs cgroup v2: {reason}"));
     let mut node = Node::start();
-    match &*GROUPS {
-        Ok(groups) => {
-            let exec = Exec::new(node.spawner.clone(), clock()).with_control_groups(Some(groups.clone()));
-            node.executors = node.executors.clone().with("exec", Arc::new(exec));
-            Some(node)
-        }
-        Err(reason) => {
-            println!("SKIPPED: {reason}");
-            None
-        }
-    }
+    let exec = Exec::new(node.spawner.clone(), clock()).with_control_groups(Some(groups.clone()));
+    node.executors = node.executors.clone().with("exec", Arc::new(exec));
+    node
 }
 
 /// Returns the payload of an order for a shell script with limits.
@@ -38,8 +30,9 @@ fn text(ended: &AttemptResult) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs cgroup v2"]
 async fn a_job_that_takes_more_memory_is_stopped_and_its_neighbours_go_on() {
-    let Some(node) = limiting() else { return };
+    let node = limiting();
     let wait = format!("while [ ! -e {} ]; do sleep 0.02; done", node.path("go").display());
     let neighbours = [node.begin(node.task("exec", within(64, 0, &wait))), node.begin(node.shell(&wait))];
     // `tail` keeps a line in memory until it ends.
@@ -57,12 +50,10 @@ async fn a_job_that_takes_more_memory_is_stopped_and_its_neighbours_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "needs cgroup v2"]
 async fn a_job_gets_no_more_cpu_than_it_has_reserved() {
-    let Some(node) = limiting() else { return };
-    if GROUPS.as_ref().is_ok_and(|groups| groups.limited() != "cpu,memory") {
-        println!("SKIPPED: this system does not let processes limit CPU");
-        return;
-    }
+    let node = limiting();
+    assert_eq!(GROUPS.as_ref().unwrap().limited(), "cpu,memory", "this test needs control over CPU");
     // Two processes calculate for a while. Then the shell prints the time that they have used, and the time that has passed.
     let script = "read from _ < /proc/uptime; busy() { timeout 2 sh -c 'while :; do :; done'; }; busy & busy; wait; \
         read to _ < /proc/uptime; times; echo $from $to";
@@ -78,8 +69,9 @@ async fn a_job_gets_no_more_cpu_than_it_has_reserved() {
 }
 
 #[tokio::test]
+#[ignore = "needs cgroup v2"]
 async fn nothing_is_left_of_a_limited_job_unless_it_says_so() {
-    let Some(node) = limiting() else { return };
+    let node = limiting();
     let seen = node.path("pids");
     // Without its variables, only the control group tells whose process it is. Another job runs all the time.
     let (other, stop) = node.begin(node.shell("exec sleep 600"));
@@ -108,8 +100,9 @@ async fn nothing_is_left_of_a_limited_job_unless_it_says_so() {
 }
 
 #[tokio::test]
+#[ignore = "needs cgroup v2"]
 async fn a_limited_command_that_cannot_run_is_explained() {
-    let Some(node) = limiting() else { return };
+    let node = limiting();
     let script = node.path("script");
     std::fs::write(&script, "echo no first line").unwrap();
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -127,22 +120,20 @@ async fn a_limited_command_that_cannot_run_is_explained() {
     assert_eq!(files, "0\n1\n2\n");
 }
 
-/// Returns a node that can run jobs as another user, or `None` if it can't.
-fn as_root(users: &[&str]) -> Option<Node> {
-    if !nix::unistd::geteuid().is_root() {
-        println!("SKIPPED: this needs root");
-        return None;
-    }
+/// Returns a node that can run jobs as another user.
+fn as_root(users: &[&str]) -> Node {
+    assert!(nix::unistd::geteuid().is_root(), "this test needs root");
     let mut node = Node::start();
     let users = JobUsers::only(users.iter().map(|name| (*name).to_owned()).collect()).unwrap();
     let exec = Exec::new(node.spawner.clone(), clock()).with_users(users);
     node.executors = node.executors.clone().with("exec", Arc::new(exec));
-    Some(node)
+    node
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_job_has_the_rights_of_its_user_and_no_others() {
-    let Some(node) = as_root(&[]) else { return };
+    let node = as_root(&[]);
     let script = "id -un; id -Gn; echo $HOME $USER $LOGNAME; pwd; touch \"$PWD/file\" && stat -c '%U %a' . file; \
         echo 50 > $RELAIS_PROGRESS_FILE; echo '{\"a\": 1}' > $RELAIS_RESULT_FILE; echo out > /dev/stdout; \
         cat < /dev/stdin; ls \"$0\" 2>&1";
@@ -162,8 +153,9 @@ async fn a_job_has_the_rights_of_its_user_and_no_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn only_allowed_users_can_be_named() {
-    let Some(node) = as_root(&["daemon", "nobody"]) else { return };
+    let node = as_root(&["daemon", "nobody"]);
     let run = async |user: Value| {
         let ended = node.run(node.task("exec", json!({"command": ["id", "-un"], "user": user}))).await;
         let message = ended.error.as_ref().map(|(_, message)| message.clone()).unwrap_or_default();
@@ -180,8 +172,9 @@ async fn only_allowed_users_can_be_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_files_of_other_users_are_removed_after_a_crash() {
-    let Some(node) = as_root(&["daemon"]) else { return };
+    let node = as_root(&["daemon"]);
     let (ended, _stop) = node.begin(node.shell("exec sleep 600"));
     until("it runs", || std::fs::read_dir(node.work()).is_ok_and(|entries| entries.count() == 1)).await;
     let link = std::fs::read_dir(node.work()).unwrap().next().unwrap().unwrap().path();

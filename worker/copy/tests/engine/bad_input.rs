@@ -62,32 +62,42 @@ fn the_skip_policy_covers_only_the_source() {
     }
 }
 
-#[test]
-fn symbolic_links_lead_nowhere() {
-    let (root, outside) = (Folder::of(&["good"]), Folder::new());
+/// `end` leads to `root`, which is empty.
+fn symbolic_links_lead_nowhere(root: &Folder, end: &End) {
+    let (outside, target) = (Folder::new(), Folder::new());
+    root.write("good", "good", 0);
     outside.write("private", "private", 0);
     symlink(&*outside, root.join("folder")).unwrap();
+    symlink(outside.join("private"), root.join("file")).unwrap();
     std::fs::write(root.join(OsStr::from_bytes(b"\xff")), "").unwrap();
-    let server = servers::sftp(&root);
-    for end in server.iter().map(|server| server.end.clone()).chain([root.end()]) {
-        symlink(outside.join("private"), root.join("file")).unwrap();
-        let target = Folder::new();
-        let ended = Copy::new(&end, &target.end()).run().fails(2, "not valid UTF-8");
-        assert_eq!(ended.paths("not_a_file"), ["file", "folder"]);
-        for path in ["file", "folder/", "folder/private"] {
-            Copy::new(&end.at(path), &target.end()).run().fails(2, "symbolic link");
-        }
-        assert_eq!(target.names(), ["good"]);
-        Copy::new(&Folder::of(&["file", "folder/new"]).end(), &end).run().fails(2, "symbolic link");
-        outside.assert_equals(&Folder::of(&["private"]));
-        std::fs::remove_file(root.join("file")).unwrap();
+    let ended = Copy::new(end, &target.end()).run().fails(2, "not valid UTF-8");
+    assert_eq!(ended.paths("not_a_file"), ["file", "folder"]);
+    for path in ["file", "folder/", "folder/private"] {
+        Copy::new(&end.at(path), &target.end()).run().fails(2, "symbolic link");
     }
+    assert_eq!(target.names(), ["good"]);
+    Copy::new(&Folder::of(&["file", "folder/new"]).end(), end).run().fails(2, "symbolic link");
+    outside.assert_equals(&Folder::of(&["private"]));
 }
 
 #[test]
+fn symbolic_links_in_a_folder_lead_nowhere() {
+    let root = Folder::new();
+    symbolic_links_lead_nowhere(&root, &root.end());
+}
+
+#[test]
+#[ignore = "needs an SFTP server"]
+fn symbolic_links_on_an_sftp_server_lead_nowhere() {
+    let root = Folder::new();
+    symbolic_links_lead_nowhere(&root, &servers::sftp(&root).end);
+}
+
+#[test]
+#[ignore = "needs rclone"]
 fn a_target_that_ignores_case_loses_no_file() {
     let target = Folder::of(&["B"]);
-    let Some(server) = servers::sftp_without_case(&target) else { return };
+    let server = servers::sftp_without_case(&target);
     let source = Folder::of(&["A", "a", "b"]);
     let ended = Copy::new(&source.end(), &server.end).set("mode", "sync").set("skip.when", ["bad_name"]).run().ok();
     assert_eq!(ended.paths("bad_name"), ["a"]);
@@ -95,9 +105,10 @@ fn a_target_that_ignores_case_loses_no_file() {
 }
 
 #[test]
+#[ignore = "needs an SFTP server"]
 fn a_move_into_the_same_folder_by_another_way_is_refused() {
     let folder = Folder::of(&["a"]);
-    let Some(server) = servers::sftp(&folder) else { return };
+    let server = servers::sftp(&folder);
     Copy::new(&folder.end(), &server.end).set("mode", "move").run().fails(2, "overlap");
     assert_eq!(folder.names(), ["a"]);
 }
@@ -128,18 +139,22 @@ fn wrong_connections_say_what_to_do() {
     folder.end().with("path", json!(folder.join("unmounted"))).test().fails(1, "create or mount it");
     let behind = web_server(|_, _| answer("403 Forbidden\r\ndate: Thu, 02 Jan 2020 00:00:00 GMT", ""));
     bucket_at(behind).test().fails(1, "NTP");
+}
+
+#[test]
+#[ignore = "needs S3, Azure and SFTP servers"]
+fn wrong_connections_to_servers_say_what_to_do() {
+    let folder = Folder::new();
     let read = |end: End| Copy::new(&end.at("typo"), &folder.end()).run();
     for (server, key, place) in
         [(servers::s3(), "secret_access_key", "bucket"), (servers::azure(), "access_key", "container")]
     {
-        let Some(server) = server else { continue };
         read(server.end.clone()).fails(1, "check the path");
         read(server.end.secret(key, "d3Jvbmc=")).fails(2, "credentials");
         read(server.end.with(place, "absent")).fails(2, &format!("create the {place}"));
     }
-    if let Some((server, other)) = servers::sftp(&folder).zip(servers::ssh_keys()) {
-        read(server.end.with("path", json!(folder.join("absent")))).fails(2, "has no folder");
-        read(server.end.with("host_key", other.read("host.pub"))).fails(2, "`host_key`");
-        read(server.end.secret("private_key", &other.read("user"))).fails(2, "refused the login");
-    }
+    let (server, other) = (servers::sftp(&folder), servers::ssh_keys());
+    read(server.end.with("path", json!(folder.join("absent")))).fails(2, "has no folder");
+    read(server.end.with("host_key", other.read("host.pub"))).fails(2, "`host_key`");
+    read(server.end.secret("private_key", &other.read("user"))).fails(2, "refused the login");
 }

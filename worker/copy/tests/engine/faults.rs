@@ -51,9 +51,8 @@ impl Fault {
 }
 
 /// `[list, begin, part, finish]` are the method and a piece of the URL for these requests.
-fn twenty_faults(server: Option<&Server>, [list, begin, part, finish]: [(&'static str, &'static str); 4]) {
+fn twenty_faults(server: &Server, [list, begin, part, finish]: [(&'static str, &'static str); 4]) {
     use Fault::{DamagedAnswer, DamagedRequest, Lost, Reset, Slow, Status, Truncated};
-    let Some(server) = server else { return };
     let (error, busy) = (Status("500 Error"), Status("503 Busy\r\nretry-after: 1"));
     let (put, get, range) = (("PUT", "/faults/d"), ("GET", "/faults/d"), ("GET", "/large "));
     let faults = [
@@ -86,15 +85,17 @@ fn twenty_faults(server: Option<&Server>, [list, begin, part, finish]: [(&'stati
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn twenty_faults_of_s3_do_no_harm() {
     twenty_faults(
         servers::s3(),
         [("GET", "list-type"), ("POST", "uploads"), ("PUT", "partNumber"), ("POST", "uploadId")],
     );
-    assert!(servers::s3().is_none_or(|server| server.uploads("faults") == 0));
+    assert_eq!(servers::s3().uploads("faults"), 0);
 }
 
 #[test]
+#[ignore = "needs an Azure server"]
 fn twenty_faults_of_azure_do_no_harm() {
     twenty_faults(
         servers::azure(),

@@ -1,35 +1,33 @@
 //! Modes, filters, policies, shards and limits.
 
-use crate::run::{Copy, Folder, MIB, THEN};
-use crate::servers::with_stores;
+use crate::run::{Copy, End, Folder, MIB, THEN};
+use crate::servers::on_every_store;
 use relais_protocol::time::UnixMs;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-#[test]
-fn sync_check_and_move_work_on_every_store() {
-    with_stores(|ends| {
-        for end in ends.iter().map(|end| end.at("modes/")) {
-            Copy::new(&Folder::of(&["a", "b", "old/c", "x.log"]).end(), &end).run().ok();
-            let source = Folder::of(&["a", "new"]);
-            source.write("b", "B", THEN - 5);
-            let copy = |mode| Copy::new(&source.end(), &end).set("mode", mode).set("from.exclude", ["*.log"]);
-            let sync = || copy("sync").set("delete.keep_in", ".trash/{date}");
-            let dry = sync().set("dry_run", true).run().ok();
-            let check = copy("check").run().fails(2, "2 of 3 files differ");
-            assert_eq!(["content", "missing", "extra"].map(|word| check.paths(word)), [["b"], ["new"], ["old/c"]]);
-            let real = sync().run().ok();
-            assert_eq!((&dry.result["files"], &dry.result["bytes"]), (&real.result["files"], &json!(4)));
-            assert_eq!(sync().run().ok().count("deleted"), 0);
-            // Size and time are the same, so only a comparison can save this.
-            source.write("a", "A", THEN);
-            assert_eq!(copy("move").run().ok().paths("copied"), ["a"]);
-            let fetched = end.fetch();
-            assert_eq!(fetched.names(), [".trash/2020-01-02/old/c", "a", "b", "new", "x.log"]);
-            assert!(fetched.read("a") + &fetched.read("b") == "AB" && source.names().is_empty());
-        }
-    });
+on_every_store!(sync_check_and_move_work);
+fn sync_check_and_move_work(ends: &[End]) {
+    for end in ends.iter().map(|end| end.at("modes/")) {
+        Copy::new(&Folder::of(&["a", "b", "old/c", "x.log"]).end(), &end).run().ok();
+        let source = Folder::of(&["a", "new"]);
+        source.write("b", "B", THEN - 5);
+        let copy = |mode| Copy::new(&source.end(), &end).set("mode", mode).set("from.exclude", ["*.log"]);
+        let sync = || copy("sync").set("delete.keep_in", ".trash/{date}");
+        let dry = sync().set("dry_run", true).run().ok();
+        let check = copy("check").run().fails(2, "2 of 3 files differ");
+        assert_eq!(["content", "missing", "extra"].map(|word| check.paths(word)), [["b"], ["new"], ["old/c"]]);
+        let real = sync().run().ok();
+        assert_eq!((&dry.result["files"], &dry.result["bytes"]), (&real.result["files"], &json!(4)));
+        assert_eq!(sync().run().ok().count("deleted"), 0);
+        // Size and time are the same, so only a comparison can save this.
+        source.write("a", "A", THEN);
+        assert_eq!(copy("move").run().ok().paths("copied"), ["a"]);
+        let fetched = end.fetch();
+        assert_eq!(fetched.names(), [".trash/2020-01-02/old/c", "a", "b", "new", "x.log"]);
+        assert!(fetched.read("a") + &fetched.read("b") == "AB" && source.names().is_empty());
+    }
 }
 
 #[test]
@@ -111,37 +109,33 @@ fn shards_share_the_files() {
     target.assert_equals(&source);
 }
 
-#[test]
-fn copies_share_the_bandwidth_of_a_connection() {
+on_every_store!(copies_share_the_bandwidth_of_a_connection);
+fn copies_share_the_bandwidth_of_a_connection(ends: &[End]) {
     let source = Folder::new();
     source.large_file(MIB, 0);
-    with_stores(|ends| {
-        for end in ends {
-            let mut copy = Copy::new(&source.end(), &end.at("slow").with("bandwidth", json!([{"limit": "8MiB/s"}])));
-            copy.files.write("shares", r#"{"to": 8}"#, THEN);
-            let began = Instant::now();
-            let progress = copy.run().ok().progress;
-            assert!(began.elapsed() >= Duration::from_secs(1), "{}", end.kind());
-            assert_eq!(["bytes", "bytes_total", "files"].map(|name| progress[name].as_u64().unwrap()), [MIB, MIB, 1]);
-        }
-    });
+    for end in ends {
+        let mut copy = Copy::new(&source.end(), &end.at("slow").with("bandwidth", json!([{"limit": "8MiB/s"}])));
+        copy.files.write("shares", r#"{"to": 8}"#, THEN);
+        let began = Instant::now();
+        let progress = copy.run().ok().progress;
+        assert!(began.elapsed() >= Duration::from_secs(1), "{}", end.kind());
+        assert_eq!(["bytes", "bytes_total", "files"].map(|name| progress[name].as_u64().unwrap()), [MIB, MIB, 1]);
+    }
 }
 
-#[test]
-fn a_merge_joins_files_in_the_order_of_their_paths() {
+on_every_store!(a_merge_joins_files_in_the_order_of_their_paths);
+fn a_merge_joins_files_in_the_order_of_their_paths(ends: &[End]) {
     let source = Folder::of(&["b/1", "a", "z", "left.out"]);
     source.write("empty", "", THEN);
     source.large_file(9 * MIB, 0);
     let content = |folder: &Folder, name: &str| std::fs::read(folder.join(name)).unwrap();
     let whole = ["a", "b/1", "large", "z"].map(|name| content(&source, name)).concat();
     let merge = |to: &_| Copy::new(&source.end(), to).set("layout", "merge").set("from.exclude", ["*.out"]);
-    with_stores(|ends| {
-        for end in ends {
-            assert_eq!(merge(&end.at("merged/all")).run().ok().count("copied"), 1);
-            assert_eq!(merge(&end.at("merged/all")).run().ok().count("same"), 1);
-            assert!(content(&end.at("merged/").fetch(), "all") == whole);
-        }
-    });
+    for end in ends {
+        assert_eq!(merge(&end.at("merged/all")).run().ok().count("copied"), 1);
+        assert_eq!(merge(&end.at("merged/all")).run().ok().count("same"), 1);
+        assert!(content(&end.at("merged/").fetch(), "all") == whole);
+    }
     merge(&source.end().at("all")).run().fails(2, "one of its sources");
     merge(&source.end().at("all.out")).set("from.include", ["none"]).run().fails(1, "no file to merge");
     merge(&source.end().at("all.out")).set("mode", "move").run().fails(2, "can't delete");

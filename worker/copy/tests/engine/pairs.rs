@@ -1,7 +1,7 @@
 //! Copies between all types of stores.
 
 use crate::run::{Copy, End, Folder, MIB, Process, THEN, size};
-use crate::servers::{self, KEY, with_stores};
+use crate::servers::{self, KEY, on_every_store, with_stores};
 use serde_json::json;
 use std::process::Command;
 
@@ -30,61 +30,64 @@ fn copy_to_each(stores: &[End], from: &End, samples: &Folder) {
 
 fn store_is_a_source(kind: &str) {
     with_stores(|stores| {
-        let Some(store) = stores.iter().find(|store| store.kind() == kind) else { return };
+        let store = stores.iter().find(|store| store.kind() == kind).unwrap();
         let (samples, from) = (samples(), store.at("pairs/source"));
         Copy::new(&samples.end(), &from).run().ok();
         copy_to_each(stores, &from, &samples);
     });
 }
 
-#[test]
-fn a_folder_is_a_source_for_every_store() {
+on_every_store!(a_folder_is_a_source);
+fn a_folder_is_a_source(stores: &[End]) {
     let samples = samples();
-    with_stores(|stores| copy_to_each(stores, &samples.end(), &samples));
+    copy_to_each(stores, &samples.end(), &samples);
 }
 
 #[test]
+#[ignore = "long: all pairs of stores; needs their servers"]
 fn s3_is_a_source_for_every_store() {
     store_is_a_source("s3");
 }
 
 #[test]
+#[ignore = "long: all pairs of stores; needs their servers"]
 fn azure_is_a_source_for_every_store() {
     store_is_a_source("azure");
 }
 
 #[test]
+#[ignore = "long: all pairs of stores; needs their servers"]
 fn sftp_is_a_source_for_every_store() {
     store_is_a_source("sftp");
 }
 
 #[test]
+#[ignore = "long: all pairs of stores; needs their servers"]
 fn a_web_server_is_a_source_for_every_store() {
     let samples = samples();
-    let Some(server) = servers::http(&samples) else { return };
+    let server = servers::http(&samples);
     with_stores(|stores| copy_to_each(stores, &server.end, &samples));
 }
 
-#[test]
-fn a_move_empties_every_store() {
+on_every_store!(a_move_empties_its_source);
+fn a_move_empties_its_source(stores: &[End]) {
     let samples = samples();
-    with_stores(|stores| {
-        for from in stores.iter().map(|end| end.at("emptied/")) {
-            let moved = Folder::new();
-            Copy::new(&samples.end(), &from).run().ok();
-            Copy::new(&from, &moved.end()).set("mode", "move").run().ok();
-            moved.assert_equals(&samples);
-            assert!(from.fetch().names().is_empty());
-        }
-    });
+    for from in stores.iter().map(|end| end.at("emptied/")) {
+        let moved = Folder::new();
+        Copy::new(&samples.end(), &from).run().ok();
+        Copy::new(&from, &moved.end()).set("mode", "move").run().ok();
+        moved.assert_equals(&samples);
+        assert!(from.fetch().names().is_empty());
+    }
 }
 
 #[test]
+#[ignore = "needs rclone, and S3, Azure and SFTP servers"]
 fn one_file_of_a_web_server_is_verified_as_asked() {
     let source = Folder::new();
     source.write("no bytes", "", THEN);
     source.large_file(8 * MIB + 77, 0);
-    let Some(server) = servers::http(&source) else { return };
+    let server = servers::http(&source);
     with_stores(|ends| {
         for to in ends.iter().map(|end| end.at("web/")) {
             Copy::new(&server.end.at("no bytes"), &to).set("verify", "size").run().ok();
@@ -96,11 +99,11 @@ fn one_file_of_a_web_server_is_verified_as_asked() {
 }
 
 #[test]
+#[ignore = "needs S3 and Azure servers"]
 fn listings_continue_over_pages() {
     let source = Folder::new();
     source.small_files(7);
     for (server, option) in [(servers::s3(), "max-keys"), (servers::azure(), "maxresults")] {
-        let Some(server) = server else { continue };
         Copy::new(&source.end(), &server.end.at("pages")).run().ok();
         let port = crate::proxy::web_server(move |request, _| {
             let url = request.head.split(' ').nth(1).unwrap().replace("&maxresults=1000", "");
@@ -115,8 +118,9 @@ fn listings_continue_over_pages() {
 }
 
 #[test]
+#[ignore = "needs rclone and an S3 server"]
 fn rclone_agrees_with_what_was_uploaded() {
-    let Some((server, rclone)) = servers::s3().zip(servers::program("rclone")) else { return };
+    let (server, rclone) = (servers::s3(), servers::program("rclone"));
     let (small, large, home) = (Folder::of(&["a b+c%20é"]), Folder::new(), Folder::new());
     small.small_files(size("RELAIS_COPY_FILES", 5));
     large.large_file(size("RELAIS_COPY_MIB", 9) * MIB, 0);
@@ -139,8 +143,9 @@ fn rclone_agrees_with_what_was_uploaded() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn gcs_speaks_the_protocol_of_s3() {
-    let Some(server) = servers::s3() else { return };
+    let server = servers::s3();
     let (source, bucket) = (Folder::of(&["a", "b/c"]), server.end.with("type", "gcs").at("gcs/"));
     Copy::new(&source.end(), &bucket).run().ok();
     bucket.fetch().assert_equals(&source);

@@ -35,8 +35,7 @@ fn assert_resumes(what: &str, gate: &Gate, copy: &mut Copy, bytes: u64) {
     assert!(ended.peak < 200_000_000);
 }
 
-fn upload_resumes(server: Option<&Server>) {
-    let Some(server) = server else { return };
+fn upload_resumes(server: &Server) {
     let (source, bytes) = large();
     let gate = match server.end.kind() {
         "sftp" => Gate::new(server.port, Direction::Up, bytes / 5 * 4),
@@ -50,24 +49,28 @@ fn upload_resumes(server: Option<&Server>) {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn a_killed_upload_to_s3_resumes() {
     upload_resumes(servers::s3());
 }
 
 #[test]
+#[ignore = "needs an Azure server"]
 fn a_killed_upload_to_azure_resumes() {
     upload_resumes(servers::azure());
 }
 
 #[test]
+#[ignore = "needs an SFTP server"]
 fn a_killed_upload_over_sftp_resumes() {
-    upload_resumes(servers::sftp(&Folder::new()).as_ref());
+    upload_resumes(&servers::sftp(&Folder::new()));
 }
 
 #[test]
+#[ignore = "needs rclone"]
 fn a_killed_download_resumes() {
     let ((source, bytes), target) = (large(), Folder::new());
-    let Some(server) = servers::http(&source) else { return };
+    let server = servers::http(&source);
     let gate = Gate::new(server.port, Direction::Down, bytes / 5 * 4);
     let mut copy = Copy::new(&server.via(gate.port).with("timeout", "10m").at("large"), &target.end());
     kill_at(&gate, &mut copy);
@@ -77,8 +80,9 @@ fn a_killed_download_resumes() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn a_killed_copy_of_a_folder_resumes() {
-    let Some(server) = servers::s3() else { return };
+    let server = servers::s3();
     let (source, count) = (Folder::new(), size("RELAIS_COPY_FILES", 100));
     source.small_files(count);
     let gate = Gate::for_requests(server.port, count * 4_096 / 5 * 4);
@@ -92,8 +96,9 @@ fn a_killed_copy_of_a_folder_resumes() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn an_upload_that_the_checkpoint_does_not_name_is_used_only_for_the_same_source() {
-    let Some(server) = servers::s3() else { return };
+    let server = servers::s3();
     for version in [0, 1] {
         let (source, path) = (Folder::new(), format!("unnamed{version}"));
         source.large_file(48 * MIB, 0);
@@ -111,9 +116,10 @@ fn an_upload_that_the_checkpoint_does_not_name_is_used_only_for_the_same_source(
 }
 
 #[test]
+#[ignore = "needs an SFTP server"]
 fn a_copy_survives_a_broken_session_and_a_source_that_changes() {
     let (source, target) = (Folder::new(), Folder::new());
-    let Some(server) = servers::sftp(&target) else { return };
+    let server = servers::sftp(&target);
     source.large_file(33 * MIB, 0);
     let gate = Gate::new(server.port, Direction::Up, MIB);
     let mut copy = Copy::new(&source.end(), &server.via(gate.port).with("timeout", "10m"));
@@ -128,8 +134,9 @@ fn a_copy_survives_a_broken_session_and_a_source_that_changes() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn a_cancelled_copy_aborts_its_upload() {
-    let Some(server) = servers::s3() else { return };
+    let server = servers::s3();
     let source = Folder::new();
     source.large_file(20 * MIB, 0);
     let mut copy = Copy::new(&source.end(), &server.end.at("cancelled")).set("limits.bandwidth", "8KiB/s");
@@ -141,6 +148,7 @@ fn a_cancelled_copy_aborts_its_upload() {
 }
 
 #[test]
+#[ignore = "needs rclone and an SFTP server"]
 fn a_cancelled_copy_removes_its_partial_file() {
     let (source, target) = (Folder::new(), Folder::new());
     source.large_file(9 * MIB, 0);
@@ -151,17 +159,14 @@ fn a_cancelled_copy_removes_its_partial_file() {
         running.wait().fails(1, "stopped");
         assert!(target.names().is_empty());
     };
-    if let Some(server) = servers::sftp(&target) {
-        cancel(Copy::new(&source.end(), &server.end.with("bandwidth", "8KiB/s")));
-    }
-    if let Some(server @ Server { port, .. }) = &servers::http(&source) {
-        let port = *port;
-        let first_part_only = web_server(move |request, _| match request.head.contains("bytes=0-") {
-            true => request.forward(port),
-            false => answer("503 Busy\r\nretry-after: 300", ""),
-        });
-        cancel(Copy::new(&server.via(first_part_only).at("large"), &target.end()));
-    }
+    cancel(Copy::new(&source.end(), &servers::sftp(&target).end.with("bandwidth", "8KiB/s")));
+    let server = servers::http(&source);
+    let port = server.port;
+    let first_part_only = web_server(move |request, _| match request.head.contains("bytes=0-") {
+        true => request.forward(port),
+        false => answer("503 Busy\r\nretry-after: 300", ""),
+    });
+    cancel(Copy::new(&server.via(first_part_only).at("large"), &target.end()));
 }
 
 #[test]

@@ -24,13 +24,10 @@ pub(crate) struct Server {
     home: Folder,
 }
 
-pub(crate) fn program(name: &str) -> Option<PathBuf> {
-    let found =
-        std::env::split_paths(&std::env::var_os("PATH")?).map(|folder| folder.join(name)).find(|path| path.is_file());
-    if found.is_none() {
-        println!("SKIPPED: {name} is not on PATH; worker/copy/tests/install-servers installs it");
-    }
-    found
+pub(crate) fn program(name: &str) -> PathBuf {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("{name} is not on PATH; worker/copy/tests/install-servers installs it"))
 }
 
 /// Returns a port below those that the kernel hands out, so that no client takes it.
@@ -108,10 +105,10 @@ impl Server {
     }
 }
 
-pub(crate) fn s3() -> Option<&'static Server> {
+pub(crate) fn s3() -> &'static Server {
     static SERVER: OnceLock<Server> = OnceLock::new();
-    let weed = program("weed")?;
-    Some(SERVER.get_or_init(|| {
+    let weed = program("weed");
+    SERVER.get_or_init(|| {
         let (home, port) = (Folder::new(), free_port());
         let user = json!({"name": "tests", "credentials": [{"accessKey": "tests", "secretKey": KEY}], "actions": ["Admin"]});
         home.write("s3.json", &json!({"identities": [user]}).to_string(), THEN);
@@ -130,38 +127,38 @@ pub(crate) fn s3() -> Option<&'static Server> {
         // It takes a first file at once, but fails some of the next ones until it has made more volumes.
         let trial = Folder::new();
         trial.small_files(40);
-trial.large_file(9 * MIB, 0);
+        trial.large_file(9 * MIB, 0);
         server.until(|server| Copy::new(&trial.end(), &server.end.at("ready")).run().code != Some(1));
         server
-    }))
+    })
 }
 
-pub(crate) fn azure() -> Option<&'static Server> {
+pub(crate) fn azure() -> &'static Server {
     static SERVER: OnceLock<Server> = OnceLock::new();
-    let azurite = program("azurite-blob")?;
-    Some(SERVER.get_or_init(|| {
+    let azurite = program("azurite-blob");
+    SERVER.get_or_init(|| {
         let port = free_port();
         let arguments = format!("--blobHost 127.0.0.1 --blobPort {port} --silent --disableTelemetry --location .");
         let connection = json!({"type": "azure", "endpoint": format!("http://127.0.0.1:{port}/tests"), "account": "tests", "container": "data"});
         let mut server = Server::start(azurite, &arguments, Folder::new(), port, End::new(connection).secret("access_key", KEY));
         server.until(|server| matches!(server.request("PUT", "data?restype=container"), Some((201 | 409, _))));
         server
-    }))
+    })
 }
 
 /// Makes the keys `host` and `user`.
-pub(crate) fn ssh_keys() -> Option<Folder> {
-    let (keygen, home) = (program("ssh").and(program("ssh-keygen"))?, Folder::new());
+pub(crate) fn ssh_keys() -> Folder {
+    let (keygen, home) = (program("ssh-keygen"), Folder::new());
     for name in ["host", "user"] {
         let made = Command::new(&keygen).args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(home.join(name)).status();
         assert!(made.unwrap().success());
     }
-    Some(home)
+    home
 }
 
 /// Serves a folder with OpenSSH.
-pub(crate) fn sftp(root: &Folder) -> Option<Server> {
-    let (sshd, home, port) = (program("sshd")?, ssh_keys()?, free_port());
+pub(crate) fn sftp(root: &Folder) -> Server {
+    let (sshd, home, port) = (program("sshd"), ssh_keys(), free_port());
     let path = home.display();
     let config = format!(
         "ListenAddress 127.0.0.1:{port}\nHostKey {path}/host\nAuthorizedKeysFile {path}/user.pub\nStrictModes no\n\
@@ -170,48 +167,70 @@ pub(crate) fn sftp(root: &Folder) -> Option<Server> {
     home.write("config", &config, THEN);
     let arguments = format!("-D -e -f {path}/config");
     let trial = Command::new(&sshd).arg("-t").args(arguments.split(' ')).output().unwrap();
-    if !trial.status.success() {
-        println!("SKIPPED: sshd can't run here: {}", String::from_utf8_lossy(&trial.stderr));
-        return None;
-    }
+    assert!(trial.status.success(), "sshd can't run here: {}", String::from_utf8_lossy(&trial.stderr));
     let user = String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
     let connection = json!({"type": "sftp", "host": "127.0.0.1", "port": port, "user": user.trim(), "path": &**root, "host_key": home.read("host.pub")});
     let end = End::new(connection).secret("private_key", &home.read("user"));
-    Some(Server::start(sshd, &arguments, home, port, end))
+    Server::start(sshd, &arguments, home, port, end)
 }
 
 /// Serves a folder with rclone's SFTP server, which wants a password and ignores case.
-pub(crate) fn sftp_without_case(root: &Folder) -> Option<Server> {
-    let (rclone, home, port) = (program("rclone")?, ssh_keys()?, free_port());
+pub(crate) fn sftp_without_case(root: &Folder) -> Server {
+    let (rclone, home, port) = (program("rclone"), ssh_keys(), free_port());
     let arguments = format!(
         "serve sftp {} --addr 127.0.0.1:{port} --user me --pass {KEY} --key host --vfs-case-insensitive",
         root.display()
     );
     let connection =
         json!({"type": "sftp", "host": "127.0.0.1", "port": port, "user": "me", "host_key": home.read("host.pub")});
-    Some(Server::start(rclone, &arguments, home, port, End::new(connection).secret("password", KEY)))
+    Server::start(rclone, &arguments, home, port, End::new(connection).secret("password", KEY))
 }
 
 /// Serves a folder with rclone. It caches listings, so it does not see later changes.
-pub(crate) fn http(root: &Folder) -> Option<Server> {
-    let (rclone, port) = (program("rclone")?, free_port());
+pub(crate) fn http(root: &Folder) -> Server {
+    let (rclone, port) = (program("rclone"), free_port());
     let arguments = format!("serve http {} --addr 127.0.0.1:{port} --user me --pass {KEY}", root.display());
     let connection = json!({"type": "http", "endpoint": format!("http://127.0.0.1:{port}"), "user": "me"});
-    Some(Server::start(rclone, &arguments, Folder::new(), port, End::new(connection).secret("password", KEY)))
+    Server::start(rclone, &arguments, Folder::new(), port, End::new(connection).secret("password", KEY))
 }
 
 /// Serves a folder with Python's web server, which can't send ranges.
-pub(crate) fn http_without_ranges(root: &Folder) -> Option<Server> {
-    let (python, port) = (program("python3")?, free_port());
+pub(crate) fn http_without_ranges(root: &Folder) -> Server {
+    let (python, port) = (program("python3"), free_port());
     let arguments = format!("-m http.server --bind 127.0.0.1 --directory {} {port}", root.display());
     let connection = json!({"type": "http", "endpoint": format!("http://127.0.0.1:{port}")});
-    Some(Server::start(python, &arguments, Folder::new(), port, End::new(connection)))
+    Server::start(python, &arguments, Folder::new(), port, End::new(connection))
+}
+
+/// Hands `test` one end on each server that can be written.
+pub(crate) fn with_servers(test: impl FnOnce(&[End])) {
+    let remote = Folder::new();
+    let sftp = sftp(&remote);
+    test(&[s3(), azure(), &sftp].map(|server| server.end.clone()));
 }
 
 /// Hands `test` one end of each type that can be written.
 pub(crate) fn with_stores(test: impl FnOnce(&[End])) {
-    let (local, remote) = (Folder::new(), Folder::new());
-    let sftp = sftp(&remote);
-    let servers = [s3(), azure(), sftp.as_ref()].into_iter().flatten().map(|server| server.end.clone());
-    test(&[local.end()].into_iter().chain(servers).collect::<Vec<_>>());
+    let local = Folder::new();
+    with_servers(|servers| test(&[&[local.end()], servers].concat()));
 }
+
+/// Makes two tests of a function that takes ends: one with a folder, and one with the servers.
+macro_rules! on_every_store {
+    ($test:ident) => {
+        mod $test {
+            #[test]
+            fn on_a_folder() {
+                let folder = crate::run::Folder::new();
+                super::$test(&[folder.end()]);
+            }
+
+            #[test]
+            #[ignore = "needs S3, Azure and SFTP servers"]
+            fn on_servers() {
+                crate::servers::with_servers(super::$test);
+            }
+        }
+    };
+}
+pub(crate) use on_every_store;

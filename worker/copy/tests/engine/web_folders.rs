@@ -18,17 +18,18 @@ fn links(names: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs rclone and Python"]
 fn a_folder_is_mirrored_with_and_without_ranges() {
     for serve in [servers::http, servers::http_without_ranges] {
         let (source, target) = (Folder::of(&["a", "d/b c", "d/e/f", "tmp/g"]), Folder::of(&["old"]));
         source.write("empty", "", THEN);
         source.large_file(17 * MIB, 0);
-        let Some(server) = serve(&source) else { continue };
+        let server = serve(&source);
         let sync = |site: &End| Copy::new(site, &target.end()).set("mode", "sync").set("delete.max", 1).run().ok();
         assert_eq!(sync(&server.end).paths("deleted"), ["old"]);
         target.assert_equals(&source);
         source.write("a", "b", THEN + 5);
-        let server = serve(&source).unwrap();
+        let server = serve(&source);
         assert_eq!(sync(&server.end).paths("copied"), ["a"]);
         assert_eq!(Copy::new(&server.end, &target.end()).set("mode", "check").run().ok().count("same"), 6);
         Copy::new(&server.end, &target.end()).set("mode", "move").run().fails(2, "can't delete");
@@ -42,9 +43,10 @@ fn a_folder_is_mirrored_with_and_without_ranges() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn the_url_of_a_folder_needs_no_slash_at_its_end() {
     let source = Folder::of(&["d/a", "d/e/b"]);
-    let Some(server) = servers::http_without_ranges(&source) else { return };
+    let server = servers::http_without_ranges(&source);
     for path in ["d", "d/"] {
         let (url, target) = (format!("http://127.0.0.1:{}/{path}", server.port), Folder::new());
         Copy::new(&server.end, &target.end().at("d")).set("from", json!({"url": url})).run().ok();
@@ -90,8 +92,9 @@ fn folders_without_end_fail_the_job_unless_they_are_excluded() {
 }
 
 #[test]
+#[ignore = "needs an S3 server"]
 fn a_file_without_a_time_is_copied_again_only_if_its_content_changes() {
-    let Some(bucket) = servers::s3().map(|server| server.end.at("timeless")) else { return };
+    let bucket = servers::s3().end.at("timeless");
     let version = Arc::new(AtomicU64::new(1));
     let served = version.clone();
     let site = site_at(web_server(move |request, _| match request.head.starts_with("GET / ") {

@@ -55,9 +55,9 @@ pub(crate) fn output(command: &mut Command) -> String {
 }
 
 /// The servers have unusual zones and styles, which must not show in any copy.
-pub(crate) fn postgres() -> Option<Database> {
+pub(crate) fn postgres() -> Database {
     static SERVER: OnceLock<Server> = OnceLock::new();
-    program("postgres").and(program("openssl"))?;
+    program("postgres");
     let script = format!(
         "echo {KEY} > password
         if [ $(id -u) = 0 ]; then chown -R 65534 .; as='setpriv --reuid=65534 --regid=65534 --clear-groups'; fi
@@ -66,12 +66,12 @@ pub(crate) fn postgres() -> Option<Database> {
         exec $as $bin/postgres -D data -h 127.0.0.1 -p $port -k '' -F -l --ssl_cert_file=../server.pem \
             --ssl_key_file=../server.key --timezone=Asia/Kolkata --datestyle=German --dynamic_shared_memory_type=mmap"
     );
-    Some(Database::on(SERVER.get_or_init(|| start("postgres", &script))))
+    Database::on(SERVER.get_or_init(|| start("postgres", &script)))
 }
 
-pub(crate) fn mysql() -> Option<Database> {
+pub(crate) fn mysql() -> Database {
     static SERVER: OnceLock<Server> = OnceLock::new();
-    program("mariadbd").and(program("openssl"))?;
+    program("mariadbd");
     let script = format!(
         "echo \"GRANT ALL ON *.* TO tests@'127.0.0.1' IDENTIFIED BY '{KEY}';\" > users.sql
         both=\"--no-defaults --datadir=$PWD/data --user=$(id -un) --skip-name-resolve --innodb-log-file-size=16M \
@@ -81,22 +81,18 @@ pub(crate) fn mysql() -> Option<Database> {
             --ssl-cert=$PWD/server.pem --ssl-key=$PWD/server.key --character-set-server=utf8mb4 \
             --default-time-zone=+05:30 --sql-mode="
     );
-    Some(Database::on(SERVER.get_or_init(|| start("mysql", &script))))
+    Database::on(SERVER.get_or_init(|| start("mysql", &script)))
 }
 
-pub(crate) fn sqlite() -> Option<Database> {
-    program("sqlite3")?;
+pub(crate) fn sqlite() -> Database {
+    program("sqlite3");
     let home = Folder::new();
     home.write("db", "", THEN);
-    Some(Database {
-        end: End::new(json!({"type": "sqlite", "path": home.join("db")})),
-        server: None,
-        _home: Some(home),
-    })
+    Database { end: End::new(json!({"type": "sqlite", "path": home.join("db")})), server: None, _home: Some(home) }
 }
 
 pub(crate) fn all() -> impl Iterator<Item = Database> {
-    [sqlite, postgres, mysql].into_iter().filter_map(|start| start()).inspect(|new| println!("{}", new.end.kind()))
+    [sqlite, postgres, mysql].into_iter().map(|start| start()).inspect(|new| println!("{}", new.end.kind()))
 }
 
 impl Database {

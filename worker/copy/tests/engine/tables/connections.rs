@@ -5,8 +5,9 @@ use crate::servers::databases::{mysql, postgres, sqlite};
 use serde_json::json;
 
 #[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
 fn a_server_must_prove_its_name_and_accept_the_password() {
-    for database in [postgres(), mysql()].into_iter().flatten() {
+    for database in [postgres(), mysql()] {
         let (end, folder) = (&database.end, Folder::new());
         end.test().ok();
         end.with("ca", database.other_authority()).test().fails(2, "`ca`");
@@ -30,8 +31,9 @@ fn a_server_must_prove_its_name_and_accept_the_password() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn sqlite_needs_a_database_that_exists() {
-    let (Some(database), folder) = (sqlite(), Folder::of(&["notes.txt"])) else { return };
+    let (database, folder) = (sqlite(), Folder::of(&["notes.txt"]));
     database.end.test().ok();
     database.end.with("path", json!(folder.join("notes.txt"))).test().fails(2, "not a database");
     database.end.with("path", json!(folder.join("absent"))).test().fails(1, "check the path");
@@ -39,8 +41,9 @@ fn sqlite_needs_a_database_that_exists() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn fields_that_do_not_fit_are_refused() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     let file = folder.end().at("a.csv");
     for (mut copy, words) in [
         (Copy::new(&database.end, &file), "is a database"),

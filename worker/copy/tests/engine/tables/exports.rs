@@ -18,6 +18,7 @@ fn fill(database: &Database) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
 fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
     for database in all() {
         fill(&database);
@@ -37,8 +38,9 @@ fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_parts_of_postgres_share_one_snapshot() {
-    let (Some(database), folder) = (postgres(), Folder::new()) else { return };
+    let (database, folder) = (postgres(), Folder::new());
     fill(&database);
     // A sequence is outside of all snapshots. It holds up the search for the ranges, which comes before the parts.
     database.sql(
@@ -58,6 +60,7 @@ fn the_parts_of_postgres_share_one_snapshot() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
 fn an_incremental_export_adds_each_new_row_once() {
     for database in all() {
         fill(&database);
@@ -88,8 +91,9 @@ fn an_incremental_export_adds_each_new_row_once() {
 }
 
 #[test]
+#[ignore = "needs sqlite3 and S3, Azure and SFTP servers"]
 fn rows_go_to_each_store_and_back() {
-    let Some(database) = sqlite() else { return };
+    let database = sqlite();
     fill(&database);
     database.sql("CREATE TABLE back AS SELECT * FROM t LIMIT 1");
     with_stores(|stores| {
@@ -109,8 +113,9 @@ fn rows_go_to_each_store_and_back() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn a_lost_export_is_not_loaded_and_its_next_attempt_cleans_up() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     fill(&database);
     let copy = database.query("SELECT id, zeroblob(iif(id < 4, 1, 1000000)) FROM t", &folder.end());
     let mut copy =
@@ -126,8 +131,9 @@ fn a_lost_export_is_not_loaded_and_its_next_attempt_cleans_up() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
 fn an_answer_that_breaks_off_is_not_taken_for_the_whole_table() {
-    for database in [postgres(), mysql()].into_iter().flatten() {
+    for database in [postgres(), mysql()] {
         fill(&database);
         let (server, folder) = (database.server.unwrap(), Folder::new());
         let (port, file) = (cut_after(server.port, 300_000), folder.end().at("a.csv"));
@@ -140,6 +146,7 @@ fn an_answer_that_breaks_off_is_not_taken_for_the_whole_table() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
 fn a_wrong_query_changes_nothing() {
     for database in all() {
         fill(&database);
@@ -157,8 +164,9 @@ fn a_wrong_query_changes_nothing() {
 }
 
 #[test]
+#[ignore = "long: it moves 240 MB; needs sqlite3"]
 fn more_rows_than_fit_in_memory_are_exported_and_loaded() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     let query = "WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < 2400) \
         SELECT id, id || (SELECT hex(zeroblob(50000))) AS body FROM n";
     let copy = database.query(query, &folder.end()).set("to.format.type", "parquet");

@@ -17,6 +17,7 @@ fn short_and_long_file() -> Folder {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
 fn a_job_loads_once_whenever_its_attempt_is_lost() {
     for database in all() {
         let folder = short_and_long_file();
@@ -39,8 +40,9 @@ fn a_job_loads_once_whenever_its_attempt_is_lost() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn an_attempt_waits_for_an_earlier_one_that_still_runs() {
-    let (Some(database), folder) = (postgres(), short_and_long_file()) else { return };
+    let (database, folder) = (postgres(), short_and_long_file());
     database.sql("CREATE TABLE t (id int)");
     let mut early = database.load(&folder.end().with("bandwidth", "1GiB/s"), "t").set("from.format", "csv");
     let mut late = Copy { task: early.task.clone(), files: Folder::new() };
@@ -58,6 +60,7 @@ fn an_attempt_waits_for_an_earlier_one_that_still_runs() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
 fn bad_rows_fail_the_whole_load_or_are_put_aside() {
     for database in all() {
         let folder = Folder::new();
@@ -85,8 +88,9 @@ fn bad_rows_fail_the_whole_load_or_are_put_aside() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn a_user_who_may_not_create_tables_is_told_the_statement() {
-    let (Some(database), folder) = (postgres(), short_and_long_file()) else { return };
+    let (database, folder) = (postgres(), short_and_long_file());
     database.sql(&format!(
         "CREATE USER clerk PASSWORD '{KEY}'; CREATE SCHEMA s; GRANT USAGE ON SCHEMA s TO clerk;
          ALTER DEFAULT PRIVILEGES GRANT SELECT, INSERT, UPDATE ON TABLES TO clerk; CREATE TABLE s.t (id int)"
@@ -97,8 +101,9 @@ fn a_user_who_may_not_create_tables_is_told_the_statement() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn the_runs_of_a_schedule_load_each_file_once() {
-    let (Some(database), folder) = (sqlite(), Folder::of(&["notes.txt", "_tmp/a.csv", ".a.csv"])) else { return };
+    let (database, folder) = (sqlite(), Folder::of(&["notes.txt", "_tmp/a.csv", ".a.csv"]));
     database.sql("CREATE TABLE t (id int)");
     for (id, modified) in [(1, THEN - 100), (2, THEN - 10), (3, THEN + 10)] {
         folder.write(&format!("{id}.csv"), &format!("id\n{id}"), modified);
@@ -116,9 +121,10 @@ fn the_runs_of_a_schedule_load_each_file_once() {
 }
 
 #[test]
+#[ignore = "needs sqlite3 and rclone"]
 fn a_file_is_loaded_from_a_web_server() {
     let folder = short_and_long_file();
-    let (Some(database), Some(server)) = (sqlite(), http(&folder)) else { return };
+    let (database, server) = (sqlite(), http(&folder));
     database.sql("CREATE TABLE t (id int)");
     database.load(&server.end.at("a.csv"), "t").set("to.bad_rows", "bad/").run().fails(2, "web server");
     database.load(&server.end.at("a.csv"), "t").run().ok();

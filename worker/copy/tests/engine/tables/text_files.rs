@@ -6,8 +6,9 @@ use crate::servers::databases::sqlite;
 use serde_json::{Value, json};
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn csv_is_read_right_or_refused_with_the_cause() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     database.sql("CREATE TABLE t (name text, price real)");
     let load = |bytes: &[u8], format: Value| {
         std::fs::write(folder.join("a.csv"), bytes).unwrap();
@@ -50,8 +51,9 @@ fn csv_is_read_right_or_refused_with_the_cause() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn null_differs_from_each_text() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     for (name, format, expected) in [
         ("a.csv", json!({}), "a,b,c,d,e\n,\"\",NULL,\"\"\",\",1.5"),
         ("a.tsv", json!({"null": "NULL", "header": false}), "NULL\t\"\"\t\"NULL\"\t\"\"\",\"\t1.5"),
@@ -64,8 +66,9 @@ fn null_differs_from_each_text() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn the_lines_of_ndjson_may_have_different_keys() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     database.sql("CREATE TABLE t (id int, more text, kind text DEFAULT 'new')");
     folder.write("a.ndjson", "{\"id\": 9007199254740993}\n\n[1]\n{\"more\": {\"a\": [1]}, \"id\": 2.0}", THEN);
     let load = || database.load(&folder.end().at("a.ndjson"), "t").set("to.bad_rows", "bad").run();
@@ -76,8 +79,9 @@ fn the_lines_of_ndjson_may_have_different_keys() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn another_parser_reads_exported_csv() {
-    let (Some(database), folder) = (sqlite(), Folder::new()) else { return };
+    let (database, folder) = (sqlite(), Folder::new());
     let texts = ["a,b", "say \"no\"", "two\nlines", " é ", ""];
     database.sql(&format!("CREATE TABLE t (a text); INSERT INTO t VALUES ('{}')", texts.join("'), ('")));
     crate::run::Copy::new(&database.end, &folder.end().at("t.csv")).set("from.table", "t").run().ok();

@@ -6,9 +6,9 @@ use crate::servers::databases::{Database, all, mysql, output, postgres, sqlite};
 use crate::servers::program;
 use std::process::Command;
 
-fn python(folder: &Folder, script: &str) -> Option<String> {
+fn python(folder: &Folder, script: &str) -> String {
     let script = format!("import pyarrow as pa, pyarrow.parquet as pq\nfrom decimal import Decimal\n{script}");
-    Some(output(Command::new(program("python-pyarrow")?).args(["-Xutf8", "-c", &script]).current_dir(&**folder)))
+    output(Command::new(program("python-pyarrow")).args(["-Xutf8", "-c", &script]).current_dir(&**folder))
 }
 
 /// Copies a row through each format and back. Each column has a type, a value, and what pyarrow must see.
@@ -31,14 +31,13 @@ fn round_trip(database: &Database, equals: &str, columns: &[(&str, &str, &str)])
         assert_eq!(database.sql(&format!("SELECT count(*) FROM {quoted} a JOIN old b ON {same}")), "2", "{name}");
     }
     let script = "for c in pq.ParquetFile('a.parquet').read(): print(c.type, repr(str(c[0]))[1:-1], c[1])";
-    if let Some(seen) = python(&folder, script) {
-        assert_eq!(seen, list(&|_, index| format!("{} None", columns[index].2), "\n"));
-    }
+    assert_eq!(python(&folder, script), list(&|_, index| format!("{} None", columns[index].2), "\n"));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL and pyarrow"]
 fn the_types_of_postgres_are_kept() {
-    let Some(database) = postgres() else { return };
+    let database = postgres();
     let columns = [
         ("bool", "true", "bool True"),
         ("int2", "-32768", "int32 -32768"),
@@ -62,8 +61,9 @@ fn the_types_of_postgres_are_kept() {
 }
 
 #[test]
+#[ignore = "needs MariaDB and pyarrow"]
 fn the_types_of_mysql_are_kept() {
-    let Some(database) = mysql() else { return };
+    let database = mysql();
     let columns = [
         ("int unsigned", "4294967295", "int64 4294967295"),
         ("mediumint", "-5", "int32 -5"),
@@ -87,8 +87,9 @@ fn the_types_of_mysql_are_kept() {
 }
 
 #[test]
+#[ignore = "needs sqlite3 and pyarrow"]
 fn the_types_of_sqlite_are_kept() {
-    let Some(database) = sqlite() else { return };
+    let database = sqlite();
     let columns = [
         ("integer", "9223372036854775807", "int64 9223372036854775807"),
         ("real", "0.1 + 0.2", "double 0.30000000000000004"),
@@ -105,8 +106,9 @@ fn the_types_of_sqlite_are_kept() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn what_parquet_cannot_hold_is_refused_or_put_aside() {
-    let (Some(database), folder) = (postgres(), Folder::new()) else { return };
+    let (database, folder) = (postgres(), Folder::new());
     database.sql(
         "CREATE TABLE t (amount numeric, tags int[], day date);
          INSERT INTO t VALUES (1.50, '{1}', NULL), (22, NULL, 'infinity'), (3, '{}', '2020-01-02')",
@@ -125,8 +127,9 @@ fn what_parquet_cannot_hold_is_refused_or_put_aside() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
 fn a_load_rounds_only_if_it_is_allowed_to() {
-    for database in [postgres(), mysql()].into_iter().flatten() {
+    for database in [postgres(), mysql()] {
         let folder = Folder::new();
         database.sql("CREATE TABLE t (a decimal(5, 2), b float4, c timestamp(0) NULL, d date, e varchar(2))");
         let inexact = "1.005,,,,\n,16777217,,,\n,,2020-01-02 03:04:05.1,,\n,,,2020-01-02 03:04,\n";
@@ -141,6 +144,7 @@ fn a_load_rounds_only_if_it_is_allowed_to() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB, sqlite3 and pyarrow"]
 fn the_files_of_pyarrow_are_loaded() {
     let folder = Folder::new();
     let script = "
@@ -153,7 +157,7 @@ pq.write_table(t, 'b.parquet', compression='gzip', use_deprecated_int96_timestam
 pq.write_table(t, 'c.parquet', compression='zstd', data_page_version='2.0', store_decimal_as_integer=True)
 pq.write_table(t, '_brotli.parquet', compression='brotli')
 pq.write_table(pa.table({'id': [[1]]}), '_nested.parquet')";
-    let Some(_) = python(&folder, script) else { return };
+    python(&folder, script);
     for database in all() {
         database.sql("CREATE TABLE t (id bigint, name text, price decimal(5, 2), absent int, seen timestamp(6))");
         database.load(&folder.end(), "t").set("from.format", "parquet").run().ok();
