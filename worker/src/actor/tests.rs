@@ -107,6 +107,7 @@ async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 fn orders_wait_until_their_term_is_on_disk_but_reports_do_not() {
     let folder = tempfile::tempdir().expect("a folder");
     System::new().block_on(async {
+        tokio::time::pause();
         let node = Arc::new(Node {
             now: AtomicU64::new(0),
             reports: AtomicU64::new(0),

@@ -335,8 +335,14 @@ fn record_of(ledger: &Ledger, (what, id, node, number): (u8, u8, u8, u16)) -> Re
     }
 }
 
+/// Returns the configuration of a property test with this many cases in the long run, and a fifth of them otherwise.
+fn cases(long: u32) -> ProptestConfig {
+    let is_long = std::env::var_os("RELAIS_LONG").is_some_and(|value| value == "1");
+    ProptestConfig::with_cases(if is_long { long } else { long / 5 })
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(cases(200))]
 
     /// One replica never checkpoints. The other one checkpoints at random, and restarts from its checkpoint.
     #[test]

@@ -18,8 +18,9 @@ use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The default number of seeds.
-const SEEDS: u64 = 300;
+/// The default number of seeds, and that of the long run.
+const SEEDS: u64 = 100;
+const LONG_SEEDS: u64 = 2_000;
 /// The number of seeds within which a deliberate bug must be found.
 const PLANTED_SEEDS: u64 = 300;
 /// The number of times that the store is opened with each seed.
@@ -94,7 +95,9 @@ fn acknowledged_data_survives_power_cuts() {
     let counts = OperationCounts::default();
     let seeds = match number("RELAIS_POWER_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("RELAIS_POWER_SEEDS").unwrap_or(SEEDS),
+        None => {
+            0..number("RELAIS_POWER_SEEDS").unwrap_or(if number("RELAIS_LONG") == Some(1) { LONG_SEEDS } else { SEEDS })
+        }
     };
     let all = seeds.end - seeds.start;
     let began = tokio::time::Instant::now();

@@ -157,6 +157,8 @@ pub(super) fn split_histories<const N: usize>(past: &[Step], lives: [&[Step]; N]
 }
 
 proptest! {
+    #![proptest_config(cases(256))]
+
     #[test]
     fn job_joins_are_commutative_associative_and_idempotent(past in steps(24), one in steps(24), two in steps(24), three in steps(24)) {
         let sides = split_histories(&past, [&one, &two, &three]);

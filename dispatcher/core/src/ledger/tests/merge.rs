@@ -95,6 +95,8 @@ impl Fixture {
 }
 
 proptest! {
+    #![proptest_config(cases(256))]
+
     #[test]
     fn merges_give_the_same_result_in_both_directions(past in steps(24), one in steps(30), two in steps(30)) {
         let [mut a, mut b] = split_histories(&past, [&one, &two]);

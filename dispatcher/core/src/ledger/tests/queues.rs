@@ -274,7 +274,7 @@ fn exceeded(ledger: &Ledger, limits: &BTreeMap<QueueName, u32>) -> Option<String
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
+    #![proptest_config(cases(150))]
 
     /// The limits are set once. Then jobs are submitted, end, are lost and are purged, queues are paused and resumed,
     /// and a replica restarts in between.

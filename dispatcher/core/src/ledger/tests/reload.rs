@@ -55,6 +55,8 @@ impl Fixture {
 }
 
 proptest! {
+    #![proptest_config(cases(256))]
+
     #[test]
     fn reloaded_ledgers_behave_the_same(past in steps(60), next in steps(20)) {
         let mut fixture = Fixture::pair();

@@ -270,7 +270,7 @@ fn node_overrides_apply_at_once_and_after_a_restart() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(cases(200))]
 
     /// No start exceeds the resources of a node, even if nodes grow and shrink. When all jobs have ended, no resources
     /// are in use.

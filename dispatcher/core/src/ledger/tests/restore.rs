@@ -57,6 +57,8 @@ fn a_split_ends_with_a_restore() {
 }
 
 proptest! {
+    #![proptest_config(cases(256))]
+
     #[test]
     fn every_ledger_can_be_restored(past in steps(60), next in steps(20)) {
         let mut old = Fixture::pair();
