@@ -10,24 +10,22 @@
 //! ```
 //!
 //! There are two ways to run them:
-//! - `cargo test --release -p relais-tests --test nodes -- faults::` runs each quick variant once, or
-//!   `RELAIS_FAULT_RUNS` times.
+//! - As tests: `tests/nodes/faults.rs`. Outside the long run, the first variant of each fault runs under a light load,
+//!   and is judged on safety alone. The long run has all variants, the full load and the time limits. Each variant runs
+//!   once, or `RELAIS_FAULT_RUNS` times.
 //! - `cargo run --release -p relais-tests -- faults [F7 F8 …] [--runs 5]` prints the table, with at least that many
-//!   runs of each fault, its variants in turn. It exits with 1 if a fault fails. `--rounds 300` instead kills one or
-//!   two random nodes with kill -9, 300 times in one run.
+//!   runs of each fault, its variants in turn, each as in the long run. It exits with 1 if a fault fails.
+//!   `--rounds 300` instead kills one or two random nodes with kill -9, 300 times in one run.
 //!
 //! # How to add a fault
 //! 1. Add a file to `faults/`, with a function `fn(&mut Run)` for each variant. It starts a [`Scenario`] (a cluster
 //!    under load), injects the fault, declares the outage with [`Scenario::declare_outage`], waits for conditions, and
 //!    ends with [`Scenario::close`]. That stops the load, waits for all jobs to end, runs the checkers, fills the
-//!    result and panics if anything is wrong. Assert everything else that the table promises in the function itself.
-//!    [`Run::note`] adds a figure to the report. If the machine can't run the fault, call `run.skip("why")` and return.
+//!    result and panics if anything is wrong. Assert everything else that the table promises in the function itself,
+//!    times with [`Run::assert_within`]. [`Run::note`] adds a figure to the report. If the machine can't run the fault,
+//!    panic with what it needs.
 //! 2. Add a `pub const F7: Fault` to that file, and its name to [`FAULTS`].
-//! 3. Add a `#[test]` to `tests/nodes/faults.rs` that calls [`short`]. `every_fault_has_a_test` fails without it.
-//!
-//! [`Run::bound`] returns the time limit for a promise of the table. It is longer in the test run, where other tests
-//! use the machine, too. If a run fails while the machine itself stalls (no thread runs for 250 ms, or a sync takes a
-//! second), it is repeated, up to twice, and the report says so. Lost or duplicated jobs are never excused.
+//! 3. Add it to `tests/nodes/faults.rs`. `every_variant_has_a_test` fails without that.
 
 pub mod damaged_journal;
 mod data_format;
@@ -50,7 +48,7 @@ mod wrong_certificate;
 mod wrong_clock;
 
 pub use harness::report::{FaultReport, RunResult, table};
-pub use harness::runner::{Run, row, short};
+pub use harness::runner::{Run, first_variant, other_variants, row};
 pub use harness::scenario::{InjectedFault, Scenario, ScenarioResult};
 pub use random_kills::long as random_kills;
 
@@ -61,7 +59,7 @@ pub struct Fault {
     pub id: &'static str,
     /// The title.
     pub title: &'static str,
-    /// The variants, at least one.
+    /// The variants, at least one. Only the first one runs outside the long run.
     pub variants: &'static [Variant],
 }
 
@@ -70,23 +68,24 @@ pub struct Fault {
 pub struct Variant {
     /// Its name in reports.
     pub name: &'static str,
-    /// True if the test run includes it. The table includes all variants.
-    pub quick: bool,
+    /// True if it measures times or loads the machine. In the long run it then has the machine alone, and its nodes
+    /// have the timers of production.
+    pub is_timed: bool,
     /// Runs the variant once, and panics if the outcome is wrong.
     pub run: fn(&mut Run),
 }
 
 impl Variant {
-    /// Returns a variant that the test run includes.
+    /// Returns a variant that can always share the machine.
     #[must_use]
-    pub const fn quick(name: &'static str, run: fn(&mut Run)) -> Self {
-        Self { name, quick: true, run }
+    pub const fn new(name: &'static str, run: fn(&mut Run)) -> Self {
+        Self { name, is_timed: false, run }
     }
 
-    /// Returns a variant that only the table includes.
+    /// Returns a variant that measures times or loads the machine.
     #[must_use]
-    pub const fn long(name: &'static str, run: fn(&mut Run)) -> Self {
-        Self { name, quick: false, run }
+    pub const fn timed(name: &'static str, run: fn(&mut Run)) -> Self {
+        Self { name, is_timed: true, run }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Small disks for the data directories of nodes: ext4 images on loop devices. A test can fill them, make them fail,
-//! and cut their power. This needs root; [`Disk::unavailable`] returns the reason if it is not possible.
+//! and cut their power. This needs root and the package e2fsprogs, and power cuts need xfsprogs.
 //!
 //! ```text
 //!   small    image (sparse file) ── loop ── ext4: data
@@ -51,7 +51,7 @@ pub struct Disk {
 
 fn try_run(program: &str, args: &[&str]) -> Result<(), String> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| format!("{program}: {error}"))?;
+    let output = output.map_err(|error| format!("{program}: {error}; install the packages e2fsprogs and xfsprogs"))?;
     let said = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
     if output.status.success() { Ok(()) } else { Err(format!("{program} {}: {said}", args.join(" "))) }
 }
@@ -87,41 +87,13 @@ fn unmount(at: &Path) {
 }
 
 impl Disk {
-    /// Returns the reason if disks can't be created here.
-    #[must_use]
-    pub fn unavailable() -> Option<String> {
-        if !nix::unistd::geteuid().is_root() {
-            return Some("loop mounts need root".to_owned());
-        }
-        let folder = tempfile::tempdir().expect("a folder");
-        let (image, at) = (folder.path().join("image"), folder.path().join("at"));
-        fs::create_dir(&at).expect("a folder");
-        File::create(&image).and_then(|file| file.set_len(16 << 20)).expect("an image");
-        let tried = try_run("mkfs.ext4", &["-q", text(&image)]).and_then(|()| mount_image(&image, &at, EXT4_OPTIONS));
-        unmount(&at);
-        tried.err()
-    }
-
-    /// Returns the reason if power cuts can't be simulated here.
-    #[must_use]
-    pub fn unable_to_cut() -> Option<String> {
-        if let Some(why) = Self::unavailable() {
-            return Some(why);
-        }
-        if try_run("mkfs.xfs", &["-V"]).is_err() {
-            return Some("mkfs.xfs is not there; install xfsprogs".to_owned());
-        }
-        let folder = tempfile::tempdir().expect("a folder");
-        let (image, at) = (folder.path().join("image"), folder.path().join("at"));
-        fs::create_dir(&at).expect("a folder");
-        let tried = make_xfs(&image, XFS_MIB).and_then(|()| mount_image(&image, &at, "loop"));
-        unmount(&at);
-        tried.err()
-    }
-
     /// Creates and mounts a disk of this size.
+    ///
+    /// # Panics
+    /// When this machine can't do that, with what it needs.
     #[must_use]
     pub fn new(kind: Kind, mib: u64) -> Self {
+        assert!(nix::unistd::geteuid().is_root(), "loop mounts need root");
         let folder = tempfile::Builder::new().prefix("relais-disk-").tempdir().expect("a folder");
         let mut janitor = Command::new("sh");
         janitor.args(["-c", UNMOUNT_SCRIPT, text(folder.path())]).process_group(0);
@@ -292,13 +264,10 @@ mod tests {
     use std::time::Duration;
 
     #[test]
+    #[ignore = "long: power cuts; needs root and xfsprogs"]
     fn synced_data_survives_a_power_cut() {
         /// The block size of a small ext4.
         const BLOCK: usize = 1_024;
-        if let Some(why) = Disk::unable_to_cut() {
-            println!("SKIPPED: {why}");
-            return;
-        }
         let disk = Disk::new(Kind::Honest, 24);
         let [first, second] = ["first", "second"].map(|name| {
             let file = File::options().read(true).write(true).create_new(true).open(disk.path().join(name)).unwrap();
@@ -326,11 +295,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn full_failing_and_read_only_disks_refuse_writes_until_repaired() {
-        if let Some(why) = Disk::unavailable() {
-            println!("SKIPPED: {why}");
-            return;
-        }
         let write = |disk: &Disk, name: &str| {
             let mut file = File::create(disk.path().join(name))?;
             file.write_all(&[9; 1 << 20])?;

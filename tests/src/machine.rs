@@ -54,22 +54,15 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Returns the reason if machines can't be started here.
-    #[must_use]
-    pub fn unavailable() -> Option<String> {
-        if !nix::unistd::geteuid().is_root() {
-            return Some("a machine in a container needs root".to_owned());
-        }
-        let nspawn = Command::new("systemd-nspawn").arg("--version").stdout(Stdio::null()).status();
-        nspawn.is_err().then(|| "systemd-nspawn is not there; install systemd-container".to_owned())
-    }
-
     /// Boots a machine. `under` is a program with arguments that starts it in its network.
     ///
     /// # Panics
-    /// When it does not boot in time.
+    /// When something that it needs is missing, or it does not boot in time.
     #[must_use]
     pub fn boot(name: &str, under: &[String]) -> Self {
+        assert!(nix::unistd::geteuid().is_root(), "a machine in a container needs root");
+        let nspawn = Command::new("systemd-nspawn").arg("--version").stdout(Stdio::null()).status();
+        assert!(nspawn.is_ok(), "systemd-nspawn is not there; install systemd-container");
         let folder = tempfile::Builder::new().prefix("relais-machine-").tempdir().expect("a folder");
         let mut command = Command::new(&under[0]);
         command.args(&under[1..]);

@@ -1,9 +1,20 @@
 //! Requests that tests of pairs need: settings, the mode, and which node dispatches alone.
 
-use super::{Cluster, Node};
+use super::{Cluster, Node, Options};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Output};
+use std::time::Duration;
+
+impl Options {
+    /// Returns options for `count` nodes that tolerate a stall of the dispatcher for this time instead of ten seconds.
+    /// A dispatcher without a majority keeps its role that much longer, too.
+    #[must_use]
+    pub fn tolerating(count: usize, stall: Duration) -> Self {
+        let variable = |number: usize| (number, "RELAIS_TOLERATED_STALL_MS", stall.as_millis().to_string());
+        Self { env: (0..count).map(variable).collect(), ..Self::default() }
+    }
+}
 
 impl Node {
     /// Returns the node's view of the cluster.

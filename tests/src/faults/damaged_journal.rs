@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Duration;
 
-/// How long there must be no dispatcher.
+/// How long there must be no dispatcher, outside a long run and in one.
+const NO_DISPATCHER_TIME_QUICK: Duration = Duration::from_secs(1);
 const NO_DISPATCHER_TIME: Duration = Duration::from_secs(5);
 /// The number of acknowledgements while a journal is repaired.
 const LATER_SUBMITS: usize = 40;
@@ -25,17 +26,17 @@ pub(crate) const F12: Fault = Fault {
     id: "F12",
     title: "journal tail cut, a bit flipped in the middle, a snapshot truncated",
     variants: &[
-        Variant::quick("tail cut", |run| damage_follower(run, Damage::CutTail)),
-        Variant::quick("bit flipped", |run| damage_follower(run, Damage::FlipRecords)),
-        Variant::quick("snapshot truncated", |run| damage_follower(run, Damage::TruncateSnapshot)),
-        Variant::long("page zeroed", |run| damage_follower(run, Damage::ZeroPage)),
-        Variant::long("garbage behind the tail", |run| damage_follower(run, Damage::GarbageTail)),
+        Variant::new("bit flipped", |run| damage_follower(run, Damage::FlipRecords)),
+        Variant::new("tail cut", |run| damage_follower(run, Damage::CutTail)),
+        Variant::new("snapshot truncated", |run| damage_follower(run, Damage::TruncateSnapshot)),
+        Variant::new("page zeroed", |run| damage_follower(run, Damage::ZeroPage)),
+        Variant::new("garbage behind the tail", |run| damage_follower(run, Damage::GarbageTail)),
     ],
 };
 
 /// Damaged journals on two of three nodes.
 pub(crate) const F13: Fault =
-    Fault { id: "F13", title: "the same damage on 2 of 3", variants: &[Variant::quick("", no_majority)] };
+    Fault { id: "F13", title: "the same damage on 2 of 3", variants: &[Variant::new("", no_majority)] };
 
 /// Returns the number of a node's journal, which changes when one is put aside.
 fn journal_number(cluster: &Cluster, node: usize) -> u64 {
@@ -51,12 +52,16 @@ fn figure(cluster: &Cluster, node: usize, name: &str) -> Option<u64> {
 /// Kills a follower under load, damages its journal, and restarts it. The damaged journal must be put aside and copied
 /// anew under a new raft id, unless the damage hit unused bytes.
 fn damage_follower(run: &mut Run, damage: Damage) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (dispatcher, _) = scenario.cluster.dispatcher();
     let hit = scenario.cluster.others(dispatcher)[run.number % 2];
     let number = journal_number(&scenario.cluster, hit);
     let votes = || figure(&scenario.cluster, hit, "relais_journal_votes_granted_total");
     assert!(votes().is_some(), "votes are counted");
+    // The other follower may have been enough for all acknowledgements so far.
+    let applied = |node| figure(&scenario.cluster, node, "relais_journal_applied_index");
+    let wanted = applied(dispatcher);
+    scenario.cluster.until("jobs in its journal", |_| (applied(hit) >= wanted).then_some(()));
     let mut random = Random::new(run.number as u64);
     let mut what = String::new();
     let fault = scenario.inject(hit, |node| {
@@ -121,7 +126,7 @@ fn await_votes(cluster: &Cluster) {
 
 fn no_majority(run: &mut Run) {
     let mut cluster = Cluster::start(3, Options::default());
-    let sent = acknowledged(&cluster, 200);
+    let sent = acknowledged(&cluster, run.size(20, 200));
     run.result.acknowledged += sent.len();
     await_rest(&cluster);
     let (dispatcher, _) = cluster.dispatcher();
@@ -129,7 +134,9 @@ fn no_majority(run: &mut Run) {
     let survivor = if run.number % 2 == 0 { cluster.others(dispatcher)[0] } else { dispatcher };
     let hit = cluster.others(survivor);
     let numbers: Vec<u64> = hit.iter().map(|node| journal_number(&cluster, *node)).collect();
-    for node in &hit {
+    // The dispatcher dies last, so that the survivor is not elected in between.
+    let (last, first): (Vec<usize>, Vec<usize>) = hit.iter().partition(|node| **node == dispatcher);
+    for node in first.iter().chain(&last) {
         cluster.nodes[*node].kill();
         let _ = Damage::FlipRecords.does(&mut Random::new(7), &cluster.nodes[*node].journal().join("current"));
     }
@@ -150,9 +157,8 @@ fn no_majority(run: &mut Run) {
         (seen["status"] == "no dispatcher" && knows_why && reason.contains(&command)).then_some(reason)
     });
     run.note(reason.clone());
-    // The others may have elected another dispatcher between the two kills.
     let epoch = cluster.view(survivor).map_or(0, |view| view.epoch);
-    stays("a majority that is none", NO_DISPATCHER_TIME, || {
+    stays("a majority that is none", run.size(NO_DISPATCHER_TIME_QUICK, NO_DISPATCHER_TIME), || {
         (0..3)
             .filter_map(|node| cluster.view(node))
             .find_map(|view| (view.dispatcher.is_some() || view.epoch > epoch).then(|| format!("{view:?}")))

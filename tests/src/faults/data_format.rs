@@ -15,9 +15,9 @@ pub(crate) const F36: Fault = Fault {
     id: "F36",
     title: "an old journal opened by a newer version, and the other way round",
     variants: &[
-        Variant::quick("newer journal", |run| refused(run, newer_journal)),
-        Variant::quick("newer node.json", |run| refused(run, newer_node_file)),
-        Variant::quick("older journal", older),
+        Variant::new("newer journal", |run| refused(run, newer_journal)),
+        Variant::new("newer node.json", |run| refused(run, newer_node_file)),
+        Variant::new("older journal", older),
     ],
 };
 
@@ -54,7 +54,7 @@ fn newer_node_file(node: &Node) -> u32 {
 
 /// A node must refuse files of a newer version, say so and change nothing. With the original files it must start.
 fn refused(run: &mut Run, make_newer: fn(&Node) -> u32) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (dispatcher, _) = scenario.cluster.dispatcher();
     let old = scenario.cluster.others(dispatcher)[run.number % 2];
     let fault = scenario.inject(old, |node| node.kill());
@@ -89,7 +89,7 @@ fn refused(run: &mut Run, make_newer: fn(&Node) -> u32) {
 
 /// A journal without a format file, as an old version wrote it, opens and gets one.
 fn older(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (dispatcher, _) = scenario.cluster.dispatcher();
     let old = scenario.cluster.others(dispatcher)[run.number % 2];
     let fault = scenario.inject(old, |node| node.kill());

@@ -17,23 +17,20 @@ pub(crate) const F11: Fault = Fault {
     id: "F11",
     title: "I/O error on fsync, read-only remount",
     variants: &[
-        Variant::quick("read-only, follower", |run| break_disk(run, 3, false, Kind::Small, Disk::turn_read_only)),
-        Variant::quick("EIO, dispatcher", |run| break_disk(run, 3, true, Kind::Failing, Disk::fail_new_blocks)),
-        Variant::quick("EIO, one node alone", |run| break_disk(run, 1, true, Kind::Failing, Disk::fail_new_blocks)),
-        Variant::long("read-only, dispatcher", |run| break_disk(run, 3, true, Kind::Small, Disk::turn_read_only)),
-        Variant::long("EIO, follower", |run| break_disk(run, 3, false, Kind::Failing, Disk::fail_new_blocks)),
+        Variant::new("read-only, follower", |run| break_disk(run, 3, false, Kind::Small, Disk::turn_read_only)),
+        Variant::new("EIO, dispatcher", |run| break_disk(run, 3, true, Kind::Failing, Disk::fail_new_blocks)),
+        Variant::new("EIO, one node alone", |run| break_disk(run, 1, true, Kind::Failing, Disk::fail_new_blocks)),
+        Variant::new("read-only, dispatcher", |run| break_disk(run, 3, true, Kind::Small, Disk::turn_read_only)),
+        Variant::new("EIO, follower", |run| break_disk(run, 3, false, Kind::Failing, Disk::fail_new_blocks)),
     ],
 };
 
 /// Breaks the disk of the dispatcher or of a follower. A single node has the only copy of its jobs. So anything that it
 /// acknowledged after a failed sync would be missing, since the file system is unmounted and read again from its image.
 fn break_disk(run: &mut Run, nodes: usize, dispatcher: bool, kind: Kind, damage: fn(&Disk)) {
-    if let Some(why) = Disk::unavailable() {
-        return run.skip(why);
-    }
     let disks: Vec<Disk> = (0..nodes).map(|_| Disk::new(kind, DISK_MIB)).collect();
     let data_dirs = disks.iter().enumerate().map(|(n, disk)| (n, disk.path().join("node"))).collect();
-    let mut scenario = Scenario::start(nodes, Options { slots: 16, data_dirs, ..Options::default() });
+    let mut scenario = Scenario::start(run, nodes, Options { slots: 16, data_dirs, ..Options::default() });
     let (leader, _) = scenario.cluster.dispatcher();
     let hit = if dispatcher { leader } else { scenario.cluster.others(leader)[run.number % 2] };
     let fault = scenario.inject(hit, |_| damage(&disks[hit]));

@@ -15,9 +15,9 @@ pub(crate) const F6: Fault = Fault {
     id: "F6",
     title: "a second process on one data directory; a copied one",
     variants: &[
-        Variant::quick("second process", second),
-        Variant::quick("copied directory", copied),
-        Variant::quick("copy taken by force", forced),
+        Variant::new("second process", second),
+        Variant::new("copied directory", copied),
+        Variant::new("copy taken by force", forced),
     ],
 };
 
@@ -63,7 +63,7 @@ fn still_fails_over(mut scenario: Scenario, run: &mut Run) {
 }
 
 fn second(run: &mut Run) {
-    let scenario = Scenario::start(3, Options::default());
+    let scenario = Scenario::start(run, 3, Options::default());
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let node = scenario.cluster.others(dispatcher)[run.number % 2];
     let twin =
@@ -91,7 +91,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn copied(run: &mut Run) {
-    let scenario = Scenario::start(3, Options::default());
+    let scenario = Scenario::start(run, 3, Options::default());
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let node = scenario.cluster.others(dispatcher)[run.number % 2];
     let target: PathBuf = scenario.cluster.folder().join("copied");
@@ -103,7 +103,7 @@ fn copied(run: &mut Run) {
 }
 
 fn forced(run: &mut Run) {
-    let scenario = Scenario::start(3, Options::default());
+    let scenario = Scenario::start(run, 3, Options::default());
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let node = scenario.cluster.others(dispatcher)[run.number % 2];
     let target: PathBuf = scenario.cluster.folder().join("forced");

@@ -21,9 +21,9 @@ pub(crate) const F35: Fault = Fault {
     id: "F35",
     title: "`ulimit -n 256`; an actor that panics again and again",
     variants: &[
-        Variant::quick("descriptors", descriptors),
-        Variant::quick("panics, dispatcher", |run| panics(run, true)),
-        Variant::long("panics, follower", |run| panics(run, false)),
+        Variant::timed("descriptors", descriptors),
+        Variant::timed("panics, dispatcher", |run| panics(run, true)),
+        Variant::timed("panics, follower", |run| panics(run, false)),
     ],
 };
 
@@ -33,7 +33,7 @@ fn is_ready(scenario: &Scenario, node: usize) -> bool {
 }
 
 fn descriptors(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (dispatcher, _) = scenario.cluster.dispatcher();
     let poor = scenario.cluster.others(dispatcher)[run.number % 2];
     scenario.load.avoid(poor);
@@ -64,11 +64,8 @@ fn descriptors(run: &mut Run) {
 }
 
 fn panics(run: &mut Run, dispatcher: bool) {
-    if !has_planted_bugs() {
-        return run
-            .skip("this `relais` was built without the feature `planted`, so no part of it can be made to panic");
-    }
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    assert!(has_planted_bugs(), "this needs a program with the feature `planted`: unset RELAIS_BIN");
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (leader, epoch) = scenario.cluster.dispatcher();
     let hit = if dispatcher { leader } else { scenario.cluster.others(leader)[run.number % 2] };
     scenario.load.avoid(hit);

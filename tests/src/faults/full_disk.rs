@@ -23,24 +23,20 @@ pub(crate) const F10: Fault = Fault {
     id: "F10",
     title: "disk full on a follower, on the dispatcher",
     variants: &[
-        Variant::quick("follower", follower),
-        Variant::quick("dispatcher", dispatcher),
-        Variant::quick("majority", majority),
-        Variant::long("to the last byte", last_byte),
+        Variant::new("follower", follower),
+        Variant::new("dispatcher", dispatcher),
+        Variant::timed("majority", majority),
+        Variant::new("to the last byte", last_byte),
     ],
 };
 
-/// Starts three nodes, each on its own disk. Returns `None` where this is not possible.
-fn start_on_disks(run: &mut Run) -> Option<(Vec<Disk>, Scenario)> {
-    if let Some(why) = Disk::unavailable() {
-        run.skip(why);
-        return None;
-    }
+/// Starts three nodes, each on its own disk.
+fn start_on_disks(run: &Run) -> (Vec<Disk>, Scenario) {
     let disks: Vec<Disk> = (0..3).map(|_| Disk::new(Kind::Small, DISK_MIB)).collect();
     let data_dirs = disks.iter().enumerate().map(|(n, disk)| (n, disk.path().join("node"))).collect();
     let env = (0..3).map(|n| (n, "RELAIS_MIN_FREE", DISK_RESERVE.to_owned())).collect();
-    let scenario = Scenario::start(3, Options { slots: 16, env, data_dirs, ..Options::default() });
-    Some((disks, scenario))
+    let scenario = Scenario::start(run, 3, Options { slots: 16, env, data_dirs, ..Options::default() });
+    (disks, scenario)
 }
 
 /// Returns the status and the reason that `viewer` reports for node `of`.
@@ -88,7 +84,7 @@ fn forwards(cluster: &Cluster, node: usize) -> SentJob {
 }
 
 fn follower(run: &mut Run) {
-    let Some((disks, mut scenario)) = start_on_disks(run) else { return };
+    let (disks, mut scenario) = start_on_disks(run);
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let full = scenario.cluster.others(dispatcher)[run.number % 2];
     let fault = scenario.inject(full, |_| disks[full].fill(FREE_BYTES));
@@ -119,7 +115,7 @@ fn cause_of_last(cluster: &Cluster, reader: usize) -> Value {
 }
 
 fn dispatcher(run: &mut Run) {
-    let Some((disks, mut scenario)) = start_on_disks(run) else { return };
+    let (disks, mut scenario) = start_on_disks(run);
     let (full, epoch) = scenario.cluster.dispatcher();
     let fault = scenario.inject(full, |_| disks[full].fill(FREE_BYTES));
     let (new, after) = scenario.cluster.successor(full, epoch);
@@ -140,7 +136,7 @@ fn dispatcher(run: &mut Run) {
 }
 
 fn majority(run: &mut Run) {
-    let Some((disks, mut scenario)) = start_on_disks(run) else { return };
+    let (disks, mut scenario) = start_on_disks(run);
     let (dispatcher, _) = scenario.cluster.dispatcher();
     // The dispatcher is one of them in every other run.
     let full: Vec<usize> = scenario.cluster.nodes.iter().enumerate().map(|(number, _)| number).collect();
@@ -183,7 +179,7 @@ fn majority(run: &mut Run) {
 }
 
 fn last_byte(run: &mut Run) {
-    let Some((disks, mut scenario)) = start_on_disks(run) else { return };
+    let (disks, mut scenario) = start_on_disks(run);
     let (dispatcher, _) = scenario.cluster.dispatcher();
     let full = scenario.cluster.others(dispatcher)[run.number % 2];
     let fault = scenario.inject(full, |_| disks[full].fill(0));

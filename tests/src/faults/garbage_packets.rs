@@ -6,7 +6,8 @@ use rand::{Rng, RngCore};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-/// The number of random bytes to send.
+/// The number of random bytes to send, outside a long run and in one.
+const BYTES_QUICK: usize = 2 << 20;
 const BYTES: usize = 100 << 20;
 /// The size of the largest packet, which is also the smallest size of a first QUIC packet.
 const PACKET_BYTES: usize = 1_200;
@@ -21,7 +22,7 @@ const HANDSHAKES: usize = 2_000;
 pub(crate) const F19: Fault = Fault {
     id: "F19",
     title: "100 MB of garbage on the QUIC port",
-    variants: &[Variant::quick("random bytes", random_bytes), Variant::quick("cut handshakes", cut_handshakes)],
+    variants: &[Variant::timed("random bytes", random_bytes), Variant::timed("cut handshakes", cut_handshakes)],
 };
 
 /// Returns a field of `/proc/PID/status` in KiB.
@@ -50,7 +51,7 @@ fn flood(target: SocketAddr, bytes: usize, mut make: impl FnMut(&mut Vec<u8>)) -
 
 /// Floods a node under load. It must neither panic nor grow, and no job may be lost.
 fn survives(run: &mut Run, attack: impl FnOnce(&mut Run, &Scenario, usize) -> String) {
-    let mut scenario = Scenario::start(3, Options::default());
+    let mut scenario = Scenario::start(run, 3, Options::default());
     scenario.await_acknowledged(300);
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let hit = if run.number % 2 == 0 { dispatcher } else { scenario.cluster.others(dispatcher)[0] };
@@ -82,8 +83,9 @@ fn survives(run: &mut Run, attack: impl FnOnce(&mut Run, &Scenario, usize) -> St
 /// Half of the packets are random, half start with the header of a first QUIC packet.
 fn random_bytes(run: &mut Run) {
     survives(run, |run, scenario, hit| {
+        let bytes = run.size(BYTES_QUICK, BYTES);
         let random = &mut run.random;
-        let sent = flood(scenario.cluster.nodes[hit].quic, BYTES, |packet| {
+        let sent = flood(scenario.cluster.nodes[hit].quic, bytes, |packet| {
             let length = random.random_range(1..=PACKET_BYTES);
             packet.resize(length, 0);
             random.fill_bytes(packet);

@@ -6,4 +6,3 @@ pub(crate) mod observer;
 pub(crate) mod report;
 pub(crate) mod runner;
 pub(crate) mod scenario;
-pub(crate) mod stall_detector;

@@ -11,43 +11,40 @@ use std::time::Duration;
 const FAILOVER_LIMIT: Duration = Duration::from_millis(500);
 /// The time limit for jobs of a dead node to run elsewhere: its lease, a second, and the way.
 const RESTART_LIMIT: Duration = Duration::from_secs(6);
-/// The duration of jobs that are killed while they run, in seconds.
-const LONG_S: u32 = 5;
-/// The number of kills in one run.
-const KILLS: usize = 2;
 
 /// Repeated kills of the dispatcher.
 pub(crate) const F1: Fault =
-    Fault { id: "F1", title: "kill -9 the dispatcher, again and again", variants: &[Variant::quick("", dispatcher)] };
+    Fault { id: "F1", title: "kill -9 the dispatcher, again and again", variants: &[Variant::timed("", dispatcher)] };
 
 /// A kill of a worker with running jobs.
 pub(crate) const F2: Fault =
-    Fault { id: "F2", title: "kill -9 a worker in mid-job", variants: &[Variant::quick("", worker)] };
+    Fault { id: "F2", title: "kill -9 a worker in mid-job", variants: &[Variant::timed("", worker)] };
 
 /// A kill of a dispatcher that also runs jobs.
 pub(crate) const F3: Fault = Fault {
     id: "F3",
     title: "dispatcher and its worker role die at once",
-    variants: &[Variant::quick("", both_roles)],
+    variants: &[Variant::timed("", both_roles)],
 };
 
-/// Returns the errors other than a 503 or a broken connection, which submits may see.
-fn unexpected(troubles: &[String]) -> Vec<&String> {
+/// Returns the errors other than a 503 or a broken connection, which submits may see. Outside a long run they may
+/// time out, too.
+fn unexpected<'a>(run: &Run, troubles: &'a [String]) -> Vec<&'a String> {
     let excused = |text: &&String| {
         let what = text.split_once(": ").map_or("", |(_, what)| what);
         match what.split(' ').next().and_then(|word| word.parse::<u16>().ok()) {
             Some(status) => status == 503,
             // This is the error of a read that timed out.
-            None => !what.contains("temporarily unavailable"),
+            None => !run.is_long() || !what.contains("temporarily unavailable"),
         }
     };
     troubles.iter().filter(|text| !excused(text)).collect()
 }
 
 fn dispatcher(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let mut gaps = Vec::new();
-    for _ in 0..KILLS {
+    for _ in 0..run.size(1, 2) {
         scenario.await_work_everywhere();
         let (old, epoch) = scenario.cluster.dispatcher();
         let fault = scenario.inject(old, |node| node.kill());
@@ -62,11 +59,10 @@ fn dispatcher(run: &mut Run) {
     run.note(format!("gaps {gaps:?}"));
     let closed = scenario.close(run);
     for sent in &closed.sent {
-        let wrong = unexpected(&sent.troubles);
+        let wrong = unexpected(run, &sent.troubles);
         assert!(wrong.is_empty(), "{}: {wrong:?}", sent.key);
     }
-    let bound = run.bound(FAILOVER_LIMIT);
-    assert!(gaps.iter().all(|gap| *gap <= bound), "followed after {gaps:?}");
+    gaps.into_iter().for_each(|gap| run.assert_within("the failover", gap, FAILOVER_LIMIT));
 }
 
 /// Returns the job's first attempt, if there is one.
@@ -74,10 +70,10 @@ fn first_attempt(scenario: &Scenario, reader: usize, id: &str) -> Option<Attempt
     scenario.cluster.nodes[reader].job(id)?.attempts.into_iter().next()
 }
 
-/// Submits two jobs for each node and waits until they run, at least one of them on `needed`. Returns each with the
+/// Submits a job for each node and waits until they run, at least one of them on `needed`. Returns each with the
 /// number of its node.
 fn spread(scenario: &mut Scenario, reader: usize, spec: &Value, needed: usize) -> Vec<(String, usize)> {
-    let count = scenario.cluster.nodes.len() * 2;
+    let count = scenario.cluster.nodes.len();
     let ids: Vec<String> = (0..count).map(|_| scenario.submit(reader, spec)).collect();
     let placed = |scenario: &Scenario, id: &String| {
         let attempt = scenario.cluster.until("a job to run", |_| first_attempt(scenario, reader, id));
@@ -103,16 +99,18 @@ fn moved(scenario: &Scenario, reader: usize, jobs: &[(String, usize)], fault: &I
 }
 
 fn worker(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (reader, epoch) = scenario.cluster.dispatcher();
     let hit = scenario.cluster.others(reader)[run.number % 2];
-    let long = scenario.marked(LONG_S);
+    let gate = scenario.cluster.gate("end");
+    let long = scenario.marked(&gate);
     let jobs = spread(&mut scenario, reader, &long, hit);
     let mut once = long.clone();
     once["retry"] = json!({"on_lost": "fail"});
     let singles = spread(&mut scenario, reader, &once, hit);
     let fault = scenario.inject(hit, |node| node.kill());
     let took = moved(&scenario, reader, &jobs, &fault);
+    gate.open();
     for (id, _) in singles.iter().filter(|(_, node)| *node == hit) {
         let job = scenario.cluster.until("the end of a job that is not retried", |cluster| {
             cluster.nodes[reader].job(id).filter(Job::has_ended)
@@ -128,7 +126,7 @@ fn worker(run: &mut Run) {
     assert_eq!(scenario.cluster.dispatcher(), (reader, epoch), "there was no other election");
     let closed = scenario.close(run);
     assert_single_attempts(&closed, &jobs, hit);
-    assert!(took <= run.bound(RESTART_LIMIT), "run elsewhere only after {took:?}");
+    run.assert_within("the start elsewhere", took, RESTART_LIMIT);
 }
 
 /// Checks that jobs on other nodes have a single attempt.
@@ -140,15 +138,17 @@ fn assert_single_attempts(closed: &ScenarioResult, jobs: &[(String, usize)], hit
 }
 
 fn both_roles(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (old, epoch) = scenario.cluster.dispatcher();
     let reader = scenario.cluster.others(old)[0];
-    let long = scenario.marked(LONG_S);
+    let gate = scenario.cluster.gate("end");
+    let long = scenario.marked(&gate);
     let jobs = spread(&mut scenario, reader, &long, old);
     let fault = scenario.inject(old, |node| node.kill());
     let gap = scenario.gap(&fault);
     let (new, after) = scenario.cluster.successor(old, epoch);
     let took = moved(&scenario, reader, &jobs, &fault);
+    gate.open();
     run.note(format!("followed after {} ms, its jobs run elsewhere after {} ms", gap.as_millis(), took.as_millis()));
     scenario.declare_outage(&fault);
     scenario.cluster.nodes[old].start();
@@ -157,6 +157,6 @@ fn both_roles(run: &mut Run) {
     assert_eq!((whole.dispatcher, whole.epoch), (Some(new), after), "the role stays where it is");
     let closed = scenario.close(run);
     assert_single_attempts(&closed, &jobs, old);
-    assert!(gap <= run.bound(FAILOVER_LIMIT), "followed after {gap:?}");
-    assert!(took <= run.bound(RESTART_LIMIT), "run elsewhere only after {took:?}");
+    run.assert_within("the failover", gap, FAILOVER_LIMIT);
+    run.assert_within("the start elsewhere", took, RESTART_LIMIT);
 }

@@ -2,35 +2,32 @@
 //! later.
 
 use super::{Fault, Run, Scenario, Variant};
-use crate::cluster::wait::look_for;
-use crate::cluster::{Cluster, Options};
+use crate::cluster::{Cluster, Gate, Options};
 use crate::network_proxy::Rule;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The silence before a survivor takes over: the default, and that of the test run.
+/// The silence before a survivor takes over: the default, and that outside a long run.
 const TAKEOVER_DELAYS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(1)];
 /// The time limit for the takeover after that silence.
 const TAKEOVER_LIMIT: Duration = Duration::from_secs(1);
 /// The time limit for the last jobs after the merge.
 const JOBS_LIMIT: Duration = Duration::from_secs(60);
-/// The number of jobs on each side of a cut.
-const JOBS: usize = 100;
 
 /// The death of one node of a pair.
 pub(crate) const F33: Fault = Fault {
     id: "F33",
     title: "pair: kill either node; restart it",
-    variants: &[Variant::quick("the dispatcher", dispatcher), Variant::quick("the other", other)],
+    variants: &[Variant::timed("the dispatcher", dispatcher), Variant::timed("the other", other)],
 };
 
 /// A cut between the nodes of a pair.
 pub(crate) const F34: Fault = Fault {
     id: "F34",
     title: "pair: cut the cable, 100 jobs on each side, heal",
-    variants: &[Variant::quick("", unplug_cable)],
+    variants: &[Variant::timed("", unplug_cable)],
 };
 
 /// Configures the times of the run, and returns the silence after which the survivor takes over.
@@ -51,7 +48,7 @@ fn other(run: &mut Run) {
 }
 
 fn killed(run: &mut Run, the_dispatcher: bool) {
-    let mut scenario = Scenario::start(2, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 2, Options { slots: 16, ..Options::default() });
     let after = configure(&scenario.cluster, run);
     assert_eq!(scenario.cluster.nodes[0].cluster().expect("an answer")["mode"], "pair");
     let (old, _) = scenario.cluster.dispatcher();
@@ -73,7 +70,7 @@ fn killed(run: &mut Run, the_dispatcher: bool) {
     scenario.declare_outage(&fault);
     scenario.heal();
     scenario.close(run);
-    assert!(took <= run.bound(after + TAKEOVER_LIMIT), "it dispatched only after {took:?}");
+    run.assert_within("the takeover", took, after + TAKEOVER_LIMIT);
 }
 
 /// Submits a job, and returns the durability that the node reports.
@@ -125,10 +122,11 @@ fn await_both(cluster: &Cluster) {
         .until("a dispatcher on each side", |cluster| cluster.nodes.iter().all(|node| node.dispatches()).then_some(()));
 }
 
-fn submit_all(cluster: &Cluster) -> BTreeSet<String> {
+/// Submits this number of jobs on each side.
+fn submit_all(cluster: &Cluster, count: usize) -> BTreeSet<String> {
     let side = |number: usize| {
         let node = &cluster.nodes[number];
-        let ids = (0..JOBS).map(move |n| {
+        let ids = (0..count).map(move |n| {
             let (status, job) = node.submit_noop(&format!("side {number} job {n}"));
             assert_eq!((status, &job["durability"]), (201, &json!("single")), "{job}");
             job["id"].as_str().expect("an id").to_owned()
@@ -142,35 +140,44 @@ fn submit_all(cluster: &Cluster) -> BTreeSet<String> {
 }
 
 /// Starts a job before the cut. Its own side continues it, and the other side gives it up and runs it again.
-fn runs_on_both(cluster: &Cluster) -> String {
-    let spec = json!({"kind": "exec", "payload": {"command": ["sleep", "6"]}});
+fn runs_on_both(cluster: &Cluster, gate: &Gate) -> String {
+    let spec = json!({"kind": "exec", "payload": gate.payload("exit 0")});
     let id = cluster.nodes[0].submit(&spec);
     cluster.until("the job to run", |cluster| {
         cluster.nodes.iter().all(|node| node.job(&id).is_some_and(|job| job.state == "running")).then_some(())
     });
+    cluster.until("its process", |_| gate.is_reached().then_some(()));
     id
 }
 
 fn unplug_cable(run: &mut Run) {
-    let cluster = Cluster::start(2, Options { proxy: true, ..Options::default() });
+    let cluster = Cluster::start(2, Options { proxy: true, shipped_timers: true, ..Options::default() });
     let after = configure(&cluster, run);
-    let twice = runs_on_both(&cluster);
+    let (on_both, at_merge) = (cluster.gate("on-both"), cluster.gate("at-merge"));
+    let twice = runs_on_both(&cluster, &on_both);
     let began = Instant::now();
     cut(&cluster, true);
     await_both(&cluster);
     run.note(format!("both sides dispatched after {} ms", began.elapsed().as_millis()));
-    assert!(began.elapsed() <= run.bound(after + TAKEOVER_LIMIT), "only after {:?}", began.elapsed());
-    let mut all = submit_all(&cluster);
+    run.assert_within("the takeover on both sides", began.elapsed(), after + TAKEOVER_LIMIT);
+    let mut all = submit_all(&cluster, run.size(10, 100));
     all.insert(twice.clone());
+    for node in &cluster.nodes {
+        cluster.until("the job to run on each side", |_| {
+            node.job(&twice)?.attempts.pop().filter(|last| last.node == node.name && last.outcome.is_none())
+        });
+    }
+    on_both.open();
     cluster.until("all jobs to end on both sides", |cluster| {
         cluster.nodes.iter().all(|node| node.jobs_open() == Some(0)).then_some(())
     });
-    let running = run_on_each(&cluster);
+    let running = run_on_each(&cluster, &at_merge);
     all.extend(running.iter().cloned());
     let healed = Instant::now();
     cut(&cluster, false);
     let whole = cluster.await_whole();
     run.note(format!("one again after {} ms", healed.elapsed().as_millis()));
+    at_merge.open();
     let winner = whole.dispatcher.expect("a dispatcher");
     cluster.await_all_ended(winner, JOBS_LIMIT);
     let record_now = record(&cluster, winner);
@@ -190,8 +197,8 @@ fn unplug_cable(run: &mut Run) {
 }
 
 /// Starts a job on each side that still runs at the merge.
-fn run_on_each(cluster: &Cluster) -> [String; 2] {
-    let spec = json!({"kind": "exec", "payload": {"command": ["sleep", "3"]}});
+fn run_on_each(cluster: &Cluster, gate: &Gate) -> [String; 2] {
+    let spec = json!({"kind": "exec", "payload": gate.payload("exit 0")});
     [0, 1].map(|number| {
         let node = &cluster.nodes[number];
         let id = node.submit(&spec);
@@ -209,7 +216,8 @@ fn again(cluster: &Cluster, run: &Run, before: &BTreeMap<String, Value>) {
     cut(cluster, false);
     let whole = cluster.await_whole();
     let node = whole.dispatcher.expect("a dispatcher");
-    let same = look_for(run.bound(TAKEOVER_LIMIT), || (record(cluster, node) == *before).then_some(()));
-    assert!(same.is_some(), "a second heal changed the record");
-    assert!(done(cluster) >= 2, "and it was healed by a second merge");
+    let healed = Instant::now();
+    cluster.until("the same record as before the second cut", |_| (record(cluster, node) == *before).then_some(()));
+    run.assert_within("the second merge", healed.elapsed(), TAKEOVER_LIMIT);
+    cluster.until("the file of a second merge", |cluster| (done(cluster) >= 2).then_some(()));
 }

@@ -15,26 +15,24 @@ use std::time::Duration;
 const FAILOVER_LIMIT: Duration = Duration::from_secs(5);
 /// The duration of the partition: longer than any lease, with its consequences.
 const PARTITION_TIME: Duration = Duration::from_secs(5);
-/// The duration of a job whose result arrives after the partition, in seconds.
-const LATE_JOB_S: u32 = 3;
 
 /// Network partitions.
 pub(crate) const F7: Fault = Fault {
     id: "F7",
     title: "partitions: alone; 1|1|1; one-way; bridge",
     variants: &[
-        Variant::quick("alone", alone),
-        Variant::quick("1|1|1", isolate_all),
-        Variant::long("one-way out", one_way_out),
-        Variant::long("one-way in", one_way_in),
-        Variant::quick("bridge", bridge),
-        Variant::long("cable, DROP", dropped),
-        Variant::long("cable, REJECT", rejected),
+        Variant::timed("alone", alone),
+        Variant::timed("1|1|1", isolate_all),
+        Variant::timed("one-way out", one_way_out),
+        Variant::timed("one-way in", one_way_in),
+        Variant::timed("bridge", bridge),
+        Variant::timed("cable, DROP", dropped),
+        Variant::timed("cable, REJECT", rejected),
     ],
 };
 
-fn scenario(count: usize) -> Scenario {
-    Scenario::start(count, Options { proxy: true, ..Options::default() })
+fn scenario(run: &Run, count: usize) -> Scenario {
+    Scenario::start(run, count, Options { proxy: true, shipped_timers: true, ..Options::default() })
 }
 
 fn proxy(cluster: &Cluster) -> &NetworkProxy {
@@ -67,13 +65,16 @@ pub(crate) fn out_of_reach(
 ) {
     let (old, epoch) = scenario.cluster.dispatcher();
     scenario.load.avoid(old);
-    let mut patient = scenario.marked(LATE_JOB_S);
+    let gate = scenario.cluster.gate("end");
+    let mut patient = scenario.marked(&gate);
     patient["on_disconnect"] = json!("continue");
     let patient = place(&mut scenario, old, old, &patient);
+    scenario.await_process(&patient);
     let fault = InjectedFault { node: old, from: scenario.cluster.now(), at: tokio::time::Instant::now() };
     cut(&scenario.cluster, old);
     let gap = scenario.gap(&fault);
     let (new, after) = scenario.cluster.successor(old, epoch);
+    gate.open();
     refuse(&scenario.cluster, &[old]);
     scenario.run_load_for(PARTITION_TIME.saturating_sub(fault.at.elapsed()));
     heal(&scenario.cluster, old);
@@ -81,17 +82,20 @@ pub(crate) fn out_of_reach(
     let whole = scenario.cluster.await_whole();
     scenario.declare_outage(&fault);
     scenario.load.use_all_nodes();
-    assert_eq!((whole.dispatcher, whole.epoch), (Some(new), after), "the role stays where it is");
+    // With these timers, a busy machine causes more elections.
+    if run.is_long() {
+        assert_eq!((whole.dispatcher, whole.epoch), (Some(new), after), "the role stays where it is");
+    }
     run.note(format!("followed after {} ms", gap.as_millis()));
     let closed = scenario.close(run);
     let job = closed.jobs.iter().find(|job| job.id == patient).expect("it is in the record");
     assert_eq!((job.state.as_str(), job.attempts.len()), ("succeeded", 1), "its result arrives late: {job:?}");
-    assert!(gap <= run.bound(FAILOVER_LIMIT), "followed after {gap:?}");
+    run.assert_within("the failover", gap, FAILOVER_LIMIT);
 }
 
 fn alone(run: &mut Run) {
     let cut = |cluster: &Cluster, node| proxy(cluster).set_all_of_node(node, Rule::cut());
-    out_of_reach(scenario(3), run, cut, |cluster, node| proxy(cluster).set_all_of_node(node, Rule::pass()));
+    out_of_reach(scenario(run, 3), run, cut, |cluster, node| proxy(cluster).set_all_of_node(node, Rule::pass()));
 }
 
 fn one_way(run: &mut Run, way: fn(usize, usize) -> (usize, usize)) {
@@ -99,7 +103,7 @@ fn one_way(run: &mut Run, way: fn(usize, usize) -> (usize, usize)) {
         cluster.others(node).into_iter().for_each(|other| proxy(cluster).set(way(node, other), rule));
     };
     out_of_reach(
-        scenario(3),
+        scenario(run, 3),
         run,
         |cluster, node| set(cluster, node, Rule::cut()),
         |cluster, node| set(cluster, node, Rule::pass()),
@@ -117,7 +121,7 @@ fn one_way_in(run: &mut Run) {
 }
 
 fn isolate_all(run: &mut Run) {
-    let mut scenario = scenario(3);
+    let mut scenario = scenario(run, 3);
     let epoch = scenario.cluster.dispatcher().1;
     let from = scenario.cluster.now();
     proxy(&scenario.cluster).set_all(Rule::cut());
@@ -134,7 +138,7 @@ fn isolate_all(run: &mut Run) {
     scenario.declare_outage_of_all(from);
     run.note(format!("a dispatcher {} ms after the heal, epoch {epoch} became {after}", back.as_millis()));
     scenario.close(run);
-    assert!(back <= run.bound(FAILOVER_LIMIT), "a dispatcher only {back:?} after the heal");
+    run.assert_within("the election after the heal", back, FAILOVER_LIMIT);
 }
 
 /// Returns the numbers of the voters.
@@ -148,7 +152,7 @@ fn voters(cluster: &Cluster) -> Vec<usize> {
 /// Two sides that don't hear each other, and one node that hears both. The side of the dispatcher has a majority with
 /// it.
 fn bridge(run: &mut Run) {
-    let mut scenario = scenario(5);
+    let mut scenario = scenario(run, 5);
     let voters = scenario.cluster.until("five voters", |cluster| Some(voters(cluster)).filter(|all| all.len() == 5));
     let (old, epoch) = scenario.cluster.dispatcher();
     let others: Vec<usize> = voters.iter().copied().filter(|node| *node != old).collect();
@@ -173,7 +177,7 @@ fn bridge(run: &mut Run) {
     scenario.close(run);
     assert_eq!(seen, (old, epoch), "a majority heard the dispatcher all the time");
     assert_eq!((whole.dispatcher, whole.epoch), (Some(old), epoch), "the role stays where it is");
-    assert!(gap <= run.bound(FAILOVER_LIMIT), "an acknowledgement only after {gap:?}");
+    run.assert_within("the first acknowledgement", gap, FAILOVER_LIMIT);
 }
 
 fn cable(run: &mut Run, verdict: &str) {
@@ -181,11 +185,9 @@ fn cable(run: &mut Run, verdict: &str) {
         // Checks early whether nftables works.
         wires.cut(0, verdict).and_then(|()| wires.heal(0)).map(|()| wires)
     });
-    let wires = match laid {
-        Ok(wires) => wires,
-        Err(why) => return run.skip(why),
-    };
-    let scenario = Scenario::start(3, Options { places: wires.places(), ..Options::default() });
+    let wires = laid.unwrap_or_else(|why| panic!("this needs root and the packages iproute2 and nftables: {why}"));
+    let scenario =
+        Scenario::start(run, 3, Options { places: wires.places(), shipped_timers: true, ..Options::default() });
     let cut = |_: &Cluster, node| wires.cut(node, verdict).expect("it could be cut before");
     out_of_reach(scenario, run, cut, |_, node| wires.heal(node).expect("it could be healed before"));
 }

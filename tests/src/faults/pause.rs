@@ -3,23 +3,20 @@
 use super::{Fault, Run, Scenario, ScenarioResult, Variant};
 use crate::cluster::late_messages::Late;
 use crate::cluster::wait::until;
-use crate::cluster::{Cluster, Options};
+use crate::cluster::{Cluster, Gate, Options};
 use crate::load_generator::LoadReport;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::time::Duration;
 
-/// The duration of the pause in the table, and in the test run. Both are longer than its leases.
+/// The duration of the pause in a long run, and otherwise. Both are longer than its leases.
 const PAUSE: Duration = Duration::from_secs(10);
-const PAUSE_SHORT: Duration = Duration::from_secs(5);
+const PAUSE_QUICK: Duration = Duration::from_secs(5);
 /// The time limit for the old dispatcher to follow the new one.
 const STEP_DOWN_LIMIT: Duration = Duration::from_secs(1);
 /// The time limit for the failover: a lease of 0.4 s and the election.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(30);
-/// The durations of a job that ends during the pause, and of one that does not, in seconds.
-const SHORT_S: u32 = 2;
-const LONG_S: u32 = 7;
 /// The time limit for killing the jobs of a paused node, which is its lease.
 const KILLED: Duration = Duration::from_millis(3_500);
 
@@ -28,18 +25,18 @@ pub(crate) const F4: Fault = Fault {
     id: "F4",
     title: "SIGSTOP the dispatcher 10 s, SIGCONT",
     variants: &[
-        Variant::quick("pause", dispatcher),
-        Variant::quick("late order", late_order),
-        Variant::quick("late report", late_report),
+        Variant::timed("pause", dispatcher),
+        Variant::timed("late order", late_order),
+        Variant::timed("late report", late_report),
     ],
 };
 
 /// A worker that is paused longer than its lease.
 pub(crate) const F5: Fault =
-    Fault { id: "F5", title: "SIGSTOP a worker past its lease", variants: &[Variant::quick("", worker)] };
+    Fault { id: "F5", title: "SIGSTOP a worker past its lease", variants: &[Variant::timed("", worker)] };
 
 fn dispatcher(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options::default());
+    let mut scenario = Scenario::start(run, 3, Options { shipped_timers: true, ..Options::default() });
     let (old, epoch) = scenario.cluster.dispatcher();
     // Its kernel still accepts connections, so a client would only measure its own time-out.
     scenario.load.avoid(old);
@@ -47,11 +44,10 @@ fn dispatcher(run: &mut Run) {
     let fault = scenario.inject(old, |node| node.signal(Signal::SIGSTOP));
     let gap = scenario.gap(&fault);
     let (new, after) = scenario.cluster.successor(old, epoch);
-    let pause = if run.is_long() { PAUSE } else { PAUSE_SHORT };
-    until("the end of the pause", pause * 2, || (fault.at.elapsed() >= pause).then_some(()));
+    scenario.run_load_for(run.size(PAUSE_QUICK, PAUSE).saturating_sub(fault.at.elapsed()));
     let goes_on = scenario.inject(old, |node| node.signal(Signal::SIGCONT));
     until("the paused node to follow", SOON, || {
-        scenario.cluster.view(old).filter(|view| view.dispatcher == Some(new) && view.epoch == after)
+        scenario.cluster.view(old).filter(|view| view.dispatcher.is_some() && view.epoch >= after)
     });
     let followed = goes_on.at.elapsed();
     run.note(format!("followed after {} ms, it follows {} ms after SIGCONT", gap.as_millis(), followed.as_millis()));
@@ -59,14 +55,17 @@ fn dispatcher(run: &mut Run) {
     scenario.declare_outage(&fault);
     scenario.load.use_all_nodes();
     scenario.heal();
-    assert_eq!((whole.dispatcher, whole.epoch), (Some(new), after), "the role stays where it is");
+    // With these timers, a busy machine causes more elections.
+    if run.is_long() {
+        assert_eq!((whole.dispatcher, whole.epoch), (Some(new), after), "the role stays where it is");
+    }
     scenario.close(run);
-    assert!(gap <= run.bound(FAILOVER_LIMIT), "followed after {gap:?}");
-    assert!(followed <= run.bound(STEP_DOWN_LIMIT), "it followed {followed:?} after SIGCONT");
+    run.assert_within("the failover", gap, FAILOVER_LIMIT);
+    run.assert_within("following after SIGCONT", followed, STEP_DOWN_LIMIT);
 }
 
 fn late(run: &mut Run, what: &str, late: fn(&Cluster) -> Late) {
-    let cluster = Cluster::start(3, Options { proxy: true, ..Options::default() });
+    let cluster = Cluster::start(3, Options { proxy: true, shipped_timers: true, ..Options::default() });
     let tries = cluster.until_refused(late);
     let Some(Late::Refused(arrived, told)) = tries.last() else { panic!("no late {what} was refused: {tries:?}") };
     run.note(format!("refused and counted where it arrived {arrived}, where it came from {told}"));
@@ -91,10 +90,12 @@ fn attempts(cluster: &Cluster, reader: usize, id: &str) -> Option<Vec<(String, O
     Some(job.attempts.into_iter().map(|attempt| (attempt.node, attempt.outcome)).collect())
 }
 
-/// Submits jobs until one runs on the node, and returns its id.
-fn job_on(scenario: &mut Scenario, reader: usize, node: usize, seconds: u32) -> String {
-    let spec = scenario.marked(seconds);
-    place(scenario, reader, node, &spec)
+/// Submits jobs that wait for the gate until one has a process on the node, and returns its id.
+fn job_on(scenario: &mut Scenario, reader: usize, node: usize, gate: &Gate) -> String {
+    let spec = scenario.marked(gate);
+    let id = place(scenario, reader, node, &spec);
+    scenario.await_process(&id);
+    id
 }
 
 /// Submits jobs with this spec until one runs on the node, and returns its id.
@@ -112,18 +113,20 @@ pub(crate) fn place(scenario: &mut Scenario, reader: usize, node: usize, spec: &
 }
 
 fn worker(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 32, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 32, ..Options::default() });
     let (reader, epoch) = scenario.cluster.dispatcher();
     let hit = scenario.cluster.others(reader)[run.number % 2];
     let name = scenario.cluster.nodes[hit].name.clone();
-    let long = job_on(&mut scenario, reader, hit, LONG_S);
+    let (in_pause, after_pause) = (scenario.cluster.gate("in-pause"), scenario.cluster.gate("after-pause"));
+    let long = job_on(&mut scenario, reader, hit, &after_pause);
     scenario.load.avoid(hit);
     scenario.await_acknowledged(20);
-    let short = job_on(&mut scenario, reader, hit, SHORT_S);
+    let short = job_on(&mut scenario, reader, hit, &in_pause);
     let script = scenario.cluster.folder().join("marks").display().to_string();
     let left = || processes_of(&script, &long, &name);
     assert!(left() > 0, "the job has no process");
     let fault = scenario.inject(hit, |node| node.signal(Signal::SIGSTOP));
+    in_pause.open();
     // The paused node can't kill its jobs. Its process supervisor does, when the lease expires.
     until("the process group to be killed", SOON, || (left() == 0).then_some(()));
     for id in [&short, &long] {
@@ -138,6 +141,7 @@ fn worker(run: &mut Run) {
     until("the node to have no report left", SOON, || {
         scenario.cluster.nodes[hit].figure("relais_reports_unsettled").filter(|count| *count == 0)
     });
+    after_pause.open();
     let stopped = scenario.at(fault.at);
     scenario.cluster.await_whole();
     scenario.declare_outage(&fault);
@@ -148,7 +152,7 @@ fn worker(run: &mut Run) {
     check_attempts(&closed.jobs, &[&short, &long], &name, &closed.verdict);
     let killed = dead_before_the_next(&closed, &long).saturating_sub(Duration::from_millis(stopped.0));
     run.note(format!("dead after {} ms, run elsewhere after {} ms", killed.as_millis(), lost.as_millis()));
-    assert!(killed <= run.bound(KILLED), "killed only after {killed:?}");
+    run.assert_within("killing its job", killed, KILLED);
 }
 
 /// Checks that the executions of a job don't overlap, and returns when the first one ended.

@@ -36,13 +36,10 @@ const PROGRESS_INTERVAL: usize = 10;
 pub(crate) const F15: Fault = Fault {
     id: "F15",
     title: "power cuts of all nodes at once (any unsynced pages lost)",
-    variants: &[Variant::quick("", power_cuts)],
+    variants: &[Variant::timed("", power_cuts)],
 };
 
 fn power_cuts(run: &mut Run) {
-    if let Some(why) = Disk::unable_to_cut() {
-        return run.skip(why);
-    }
     let cuts = std::env::var("RELAIS_POWER_CUTS").ok().and_then(|text| text.parse().ok()).unwrap_or(POWER_CUTS);
     let disk = Disk::new(Kind::Honest, DISK_MIB);
     let data_dirs = (0..3).map(|n| (n, disk.path().join(format!("n{}", n + 1)))).collect();
@@ -50,7 +47,7 @@ fn power_cuts(run: &mut Run) {
     let env = (0..3).map(|n| (n, "RELAIS_ACCEPT_MOVED", "1".to_owned())).collect();
     let cluster = crate::cluster::Cluster::start(3, Options { slots: 16, data_dirs, env, ..Options::default() });
     // With many rounds, the load must be small enough to read the whole record.
-    let mut scenario = Scenario::with(cluster, 4, if cuts > POWER_CUTS { 10.0 } else { 40.0 });
+    let mut scenario = Scenario::with(run, cluster, 4, if cuts > POWER_CUTS { 10.0 } else { 40.0 });
     let paused = scenario.cluster.nodes[0].ask("POST", "/v1/queues/held:pause", "{}");
     assert!(paused.is_some_and(|answer| answer.status == 200), "a queue can be paused");
     let text: String = (0..LARGE_BYTES).map(|_| char::from(run.random.random_range(b'a'..=b'z'))).collect();
@@ -121,11 +118,12 @@ fn cut(run: &mut Run, scenario: &mut Scenario, disk: &Disk) -> Duration {
     let up = |cluster: &crate::cluster::Cluster| (0..3).filter(|number| cluster.view(*number).is_some()).count();
     scenario.cluster.until("a majority that is up", |cluster| (up(cluster) >= 2).then_some(()));
     let majority = Instant::now();
-    until("a dispatcher in time", run.bound(FAILOVER_LIMIT), || {
+    scenario.cluster.until("a dispatcher", |_| {
         let running: Vec<usize> = (0..3).filter(|number| scenario.cluster.view(*number).is_some()).collect();
         scenario.cluster.agreed(&running).filter(|_| running.len() >= 2)
     });
     let took = majority.elapsed();
+    run.assert_within("the election after a cut", took, FAILOVER_LIMIT);
     scenario.cluster.await_whole();
     scenario.await_acknowledged(20);
     scenario.declare_outage_of_all(from);

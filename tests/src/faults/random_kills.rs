@@ -9,7 +9,8 @@ use rand::seq::SliceRandom;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of rounds in the test run.
+/// The number of rounds outside a long run, and in one.
+const ROUNDS_QUICK: usize = 2;
 const ROUNDS: usize = 10;
 /// One job may restart without an outage of its node in this number of rounds.
 const RESTARTED_ONE_IN: usize = 50;
@@ -20,7 +21,7 @@ const PROGRESS_INTERVAL: usize = 10;
 pub(crate) const ROW: Fault = Fault {
     id: "rounds",
     title: "kill -9 of a random node or two, round after round",
-    variants: &[Variant::quick("", |run| rounds(run, ROUNDS))],
+    variants: &[Variant::timed("", |run| rounds(run, run.size(ROUNDS_QUICK, ROUNDS)))],
 };
 
 /// Returns the number of clients and their rate. With many rounds, the load must be small enough to read the whole
@@ -36,7 +37,7 @@ fn pace(rounds: usize) -> (usize, f64) {
 pub(crate) fn rounds(run: &mut Run, count: usize) {
     let cluster = crate::cluster::Cluster::start(3, Options { slots: 16, ..Options::default() });
     let (clients, per_second) = pace(count);
-    let mut scenario = Scenario::with(cluster, clients, per_second);
+    let mut scenario = Scenario::with(run, cluster, clients, per_second);
     scenario.await_acknowledged(20);
     let (mut worst, mut doubles, began) = (Duration::ZERO, 0, Instant::now());
     for round in 0..count {

@@ -12,10 +12,10 @@ const HANDOVER_LIMIT: Duration = Duration::from_secs(1);
 
 /// A rolling restart.
 pub(crate) const F16: Fault =
-    Fault { id: "F16", title: "rolling restart under load", variants: &[Variant::quick("", rolling)] };
+    Fault { id: "F16", title: "rolling restart under load", variants: &[Variant::timed("", rolling)] };
 
 fn rolling(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
     let (_, first) = scenario.cluster.dispatcher();
     let mut dispatchers = 0;
     // The role may move to a node that restarts later, or to one that has already restarted.
@@ -38,6 +38,6 @@ fn rolling(run: &mut Run) {
     let (failed, again) = (closed.verdict.given_up.len(), closed.verdict.sent_again);
     let gap = run.result.unavailable;
     run.note(format!("{failed} failed submits, {again} sent again, epoch {first} to {last}"));
-    assert!(gap <= run.bound(HANDOVER_LIMIT), "nothing was acknowledged for {gap:?}");
+    run.assert_within("the longest wait for an acknowledgement", gap, HANDOVER_LIMIT);
     assert_eq!(last, first + dispatchers, "one epoch for each restart of a dispatcher");
 }

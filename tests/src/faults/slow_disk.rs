@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 const DELAY: (&str, &str) = ("RELAIS_TEST_SYNC_DELAY_MS", "200");
 const DELAYED: Duration = Duration::from_millis(200);
-/// How long latencies are measured.
+/// How long latencies are measured. Only a long run does that.
 const MEASURE_TIME: Duration = Duration::from_secs(3);
 /// The average number of records in a batch with which a slow disk can keep up.
 const BATCH_MIN: u64 = 4;
@@ -20,7 +20,7 @@ const STABLE_TIME: Duration = Duration::from_secs(4);
 pub(crate) const F14: Fault = Fault {
     id: "F14",
     title: "slow disk (200 ms fsync) on a follower, on the dispatcher",
-    variants: &[Variant::quick("follower", follower), Variant::quick("dispatcher", dispatcher)],
+    variants: &[Variant::timed("follower", follower), Variant::timed("dispatcher", dispatcher)],
 };
 
 /// Returns a percentile of the acknowledgement times of jobs that were sent in this period.
@@ -33,9 +33,10 @@ fn percentile(sent: &[SentJob], from: Instant, to: Instant, of: f64) -> Duration
 }
 
 fn follower(run: &mut Run) {
-    let mut scenario = Scenario::start(3, Options { slots: 16, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { slots: 16, ..Options::default() });
+    let measure_time = run.size(Duration::ZERO, MEASURE_TIME);
     let before = Instant::now();
-    scenario.run_load_for(MEASURE_TIME);
+    scenario.run_load_for(measure_time);
     let between = Instant::now();
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let slow = scenario.cluster.others(dispatcher)[run.number % 2];
@@ -47,25 +48,25 @@ fn follower(run: &mut Run) {
     scenario.cluster.await_whole();
     scenario.declare_outage(&fault);
     let after = Instant::now();
-    scenario.run_load_for(MEASURE_TIME);
+    scenario.run_load_for(measure_time);
+    scenario.await_acknowledged(200);
     let end = Instant::now();
     assert_eq!(scenario.cluster.dispatcher(), (dispatcher, epoch), "there was no other election");
     scenario.heal();
-    let long = run.is_long();
     let sent = scenario.close(run).sent;
-    let figures = |of| (percentile(&sent, before, between, of), percentile(&sent, after, end, of));
-    let (p50, p99) = (figures(0.5), figures(0.99));
-    run.note(format!("p50 {:.0?} became {:.0?}, p99 {:.0?} became {:.0?}", p50.0, p50.1, p99.0, p99.1));
-    // If acknowledgements waited for the follower's syncs, all of them would be slow.
-    assert!(p50.1 < DELAYED, "half of the submits waited for {:?}", p50.1);
-    if long {
+    if run.is_long() {
+        let figures = |of| (percentile(&sent, before, between, of), percentile(&sent, after, end, of));
+        let (p50, p99) = (figures(0.5), figures(0.99));
+        run.note(format!("p50 {:.0?} became {:.0?}, p99 {:.0?} became {:.0?}", p50.0, p50.1, p99.0, p99.1));
+        // If acknowledgements waited for the follower's syncs, all of them would be slow.
+        assert!(p50.1 < DELAYED, "half of the submits waited for {:?}", p50.1);
         assert!(p99.1 < DELAYED.max(p99.0 * 2), "p99 was {:?}, beside a slow follower {:?}", p99.0, p99.1);
     }
 }
 
 fn dispatcher(run: &mut Run) {
     let env = vec![(0, DELAY.0, DELAY.1.to_owned())];
-    let scenario = Scenario::start(3, Options { slots: 16, env, ..Options::default() });
+    let scenario = Scenario::start(run, 3, Options { slots: 16, env, ..Options::default() });
     let (slow, epoch) = scenario.cluster.dispatcher();
     let mut scenario = scenario;
     if slow == 0 {

@@ -8,7 +8,8 @@ use relais_transport::identity::{ClusterCa, Identity, NodeKey};
 use std::path::Path;
 use std::time::Duration;
 
-/// How long the refused node tries to connect. Without pauses, it would try many times.
+/// How long the refused node tries to connect, outside a long run and in one. It tries many times.
+const CONNECT_TIME_QUICK: Duration = Duration::from_secs(1);
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 const DAY_MS: u64 = 86_400_000;
 
@@ -17,9 +18,9 @@ pub(crate) const F18: Fault = Fault {
     id: "F18",
     title: "certificate of a wrong CA, expired, of another node",
     variants: &[
-        Variant::quick("wrong CA", wrong_ca),
-        Variant::long("expired", expired),
-        Variant::long("another node", another_node),
+        Variant::new("wrong CA", wrong_ca),
+        Variant::new("expired", expired),
+        Variant::new("another node", another_node),
     ],
 };
 
@@ -76,7 +77,7 @@ fn peer(line: &str) -> &str {
 }
 
 fn refused(run: &mut Run, refusal: &str, make: impl FnOnce(&Identity, UnixMs) -> Identity) {
-    let mut scenario = Scenario::start(3, Options::default());
+    let mut scenario = Scenario::start(run, 3, Options::default());
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let hit = scenario.cluster.others(dispatcher)[run.number % 2];
     let folder = scenario.cluster.nodes[hit].data_dir.join("identity");
@@ -99,7 +100,8 @@ fn refused(run: &mut Run, refusal: &str, make: impl FnOnce(&Identity, UnixMs) ->
         let log = cluster.nodes[dispatcher].log();
         (!log_lines(&log, before[dispatcher], refusal).is_empty()).then_some(())
     });
-    scenario.run_load_for(CONNECT_TIME);
+    scenario.cluster.until("the node to be missed", |cluster| cluster.view(dispatcher).filter(|view| view.online == 2));
+    scenario.run_load_for(run.size(CONNECT_TIME_QUICK, CONNECT_TIME));
     let view = scenario.cluster.view(dispatcher).expect("the dispatcher serves");
     assert_eq!(view.online, 2, "the refused node is not online");
     for (number, log) in logs(&scenario).iter().enumerate() {

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 const HOUR_MS: i64 = 3_600_000;
 /// How much a drifting clock gains in each step, in ms.
 const DRIFT_MS: i64 = 50;
-/// How long a clock stays wrong: longer than a lease and the second after it.
+/// How long a clock stays wrong. In a long run that is longer than a lease and the second after it.
+const FAULT_TIME_QUICK: Duration = Duration::from_secs(2);
 const FAULT_TIME: Duration = Duration::from_secs(6);
 /// The schedule that is checked, and the limit by which a run may be early, in ms.
 const SCHEDULE: &str = "each-second";
@@ -24,7 +25,7 @@ const CLOCK_FILE: &str = "RELAIS_TEST_CLOCK_FILE";
 pub(crate) const F9: Fault = Fault {
     id: "F9",
     title: "clock +1 h, −1 h, drifting",
-    variants: &[Variant::quick("ahead", ahead), Variant::long("behind", behind), Variant::long("drifting", drifting)],
+    variants: &[Variant::timed("ahead", ahead), Variant::timed("behind", behind), Variant::timed("drifting", drifting)],
 };
 
 fn ahead(run: &mut Run) {
@@ -54,13 +55,13 @@ fn wrong(run: &mut Run, node: usize, skew: fn(i64) -> i64) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     set(file.path(), 0);
     let env = vec![(node, CLOCK_FILE, file.path().display().to_string())];
-    let mut scenario = Scenario::start(3, Options { env, ..Options::default() });
+    let mut scenario = Scenario::start(run, 3, Options { env, ..Options::default() });
     scenario.await_work_everywhere();
     scenario.cluster.nodes[2].set_schedule(SCHEDULE, &body(SCHEDULE, "* * * * * *", "all", "allow", &json!({})));
     let before = scenario.cluster.dispatcher();
     let began = Instant::now();
     let mut told: [Option<(Duration, String)>; 3] = [None, None, None];
-    let mut look = 0;
+    let (mut look, time) = (0, run.size(FAULT_TIME_QUICK, FAULT_TIME));
     scenario.cluster.until("all nodes to tell of the wrong clock", |_| {
         look += 1;
         set(file.path(), skew(look));
@@ -68,7 +69,7 @@ fn wrong(run: &mut Run, node: usize, skew: fn(i64) -> i64) {
             let said = || reason(&scenario, reader, node).map(|reason| (began.elapsed(), reason));
             *told = told.take().or_else(said);
         }
-        (told.iter().all(Option::is_some) && began.elapsed() > FAULT_TIME).then_some(())
+        (told.iter().all(Option::is_some) && began.elapsed() > time).then_some(())
     });
     let (took, reason) = told.into_iter().flatten().max().expect("three of them");
     if before.0 == node {
@@ -85,17 +86,19 @@ fn wrong(run: &mut Run, node: usize, skew: fn(i64) -> i64) {
     scenario.cluster.until("the end of the clock warnings", |_| {
         (0..3).all(|reader| self::reason(&scenario, reader, node).is_none()).then_some(())
     });
+    scenario.cluster.until("a slot for each second of the fault", |cluster| {
+        (cluster.nodes[2].slots(SCHEDULE).len() as u64 >= time.as_secs()).then_some(())
+    });
     scenario.cluster.nodes[2].pause_schedule(SCHEDULE, true);
     let slots = scenario.cluster.nodes[2].slots(SCHEDULE);
     let (left_out, twice) = missing_and_repeated_slots(&slots);
     assert_eq!((left_out, twice), (Vec::new(), Vec::new()), "each slot is fired once");
     let early = slots.keys().filter(|slot| ahead(slot.0)).count();
     assert_eq!(early, 0, "slots were fired before their time");
-    assert!(slots.len() as u64 >= FAULT_TIME.as_secs(), "only {} slots were fired", slots.len());
     // The checkers only know jobs that the clients submitted.
     scenario.cluster.nodes[2].forget_jobs(SCHEDULE);
     scenario.heal();
     run.note(format!("told by all after {} ms: {reason}", took.as_millis()));
-    // No node had an outage, so every lost or restarted attempt is a failure.
+    // No node had an outage, so in a long run every lost or restarted attempt is a failure.
     scenario.close(run);
 }

@@ -2,8 +2,9 @@
 //! all machines are gone. Damaged and incomplete files are refused. Scheduled backups are written, kept and deleted.
 
 use relais_tests::cluster::program::program;
-use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Node, Options};
 use relais_tests::load_generator::{LoadGenerator, LoadReport, Plan, SentJob};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,9 +15,6 @@ use std::process::{Command, Output};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The clients of the load, and the submits of each one per second.
-const CLIENTS: usize = 6;
-const PER_SECOND: f64 = 100.0;
 /// The name of the backup that this version stores for later ones.
 const STORED: &str = concat!(env!("CARGO_PKG_VERSION"), ".backup");
 
@@ -86,7 +84,7 @@ fn longest_gap(sent: &[SentJob], from: Instant, until: Instant) -> Duration {
 
 #[test]
 fn a_backup_under_load_brings_every_acknowledged_job_to_another_machine() {
-    let _turn = TestPermit::exclusive();
+    let _turn = tier::alone_if_long();
     let mut cluster = Cluster::start(3, Options::default());
     let gate = cluster.gate("running");
     let running = cluster.nodes[1].submit(&json!({"kind": "exec", "payload": gate.payload("echo again")}));
@@ -96,14 +94,15 @@ fn a_backup_under_load_brings_every_acknowledged_job_to_another_machine() {
     cluster.retry_until_accepted("PUT", "/v1/queues/mail", &json!({"concurrency": 3}));
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"name": "prod", "retention": "9d"}));
     let spec = json!({"kind": "noop", "payload": {}, "metadata": {"text": "x".repeat(300)}});
-    let plan = Plan { clients: CLIENTS, per_second: PER_SECOND, prefix: "load", spec };
+    let (clients, per_second, jobs) = tier::size((2, 25.0, 40), (6, 100.0, 2_000));
+    let plan = Plan { clients, per_second, prefix: "load", spec };
     let load = LoadGenerator::start(&cluster, &[plan]);
-    cluster.until("acknowledged jobs", |_| (load.acknowledged() > 2_000).then_some(()));
+    cluster.until("acknowledged jobs", |_| (load.acknowledged() > jobs).then_some(()));
 
     let began = Instant::now();
     let file = back_up(&cluster, 2, "");
     let ended = Instant::now();
-    cluster.until("more jobs", |_| (load.acknowledged() > 3_000).then_some(()));
+    cluster.until("more jobs", |_| (load.acknowledged() > jobs * 3 / 2).then_some(()));
     let sent = load.finish();
     let (during, took) = (longest_gap(&sent, began, ended), ended - began);
     println!("the backup took {took:?}; the longest gap between acknowledgements was {during:?}");
@@ -119,7 +118,7 @@ fn a_backup_under_load_brings_every_acknowledged_job_to_another_machine() {
         sent.into_iter().filter(|job| job.acked.as_ref().is_some_and(|(at, ..)| *at < began)).collect();
     let report = LoadReport::of(&before, &node.jobs(), &[]);
     println!("{} jobs were acknowledged before the backup: {report}", before.len());
-    assert!(report.acknowledged > 2_000 && report.lost.is_empty() && report.duplicates.is_empty(), "{report}");
+    assert!(report.acknowledged > jobs && report.lost.is_empty() && report.duplicates.is_empty(), "{report}");
 
     // The job that was running counts as lost, and runs again.
     gate.open();
@@ -239,7 +238,6 @@ fn backups(folder: &Path) -> BTreeSet<PathBuf> {
 
 #[test]
 fn scheduled_backups_are_written_kept_and_watched() {
-    let _turn = TestPermit::exclusive();
     let cluster = Cluster::start(3, Options::default());
     let id = cluster.nodes[0].submit(&json!({"kind": "noop", "payload": {}}));
     let folder = cluster.folder().join("backups");

@@ -2,6 +2,7 @@
 //! can be replaced in a running cluster.
 
 use relais_protocol::time::UnixMs;
+use relais_tests::cluster::program::released;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Node, Options};
 use relais_transport::identity::{HttpCert, Identity, Validity};
@@ -258,11 +259,9 @@ fn the_authority_is_replaced_in_a_running_cluster_despite_failovers() {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn certificates_become_short_once_all_nodes_can_renew_them() {
-    let Some(released) = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from) else {
-        println!("SKIPPED: RELAIS_RELEASED names no released program");
-        return;
-    };
+    let released = released("0.1.0");
     let programs = (0..3).map(|node| (node, released.clone())).collect();
     let mut cluster = Cluster::start(3, Options { programs, ..Options::default() });
     let before: Vec<_> = cluster.nodes.iter().map(|node| identity(node).certificate).collect();

@@ -2,6 +2,7 @@
 
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::load_generator::{LoadGenerator, LoadReport, Outage, Plan};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -10,7 +11,6 @@ use std::time::Duration;
 
 /// A text in every job's payload, by which its record is found in the store.
 const MARKER: &str = "a-marker-in-the-payload";
-const JOBS: usize = 300;
 
 /// Returns the positions of the marker in a file.
 fn places(file: &Path) -> Vec<u64> {
@@ -65,11 +65,12 @@ fn survives(what: &str, damage: fn(&Path)) {
     let spec = json!({"kind": "noop", "payload": {}, "metadata": {"text": MARKER}});
     let load =
         LoadGenerator::start(&cluster, &[Plan { clients: 4, per_second: 100.0, prefix: "before", spec: spec.clone() }]);
-    cluster.until("acknowledged jobs", |_| (load.acknowledged() >= JOBS).then_some(()));
+    cluster.until("acknowledged jobs", |_| (load.acknowledged() >= tier::size(20, 300)).then_some(()));
     let mut sent = load.finish();
     let (dispatcher, _) = cluster.dispatcher();
     cluster.await_all_ended(dispatcher, Duration::from_secs(60));
     let hit = cluster.others(dispatcher)[0];
+    cluster.until("the jobs in its journal", |cluster| has_caught_up(cluster, hit));
     let from = cluster.now();
     cluster.nodes[hit].kill();
     let file = database(&cluster.nodes[hit].journal());
@@ -77,7 +78,10 @@ fn survives(what: &str, damage: fn(&Path)) {
     assert!(records > 0, "{} holds no record with the marker", file.display());
     damage(&file);
     let number = journal_number(&cluster, hit);
-    let load = LoadGenerator::start(&cluster, &[Plan { clients: 2, per_second: 50.0, prefix: "during", spec }]);
+    let load = LoadGenerator::start(
+        &cluster,
+        &[Plan { clients: 2, per_second: tier::size(10.0, 50.0), prefix: "during", spec }],
+    );
     load.avoid(hit);
     cluster.nodes[hit].start();
     cluster.until("the journal to be moved aside", |cluster| (put_aside(cluster, hit) == 1).then_some(()));

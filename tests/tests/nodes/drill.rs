@@ -2,7 +2,8 @@
 //! report is printed, and nothing is lost.
 
 use relais_tests::cluster::program::program;
-use relais_tests::cluster::{Cluster, Options};
+use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::tier;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
@@ -18,7 +19,7 @@ fn relais(cluster: &Cluster, arguments: &[&str]) -> Output {
 }
 
 fn drill(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let fixed = ["--rounds", "1", "--for", "1s", "--max-gap", "20s", "--yes", "-o", "json"];
+    let fixed = ["--rounds", "1", "--for", "1s", "--max-gap", tier::size("60s", "20s"), "--yes", "-o", "json"];
     let output = relais(cluster, &[&["drill"], arguments, &fixed].concat());
     let told = String::from_utf8_lossy(&output.stdout).into_owned();
     let report: Value = serde_json::from_str(&told)
@@ -44,15 +45,34 @@ fn drills_need_consent_and_lose_nothing() {
     let unasked = relais(&cluster, &["drill", "kill"]);
     assert_eq!(unasked.status.code(), Some(2), "without a terminal nobody can say yes");
 
-    for kind in ["kill", "pause", "cut", "handover"] {
-        let report = drill(&cluster, &[kind]);
-        assert_eq!((&report["lost"], &report["duplicates"]), (&0.into(), &0.into()), "{report}");
-        let fault = &report["blows"][0];
-        assert_ne!(fault["from"], fault["to"], "{kind} of the dispatcher moves the role: {report}");
-        assert!(report["acknowledged"].as_u64().is_some_and(|count| count > 20), "{report}");
+    hit_the_dispatcher(&cluster, "kill");
+    assert_same_processes(&cluster);
+}
+
+#[test]
+#[ignore = "long: all variants, and the role must move within a fault of one second"]
+fn the_other_kinds_of_drills_lose_nothing() {
+    let _turn = TestPermit::exclusive();
+    let cluster = Cluster::start(3, Options::default());
+    let set = relais(&cluster, &["cluster", "set", "drill=on"]);
+    assert!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
+    for kind in ["pause", "cut", "handover"] {
+        hit_the_dispatcher(&cluster, kind);
     }
     let rolling = drill(&cluster, &["rolling"]);
     assert_eq!(rolling["blows"].as_array().map(Vec::len), Some(3), "every node: {rolling}");
+    assert_same_processes(&cluster);
+}
+
+fn hit_the_dispatcher(cluster: &Cluster, kind: &str) {
+    let report = drill(cluster, &[kind]);
+    assert_eq!((&report["lost"], &report["duplicates"]), (&0.into(), &0.into()), "{report}");
+    let fault = &report["blows"][0];
+    assert_ne!(fault["from"], fault["to"], "{kind} of the dispatcher moves the role: {report}");
+    assert!(report["acknowledged"].as_u64().is_some_and(|count| count > tier::size(0, 20)), "{report}");
+}
+
+fn assert_same_processes(cluster: &Cluster) {
     let rows = cluster.nodes[0].read("/v1/nodes").expect("nodes");
     let told = rows["nodes"].as_array().into_iter().flatten().filter_map(|row| row["pid"].as_u64());
     let pids: BTreeSet<u64> = told.collect();

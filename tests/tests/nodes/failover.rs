@@ -2,7 +2,7 @@
 //! also while clients submit at full speed.
 //!
 //! `RELAIS_ROUNDS=30/15` runs 30 rounds of `kill -9` and 15 of SIGSTOP instead of one each, to measure the gap. F1 and
-//! F4 of `relais_tests::faults` test the same in more depth.
+//! F4 of `relais_tests::faults` test the same under less load, also outside the long run.
 
 use nix::sys::signal::Signal;
 use relais_protocol::time::UnixMs;
@@ -14,7 +14,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The limit for the gap in this test, where the machine is busy. F1 of `docs/guarantees.md#faults` has the real one.
+/// The limit for the gap under this load. F1 of `docs/guarantees.md#faults` has the real one.
 const GAP_MAX: Duration = Duration::from_secs(5);
 /// The time after which the leases of a node have expired.
 const LEASE_OVER: Duration = Duration::from_millis(4_500);
@@ -123,11 +123,13 @@ fn run(fault: InjectedFault, count: usize) {
 }
 
 #[test]
+#[ignore = "long: load, and a limit on the gap"]
 fn nothing_is_lost_when_the_dispatcher_is_killed() {
     run(InjectedFault::Kill, rounds(0, 1));
 }
 
 #[test]
+#[ignore = "long: load, and a limit on the gap"]
 fn nothing_is_lost_when_the_dispatcher_is_paused() {
     run(InjectedFault::Pause, rounds(1, 1));
 }
@@ -164,6 +166,7 @@ fn strike(cluster: &mut Cluster, flood: &BatchLoad, fault: InjectedFault) {
 }
 
 #[test]
+#[ignore = "long: load"]
 fn a_failover_at_full_speed_loses_and_duplicates_nothing() {
     let _turn = TestPermit::exclusive();
     let mut cluster = Cluster::start(3, Options { slots: 32, ..Options::default() });

@@ -1,17 +1,18 @@
 //! A dispatcher that comes back is a worker and stays one. (F4 tests that late orders and reports of the old dispatcher
-//! are refused.)
+//! are refused.) A dispatcher without a majority renews no lease.
 
 use relais_tests::cluster::wait::stays;
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::network_proxy::Rule;
+use relais_tests::tier;
+use serde_json::json;
 use std::time::Duration;
-
-/// The time after which a role that moves by itself would have moved.
-const WHILE: Duration = Duration::from_secs(3);
 
 /// Checks that `who` stays the dispatcher in this epoch for all nodes.
 fn stays_put(cluster: &Cluster, who: usize, epoch: u64) {
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
-    stays("the role moved", WHILE, || {
+    // After three seconds, a role that moves by itself would have moved.
+    stays("the role moved", Duration::from_secs(tier::size(1, 3)), || {
         let seen = all.iter().filter_map(|node| cluster.view(*node));
         seen.filter(|view| view.epoch != epoch || view.dispatcher != Some(who)).map(|view| format!("{view:?}")).next()
     });
@@ -51,4 +52,30 @@ fn a_quick_restart_raises_the_epoch_at_most_once() {
     assert_ne!(new, old, "the restarted node is a worker");
     assert_eq!(whole.epoch, epoch + 1, "one restart, one election");
     stays_put(&cluster, new, whole.epoch);
+}
+
+#[test]
+fn a_dispatcher_without_a_majority_renews_no_lease() {
+    // It never resigns here, so only the missing majority can end the leases.
+    let mut options = Options { proxy: true, ..Options::labelled(3, 4) };
+    options.env.extend(Options::tolerating(3, Duration::from_secs(3_600)).env);
+    let cluster = Cluster::start(3, options);
+    let (number, _) = cluster.dispatcher();
+    let (node, file) = (&cluster.nodes[number], cluster.folder().join("pid"));
+    let command = ["sh", "-c", &format!("echo $$ > '{}'; exec sleep 600", file.display())];
+    let _ = node
+        .submit(&json!({"kind": "exec", "payload": {"command": command}, "requires": cluster.requires_node(number)}));
+    let pid: u32 = cluster.until("the job's process", |_| std::fs::read_to_string(&file).ok()?.trim().parse().ok());
+    let _ = node.submit(&json!({"kind": "external", "payload": {}}));
+    let leases = cluster.retry_until_accepted("POST", "/v1/leases", &json!({"worker": "w", "lease": "10m"}));
+    let heartbeat = format!("/v1/leases/{}:heartbeat", leases[0]["lease_id"].as_str().expect("a lease id"));
+    cluster.retry_until_accepted("POST", &heartbeat, &json!({}));
+
+    cluster.proxy.as_ref().expect("a network proxy").set_all_of_node(number, Rule::cut());
+    cluster.until("a heartbeat of an external worker that is refused", |_| {
+        node.ask("POST", &heartbeat, "{}").filter(|answer| answer.status == 503)
+    });
+    cluster.until("the end of the job on the dispatcher's own node", |_| {
+        (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(())
+    });
 }

@@ -10,17 +10,13 @@ const FLOOR: &str = "32MiB";
 /// The number of jobs. Each writes more output than is kept.
 const CHATTY_JOBS: usize = 20;
 
-/// Starts a node on a small disk. Returns `None` where this is not possible.
-fn start_on_disks() -> Option<(Disk, Cluster)> {
-    if let Some(why) = Disk::unavailable() {
-        println!("SKIPPED: {why}");
-        return None;
-    }
+/// Starts a node on a small disk.
+fn start_on_disks() -> (Disk, Cluster) {
     let disk = Disk::new(Kind::Small, DISK_MIB);
     let data_dirs = vec![(0, disk.path().join("node"))];
     let env = vec![(0, "RELAIS_MIN_FREE", FLOOR.to_owned())];
     let cluster = Cluster::start(1, Options { slots: 4, env, data_dirs, ..Options::default() });
-    Some((disk, cluster))
+    (disk, cluster)
 }
 
 fn status(cluster: &Cluster, method: &str, target: &str, body: &Value) -> u16 {
@@ -29,8 +25,9 @@ fn status(cluster: &Cluster, method: &str, target: &str, body: &Value) -> u16 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn old_output_is_deleted_when_the_disk_fills_up() {
-    let Some((disk, cluster)) = start_on_disks() else { return };
+    let (disk, cluster) = start_on_disks();
     let node = &cluster.nodes[0];
     let chatty = json!({"kind": "exec", "payload": {"command": ["seq", "1", "1600000"]}});
     let jobs: Vec<String> = (0..CHATTY_JOBS).map(|_| node.submit(&chatty)).collect();
@@ -53,8 +50,9 @@ fn old_output_is_deleted_when_the_disk_fills_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_node_refuses_jobs_but_ends_and_deletes_them() {
-    let Some((disk, mut cluster)) = start_on_disks() else { return };
+    let (disk, mut cluster) = start_on_disks();
     let gate = cluster.gate("end");
     let ended = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": {"command": ["echo", "hello"]}}));
     cluster.await_state(&ended, "succeeded");

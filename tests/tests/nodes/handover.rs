@@ -1,46 +1,45 @@
 //! A requested handover under load: clients that retry see no failure, and no job restarts. (F16 tests the handover
 //! after SIGTERM.)
 
-use relais_tests::cluster::wait::until;
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Options};
 use relais_tests::load_generator::{Gap, LoadGenerator, LoadReport, Plan};
+use relais_tests::tier;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time limit for a handover on a busy machine.
+/// The time limit for a handover.
 const MOVE_MAX: Duration = Duration::from_secs(2);
-const ROUNDS: usize = 5;
 
 fn plans() -> [Plan; 2] {
     let spec = json!({"kind": "noop", "payload": {}});
     let second = json!({"kind": "exec", "payload": {"command": ["sleep", "1"]}});
     [
-        Plan { clients: 4, per_second: 50.0, prefix: "quick", spec },
+        Plan { clients: 4, per_second: tier::size(10.0, 50.0), prefix: "quick", spec },
         Plan { clients: 1, per_second: 5.0, prefix: "second", spec: second },
     ]
 }
 
-fn await_load(load: &LoadGenerator) {
+fn await_load(cluster: &Cluster, load: &LoadGenerator) {
     let before = load.acknowledged();
-    until("submits", Duration::from_secs(20), || (load.acknowledged() > before + 100).then_some(()));
+    cluster.until("submits", |_| (load.acknowledged() > before + tier::size(20, 100)).then_some(()));
 }
 
 #[test]
 fn a_requested_handover_is_quick_and_disturbs_nothing() {
-    let _turn = TestPermit::exclusive();
+    let _turn = tier::alone_if_long();
     let cluster = Cluster::start(3, Options::default());
     let load = LoadGenerator::start(&cluster, &plans());
     let (mut gaps, mut answers) = (Gap::default(), Gap::default());
-    for _ in 0..ROUNDS {
-        await_load(&load);
+    for _ in 0..tier::size(2, 5) {
+        await_load(&cluster, &load);
         let (old, epoch) = cluster.dispatcher();
         let at = Instant::now();
         let answer = cluster.nodes[(old + 1) % 3].ask("POST", "/v1/cluster:handover", "");
         let answer = answer.expect("an answer to the handover");
         answers.0.push(at.elapsed());
         assert_eq!(answer.status, 200, "{}", answer.text());
-        let first = until("a submit after it", MOVE_MAX * 5, || load.first_acknowledged_of_those_sent_after(at));
+        let first = cluster.until("a submit after it", |_| load.first_acknowledged_of_those_sent_after(at));
         gaps.0.push(first - at);
         let (new, after) = cluster.dispatcher();
         assert_ne!(new, old, "the role has moved");
@@ -53,6 +52,6 @@ fn a_requested_handover_is_quick_and_disturbs_nothing() {
     println!(
         "handover by request: the role moved in: {answers}; until a later submit was acknowledged: {gaps}; {verdict}"
     );
-    assert!(answers.worst() <= MOVE_MAX && gaps.worst() <= MOVE_MAX);
+    tier::assert_within("the slowest handover", answers.worst().max(gaps.worst()), MOVE_MAX);
     verdict.assert_flawless();
 }

@@ -29,15 +29,6 @@ fn build(folder: &Path, revision: &str) -> PathBuf {
     package
 }
 
-/// Returns what is missing for this test.
-fn missing() -> Option<String> {
-    let cargo_deb = Command::new(env!("CARGO")).args(["deb", "--version"]).output();
-    if !cargo_deb.is_ok_and(|output| output.status.success()) {
-        return Some("`cargo deb` is not there; install it with `cargo install cargo-deb`".to_owned());
-    }
-    Machine::unavailable()
-}
-
 fn boot(wires: &Namespaces) -> Vec<Machine> {
     let places = wires.places();
     std::thread::scope(|scope| {
@@ -51,12 +42,12 @@ fn boot(wires: &Namespaces) -> Vec<Machine> {
 }
 
 #[test]
+#[ignore = "long: needs root, cargo-deb and systemd-container"]
 fn the_package_is_installed_started_upgraded_and_removed() {
     let _permit = TestPermit::shared();
-    let wires = match missing().map_or_else(|| Namespaces::lay(3), Err) {
-        Ok(wires) => wires,
-        Err(why) => return println!("SKIPPED: {why}, so the Debian package was not tried"),
-    };
+    let cargo_deb = Command::new(env!("CARGO")).args(["deb", "--version"]).output();
+    assert!(cargo_deb.is_ok_and(|output| output.status.success()), "this needs `cargo install cargo-deb`");
+    let wires = Namespaces::lay(3).unwrap_or_else(|why| panic!("this needs root and the package iproute2: {why}"));
     let folder = tempfile::tempdir().expect("a folder");
     fs::create_dir(folder.path().join("dist")).expect("a folder");
     fs::copy(program(), folder.path().join("dist/relais")).expect("a copy of the program");

@@ -3,18 +3,24 @@
 
 use relais_tests::cluster::wait::stays;
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::time::Duration;
 
 /// The time limit for a planned stop.
-const STOP_LIMIT: Duration = Duration::from_secs(15);
-/// Longer than the silence before a takeover in these tests.
-const LONGER: Duration = Duration::from_millis(2_500);
+const STOP_LIMIT: Duration = Duration::from_secs(60);
+/// The stall of a dispatcher that the nodes tolerate. It is short, since these tests wait for dispatchers to resign.
+const STALL: Duration = Duration::from_secs(1);
+
+/// Returns a time that is longer than the silence before a takeover in these tests.
+fn longer() -> Duration {
+    Duration::from_millis(tier::size(1_500, 2_500))
+}
 
 /// Starts a pair that takes over after a second, with this `takeover` setting.
 fn pair(takeover: &str) -> Cluster {
-    let cluster = Cluster::start(2, Options::default());
+    let cluster = Cluster::start(2, Options::tolerating(2, STALL));
     cluster.nodes[0].set(&json!({"takeover": takeover, "takeover_after": "1s", "pair_lease": "3500ms"}));
     // Both nodes must know the settings before the fault.
     cluster.until("the settings at both", |cluster| {
@@ -26,7 +32,7 @@ fn pair(takeover: &str) -> Cluster {
 }
 
 fn never_dispatches(cluster: &Cluster, node: usize) {
-    stays("it continues alone", LONGER, || {
+    stays("it continues alone", longer(), || {
         let view = cluster.nodes[node].cluster()?;
         (view["status"] != "no dispatcher").then(|| view.to_string())
     });
@@ -108,7 +114,7 @@ fn a_planned_stop_does_not_fork_the_history() {
     let rest = 1 - old;
     cluster.nodes[old].stop(STOP_LIMIT);
     cluster.until("the other to go on", |cluster| cluster.nodes[rest].dispatches().then_some(()));
-    stays("it forks", LONGER, || {
+    stays("it forks", longer(), || {
         let generation = cluster.nodes[rest].generation()?;
         (generation != 0).then(|| format!("generation {generation}"))
     });
@@ -155,7 +161,7 @@ fn a_peer_without_its_journal_counts_as_lost() {
 
 #[test]
 fn a_lost_majority_is_recovered_from_a_named_survivor() {
-    let mut cluster = Cluster::start(3, Options::default());
+    let mut cluster = Cluster::start(3, Options::tolerating(3, STALL));
     let jobs: Vec<String> = (0..20)
         .map(|n| cluster.nodes[0].submit_noop(&format!("job {n}")).1["id"].as_str().expect("an id").to_owned())
         .collect();

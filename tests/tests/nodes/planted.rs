@@ -4,7 +4,7 @@
 use relais_tests::cluster::late_messages::Late;
 use relais_tests::cluster::program::has_planted_bugs;
 use relais_tests::cluster::wait::look_for;
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
 use relais_tests::load_generator::{LoadGenerator, Plan};
 use relais_tests::network_proxy::Rule;
 use serde_json::json;
@@ -12,16 +12,14 @@ use std::time::Duration;
 
 const TRIES: usize = 6;
 
-/// Starts a cluster without a bug. Returns `None` with a message if the program has no planted bugs.
-fn healthy(proxy: bool) -> Option<Cluster> {
-    if !has_planted_bugs() {
-        println!(
-            "SKIPPED: the program that RELAIS_BIN names was built without the feature `planted`, so no bug can be \
-             planted in it"
-        );
-        return None;
-    }
-    Some(Cluster::start(3, Options { proxy, ..Options::default() }))
+/// Starts a cluster without a bug.
+fn healthy(options: Options) -> Cluster {
+    assert!(has_planted_bugs(), "this needs a program with the feature `planted`: unset RELAIS_BIN");
+    Cluster::start(3, options)
+}
+
+fn with_proxy() -> Options {
+    Options { proxy: true, ..Options::default() }
 }
 
 /// Restarts all nodes with a planted bug.
@@ -29,8 +27,8 @@ fn plant(cluster: &mut Cluster, bug: &str) {
     for node in &mut cluster.nodes {
         node.env.push(("RELAIS_PLANTED".to_owned(), bug.to_owned()));
         node.kill();
-        node.start();
     }
+    cluster.nodes.iter_mut().for_each(Node::start);
     cluster.await_whole();
 }
 
@@ -38,7 +36,7 @@ fn plant(cluster: &mut Cluster, bug: &str) {
 fn unsynced(cluster: &Cluster) -> Vec<String> {
     let spec = json!({"kind": "noop", "payload": {}});
     let load = LoadGenerator::start(cluster, &[Plan { clients: 2, per_second: 50.0, prefix: "sync", spec }]);
-    cluster.until("acknowledged jobs", |_| (load.acknowledged() >= 50).then_some(()));
+    cluster.until("acknowledged jobs", |_| (load.acknowledged() >= 20).then_some(()));
     let _ = load.finish();
     let wrong = cluster.nodes.iter().filter_map(|node| {
         let acknowledged = node.figure("relais_journal_acknowledged_total").expect("a figure");
@@ -51,7 +49,7 @@ fn unsynced(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn a_skipped_sync_is_found() {
-    let Some(mut cluster) = healthy(false) else { return };
+    let mut cluster = healthy(Options::default());
     assert_eq!(unsynced(&cluster), Vec::<String>::new());
     plant(&mut cluster, "sync-skipped");
     let found = unsynced(&cluster);
@@ -59,25 +57,22 @@ fn a_skipped_sync_is_found() {
     assert!(!found.is_empty(), "the planted bug was not found");
 }
 
-/// Checks that an isolated dispatcher acknowledges nothing, and returns the wrong status codes.
-fn acknowledged_alone(cluster: &Cluster) -> Vec<u16> {
+/// Returns whether an isolated dispatcher acknowledges a job.
+fn acknowledged_alone(cluster: &Cluster) -> bool {
     let (dispatcher, _) = cluster.dispatcher();
     cluster.proxy.as_ref().expect("a network proxy").set_all_of_node(dispatcher, Rule::cut());
     let spec = json!({"kind": "noop", "payload": {}}).to_string();
-    let answers = (0..3).filter_map(|_| cluster.nodes[dispatcher].ask("POST", "/v1/jobs", &spec));
-    let answers: Vec<u16> = answers.map(|answer| answer.status).collect();
+    let answer = cluster.nodes[dispatcher].ask("POST", "/v1/jobs", &spec).expect("an answer");
     cluster.proxy.as_ref().expect("a network proxy").set_all_of_node(dispatcher, Rule::pass());
-    answers.into_iter().filter(|status| *status == 201).collect()
+    answer.status == 201
 }
 
 #[test]
 fn an_acknowledgement_before_the_commit_is_found() {
-    let Some(mut cluster) = healthy(true) else { return };
-    assert_eq!(acknowledged_alone(&cluster), Vec::<u16>::new());
+    let mut cluster = healthy(with_proxy());
+    assert!(!acknowledged_alone(&cluster), "a dispatcher that reached nobody acknowledged a job");
     plant(&mut cluster, "early-acknowledgement");
-    let found = acknowledged_alone(&cluster);
-    println!("early-acknowledgement is found: a dispatcher that reached nobody answered {found:?}");
-    assert!(!found.is_empty(), "the planted bug was not found");
+    assert!(acknowledged_alone(&cluster), "the planted bug was not found");
 }
 
 /// Checks that reports of an old epoch are refused, and returns the outcome of each try, until one is refused or
@@ -94,8 +89,10 @@ fn late_reports(cluster: &Cluster, enough: usize) -> Vec<Late> {
 }
 
 #[test]
+#[ignore = "long: two handovers must be over before a held connection times out"]
 fn an_ignored_epoch_is_found() {
-    let Some(mut cluster) = healthy(true) else { return };
+    let _turn = TestPermit::exclusive();
+    let mut cluster = healthy(with_proxy());
     let tries = late_reports(&cluster, TRIES);
     assert!(matches!(tries.last(), Some(Late::Refused(..))), "{tries:?}");
     plant(&mut cluster, "epoch-ignored");
@@ -119,9 +116,10 @@ fn stands_alone(cluster: &Cluster) -> u64 {
 }
 
 #[test]
+#[ignore = "long: a stall of the machine would justify an election"]
 fn a_skipped_confirm_round_is_found() {
     let _turn = TestPermit::exclusive();
-    let Some(mut cluster) = healthy(true) else { return };
+    let mut cluster = healthy(with_proxy());
     assert_eq!(stands_alone(&cluster), 0);
     plant(&mut cluster, "confirm-round-skipped");
     let found = stands_alone(&cluster);

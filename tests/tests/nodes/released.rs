@@ -1,24 +1,15 @@
-//! Compatibility with the released program: its data opens completely, and nodes of both versions form one cluster.
-//!
-//! `RELAIS_RELEASED` names the released program. Without it, these tests are skipped and say so.
+//! Compatibility with the released programs: their data opens completely, and their nodes form one cluster with nodes
+//! of this version. `RELAIS_RELEASED` names the folder that has them.
 
 use relais_tests::cluster::http::{Answer, Http};
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::program::released;
+use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// The time limit for each step. Replicas are compared once a minute.
 const LIMIT: Duration = Duration::from_secs(150);
-
-/// Returns the released program, or says that it is missing.
-pub(crate) fn program() -> Option<PathBuf> {
-    let named = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from);
-    if named.is_none() {
-        println!("SKIPPED: RELAIS_RELEASED names no released program, so nothing was tried beside one");
-    }
-    named
-}
 
 struct Client<'c> {
     cluster: &'c Cluster,
@@ -78,10 +69,20 @@ impl Client<'_> {
 }
 
 #[test]
-fn data_of_the_released_version_opens() {
-    let Some(released) = program() else { return };
-    let _turn = TestPermit::exclusive();
-    let options = Options { programs: vec![(0, released)], ..Options::default() };
+#[ignore = "needs the released programs"]
+fn data_of_the_first_release_opens() {
+    data_opens("0.1.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn data_of_the_last_release_opens() {
+    data_opens("0.5.0");
+}
+
+fn data_opens(version: &str) {
+    let _turn = tier::alone_if_long();
+    let options = Options { programs: vec![(0, released(version))], ..Options::default() };
     let mut cluster = Cluster::start(1, options);
     let mut client = Client { cluster: &cluster, token: String::new() };
     let noop = |more: Value| {
@@ -107,9 +108,11 @@ fn data_of_the_released_version_opens() {
     let parent = client.json("POST", "/v1/jobs", &noop(json!({"queue": "held"})));
     client.json("POST", "/v1/jobs", &noop(json!({"depends_on": [{"id": parent["id"]}]})));
     client.json("POST", "/v1/jobs", &noop(json!({"queue": "held", "array": {"count": 30}})));
-    // Enough jobs to trigger a checkpoint.
+    // Enough jobs to trigger a checkpoint. Only the long run has the time to run them.
+    client.json("POST", "/v1/queues/bulk:pause", &json!({}));
+    let bulk = noop(json!({"queue": tier::size("bulk", "held")}));
     for _ in 0..5 {
-        client.json("POST", "/v1/jobs:batch", &Value::from(vec![noop(json!({"queue": "held"})); 5_000]));
+        client.json("POST", "/v1/jobs:batch", &Value::from(vec![bulk.clone(); 5_000]));
     }
     cluster.until("the end of what runs", |cluster| {
         let counts = cluster.nodes[0].read("/v1/jobs:count")?;
@@ -133,7 +136,7 @@ fn data_of_the_released_version_opens() {
     assert!(!cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
     // It goes back and forth without another node.
     let token = client.token;
-    for program in [program(), None] {
+    for program in [Some(released(version)), None] {
         assert!(cluster.nodes[0].stop(LIMIT).success());
         cluster.nodes[0].program = program;
         cluster.nodes[0].start();
@@ -146,20 +149,49 @@ fn data_of_the_released_version_opens() {
     client.json("POST", "/v1/queues/held:resume", &json!({}));
     cluster.until("the end of all that waited", |_| {
         let counts = client.json("GET", "/v1/jobs:count", &Value::Null);
-        (counts["groups"]["succeeded"].as_u64()? >= 25_034).then_some(())
+        (counts["groups"]["succeeded"].as_u64()? >= tier::size(34, 25_034)).then_some(())
     });
 }
 
-/// In the released version an entry moves all due jobs, in this one only some. Every replica must use the same rules.
 #[test]
-fn nodes_of_both_versions_have_equal_ledgers() {
-    let Some(released) = program() else { return };
-    let cluster = Cluster::start(3, Options { programs: vec![(2, released)], ..Options::default() });
+#[ignore = "needs the released programs"]
+fn nodes_of_the_last_release_and_of_this_version_work_together() {
+    let programs = vec![(2, released("0.5.0"))];
+    let mut cluster = Cluster::start(3, Options { programs, ..Options::labelled(3, 4) });
+    let mut ids = Vec::new();
+    for leader in [0, 2] {
+        hand_over(&cluster, leader);
+        let on =
+            |node| json!({"kind": "exec", "payload": {"command": ["true"]}, "requires": cluster.requires_node(node)});
+        ids.extend(cluster.submit_all(&[0, 1, 2].map(on)));
+        ids.iter().for_each(|id| drop(cluster.await_state(id, "succeeded")));
+    }
+    cluster.fail_over();
+    cluster.until("the same jobs in each replica", |cluster| {
+        let jobs = cluster.nodes[0].own_jobs();
+        let are_all = ids.iter().all(|id| jobs.iter().any(|job| job.id == *id && job.state == "succeeded"));
+        (are_all && cluster.nodes[1..].iter().all(|node| node.own_jobs() == jobs)).then_some(())
+    });
+}
+
+/// Makes a node the dispatcher. A released node tolerates no stall, so the role can move again at any time.
+fn hand_over(cluster: &Cluster, to: usize) {
+    let body = json!({"to": cluster.nodes[to].name}).to_string();
+    cluster.until("the handover", |cluster| {
+        let _ = cluster.nodes[to].ask("POST", "/v1/cluster:handover", &body);
+        (cluster.agreed(&[0, 1, 2])?.dispatcher == Some(to)).then_some(())
+    });
+}
+
+/// In version 0.1.0 an entry moves all due jobs, in this one only some. Every replica must use the same rules.
+#[test]
+#[ignore = "long: replicas are compared once a minute; needs the released programs"]
+fn nodes_of_the_first_release_and_of_this_version_have_equal_ledgers() {
+    let cluster = Cluster::start(3, Options { programs: vec![(2, released("0.1.0"))], ..Options::default() });
     let at = cluster.now().plus(3_000).to_string();
     let due = vec![json!({"kind": "noop", "payload": {}, "run_at": at}); 5_000];
     for leader in [0, 2] {
-        cluster.retry_until_accepted("POST", "/v1/cluster:handover", &json!({"to": cluster.nodes[leader].name}));
-        cluster.until("the handover", |cluster| (cluster.agreed(&[0, 1, 2])?.dispatcher == Some(leader)).then_some(()));
+        hand_over(&cluster, leader);
         let _ = cluster.submit_all(&due);
     }
     relais_tests::cluster::wait::until("the end of all of them", LIMIT, || {
@@ -176,11 +208,11 @@ fn nodes_of_both_versions_have_equal_ledgers() {
     assert_eq!(figure("relais_replicas_differ_total"), 0, "a replica came to other rows");
 }
 
-/// The released version can't read the record of a removal.
+/// Version 0.1.0 can't read the record of a removal.
 #[test]
+#[ignore = "needs the released programs"]
 fn nodes_are_removed_once_all_others_run_this_version() {
-    let Some(released) = program() else { return };
-    let mut cluster = Cluster::start(3, Options { programs: vec![(2, released)], ..Options::default() });
+    let mut cluster = Cluster::start(3, Options { programs: vec![(2, released("0.1.0"))], ..Options::default() });
     let remove = |cluster: &Cluster, name: &str| {
         let output = cluster.nodes[0].relais(&["node", "remove", name, "--force"]);
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())

@@ -55,23 +55,30 @@ fn post(cluster: &Cluster, at: usize, target: &str, body: &Value) -> Answer {
     cluster.nodes[at].ask("POST", target, &body.to_string()).expect("an answer")
 }
 
+/// The parts share one cluster, since six nodes are costly.
 #[test]
-fn a_node_without_a_replica_serves_every_request() {
-    let (cluster, spare) = six();
+fn a_node_without_a_replica_serves_every_request_and_replaces_a_lost_non_voter() {
+    let (mut cluster, spare) = six();
+    serves_jobs_and_groups(&cluster, spare);
+    serves_streams_and_cancels(&cluster, spare);
+    replaces_a_lost_non_voter(&mut cluster, spare);
+}
+
+fn serves_jobs_and_groups(cluster: &Cluster, spare: usize) {
     assert_eq!(cluster.nodes[spare].read("/v1/nodes").expect("nodes")["nodes"].as_array().map(Vec::len), Some(NODES));
 
     let noop = json!({"kind": "noop", "payload": {}, "idempotency_key": "one"});
-    let made = post(&cluster, spare, "/v1/jobs", &noop);
+    let made = post(cluster, spare, "/v1/jobs", &noop);
     assert_eq!((made.status, &made.json()["kind"], &made.json()["deduplicated"]), (201, &json!("noop"), &json!(false)));
     assert_eq!(made.json()["durability"], "majority");
     assert_eq!(made.header("location"), Some(format!("/v1/jobs/{}", made.json()["id"].as_str().unwrap()).as_str()));
-    let again = post(&cluster, spare, "/v1/jobs?wait=10s", &noop);
+    let again = post(cluster, spare, "/v1/jobs?wait=10s", &noop);
     assert_eq!(
         (again.status, &again.json()["id"], &again.json()["state"]),
         (200, &made.json()["id"], &json!("succeeded"))
     );
 
-    let batch = post(&cluster, spare, "/v1/jobs:batch", &json!([{"kind": "noop", "payload": {}}, {"kind": 5}]));
+    let batch = post(cluster, spare, "/v1/jobs:batch", &json!([{"kind": "noop", "payload": {}}, {"kind": 5}]));
     let results = batch.json()["results"].clone();
     assert_eq!(
         (batch.status, &results[0]["status"], &results[1]["status"]),
@@ -79,9 +86,9 @@ fn a_node_without_a_replica_serves_every_request() {
         "{results}"
     );
 
-    let wrong = post(&cluster, spare, "/v1/jobs", &json!({"kind": "noop", "payload": {}, "queue": 7}));
+    let wrong = post(cluster, spare, "/v1/jobs", &json!({"kind": "noop", "payload": {}, "queue": 7}));
     assert_eq!((wrong.status, &wrong.json()["errors"][0]["pointer"]), (400, &json!("/queue")));
-    let group = post(&cluster, spare, "/v1/jobs", &json!({"kind": "noop", "payload": {}, "array": {"count": 5}}));
+    let group = post(cluster, spare, "/v1/jobs", &json!({"kind": "noop", "payload": {}, "array": {"count": 5}}));
     let group = group.json()["group"].as_str().expect("a group").to_owned();
     cluster.until("the end of the group", |cluster| {
         (cluster.nodes[spare].read(&format!("/v1/groups/{group}"))?["ended"] == 5).then_some(())
@@ -93,15 +100,13 @@ fn a_node_without_a_replica_serves_every_request() {
     assert!(listed.header("etag").is_some() && listed.header("relais-node") == Some(&cluster.nodes[spare].name));
 }
 
-#[test]
-fn streams_and_cancels_work_through_a_node_without_a_replica() {
-    let (cluster, spare) = six();
+fn serves_streams_and_cancels(cluster: &Cluster, spare: usize) {
     let gate = cluster.gate("followed");
-    let mut events = follow(&cluster, spare, "/v1/events");
+    let mut events = follow(cluster, spare, "/v1/events");
     let spec = json!({"kind": "exec", "payload": gate.payload("echo done"), "requires": cluster.requires_node(spare)});
     let id = cluster.nodes[spare].submit(&spec);
     cluster.await_state(&id, "running");
-    let mut output = follow(&cluster, spare, &format!("/v1/jobs/{id}/logs?follow=true&stream=stdout"));
+    let mut output = follow(cluster, spare, &format!("/v1/jobs/{id}/logs?follow=true&stream=stdout"));
     gate.open();
     let mut text = String::new();
     output.read_to_string(&mut text).expect("the output to its end");
@@ -121,7 +126,7 @@ fn streams_and_cancels_work_through_a_node_without_a_replica() {
     let sleeper = json!({"kind": "noop", "payload": {"sleep": "10m"}, "requires": cluster.requires_node(spare)});
     let id = cluster.nodes[spare].submit(&sleeper);
     cluster.await_state(&id, "running");
-    let cancelled = post(&cluster, spare, &format!("/v1/jobs/{id}:cancel"), &json!({"reason": "enough"}));
+    let cancelled = post(cluster, spare, &format!("/v1/jobs/{id}:cancel"), &json!({"reason": "enough"}));
     assert!([200, 202].contains(&cancelled.status), "{}", cancelled.text());
     cluster.await_state(&id, "cancelled");
 }
@@ -171,12 +176,10 @@ fn a_node_without_a_replica_survives_a_failover_and_checks_tokens() {
     assert_eq!(ask(&text), 401, "a token that was revoked through it is of no more use there");
 }
 
-#[test]
-fn a_node_without_a_replica_replaces_a_lost_non_voter() {
-    let (mut cluster, spare_before) = six();
+fn replaces_a_lost_non_voter(cluster: &mut Cluster, spare_before: usize) {
     let id = cluster.nodes[spare_before].submit(&json!({"kind": "noop", "payload": {}}));
     cluster.await_state(&id, "succeeded");
-    let voting = voters(&cluster, spare_before);
+    let voting = voters(cluster, spare_before);
     let standby = (0..NODES).find(|at| !voting.contains(at) && *at != spare_before).expect("one that follows");
     cluster.nodes[standby].kill();
     cluster.until("the spare node to follow", |cluster| {
@@ -185,7 +188,7 @@ fn a_node_without_a_replica_replaces_a_lost_non_voter() {
     let local = cluster.nodes[spare_before].read(&format!("/v1/jobs/{id}?consistency=local")).expect("a job");
     assert_eq!(local["state"], "succeeded");
     cluster.nodes[standby].start();
-    let spare_after = spare(&cluster, &(0..NODES).collect::<Vec<_>>());
+    let spare_after = spare(cluster, &(0..NODES).collect::<Vec<_>>());
     assert!(!voting.contains(&spare_after), "who votes keeps its journal");
     let later = cluster.nodes[spare_after].submit(&json!({"kind": "noop", "payload": {}}));
     assert_eq!(cluster.await_state(&later, "succeeded")["id"], later.as_str());

@@ -5,6 +5,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Node, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -128,6 +129,8 @@ fn a_single_node_continues_its_jobs_after_a_sleep() {
 
 #[test]
 fn a_dispatcher_continues_its_jobs_after_a_sleep_without_a_failover() {
+    // Alone, its nodes have the timers of production, for which the sleep is far too long.
+    let _turn = tier::alone_if_long();
     let cluster = Cluster::start(3, Options::labelled(3, 4));
     let (dispatcher, _) = cluster.dispatcher();
     let gate = cluster.gate("end");
@@ -145,7 +148,7 @@ fn a_dispatcher_continues_its_jobs_after_a_sleep_without_a_failover() {
 
 #[test]
 fn a_dispatcher_ends_its_jobs_after_a_sleep_with_a_failover() {
-    let cluster = Cluster::start(3, Options::default());
+    let cluster = Cluster::start(3, Options { shipped_timers: true, ..Options::default() });
     let (old, epoch) = cluster.dispatcher();
     let gate = cluster.gate("end");
     let specs = vec![json!({"kind": "exec", "payload": gate.payload("exit 0")}); 6];

@@ -38,11 +38,10 @@ fn error(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "needs /etc/machine-id"]
 fn a_changed_machine_id_is_named_with_the_way_on() {
-    if std::fs::read_to_string("/etc/machine-id").is_ok_and(|id| id.trim().is_empty()) {
-        println!("SKIPPED: this machine has no id");
-        return;
-    }
+    let has_id = std::fs::read_to_string("/etc/machine-id").is_ok_and(|id| !id.trim().is_empty());
+    assert!(has_id, "this needs an id in /etc/machine-id: 32 random hexadecimal digits");
     let mut cluster = Cluster::start(1, Options::default());
     let id = cluster.nodes[0].submit(&json!({"kind": "noop", "payload": {}}));
     assert!(cluster.nodes[0].stop(SOON).success());
@@ -67,11 +66,9 @@ fn a_changed_machine_id_is_named_with_the_way_on() {
 }
 
 #[test]
+#[ignore = "needs IPv6"]
 fn nodes_connect_across_ip_versions_or_refuse_to_join() {
-    if UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        println!("SKIPPED: this machine has no IPv6");
-        return;
-    }
+    UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).expect("this needs IPv6 on the loopback interface");
     let on = |ip: std::net::IpAddr| SocketAddr::new(ip, free_address().port());
     let place = NodeLocation { http: free_address(), quic: on(Ipv6Addr::LOCALHOST.into()), under: Vec::new() };
     let mut cluster = Cluster::start(1, Options { places: vec![place], ..Options::default() });

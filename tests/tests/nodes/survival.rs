@@ -5,12 +5,13 @@ use relais_tests::cluster::jobs::Job;
 use relais_tests::cluster::wait::{look_for, until};
 use relais_tests::cluster::{Cluster, Node, Options};
 use relais_tests::load_generator::{LoadGenerator, LoadReport, Outage, Plan};
+use relais_tests::tier;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(60);
 
 #[test]
 fn nothing_is_lost_when_all_nodes_are_killed() {
@@ -18,11 +19,11 @@ fn nothing_is_lost_when_all_nodes_are_killed() {
     let spec = json!({"kind": "noop", "payload": {}});
     let second = json!({"kind": "exec", "payload": {"command": ["sleep", "1"]}});
     let plans = [
-        Plan { clients: 8, per_second: 50.0, prefix: "quick", spec },
+        Plan { clients: 8, per_second: tier::size(8.0, 50.0), prefix: "quick", spec },
         Plan { clients: 1, per_second: 5.0, prefix: "second", spec: second },
     ];
     let load = LoadGenerator::start(&cluster, &plans);
-    until("acknowledged jobs", SOON, || (load.acknowledged() > 500).then_some(()));
+    until("acknowledged jobs", SOON, || (load.acknowledged() > tier::size(50, 500)).then_some(()));
     let from = cluster.now();
     let pids = cluster.nodes.iter().map(|node| nix::unistd::Pid::from_raw(i32::try_from(node.pid()).expect("a pid")));
     pids.for_each(|pid| nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("it runs"));
@@ -33,7 +34,9 @@ fn nothing_is_lost_when_all_nodes_are_killed() {
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.await_whole();
     let until_ms = cluster.now();
-    until("acknowledged jobs after the restart", SOON, || (load.acknowledged() > before + 100).then_some(()));
+    until("acknowledged jobs after the restart", SOON, || {
+        (load.acknowledged() > before + tier::size(20, 100)).then_some(())
+    });
     let sent = load.finish();
     cluster.await_all_ended(0, Duration::from_secs(60));
     let hits = cluster.nodes.iter().map(|node| Outage { node: node.name.clone(), from, until: until_ms });
@@ -124,11 +127,9 @@ fn is_installed(program: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_majority_syncs_before_the_acknowledgement() {
-    if !is_installed("strace") {
-        println!("SKIPPED: strace is not installed, so nothing was shown about the order of syncs and answers");
-        return;
-    }
+    assert!(is_installed("strace"), "this needs the package strace");
     let cluster = Cluster::start(3, Options::default());
     let watch = |number: usize| {
         StateObserver::of(cluster.nodes[number].pid(), cluster.folder().join(format!("strace-{number}")))

@@ -1,8 +1,8 @@
 //! Upgrades under load, and back again.
 //!
-//! `RELAIS_RELEASED` names the released program. Without it, the tests that need it are skipped and say so.
+//! `RELAIS_RELEASED` names the folder of the released programs.
 
-use relais_tests::cluster::program::program;
+use relais_tests::cluster::program::{program, released};
 use relais_tests::cluster::{Cluster, Options, TestPermit};
 use relais_tests::load_generator::{Gap, LoadGenerator, LoadReport, Outage, Plan};
 use serde_json::json;
@@ -46,8 +46,18 @@ fn replace(
 }
 
 #[test]
-fn the_released_version_and_this_one_replace_each_other_under_load() {
-    let Some(released) = crate::released::program() else { return };
+#[ignore = "long: load; needs the released programs"]
+fn the_first_release_and_this_version_replace_each_other_under_load() {
+    replace_each_other(released("0.1.0"));
+}
+
+#[test]
+#[ignore = "long: load; needs the released programs"]
+fn the_last_release_and_this_version_replace_each_other_under_load() {
+    replace_each_other(released("0.5.0"));
+}
+
+fn replace_each_other(released: PathBuf) {
     let _turn = TestPermit::exclusive();
     let rounds = std::env::var("RELAIS_UPGRADE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(ROUNDS);
     let programs = (0..3).map(|number| (number, released.clone())).collect();
@@ -107,8 +117,9 @@ fn await_online(cluster: &Cluster, version: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "long: load; needs the released programs"]
 fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
-    let Some(released) = crate::released::program() else { return };
+    let released = released("0.1.0");
     let _turn = TestPermit::exclusive();
     let (folder, this) = (tempfile::tempdir().unwrap(), program());
     let cluster = start_with_copy(&released, folder.path());
@@ -142,7 +153,6 @@ fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
 
 #[test]
 fn an_upgrade_stops_at_the_first_node_that_is_not_well() {
-    let _turn = TestPermit::exclusive();
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = start_with_copy(&program(), folder.path());
     cluster.until("the first node as the dispatcher, which comes last", |cluster| {

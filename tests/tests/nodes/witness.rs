@@ -2,7 +2,8 @@
 //! dispatches. It passes on entries that only it has.
 
 use relais_tests::cluster::wait::until;
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 const SOON: Duration = Duration::from_secs(60);
 /// The number of the witness.
 const W: usize = 2;
-/// The limit for the resident memory of a witness.
+/// The limit for the resident memory of a witness. It holds for the optimized build of the long run.
 const RESIDENT_KIB_MAX: u64 = 30 << 10;
 
 /// Starts two nodes and a witness, all of them voters.
@@ -50,14 +51,14 @@ fn children(pid: u32) -> usize {
 
 #[test]
 fn a_witness_votes_and_runs_no_jobs() {
-    let _turn = TestPermit::exclusive();
+    let _turn = tier::alone_if_long();
     let mut cluster = cluster();
     let seen = cluster.until("the witness's row", |cluster| {
         row(cluster, "w1").filter(|row| row["status"] == "online" && row["voter"] == true)
     });
     assert_eq!((&seen["role"], &seen["slots"]), (&json!("witness"), &json!(0)));
     let spec = json!({"kind": "exec", "payload": {"command": ["true"]}});
-    let jobs: Vec<String> = (0..100).map(|n| cluster.nodes[n % 3].submit(&spec)).collect();
+    let jobs: Vec<String> = (0..tier::size(12, 100)).map(|n| cluster.nodes[n % 3].submit(&spec)).collect();
     cluster.await_all_ended(W, SOON);
     for id in &jobs {
         let job = cluster.nodes[W].job(id).expect("a job");
@@ -67,11 +68,7 @@ fn a_witness_votes_and_runs_no_jobs() {
     assert_eq!(children(pid), 0, "a witness has no process that starts jobs");
     let resident = resident_kib(pid);
     println!("resident: the witness {resident} KiB, a node {} KiB", resident_kib(cluster.nodes[0].pid()));
-    if cfg!(debug_assertions) {
-        println!("SKIPPED: whether it is under {RESIDENT_KIB_MAX} KiB, which is asked of a release build");
-    } else {
-        assert!(resident < RESIDENT_KIB_MAX, "{resident} KiB");
-    }
+    assert!(!tier::is_long() || resident < RESIDENT_KIB_MAX, "{resident} KiB");
 
     let refused = cluster.nodes[0].ask("POST", "/v1/cluster:handover", r#"{"to":"w1"}"#).expect("an answer");
     assert_eq!(refused.status, 409, "{}", refused.text());
@@ -88,7 +85,8 @@ fn a_witness_votes_and_runs_no_jobs() {
         said["failovers"].as_array()?.iter().find(|one| one["epoch"] == epoch).cloned()
     });
     println!("the dispatcher was killed: {} ms without one; {}", report["unavailable_ms"], report["phases_ms"]);
-    assert!(report["unavailable_ms"].as_u64().is_some_and(|ms| ms < 1_000), "{report}");
+    let unavailable = Duration::from_millis(report["unavailable_ms"].as_u64().expect("a time"));
+    tier::assert_within("the failover", unavailable, Duration::from_millis(999));
     let id = cluster.nodes[W].submit(&spec);
     until("the job's end", SOON, || cluster.nodes[new].job(&id).filter(|job| job.state == "succeeded"));
 }
@@ -100,7 +98,7 @@ fn a_witness_passes_on_entries_that_only_it_has() {
     let other = 1 - dispatcher;
     cluster.nodes[other].kill();
     let spec = json!({"kind": "noop", "payload": {}});
-    let jobs: Vec<String> = (0..50).map(|_| cluster.nodes[dispatcher].submit(&spec)).collect();
+    let jobs: Vec<String> = (0..tier::size(10, 50)).map(|_| cluster.nodes[dispatcher].submit(&spec)).collect();
     let epoch = cluster.view(dispatcher).expect("an answer").epoch;
     cluster.nodes[dispatcher].kill();
     let at = Instant::now();

@@ -61,7 +61,6 @@ pub(crate) fn main() -> ExitCode {
     };
     println!("\n{}", table(&rows));
     for row in &rows {
-        row.skips().iter().for_each(|why| println!("SKIPPED {}: {why}", row.id()));
         row.failures().iter().for_each(|why| println!("FAILED {}: {why}", row.id()));
     }
     if rows.iter().all(FaultReport::is_good) { ExitCode::SUCCESS } else { ExitCode::FAILURE }

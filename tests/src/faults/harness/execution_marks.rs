@@ -3,6 +3,7 @@
 //! The marks carry the system's uptime, which is independent of the nodes' clocks. An execution that was killed ends
 //! with its last mark: it may have lived a little longer, never shorter.
 
+use crate::cluster::Gate;
 use crate::history::{At, Execution};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use serde_json::{Value, json};
@@ -38,12 +39,25 @@ impl ExecutionMarks {
 
     /// Returns a job that writes marks for about this number of seconds.
     pub(crate) fn spec(&self, seconds: u32) -> Value {
-        let count = seconds * PER_SECOND;
+        self.spec_while(&format!("[ $i -lt {} ]", seconds * PER_SECOND))
+    }
+
+    /// Returns a job that writes marks until the gate opens.
+    pub(crate) fn spec_until(&self, gate: &Gate) -> Value {
+        self.spec_while(&format!("[ ! -e '{}' ]", gate.path()))
+    }
+
+    /// Returns whether a process of the job has written a mark.
+    pub(crate) fn has_begun(&self, job: &str) -> bool {
+        std::fs::read_to_string(&self.file).is_ok_and(|text| text.contains(job))
+    }
+
+    fn spec_while(&self, condition: &str) -> Value {
         let file = self.file.display();
         let mark = format!(
             "m() {{ read up _ < /proc/uptime; echo \"$RELAIS_JOB_ID $RELAIS_FENCE $RELAIS_NODE $up\" >> '{file}'; }}"
         );
-        let script = format!("{mark}; m; i=0; while [ $i -lt {count} ]; do sleep {PAUSE_S}; m; i=$((i+1)); done");
+        let script = format!("{mark}; m; i=0; while {condition}; do sleep {PAUSE_S}; m; i=$((i+1)); done");
         json!({"kind": "exec", "payload": {"command": ["sh", "-c", script]}, "retry": {"max_lost": 100}})
     }
 

@@ -14,8 +14,6 @@ use std::time::Duration;
 /// The time limit for an answer, and the pause between two requests.
 const REQUEST_LIMIT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The request. It reads the node's own replica, so it works without a dispatcher.
-const QUESTION: &str = "/v1/jobs?limit=300&consistency=local";
 
 #[derive(Debug, Default)]
 struct JobLimits {
@@ -32,11 +30,12 @@ pub(crate) struct StateObserver {
 }
 
 impl StateObserver {
-    pub(crate) fn of(cluster: &Cluster) -> Self {
+    /// Starts to watch this number of the newest jobs.
+    pub(crate) fn of(cluster: &Cluster, newest: usize) -> Self {
         let shared = Arc::new(JobLimits::default());
         let threads = cluster.nodes.iter().map(|node| {
             let (shared, addr) = (shared.clone(), node.http);
-            std::thread::spawn(move || shared.look(addr))
+            std::thread::spawn(move || shared.look(addr, newest))
         });
         let threads = threads.collect();
         Self { shared, threads }
@@ -59,11 +58,13 @@ impl Drop for StateObserver {
 }
 
 impl JobLimits {
-    fn look(&self, addr: SocketAddr) {
+    fn look(&self, addr: SocketAddr, newest: usize) {
+        // It reads the node's own replica, so it works without a dispatcher.
+        let question = format!("/v1/jobs?limit={newest}&consistency=local");
         let mut link = Http::new(addr, REQUEST_LIMIT);
         while !self.end.load(Ordering::Acquire) {
             // Nodes can be down or unreachable.
-            if let Some(page) = link.send("GET", QUESTION, &[], &[]).ok().filter(|answer| answer.status == 200) {
+            if let Some(page) = link.send("GET", &question, &[], &[]).ok().filter(|answer| answer.status == 200) {
                 self.note(&page.json());
             }
             std::thread::sleep(POLL_INTERVAL);

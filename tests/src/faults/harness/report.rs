@@ -21,8 +21,6 @@ pub struct RunResult {
     pub unavailable: Duration,
     /// Figures for the report.
     pub notes: Vec<String>,
-    /// Why the run was skipped.
-    pub skipped: Option<String>,
 }
 
 /// The results of all runs of a fault.
@@ -36,9 +34,7 @@ pub struct FaultReport {
     duplicates: usize,
     unavailable: Duration,
     notes: Vec<String>,
-    skips: Vec<String>,
     failures: Vec<String>,
-    again: usize,
 }
 
 impl FaultReport {
@@ -54,9 +50,7 @@ impl FaultReport {
             duplicates: 0,
             unavailable: Duration::ZERO,
             notes: Vec::new(),
-            skips: Vec::new(),
             failures: Vec::new(),
-            again: 0,
         }
     }
 
@@ -73,18 +67,9 @@ impl FaultReport {
         self.lost += result.lost;
         self.duplicates += result.duplicates;
         self.unavailable = self.unavailable.max(result.unavailable);
-        match result.skipped {
-            Some(why) if failure.is_none() => self.skips.push(named(why)),
-            _ => *self.runs.entry(variant).or_default() += 1,
-        }
+        *self.runs.entry(variant).or_default() += 1;
         self.notes.extend(result.notes.into_iter().map(named));
         self.failures.extend(failure.map(named));
-    }
-
-    /// Notes a run that is repeated because the machine stalled. Its acknowledged jobs were kept.
-    pub fn again(&mut self, result: RunResult) {
-        self.acknowledged += result.acknowledged;
-        self.again += 1;
     }
 
     /// Returns whether every run passed and no job was lost or duplicated.
@@ -99,12 +84,6 @@ impl FaultReport {
         &self.failures
     }
 
-    /// Returns why variants were skipped.
-    #[must_use]
-    pub fn skips(&self) -> &[String] {
-        &self.skips
-    }
-
     /// Returns the notes of all runs.
     #[must_use]
     pub fn notes(&self) -> &[String] {
@@ -116,11 +95,7 @@ impl FaultReport {
     }
 
     fn verdict(&self) -> &'static str {
-        match (self.is_good(), self.count()) {
-            (false, _) => "FAILED",
-            (true, 0) => "SKIPPED",
-            (true, _) => "ok",
-        }
+        if self.is_good() { "ok" } else { "FAILED" }
     }
 
     fn reason(&self) -> String {
@@ -131,10 +106,6 @@ impl FaultReport {
         if self.runs.len() > 1 {
             parts.push(self.runs.iter().map(|(name, count)| format!("{name} ×{count}")).collect::<Vec<_>>().join(", "));
         }
-        if self.again > 0 {
-            parts.push(format!("{} made again on a machine that stood still", self.again));
-        }
-        parts.extend(self.skips.first().map(|why| format!("SKIPPED {why}")));
         parts.extend(self.notes.last().cloned());
         parts.join("; ")
     }
@@ -178,10 +149,8 @@ mod tests {
     const FAULT: Fault = Fault { id: "F0", title: "nothing", variants: &[] };
 
     #[test]
-    fn losses_and_failures_fail_a_row_and_skips_do_not() {
+    fn losses_and_failures_fail_a_row() {
         let mut row = FaultReport::of(&FAULT);
-        row.add("", RunResult { skipped: Some("no root".to_owned()), ..RunResult::default() }, None);
-        assert_eq!((row.verdict(), row.reason().as_str()), ("SKIPPED", "SKIPPED no root"));
         row.add(
             "a",
             RunResult { acknowledged: 7, unavailable: Duration::from_millis(90), ..RunResult::default() },

@@ -1,26 +1,14 @@
 //! Runs faults. A failed run is recorded and does not stop the others.
 
 use super::report::{FaultReport, RunResult};
-use super::stall_detector::StallDetector;
-use crate::cluster;
-use crate::faults::{Fault, find};
+use crate::cluster::TestPermit;
+use crate::faults::{Fault, Variant, find};
+use crate::tier;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// The factor for time limits in the test run, where other tests run in parallel.
-const LIMIT_FACTOR: u32 = 4;
-/// The smallest time limit in the test run.
-const LIMIT_MIN: Duration = Duration::from_secs(5);
-
-/// Faults that run alone in the test run, because they compare times, clocks or disks, or use up a resource of the
-/// whole machine.
-const EXCLUSIVE: [&str; 5] = ["F2", "F9", "F14", "F15", "F35"];
-
-/// The number of tries on a machine that stalls.
-const TRIES: usize = 3;
 
 /// One run of a variant.
 #[derive(Debug)]
@@ -31,14 +19,12 @@ pub struct Run {
     pub result: RunResult,
     /// Random numbers, which depend only on the number of the run.
     pub random: StdRng,
-    strict: bool,
+    is_long: bool,
 }
 
 impl Run {
-    /// Creates a run. `strict` applies the time limits of the table.
-    #[must_use]
-    pub fn new(number: usize, strict: bool) -> Self {
-        Self { number, result: RunResult::default(), random: StdRng::seed_from_u64(number as u64), strict }
+    fn new(number: usize, is_long: bool) -> Self {
+        Self { number, result: RunResult::default(), random: StdRng::seed_from_u64(number as u64), is_long }
     }
 
     /// Adds a figure or a remark to the report.
@@ -48,23 +34,25 @@ impl Run {
         self.result.notes.push(text);
     }
 
-    /// Skips the run, because the machine can't do it.
-    pub fn skip(&mut self, why: impl Into<String>) {
-        let why = why.into();
-        println!("SKIPPED: {why}");
-        self.result.skipped = Some(why);
-    }
-
-    /// Returns the time limit for something that the table promises within `design`.
-    #[must_use]
-    pub fn bound(&self, design: Duration) -> Duration {
-        if self.strict { design } else { (design * LIMIT_FACTOR).max(LIMIT_MIN) }
-    }
-
-    /// Returns whether this run is for the table, which has time for longer tests.
+    /// Returns whether this is the long run or a run for the table. Other runs are judged on safety alone.
     #[must_use]
     pub fn is_long(&self) -> bool {
-        self.strict
+        self.is_long
+    }
+
+    /// Returns `long` in a long run, and `quick` otherwise.
+    #[must_use]
+    pub fn size<T>(&self, quick: T, long: T) -> T {
+        if self.is_long { long } else { quick }
+    }
+
+    /// Checks a time that the table promises, but only in a long run. The variant must be [`Variant::timed`].
+    ///
+    /// # Panics
+    /// When `took` is above `limit` in a long run.
+    #[track_caller]
+    pub fn assert_within(&self, what: &str, took: Duration, limit: Duration) {
+        assert!(!self.is_long || took <= limit, "{what} took {took:?}; the limit is {limit:?}");
     }
 }
 
@@ -74,51 +62,24 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_else(|| "a panic without words".to_owned())
 }
 
-/// A variant with the way to run it.
-struct TestPermit<'a> {
-    fault: &'a Fault,
-    variant: &'static str,
-    act: &'a dyn Fn(&mut Run),
-    number: usize,
-    strict: bool,
-}
-
-impl TestPermit<'_> {
-    /// Runs the variant, and repeats it if it failed on a machine that stalled. Lost or duplicated jobs are never
-    /// excused.
-    fn take(&self, row: &mut FaultReport) {
-        for again in (0..TRIES).rev() {
-            let stall_detector = StallDetector::watch();
-            let (result, failure) = self.once();
-            let disturbed = stall_detector.end().filter(|_| failure.is_some());
-            if let Some(why) = disturbed.filter(|_| again > 0 && result.lost + result.duplicates == 0) {
-                println!("   AGAIN: it failed, and {why}");
-                row.again(result);
-                continue;
-            }
-            row.add(self.variant, result, failure);
-            return;
-        }
-    }
-
-    fn once(&self) -> (RunResult, Option<String>) {
-        let began = Instant::now();
-        println!("── {} {}, {} run {}", self.fault.id, self.fault.title, self.variant, self.number + 1);
-        let mut run = Run::new(self.number, self.strict);
-        let ended = catch_unwind(AssertUnwindSafe(|| (self.act)(&mut run)));
-        let failure = ended.err().map(|panic| panic_message(panic.as_ref()));
-        let result = run.result;
-        println!(
-            "   {}: acknowledged {}, lost {}, duplicates {}, worst gap {} ms, took {:.1} s",
-            failure.as_deref().unwrap_or("as expected"),
-            result.acknowledged,
-            result.lost,
-            result.duplicates,
-            result.unavailable.as_millis(),
-            began.elapsed().as_secs_f64()
-        );
-        (result, failure)
-    }
+/// Runs `act` as a variant of `fault`, and adds the outcome to `row`.
+fn record(row: &mut FaultReport, fault: &Fault, variant: &Variant, mut run: Run, act: &dyn Fn(&mut Run)) {
+    let _permit = if run.is_long && variant.is_timed { TestPermit::exclusive() } else { TestPermit::shared() };
+    let began = Instant::now();
+    println!("── {} {}, {} run {}", fault.id, fault.title, variant.name, run.number + 1);
+    let ended = catch_unwind(AssertUnwindSafe(|| act(&mut run)));
+    let failure = ended.err().map(|panic| panic_message(panic.as_ref()));
+    let result = run.result;
+    println!(
+        "   {}: acknowledged {}, lost {}, duplicates {}, worst gap {} ms, took {:.1} s",
+        failure.as_deref().unwrap_or("as expected"),
+        result.acknowledged,
+        result.lost,
+        result.duplicates,
+        result.unavailable.as_millis(),
+        began.elapsed().as_secs_f64()
+    );
+    row.add(variant.name, result, failure);
 }
 
 /// Runs a fault for the table at least `runs` times, its variants in turn, each at least once.
@@ -127,33 +88,40 @@ pub fn row(fault: &Fault, runs: usize) -> FaultReport {
     let mut row = FaultReport::of(fault);
     for number in 0..runs.max(fault.variants.len()) {
         let variant = &fault.variants[number % fault.variants.len()];
-        let (variant, act) = (variant.name, &variant.run);
-        TestPermit { fault, variant, act, number, strict: true }.take(&mut row);
+        record(&mut row, fault, variant, Run::new(number, true), &variant.run);
     }
     row
 }
 
-/// Runs `act` once for the table.
+/// Runs `act` once for the table, in place of the first variant.
 pub(crate) fn once(fault: &Fault, act: &dyn Fn(&mut Run)) -> FaultReport {
     let mut row = FaultReport::of(fault);
-    TestPermit { fault, variant: "", act, number: 0, strict: true }.take(&mut row);
+    record(&mut row, fault, &fault.variants[0], Run::new(0, true), act);
     row
 }
 
-/// Runs the quick variants of a fault once each, or `RELAIS_FAULT_RUNS` times.
+/// Tests the first variant of a fault.
 ///
 /// # Panics
 /// When something is not as expected.
-pub fn short(id: &str) {
+pub fn first_variant(id: &str) {
+    test(id, |variants| &variants[..1]);
+}
+
+/// Tests all variants of a fault but the first one.
+///
+/// # Panics
+/// When something is not as expected.
+pub fn other_variants(id: &str) {
+    test(id, |variants| &variants[1..]);
+}
+
+fn test(id: &str, choose: fn(&[Variant]) -> &[Variant]) {
     let fault = find(id).unwrap_or_else(|| panic!("there is no fault {id}"));
-    let runs = std::env::var("RELAIS_FAULT_RUNS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-    let _permit =
-        if EXCLUSIVE.contains(&id) { cluster::TestPermit::exclusive() } else { cluster::TestPermit::shared() };
     let mut row = FaultReport::of(fault);
-    for variant in fault.variants.iter().filter(|variant| variant.quick) {
-        for number in 0..runs {
-            let (variant, act) = (variant.name, &variant.run);
-            TestPermit { fault, variant, act, number, strict: false }.take(&mut row);
+    for variant in choose(fault.variants) {
+        for number in 0..tier::count("RELAIS_FAULT_RUNS", 1, 1) as usize {
+            record(&mut row, fault, variant, Run::new(number, tier::is_long()), &variant.run);
         }
     }
     print!("{}", super::report::table(std::slice::from_ref(&row)));

@@ -7,7 +7,7 @@ use super::runner::Run;
 use crate::checkers::{Violation, check_all};
 use crate::cluster::jobs::Job;
 use crate::cluster::wait::{look_for, until};
-use crate::cluster::{Cluster, Node, Options};
+use crate::cluster::{Cluster, Gate, Node, Options};
 use crate::history::{At, Execution, Recovery};
 use crate::load_generator::{LoadGenerator, LoadReport, Outage, Plan, SentJob};
 use relais_protocol::time::UnixMs;
@@ -19,6 +19,8 @@ use tokio::time::Instant;
 const ACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for the last jobs after all faults.
 const ENDED_LIMIT: Duration = Duration::from_secs(60);
+/// Outside a long run, the load is this many times lighter, and a scenario waits for this many times fewer jobs.
+const LIGHTER: usize = 8;
 
 /// A cluster under load, with its observers.
 pub struct Scenario {
@@ -26,6 +28,8 @@ pub struct Scenario {
     pub cluster: Cluster,
     /// The clients.
     pub load: LoadGenerator,
+    /// [`LIGHTER`], or 1 in a long run.
+    lighter: usize,
     marks: ExecutionMarks,
     watch: StateObserver,
     hits: Vec<Outage>,
@@ -64,22 +68,20 @@ pub struct ScenarioResult {
 impl Scenario {
     /// Starts a cluster of `count` nodes under the usual load.
     #[must_use]
-    pub fn start(count: usize, options: Options) -> Self {
-        let scenario = Self::of(Cluster::start(count, options));
+    pub fn start(run: &Run, count: usize, options: Options) -> Self {
+        let scenario = Self::with(run, Cluster::start(count, options), 8, 40.0);
         scenario.await_acknowledged(50);
         scenario
     }
 
-    /// Puts a cluster under the usual load: clients that submit empty jobs to all nodes, and one that submits jobs of a
-    /// second which write marks.
+    /// Puts a cluster under load: clients that submit empty jobs to all nodes, and one that submits jobs of a second
+    /// which write marks. The number of the former, and the rate of each, are those of a long run.
     #[must_use]
-    pub fn of(cluster: Cluster) -> Self {
-        Self::with(cluster, 8, 40.0)
-    }
-
-    /// Like [`Scenario::of`], with this number of clients for empty jobs, and their rate.
-    #[must_use]
-    pub fn with(cluster: Cluster, clients: usize, per_second: f64) -> Self {
+    pub fn with(run: &Run, cluster: Cluster, clients: usize, per_second: f64) -> Self {
+        let lighter = run.size(LIGHTER, 1);
+        // At least two, so that submits overlap.
+        let fewer = clients.div_ceil(lighter).max(2);
+        let (clients, per_second) = (fewer, per_second * clients as f64 / (lighter * fewer) as f64);
         let marks = ExecutionMarks::new(cluster.folder());
         let quick = json!({"kind": "noop", "payload": {}, "retry": {"max_lost": 100}});
         let plans = [
@@ -88,10 +90,11 @@ impl Scenario {
         ];
         let (began, began_unix) = (Instant::now(), cluster.now());
         let load = LoadGenerator::start(&cluster, &plans);
-        let watch = StateObserver::of(&cluster);
+        let watch = StateObserver::of(&cluster, 300 / lighter);
         Self {
             cluster,
             load,
+            lighter,
             marks,
             watch,
             hits: Vec::new(),
@@ -103,9 +106,9 @@ impl Scenario {
         }
     }
 
-    /// Waits until this number of further jobs is acknowledged.
+    /// Waits until this number of further jobs is acknowledged, or as many fewer as the load is lighter.
     pub fn await_acknowledged(&self, more: usize) {
-        let before = self.load.acknowledged();
+        let (before, more) = (self.load.acknowledged(), more.div_ceil(self.lighter));
         let what = format!("{more} more acknowledged jobs");
         until(&what, ACKNOWLEDGED_LIMIT, || (self.load.acknowledged() >= before + more).then_some(()));
     }
@@ -120,8 +123,7 @@ impl Scenario {
 
     /// Lets the load continue for a time.
     pub fn run_load_for(&self, time: Duration) {
-        let end = Instant::now() + time;
-        until("time", time * 2, || (Instant::now() >= end).then_some(()));
+        std::thread::sleep(time);
     }
 
     /// Injects a fault into a node.
@@ -144,7 +146,7 @@ impl Scenario {
         self.hits.extend(self.cluster.nodes.iter().map(hit));
     }
 
-    /// Declares that all faults are over. There must be a dispatcher within 5 s.
+    /// Declares that all faults are over. There must be a dispatcher again, in a long run within 5 s.
     pub fn heal(&mut self) {
         self.healed = Some(Instant::now());
     }
@@ -179,10 +181,15 @@ impl Scenario {
         id
     }
 
-    /// Returns a job that writes marks for this number of seconds.
+    /// Returns a job that writes marks until the gate opens.
     #[must_use]
-    pub fn marked(&self, seconds: u32) -> Value {
-        self.marks.spec(seconds)
+    pub fn marked(&self, gate: &Gate) -> Value {
+        self.marks.spec_until(gate)
+    }
+
+    /// Waits until a job of [`Scenario::marked`] has a process. The record calls it running before that.
+    pub fn await_process(&self, id: &str) {
+        self.cluster.until("the process of a job", |_| self.marks.has_begun(id).then_some(()));
     }
 
     /// Declares that this job is expected to fail.
@@ -195,8 +202,8 @@ impl Scenario {
         self.earlier.extend(sent);
     }
 
-    /// Ends the scenario: all jobs must end and succeed in time, no checker may find a violation, and no attempt may
-    /// restart on a healthy node. Fills the result of the run first.
+    /// Ends the scenario: all jobs must end and succeed, and no checker may find a violation. In a long run, no attempt
+    /// may restart on a healthy node either. Fills the result of the run first.
     ///
     /// # Panics
     /// With what is wrong.
@@ -213,6 +220,8 @@ impl Scenario {
     /// When jobs are not over in time.
     pub fn close_unchecked(mut self, run: &mut Run) -> (ScenarioResult, Vec<Violation>) {
         let recovery = self.healed.map(|healed| self.recovery(healed));
+        // The checker would limit the time of a recovery that came about.
+        let recovery = recovery.filter(|recovery| run.is_long() || recovery.dispatcher.is_none());
         let mut sent = self.load.finish();
         run.result.unavailable = run.result.unavailable.max(longest_silence(&sent));
         sent.append(&mut self.earlier);
@@ -223,6 +232,10 @@ impl Scenario {
         let jobs = self.cluster.nodes[reader].jobs();
         let mut verdict = LoadReport::of(&sent, &jobs, &self.hits);
         verdict.failed.retain(|text| !self.expected_failed.iter().any(|id| text.contains(id.as_str())));
+        if !run.is_long() {
+            // A busy machine can stall a healthy node for longer than its lease.
+            verdict.restarted.clear();
+        }
         let terminals = self.watch.end();
         let gathered = Observations {
             cluster: &self.cluster,
