@@ -1,5 +1,6 @@
 //! Requests that tests of pairs need: settings, the mode, and which node dispatches alone.
 
+use super::wait::until;
 use super::{Cluster, Node, Options};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -40,8 +41,10 @@ impl Node {
     /// # Panics
     /// When they are not taken.
     pub fn set(&self, settings: &Value) {
-        let answer = self.ask("PATCH", "/v1/cluster/settings", &settings.to_string());
-        let answer = answer.unwrap_or_else(|| panic!("{} does not answer", self.name));
+        // A busy cluster answers 503, and the request is safe to repeat.
+        let answer = until("an answer to new settings", super::COMPLETE_LIMIT, || {
+            self.ask("PATCH", "/v1/cluster/settings", &settings.to_string()).filter(|answer| answer.status != 503)
+        });
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
 

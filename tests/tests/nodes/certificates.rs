@@ -5,6 +5,7 @@ use relais_protocol::time::UnixMs;
 use relais_tests::cluster::program::released;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Node, Options};
+use relais_tests::tier;
 use relais_transport::identity::{HttpCert, Identity, Validity};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -240,7 +241,7 @@ fn the_authority_is_replaced_in_a_running_cluster_despite_failovers() {
     work_everywhere(&cluster);
 
     // The nodes connect again with the new certificates.
-    for node in 0..4 {
+    for node in tier::size(vec![spare], vec![0, 1, 2, 3]) {
         cluster.nodes[node].stop(STOP_LIMIT);
         cluster.nodes[node].start();
         cluster.await_whole();

@@ -56,10 +56,7 @@ fn a_quick_restart_raises_the_epoch_at_most_once() {
 
 #[test]
 fn a_dispatcher_without_a_majority_renews_no_lease() {
-    // It never resigns here, so only the missing majority can end the leases.
-    let mut options = Options { proxy: true, ..Options::labelled(3, 4) };
-    options.env.extend(Options::tolerating(3, Duration::from_secs(3_600)).env);
-    let cluster = Cluster::start(3, options);
+    let cluster = Cluster::start(3, Options { proxy: true, shipped_timers: true, ..Options::labelled(3, 4) });
     let (number, _) = cluster.dispatcher();
     let (node, file) = (&cluster.nodes[number], cluster.folder().join("pid"));
     let command = ["sh", "-c", &format!("echo $$ > '{}'; exec sleep 600", file.display())];

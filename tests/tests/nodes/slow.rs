@@ -80,6 +80,7 @@ fn a_submit_that_waits_too_long_for_a_disk_is_told_so() {
 }
 
 #[test]
+#[ignore = "long: the elections back off for many seconds"]
 fn voters_that_need_half_a_second_for_each_sync_elect_a_dispatcher() {
     let mut cluster = Cluster::start(3, Options::default());
     cluster.nodes.iter_mut().for_each(|node| node.kill());

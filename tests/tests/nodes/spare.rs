@@ -1,7 +1,7 @@
 //! Nodes without a journal replica. Of six nodes, three vote, two are non-voters with a replica, and one only works. It
 //! serves every request, and replaces a non-voter that is lost.
 
-use relais_tests::cluster::http::Answer;
+use relais_tests::cluster::http::{Answer, Http};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -10,6 +10,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 const NODES: usize = 6;
+/// The time limit for an answer on a busy machine.
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns the state of a node's journal replica, once the node is ready.
 fn journal(cluster: &Cluster, at: usize) -> Option<String> {
@@ -155,18 +157,22 @@ fn a_node_without_a_replica_survives_a_failover_and_checks_tokens() {
     let token = cluster.nodes[next].ask("POST", "/v1/tokens", &made[0]).expect("an answer").json();
     let bearer = format!("Bearer {}", token["token"].as_str().expect("a token"));
     let headers = [("authorization", bearer.as_str()), ("content-type", "application/json")];
-    let other = cluster.nodes[next].client().send("POST", "/v1/tokens", &headers, made[1].as_bytes());
+    let other =
+        Http::new(cluster.nodes[next].http, ANSWER_LIMIT).send("POST", "/v1/tokens", &headers, made[1].as_bytes());
     assert_eq!(other.expect("an answer").status, 201);
     let (text, id) = (token["token"].as_str().expect("a token").to_owned(), token["id"].clone());
     let ask = |token: &str| {
         let bearer = format!("Bearer {token}");
         let headers = [("authorization", bearer.as_str())];
-        cluster.nodes[spare].client().send("GET", "/v1/jobs?limit=1", &headers, b"").expect("an answer").status
+        Http::new(cluster.nodes[spare].http, ANSWER_LIMIT)
+            .send("GET", "/v1/jobs?limit=1", &headers, b"")
+            .expect("an answer")
+            .status
     };
     assert_eq!((ask(&text), ask("wrong")), (200, 401));
     assert_eq!(cluster.nodes[spare].ask("GET", "/v1/jobs?limit=1", "").expect("an answer").status, 401);
     let bearer = format!("Bearer {text}");
-    let gone = cluster.nodes[spare].client().send(
+    let gone = Http::new(cluster.nodes[spare].http, ANSWER_LIMIT).send(
         "DELETE",
         &format!("/v1/tokens/{}", id.as_str().map_or_else(|| id.to_string(), str::to_owned)),
         &[("authorization", bearer.as_str())],
@@ -201,7 +207,7 @@ fn with(cluster: &Cluster, at: usize, token: &str, method: &str, target: &str, b
     let headers = [("Authorization", format!("Bearer {token}")), ("Content-Type", "application/json".to_owned())];
     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    cluster.nodes[at].client().send(method, target, &headers, body.as_bytes()).expect("an answer")
+    Http::new(cluster.nodes[at].http, ANSWER_LIMIT).send(method, target, &headers, body.as_bytes()).expect("an answer")
 }
 
 #[test]
