@@ -175,7 +175,12 @@ impl Scenario {
         let key = format!("single-{}", self.earlier.len());
         spec["idempotency_key"] = Value::from(key.as_str());
         let at = Instant::now();
-        let id = self.cluster.nodes[node].submit(&spec);
+        // A busy cluster answers 503. With the key, the request is safe to repeat.
+        let answer = self.cluster.until("an answer to a submit", |cluster| {
+            cluster.nodes[node].ask("POST", "/v1/jobs", &spec.to_string()).filter(|answer| answer.status != 503)
+        });
+        assert!(matches!(answer.status, 200 | 201), "{}", answer.text());
+        let id = answer.json()["id"].as_str().expect("an id").to_owned();
         let acked = Some((Instant::now(), id.clone(), node));
         self.earlier.push(SentJob { key, at, acked, tries: 1, troubles: Vec::new() });
         id
