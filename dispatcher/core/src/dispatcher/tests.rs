@@ -2,6 +2,7 @@
 
 mod clocks;
 mod external_workers;
+mod failover;
 mod large;
 mod merges;
 mod rest;
