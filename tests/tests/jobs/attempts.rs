@@ -3,7 +3,8 @@
 
 use relais_tests::cluster::jobs::Job;
 use relais_tests::cluster::wait::{look_for, until};
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
@@ -74,24 +75,26 @@ fn output_bytes(folder: &Path) -> u64 {
 }
 
 #[test]
-fn f22_a_gigabyte_of_output_without_a_newline_is_capped() {
-    let _turn = TestPermit::exclusive();
-    const BYTES: u64 = 1_000_000_000;
+fn f22_much_output_without_a_newline_is_capped() {
+    let _turn = tier::alone_if_long();
     const MEMORY_MAX: u64 = 64 << 20;
+    let bytes: u64 = tier::size(100_000_000, 1_000_000_000);
     let cluster = Cluster::start(1, Options::default());
     let pid = cluster.nodes[0].pid();
-    let script = "printf 'the head'; tr '\\000' '\\377' < /dev/zero | head -c 1000000000; printf 'the \\376 tail'";
+    let script =
+        format!("printf 'the head'; tr '\\000' '\\377' < /dev/zero | head -c {bytes}; printf 'the \\376 tail'");
     let before = resident(pid).expect("the node's memory");
     let (mut most, mut most_kept) = (before, 0);
     let started = Instant::now();
-    let id = cluster.nodes[0].submit(&shell(script));
+    let id = cluster.nodes[0].submit(&shell(&script));
     let job = until("the end of its output", LIMIT, || {
+        let job = cluster.nodes[0].job(&id);
         most = most.max(resident(pid)?);
         most_kept = most_kept.max(output_bytes(&cluster.nodes[0].data_dir));
-        cluster.nodes[0].job(&id).filter(Job::has_ended)
+        job.filter(Job::has_ended)
     });
     println!(
-        "F22: 1 GB in {:?}; memory {} MiB before, {} MiB at most; {} MiB kept at most",
+        "F22: {bytes} bytes in {:?}; memory {} MiB before, {} MiB at most; {} MiB kept at most",
         started.elapsed(),
         before >> 20,
         most >> 20,
@@ -102,7 +105,7 @@ fn f22_a_gigabyte_of_output_without_a_newline_is_capped() {
     assert!(most_kept > 0 && most_kept < 12 << 20, "{most_kept} bytes are kept");
     let logs = cluster.nodes[0].ask("GET", &format!("/v1/jobs/{id}/logs?stream=stdout"), "").expect("its output");
     assert_eq!(logs.header("relais-output-truncated"), Some("true"));
-    assert_eq!(logs.header("relais-output-total"), Some((BYTES + 8 + 10).to_string().as_str()));
+    assert_eq!(logs.header("relais-output-total"), Some((bytes + 8 + 10).to_string().as_str()));
     assert!(
         logs.body.starts_with(b"the head\xff\xff") && logs.body.ends_with(b"\xff\xffthe \xfe tail"),
         "head and tail"
@@ -157,7 +160,7 @@ fn f23_no_process_of_an_attempt_remains() {
     let (id, job, _) = run(&cluster, &shell(&script));
     assert_eq!((&job["state"], &job["exit_code"]), (&json!("failed"), &json!(5)));
     let words = [daemon, bare];
-    let gone = look_for(Duration::from_secs(10), || left_of(&id, &words).is_empty().then_some(()));
+    let gone = look_for(LIMIT, || left_of(&id, &words).is_empty().then_some(()));
     assert!(gone.is_some(), "a daemon that left its group: {:?}", left_of(&id, &words));
 
     let deaf = own(4);

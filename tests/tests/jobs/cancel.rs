@@ -8,8 +8,9 @@ use nix::unistd::Pid;
 use relais_protocol::time::UnixMs;
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::wait::until;
-use relais_tests::cluster::{Cluster, Options};
+use relais_tests::cluster::{Cluster, Options, TestPermit};
 use relais_tests::network_proxy::Rule;
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener};
@@ -117,6 +118,7 @@ fn judge(told: &CancelOutcome, row: &Value) {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn f27_a_cancel_races_the_end_of_its_job_while_the_dispatcher_dies() {
     let mut cluster = start();
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
@@ -165,6 +167,7 @@ fn cancel(cluster: &Cluster, node: usize, id: &str, reason: &str) -> (u16, Value
 }
 
 #[test]
+#[ignore = "long: the failover must fit into the job's time of grace"]
 fn f27_a_cancel_survives_a_failover() {
     let mut cluster = start();
     let (hit, epoch) = cluster.dispatcher();
@@ -223,7 +226,9 @@ fn f27_a_cancel_survives_a_failover() {
 }
 
 #[test]
+#[ignore = "long: the failover must fit into the time of a request"]
 fn f27_a_cancel_is_not_refused_when_its_first_answer_is_lost() {
+    let _turn = TestPermit::exclusive();
     let mut cluster = Cluster::start(3, Options { proxy: true, ..Options::default() });
     let id = &cluster.submit_all(&[json!({"kind": "noop", "payload": {}, "delay": "1h"})])[0];
     let (hit, _) = cluster.dispatcher();
@@ -238,11 +243,7 @@ fn f27_a_cancel_is_not_refused_when_its_first_answer_is_lost() {
     });
     cluster.nodes[hit].kill();
     let answer = request.join().expect("the request ends well");
-    if answer.status == 503 {
-        println!("SKIPPED: the machine is too slow for a failover within the time of a request");
-    } else {
-        assert_eq!((answer.status, &answer.json()["state"]), (200, &json!("cancelled")), "{}", answer.text());
-    }
+    assert_eq!((answer.status, &answer.json()["state"]), (200, &json!("cancelled")), "{}", answer.text());
 }
 
 /// Checks that the job was cancelled with this reason and number of attempts, that no attempt has epoch `after` or
@@ -307,7 +308,9 @@ fn f27_a_cancel_ends_the_process_group_and_http_calls() {
         cluster.await_state(id, "running");
         assert_eq!(cancel(&cluster, hit, id, "").0, 202);
     }
-    cluster.fail_over();
+    for _ in 0..tier::size(0, 1) {
+        cluster.fail_over();
+    }
     let rows: Vec<Value> = ids.iter().map(|id| cluster.await_state(id, "cancelled")).collect();
     assert_eq!(rows[0]["attempts"][0]["outcome"], "cancelled", "{}", rows[0]);
     until("the end of all processes of the job", LIMIT, || family.iter().all(|pid| is_gone(*pid)).then_some(()));
@@ -362,6 +365,7 @@ fn f27_a_cancel_of_a_job_on_a_lost_node_waits_for_its_lease() {
 }
 
 #[test]
+#[ignore = "long: a variant of a cancel that survives a failover"]
 fn f27_a_cancel_survives_the_death_of_all_nodes() {
     let mut cluster = start();
     // The job ignores SIGTERM, so the cancel is not complete before all nodes are dead.

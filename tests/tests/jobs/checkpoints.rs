@@ -20,6 +20,7 @@ fn beginnings(job: &Value) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "long: five kills"]
 fn a_job_continues_after_each_of_five_kills_of_its_node() {
     let mut cluster = Cluster::start(3, Options::default());
     let file = cluster.folder().join("numbers");

@@ -2,6 +2,7 @@
 
 use nix::sys::signal::Signal;
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Read;
@@ -85,6 +86,7 @@ fn connections_are_checked_and_choose_the_nodes() {
 }
 
 #[test]
+#[ignore = "long: a kill in the middle of 96 MiB"]
 fn another_node_continues_a_large_file() {
     let size = 96 << 20;
     let mut cluster = with_files(3, &[size], "");
@@ -100,14 +102,15 @@ fn another_node_continues_a_large_file() {
 
 #[test]
 fn all_nodes_share_the_bandwidth_of_a_connection() {
-    let cluster = with_files(3, &[6 << 20], " bandwidth=1MiB/s");
+    let mib = tier::size(4, 6);
+    let cluster = with_files(3, &[mib << 20], " bandwidth=1MiB/s");
     let spec = |path| json!({"kind": "copy", "payload": {"from": {"connection": "from"}, "to": {"connection": "to", "path": path}}});
     let began = cluster.now();
     for id in cluster.submit_all(&["a/", "b/", "c/"].map(spec)) {
         cluster.await_state(&id, "succeeded");
     }
     let took_ms = cluster.now().since(began);
-    assert!(took_ms > 10_000, "18 MiB in {took_ms} ms; with a limit of its own, each copy takes 6 s");
+    assert!(took_ms > mib * 1_667, "3 × {mib} MiB in {took_ms} ms; with a limit of its own, each copy takes {mib} s");
 }
 
 #[test]
@@ -130,34 +133,55 @@ fn a_schedule_copies_what_is_new_since_its_last_success() {
 
 #[test]
 fn two_nodes_that_see_one_end_each_copy_together() {
-    let mut cluster = with_files(3, &[&[20 << 20, 0][..], &[100; 600]].concat(), " --node node=n2");
-    let (from, to) = (cluster.folder().join("from"), cluster.folder().join("to"));
-    show_to(&cluster, "to", "n3");
-    if Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
-        for (number, hidden) in [(1, &to), (2, &from)] {
-            let script = format!("mount -t tmpfs none {} && exec \"$@\"", hidden.display());
-            cluster.nodes[number].kill();
-            cluster.nodes[number].under = ["unshare", "-m", "sh", "-c", &script, "sh"].map(str::to_owned).into();
-            cluster.nodes[number].start();
-            cluster.await_whole();
-        }
-    } else {
-        println!("SKIPPED: without root, only labels keep each node from the other's folder");
+    let cluster = with_one_end_each(tier::size(20, 600));
+    copy_between_the_ends(&cluster, tier::size(20, 600));
+}
+
+/// Without root, only labels keep each node from the other's folder.
+#[test]
+#[ignore = "needs root"]
+fn two_nodes_copy_together_though_each_cannot_open_the_other_end() {
+    let may_mount = Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success());
+    assert!(may_mount, "`unshare -m` fails: run this test as root, with util-linux installed");
+    // More files than a page of a listing holds.
+    let mut cluster = with_one_end_each(600);
+    for (number, hidden) in [(1, "to"), (2, "from")] {
+        let script = format!("mount -t tmpfs none {} && exec \"$@\"", cluster.folder().join(hidden).display());
+        cluster.nodes[number].kill();
+        cluster.nodes[number].under = ["unshare", "-m", "sh", "-c", &script, "sh"].map(str::to_owned).into();
+        cluster.nodes[number].start();
+        cluster.await_whole();
     }
+    copy_between_the_ends(&cluster, 600);
+}
+
+/// Starts a cluster in which `n2` sees the source and `n3` the target. The source has a file of several parts, an empty
+/// one, and some small ones.
+fn with_one_end_each(small_files: usize) -> Cluster {
+    let sizes = [vec![tier::size(9, 20) << 20, 0], vec![100; small_files]].concat();
+    let cluster = with_files(3, &sizes, " --node node=n2");
+    show_to(&cluster, "to", "n3");
+    cluster
+}
+
+fn copy_between_the_ends(cluster: &Cluster, small_files: usize) {
+    let (from, to) = (cluster.folder().join("from"), cluster.folder().join("to"));
     // The job runs at the target, and then at the source.
     for (folder, node) in [("a", ""), ("b", " --require node=n2")] {
-        let copy = |flags: &str, text| expect(&cluster, &format!("copy from: to:{folder}/{node}{flags}"), true, text);
-        copy("", "602 copied");
+        let copy =
+            |flags: &str, text: &str| expect(cluster, &format!("copy from: to:{folder}/{node}{flags}"), true, text);
+        copy("", &format!("{} copied", small_files + 2));
         fs::write(to.join(folder).join("extra"), "").expect("a file");
         copy(" --sync", "1 deleted");
         assert_equal(&from, &to.join(folder));
     }
-    expect(&cluster, "copy from:none to: --retries 0", false, "check the path");
-    expect(&cluster, "copy from:7 to:a/7 --move --retries 0", true, "1 deleted");
+    expect(cluster, "copy from:none to: --retries 0", false, "check the path");
+    expect(cluster, "copy from:7 to:a/7 --move --retries 0", true, "1 deleted");
     assert!(!from.join("7").exists() && to.join("a/7").exists());
 }
 
 #[test]
+#[ignore = "long: a kill in the middle of 96 MiB"]
 fn a_copy_between_two_nodes_continues_when_each_returns() {
     let mut cluster = with_files(3, &[96 << 20], " --node node=n2");
     show_to(&cluster, "to", "n3");
@@ -206,17 +230,16 @@ fn copies_spare_the_voter_unless_it_must_relay() {
 }
 
 #[test]
+#[ignore = "needs sqlite3"]
 fn a_schedule_exports_new_rows_to_a_far_folder_and_outlives_its_jobs() {
     let cluster = with_files(2, &[], "");
     let database = cluster.folder().join("from/db");
     let sql = |statement| Command::new("sqlite3").arg(&database).arg(statement).output().map(|output| output.stdout);
-    let created = sql("CREATE TABLE t (id integer); CREATE TABLE u (id integer); INSERT INTO t VALUES (1), (2)");
+    sql("CREATE TABLE t (id integer); CREATE TABLE u (id integer); INSERT INTO t VALUES (1), (2)")
+        .expect("install sqlite3: `apt-get install sqlite3`");
     expect(&cluster, &format!("connections set db sqlite path={} --node node=n1", database.display()), true, "");
-    if created.is_err() || run(&cluster, "connections test db -o json").1.contains("--features") {
-        return println!(
-            "SKIPPED: this needs the program sqlite3, and `cargo test --workspace` for the feature sqlite"
-        );
-    }
+    let lacks_sqlite = run(&cluster, "connections test db -o json").1.contains("--features");
+    assert!(!lacks_sqlite, "the program lacks the feature `sqlite`: build it with `cargo test --workspace`");
     show_to(&cluster, "to", "n2");
     expect(&cluster, "copy db: to:t/ --table t --format csv --since-column id --schedule @yearly --name t", true, "");
     for rows in [2, 1, 1] {

@@ -1,6 +1,8 @@
 //! What runs a job: redirects and certificates of `http` jobs, commands that can't run, strings that are too long, and
 //! processes that a command leaves running. The tests share a cluster, and servers in the test's process.
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use relais_tests::cluster::{Cluster, Options};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -223,6 +225,5 @@ fn processes_left_running_are_named_or_kept() {
     assert!(!Path::new("/proc").join(&pid).exists());
     let (output, pid) = run("keep");
     assert!(!output.contains("killed") && Path::new("/proc").join(&pid).exists(), "{output}");
-    let ended = std::process::Command::new("kill").arg(&pid).status().expect("kill runs");
-    assert!(ended.success());
+    kill(Pid::from_raw(pid.parse().expect("a process id")), Signal::SIGTERM).expect("it still runs");
 }

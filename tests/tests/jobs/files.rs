@@ -2,11 +2,14 @@
 //! They are stored once, and deleted with the last job that needs them.
 
 use relais_tests::cluster::{Cluster, Node, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The length of the large file, in bytes.
-const LARGE: usize = 10 << 20;
+/// Returns the number of lines of the large file. It has several pieces in each run.
+fn large_lines() -> usize {
+    tier::size(600 << 10, 10 << 20) / 7
+}
 
 /// Enough nodes that one has no replica of the journal.
 const NODES: usize = 6;
@@ -16,14 +19,14 @@ fn large_job(cluster: &Cluster, node: usize) -> Value {
     let script = "#!/bin/sh\nwc -c < data/large.txt\ntail -c 4 data/large.txt\nls -l \"$0\" | cut -c 1-10\n";
     json!({"kind": "exec", "payload": {"command": ["./bin/check.sh"]}, "requires": cluster.requires_node(node),
         "files": [{"path": "bin/check.sh", "content": script, "mode": "0750"},
-            {"path": "data/large.txt", "content": "a line\n".repeat(LARGE / 7) + "end"}]})
+            {"path": "data/large.txt", "content": "a line\n".repeat(large_lines()) + "end"}]})
 }
 
 fn assert_runs(cluster: &Cluster, reader: usize, id: &str) {
     let job = cluster.await_state(id, "succeeded");
     assert_eq!(job["attempts"].as_array().map(Vec::len), Some(1), "{}", job["attempts"]);
     assert_eq!((&job["payload"], &job["files"][0]["mode"]), (&json!({"command": ["./bin/check.sh"]}), &json!("0750")));
-    let size = LARGE / 7 * 7 + 3;
+    let size = large_lines() * 7 + 3;
     assert_eq!((&job["files"][1]["path"], &job["files"][1]["size"]), (&json!("data/large.txt"), &json!(size)));
     let output = cluster.nodes[reader].ask("GET", &format!("/v1/jobs/{id}/logs?stream=stdout"), "").expect("output");
     assert_eq!(output.text(), format!("{size}\n\nend-rwxr-x---\n"));
@@ -53,6 +56,7 @@ fn every_node_has_the_files_of_a_job() {
 }
 
 #[test]
+#[ignore = "long: failover.rs has this feature in its one failover"]
 fn files_survive_the_dispatcher() {
     let mut cluster = Cluster::start(3, Options::labelled(3, 2));
     let (old, epoch) = cluster.dispatcher();
@@ -71,8 +75,9 @@ fn jobs_share_a_file_until_the_last_one_is_deleted() {
     let mut cluster = Cluster::start(1, Options::default());
     let spec = json!({"kind": "exec", "payload": {"command": ["sh", "run.sh"]},
         "files": [{"path": "run.sh", "content": "grep -c x data"}, {"path": "data", "content": "x\n".repeat(9_000)}]});
-    let mut ids = cluster.submit_all(&vec![spec.clone(); 100]);
-    ids.extend(cluster.submit_all(&vec![spec.clone(); 99]));
+    let batch = tier::size(10, 100);
+    let mut ids = cluster.submit_all(&vec![spec.clone(); batch]);
+    ids.extend(cluster.submit_all(&vec![spec.clone(); batch - 1]));
     ids.push(cluster.nodes[0].submit(&spec));
     // While the files are stored, their hashes are enough.
     let shown = cluster.row(&ids[0])["files"].clone();
@@ -97,5 +102,5 @@ fn jobs_share_a_file_until_the_last_one_is_deleted() {
     let export = cluster.nodes[0].relais(&["journal", "export", "--data-dir", &data_dir]);
     assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));
     let pieces = String::from_utf8_lossy(&export.stdout).matches("\"FilePiece\"").count();
-    assert!(pieces <= 2, "200 jobs need two files, but {pieces} were written to the journal");
+    assert!(pieces <= 2, "the jobs need two files, but {pieces} were written to the journal");
 }

@@ -67,6 +67,7 @@ fn lines(file: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn each_member_of_an_array_succeeds_once_through_a_failover() {
     let _turn = TestPermit::exclusive();
     let mut cluster = Cluster::start(3, Options::default());
@@ -123,6 +124,7 @@ fn each_member_of_an_array_succeeds_once_through_a_failover() {
 }
 
 #[test]
+#[ignore = "long: thousands of members and a failover"]
 fn failed_and_cancelled_members_stay_so_after_a_failover() {
     let mut cluster = Cluster::start(3, Options::default());
     let follows = json!({"kind": "noop", "name": "follows", "payload": {}});
@@ -257,6 +259,7 @@ fn check_order(jobs: &BTreeMap<String, Job>) {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn dependent_jobs_run_in_order_across_a_failover() {
     let mut cluster = Cluster::start(3, Options::default());
     cluster.await_whole();

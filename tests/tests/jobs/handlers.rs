@@ -58,7 +58,12 @@ fn custom_job_kinds_run_only_where_they_are_offered() {
     let told = cluster.nodes[0].ask("POST", &format!("/v1/jobs/{id}:cancel"), "{}").expect("an answer");
     assert_eq!(told.status, 202, "{}", told.text());
     assert_eq!(ended(&cluster, &id)["state"], "cancelled");
+}
 
+#[test]
+#[ignore = "long: kills in the middle of a handler"]
+fn custom_job_kinds_survive_the_dispatcher_and_wait_for_their_node() {
+    let mut cluster = Cluster::start(3, Options { programs: vec![(2, own_kind())], ..Options::default() });
     // The dispatcher dies meanwhile. The handler continues, and its result counts.
     let (old, epoch) = cluster.dispatcher();
     assert_ne!(old, 2, "who came later does not take the role");

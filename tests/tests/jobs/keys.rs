@@ -43,6 +43,7 @@ fn check_replays(cluster: &Cluster, key: &str, id: &str, same: &[&str], other: &
 }
 
 #[test]
+#[ignore = "long: failover.rs has this feature in its one failover"]
 fn f25_a_repeated_key_makes_one_job_across_a_failover() {
     let mut cluster = Cluster::start(3, Options::labelled(3, 8));
     let gate = cluster.gate("keyed");
@@ -90,6 +91,7 @@ fn f25_a_repeated_key_makes_one_job_across_a_failover() {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn f25_one_of_two_bodies_with_one_key_wins_during_a_failover() {
     let mut cluster = Cluster::start(3, Options::default());
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
@@ -133,6 +135,7 @@ fn f25_one_of_two_bodies_with_one_key_wins_during_a_failover() {
 }
 
 #[test]
+#[ignore = "long: failover.rs has this feature in its one failover"]
 fn unique_keys_work_across_a_failover() {
     let mut cluster = Cluster::start(3, Options::default());
     let spec = |key: &str, more: Value, sleep: &str| {

@@ -7,6 +7,7 @@
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::net::SocketAddr;
@@ -16,8 +17,6 @@ use tokio::time::Instant;
 
 /// The time limit for each step on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
-/// The least number of jobs that the readers read. With a checkpoint every 8 MB, these cause a dozen.
-const LOOKED_AT: usize = 240;
 
 /// Sends a request until there is a dispatcher that accepts it. A request that got 503 may have been carried out, so
 /// its repetition may be a conflict.
@@ -129,12 +128,14 @@ fn run_retry_and_delete(cluster: &Cluster, at: SocketAddr, id: &str, length: usi
 
 #[test]
 fn large_jobs_can_be_read_completely() {
-    let _turn = TestPermit::exclusive();
+    let _turn = tier::alone_if_long();
     let soak = std::env::var("RELAIS_SOAK_SECONDS").ok().map(|seconds| seconds.parse().expect("a number of seconds"));
-    let (readers, time) = soak.map_or((2, Duration::ZERO), |seconds| (10, Duration::from_secs(seconds)));
+    let (readers, time) = soak.map_or((tier::size(1, 2), Duration::ZERO), |seconds| (10, Duration::from_secs(seconds)));
     let mut cluster = Cluster::start(3, Options::default());
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
     let (stop, answers) = (AtomicBool::new(false), AtomicUsize::new(0));
+    // The least number of jobs that the readers read. With a checkpoint every 8 MB, 240 of them cause a dozen.
+    let looked_at = tier::size(8, 240);
     let mut queued = 0;
     std::thread::scope(|scope| {
         let (stop, answers) = (&stop, &answers);
@@ -144,8 +145,8 @@ fn large_jobs_can_be_read_completely() {
         let began = Instant::now();
         // Rows of 1 to 263 chunks. The longest payload has nearly 1 MiB.
         let lengths = [1, 5_000, 90_000, 1_048_500].into_iter().cycle().enumerate();
-        for (number, length) in lengths.take_while(|(number, _)| *number < LOOKED_AT || began.elapsed() < time) {
-            let (at, stays) = (nodes[number % 3], number < LOOKED_AT && number % 5 != 0);
+        for (number, length) in lengths.take_while(|(number, _)| *number < looked_at || began.elapsed() < time) {
+            let (at, stays) = (nodes[number % 3], number < looked_at && number % 5 != 0);
             let payload = json!({"length": length, "text": "x".repeat(length)});
             let queue = if stays { "default" } else { "worked" };
             let id = submit_all(at, &[json!({"kind": "external", "queue": queue, "payload": payload})]).remove(0);
@@ -165,6 +166,7 @@ fn large_jobs_can_be_read_completely() {
 }
 
 #[test]
+#[ignore = "long: load"]
 fn large_jobs_within_the_limits_are_accepted_and_end() {
     let _turn = TestPermit::exclusive();
     let (children, results, result_bytes) = if is_full_size() { (600, 1_000, 64_000) } else { (200, 300, 60_000) };
@@ -208,6 +210,7 @@ fn large_jobs_within_the_limits_are_accepted_and_end() {
 }
 
 #[test]
+#[ignore = "long: load"]
 fn many_jobs_due_at_once_expire_no_lease() {
     let _turn = TestPermit::exclusive();
     let cluster = Cluster::start(3, Options { slots: 20, ..Options::default() });

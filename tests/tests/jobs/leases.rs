@@ -5,6 +5,7 @@ use relais_tests::cluster::http::{Answer, Http};
 use relais_tests::cluster::jobs::most_at_once;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -52,6 +53,7 @@ fn job(cluster: &Cluster, id: &str) -> Value {
 }
 
 #[test]
+#[ignore = "long: waits for a lease to expire in real time"]
 fn leases_survive_a_failover_end_once_and_expire() {
     let mut cluster = Cluster::start(3, Options::default());
     let ids = cluster.submit_all(&[json!(1), json!(2), json!(3)].map(|n| external("jobs", &n)));
@@ -129,6 +131,7 @@ fn waiting_workers_get_new_jobs_and_disconnected_ones_get_none() {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn a_queue_limit_holds_for_external_workers_across_a_failover() {
     const JOBS: usize = 300;
     let mut cluster = Cluster::start(3, Options::default());
@@ -187,7 +190,7 @@ fn has(program: &str) -> bool {
     told.is_ok_and(|status| status.success())
 }
 
-/// Starts an example worker. Returns `None` if its interpreter is missing.
+/// Starts an example worker.
 fn worker(cluster: &Cluster, interpreter: &str, file: &str, queue: &str, command: &[&str]) -> Ended {
     let nodes: Vec<String> = addresses(cluster).iter().map(|at| format!("http://{at}")).collect();
     let mut call = Command::new(interpreter);
@@ -196,39 +199,30 @@ fn worker(cluster: &Cluster, interpreter: &str, file: &str, queue: &str, command
 }
 
 #[test]
+#[ignore = "needs python3 and curl"]
 fn example_workers_run_jobs_across_a_failover() {
-    const JOBS: i64 = 24;
+    assert!(has("python3") && has("curl"), "install both: `apt-get install python3 curl`");
+    let jobs: i64 = tier::size(8, 24);
     let mut cluster = Cluster::start(3, Options::default());
-    let mut queues = Vec::new();
-    let mut workers = Vec::new();
-    if has("python3") {
-        queues.push("python");
-        workers.push(worker(&cluster, "python3", "worker.py", "python", &[]));
-    } else {
-        println!("SKIPPED: there is no python3 to run worker.py");
-    }
-    if has("curl") && has("bash") {
-        queues.push("bash");
-        // The worker returns its payload as the result.
-        let echo = ["sed", "-E", r#"s/.*"payload":(\{[^}]*\}).*/\1/"#];
-        workers.push(worker(&cluster, "bash", "worker.sh", "bash", &echo));
-    } else {
-        println!("SKIPPED: there is no bash or no curl to run worker.sh");
-    }
+    let queues = ["python", "bash"];
+    // The worker in bash returns its payload as the result.
+    let echo = ["sed", "-E", r#"s/.*"payload":(\{[^}]*\}).*/\1/"#];
+    let workers =
+        [worker(&cluster, "python3", "worker.py", "python", &[]), worker(&cluster, "bash", "worker.sh", "bash", &echo)];
     let specs = |from: i64| {
         let payload = |n: i64| json!({"numbers": [n, 1]});
         queues
             .iter()
-            .flat_map(|queue| (from..from + JOBS / 2).map(|n| external(queue, &payload(n))))
+            .flat_map(|queue| (from..from + jobs / 2).map(|n| external(queue, &payload(n))))
             .collect::<Vec<_>>()
     };
     let first = cluster.submit_all(&specs(0));
     until("a part of the jobs to be done", LIMIT, || {
         let counts = cluster.nodes[0].read("/v1/jobs:count")?;
-        (queues.is_empty() || counts["groups"]["succeeded"].as_u64()? > 2).then_some(())
+        (counts["groups"]["succeeded"].as_u64()? > 2).then_some(())
     });
     cluster.fail_over();
-    let second = cluster.submit_all(&specs(JOBS / 2));
+    let second = cluster.submit_all(&specs(jobs / 2));
     cluster.await_all_ended(0, LIMIT);
     for id in first.iter().chain(&second) {
         let job = job(&cluster, id);
@@ -238,13 +232,10 @@ fn example_workers_run_jobs_across_a_failover() {
         let result = if job["queue"] == "python" { json!({ "sum": sum }) } else { job["payload"].clone() };
         assert_eq!(job["result"], result, "{job}");
     }
-    let Some(queue) = queues.first() else { return };
-    let bad = cluster.submit_all(&[external(queue, &json!({"numbers": ["x"]}))]).remove(0);
+    let bad = cluster.submit_all(&[external("python", &json!({"numbers": ["x"]}))]).remove(0);
     cluster.await_all_ended(0, LIMIT);
-    if *queue == "python" {
-        let job = job(&cluster, &bad);
-        assert_eq!(job["error"]["type"], "worker", "{job}");
-        assert!(job["error"]["message"].as_str().unwrap().starts_with("TypeError: "), "{job}");
-    }
+    let job = job(&cluster, &bad);
+    assert_eq!(job["error"]["type"], "worker", "{job}");
+    assert!(job["error"]["message"].as_str().unwrap().starts_with("TypeError: "), "{job}");
     drop(workers);
 }

@@ -20,21 +20,29 @@ fn diagnosis(cluster: &Cluster) -> (bool, String) {
     (row["level"] == "ok", row["detail"].as_str().unwrap_or_default().to_owned())
 }
 
-#[test]
-fn a_job_that_takes_2_gb_instead_of_256_mib_is_stopped_and_says_why() {
-    let cluster = Cluster::start(1, Options::default());
+/// Returns the limits that the node can enforce, such as `cpu,memory`.
+fn enforced(cluster: &Cluster) -> String {
     let node = cluster.nodes[0].read("/v1/nodes/n1").expect("a node");
-    let limited = node["labels"]["relais/limits"].as_str().unwrap_or_default();
-    let (is_enforced, detail) = diagnosis(&cluster);
+    node["labels"]["relais/limits"].as_str().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn the_log_and_the_doctor_say_whether_limits_are_enforced() {
+    let cluster = Cluster::start(1, Options::default());
+    let (limited, (is_enforced, detail)) = (enforced(&cluster), diagnosis(&cluster));
+    assert_eq!(is_enforced, limited == "cpu,memory", "{detail}");
     if !limited.contains("memory") {
         let log = cluster.nodes[0].log();
-        let said: Vec<&str> =
-            log.lines().filter(|line| line.contains("more memory and cores than they reserve")).collect();
-        assert!(said.len() == 1 && !is_enforced && detail.contains("memory on n1"), "{said:?} {detail}");
-        println!("SKIPPED: {}", said[0]);
-        return;
+        assert_eq!(log.matches("more memory and cores than they reserve").count(), 1, "{log}");
+        assert!(detail.contains("memory on n1"), "{detail}");
     }
-    assert_eq!(is_enforced, limited == "cpu,memory", "{detail}");
+}
+
+#[test]
+#[ignore = "needs cgroup v2"]
+fn a_job_that_takes_2_gb_instead_of_256_mib_is_stopped_and_says_why() {
+    let cluster = Cluster::start(1, Options::default());
+    assert!(enforced(&cluster).contains("memory"), "run this test as root, with cgroup v2 and its control over memory");
     let gate = cluster.gate("neighbour");
     let neighbour = cluster
         .submit_all(&[json!({"kind": "exec", "payload": gate.payload("true"), "requires": {"memory": "64MiB"}})]);

@@ -1,9 +1,11 @@
-//! Hashes files of `/usr/share/doc`, each in a process of its own somewhere in the cluster, and compares the outputs
-//! with hashes that the test computes.
+//! Hashes files, each in a process of its own somewhere in the cluster, and compares the outputs with hashes that the
+//! test computes.
 //!
-//! `RELAIS_FILES=all` uses all files instead of the first few.
+//! The files are the first few sources of this project, since every machine has those. `RELAIS_FILES=all` uses all
+//! files of `/usr/share/doc` instead.
 
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,9 +13,6 @@ use std::process::Command;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const FOLDER: &str = "/usr/share/doc";
-/// The default number of files.
-const FILES: usize = 200;
 /// The number of jobs in a batch.
 const BATCH: usize = 2_000;
 
@@ -31,12 +30,14 @@ fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
 
 fn files() -> Vec<PathBuf> {
     let mut found = Vec::new();
-    collect(Path::new(FOLDER), &mut found);
+    let (folder, most) = match std::env::var("RELAIS_FILES").as_deref() {
+        Ok("all") => ("/usr/share/doc", usize::MAX),
+        _ => (concat!(env!("CARGO_MANIFEST_DIR"), "/../dispatcher"), tier::size(50, 200)),
+    };
+    collect(Path::new(folder), &mut found);
     found.sort();
-    if std::env::var("RELAIS_FILES").as_deref() != Ok("all") {
-        found.truncate(FILES);
-    }
-    assert!(found.len() >= 50, "{FOLDER} holds only {} files: too few to show anything", found.len());
+    found.truncate(most);
+    assert!(found.len() >= 50, "{folder} holds only {} files: too few to show anything", found.len());
     found
 }
 

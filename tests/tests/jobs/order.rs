@@ -1,5 +1,5 @@
-//! The order of jobs while the dispatcher is killed: higher priorities first, queues by weight, and a low priority
-//! starts within its bound.
+//! The order of jobs, also while the dispatcher is killed: higher priorities first, queues by weight, and a low
+//! priority starts within its bound.
 
 use relais_protocol::time::UnixMs;
 use relais_tests::cluster::jobs::Job;
@@ -36,7 +36,34 @@ fn first_starts(cluster: &Cluster) -> Vec<(UnixMs, u64, Job)> {
     starts
 }
 
+/// Submits jobs while the only slot is taken, and returns their names in the order in which they ran.
+fn run_in_turn(cluster: &Cluster, round: &str, jobs: &[(&str, u8)]) -> Vec<String> {
+    let (gate, file) = (cluster.gate(round), cluster.folder().join(round));
+    let _ = cluster.submit_all(&[json!({"kind": "exec", "payload": gate.payload("true")})]);
+    cluster.until("the slot to be taken", |_| gate.is_reached().then_some(()));
+    let note = |(queue, priority): &(&str, u8)| {
+        let script = format!("echo {queue}-{priority} >> '{}'", file.display());
+        json!({"kind": "exec", "payload": {"command": ["sh", "-c", script]}, "queue": queue, "priority": priority})
+    };
+    let _ = cluster.submit_all(&jobs.iter().map(note).collect::<Vec<_>>());
+    gate.open();
+    cluster.await_all_ended(0, LIMIT);
+    std::fs::read_to_string(&file).expect("the notes of the jobs").lines().map(str::to_owned).collect()
+}
+
 #[test]
+fn priorities_and_weights_decide_the_order() {
+    let cluster = Cluster::start(1, Options { slots: 1, ..Options::default() });
+    let order = run_in_turn(&cluster, "priorities", &[10, 90, 50, 0, 100].map(|priority| ("line", priority)));
+    assert_eq!(order, ["line-100", "line-90", "line-50", "line-10", "line-0"]);
+    cluster.retry_until_accepted("PUT", "/v1/queues/heavy", &json!({"weight": 3}));
+    let order = run_in_turn(&cluster, "weights", &[("heavy", 50), ("light", 50)].repeat(16));
+    let heavy = order[..16].iter().filter(|name| *name == "heavy-50").count();
+    assert!((11..=13).contains(&heavy), "three of four were to be heavy: {order:?}");
+}
+
+#[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn higher_priorities_run_first_before_and_after_a_failover() {
     const EACH: usize = 40;
     let mut cluster = start();
@@ -67,6 +94,7 @@ fn higher_priorities_run_first_before_and_after_a_failover() {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn queues_share_slots_by_weight_before_and_after_a_failover() {
     const JOBS: usize = 500;
     let mut cluster = start();
@@ -95,6 +123,7 @@ fn queues_share_slots_by_weight_before_and_after_a_failover() {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn low_priorities_start_within_their_bound_across_a_failover() {
     const AGING_MS: u64 = 10;
     let mut cluster = start();

@@ -53,6 +53,7 @@ fn why(cluster: &Cluster, id: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn cores_and_memory_are_never_assigned_twice() {
     const JOBS: usize = 120;
     let mut cluster = three();
@@ -72,6 +73,16 @@ fn cores_and_memory_are_never_assigned_twice() {
     println!("at once at most: {most:?}, epochs {epochs:?}");
     assert!(epochs.len() >= 2, "{epochs:?}");
     assert_eq!(most, [4, 2, 1], "all cores are used, and none twice");
+}
+
+#[test]
+fn jobs_get_the_free_cores_or_are_told_what_is_missing() {
+    let cluster = three();
+    let _ = cluster.submit_all(&vec![sleeper(json!({"requires": {"cpu": 1, "memory": "1GiB"}})); 9]);
+    let jobs = cluster.nodes[0].jobs();
+    let on = |node: &str| jobs.iter().flat_map(|job| &job.attempts).filter(|attempt| attempt.node == node).count();
+    assert_eq!(["n1", "n2", "n3"].map(on), [4, 2, 1], "all cores are used, and none twice");
+    cancel_all(&cluster);
     let table = [
         (json!({"requires": {"memory": "64GiB"}}), "no online node has 64 GiB of memory; the largest has 8 GiB"),
         (json!({"requires": {"cpu": 4.5}}), "no online node has 4.5 cores; the largest has 4 cores"),

@@ -1,34 +1,32 @@
 //! F24 of `docs/guarantees.md#faults`: many queued jobs. Submits are as fast as with none, leases are renewed while a
 //! node gets a snapshot, and a cluster whose nodes were all killed is soon back with every job.
 //!
-//! The test uses 20,000 jobs, or `RELAIS_QUEUED`. With 1,000,000 and a release build it asserts the times of the table.
-//! With fewer, it only checks that the times are plausible, since other tests use the machine, too.
+//! The test uses 2,000 jobs, 20,000 in the long run, or `RELAIS_QUEUED`. Only the long run checks times: those of the
+//! table with 1,000,000 jobs and an optimized build, and more generous ones with fewer jobs.
 
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::wait::until;
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Options};
 use relais_tests::load_generator::batches::states;
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const SOME: usize = 20_000;
 /// The number of jobs in the table of faults.
 const MANY: usize = 1_000_000;
 const BATCH: usize = 1_000;
-/// The number of timed submits in each of three rounds. The best round counts, since the machine is busy.
-const SUBMITS: usize = 300;
 const LIMIT: Duration = Duration::from_secs(300);
 const RESTART_MAX: Duration = Duration::from_secs(15);
 /// The longest delay of a lease renewal while a snapshot is made and sent.
 const STALL_MAX: Duration = Duration::from_secs(1);
-/// The lease of the external worker. It expires if it is not renewed for this long.
+/// The lease of the external worker in the long run. It expires if it is not renewed for this long.
 const LEASE: Duration = Duration::from_secs(6);
 
 fn queued() -> usize {
-    std::env::var("RELAIS_QUEUED").ok().and_then(|text| text.parse().ok()).unwrap_or(SOME)
+    tier::count("RELAIS_QUEUED", 2_000, 20_000) as usize
 }
 
 fn post(node: &mut Http, target: &str, body: &str) -> Value {
@@ -61,19 +59,20 @@ fn fill(nodes: &[SocketAddr], jobs: usize) -> Vec<String> {
     })
 }
 
-/// Returns the 99th percentile of single submits, the best of three rounds. Adds their ids.
+/// Returns the 99th percentile of single submits, the best of three rounds on a busy machine. Adds their ids.
 fn p99(at: SocketAddr, ids: &mut Vec<String>) -> Duration {
     let mut node = Http::new(at, LIMIT);
+    let submits = tier::size(3, 300);
     let mut round = || {
         let mut times = Vec::new();
-        for _ in 0..SUBMITS {
+        for _ in 0..submits {
             let start = Instant::now();
             let job = post(&mut node, "/v1/jobs", &spec().to_string());
             times.push(start.elapsed());
             ids.push(job["id"].as_str().expect("an id").to_owned());
         }
         times.sort_unstable();
-        times[SUBMITS * 99 / 100]
+        times[submits * 99 / 100]
     };
     (0..3).map(|_| round()).min().expect("three rounds")
 }
@@ -97,7 +96,7 @@ fn snapshot(cluster: &mut Cluster) -> Duration {
     let (hit, asked) = (others[0], cluster.nodes[others[1]].http);
     let held = json!({"kind": "external", "payload": {}, "queue": "held"});
     let job = cluster.submit_all(&[held]).remove(0);
-    let wish = json!({"queues": ["held"], "lease": format!("{}s", LEASE.as_secs())}).to_string();
+    let wish = json!({"queues": ["held"], "lease": format!("{}s", tier::size(LIMIT, LEASE).as_secs())}).to_string();
     let leases = post(&mut Http::new(asked, LIMIT), "/v1/leases", &wish);
     let lease = leases[0]["lease_id"].as_str().expect("a lease").to_owned();
     cluster.nodes[hit].kill();
@@ -127,9 +126,12 @@ fn restart(cluster: &mut Cluster, ids: &mut Vec<String>) -> Duration {
     (0..cluster.nodes.len()).for_each(|node| cluster.nodes[node].kill());
     let start = Instant::now();
     (0..cluster.nodes.len()).for_each(|node| cluster.nodes[node].start());
-    let text = spec().to_string();
+    // A submit without an answer may have made its job.
+    let mut last = spec();
+    last["idempotency_key"] = json!("after the restart");
+    let text = last.to_string();
     let id = until("a submit after the restart", LIMIT, || {
-        let answer = cluster.nodes[0].ask("POST", "/v1/jobs", &text).filter(|answer| answer.status == 201)?;
+        let answer = cluster.nodes[0].ask("POST", "/v1/jobs", &text).filter(|answer| answer.status < 300)?;
         answer.json()["id"].as_str().map(str::to_owned)
     });
     ids.push(id);
@@ -138,7 +140,7 @@ fn restart(cluster: &mut Cluster, ids: &mut Vec<String>) -> Duration {
 
 #[test]
 fn a_long_queue_is_fast_and_survives_a_restart() {
-    let _turn = TestPermit::exclusive();
+    let _turn = tier::alone_if_long();
     let (mut cluster, jobs) = (Cluster::start(3, Options { slots: 4, ..Options::default() }), queued());
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
     post(&mut Http::new(nodes[0], LIMIT), "/v1/queues/line:pause", "{}");
@@ -151,9 +153,9 @@ fn a_long_queue_is_fast_and_survives_a_restart() {
     println!("{jobs} queued: submit p99 {empty:?}, then {full:?}; leases stalled {stall:?}; restart {down:?}");
     let strict = jobs >= MANY && !cfg!(debug_assertions);
     let slack = Duration::from_millis(if strict { 1 } else { 250 });
-    assert!(full <= empty * 2 + slack, "submits: {empty:?} with none in line, {full:?} with {jobs}");
-    assert!(stall < if strict { STALL_MAX } else { LEASE }, "leases stalled for {stall:?}");
-    assert!(down < if strict { RESTART_MAX } else { LIMIT }, "it took {down:?} to restart");
+    tier::assert_within("a submit to the long queue", full, empty * 2 + slack);
+    tier::assert_within("a stall of the leases", stall, if strict { STALL_MAX } else { LEASE });
+    tier::assert_within("the restart", down, if strict { RESTART_MAX } else { LIMIT });
     cluster.await_whole();
     let states = states(&cluster.nodes[1]);
     let waiting = states.values().filter(|state| *state == "queued").count();

@@ -5,6 +5,7 @@ use relais_tests::cluster::http::Http;
 use relais_tests::cluster::jobs::{Job, most_at_once};
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ fn queue(cluster: &Cluster, name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn a_queue_limit_holds_across_two_failovers() {
     let _turn = TestPermit::exclusive();
     const JOBS: usize = 2_000;
@@ -86,6 +88,7 @@ fn at_once(cluster: &mut Cluster, spec: &Value, key: Option<&str>) -> (BTreeSet<
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn a_hundred_submits_with_one_key_make_one_job_during_a_failover() {
     let mut cluster = Cluster::start(3, Options::default());
     let long = json!({"kind": "noop", "payload": {"sleep": "10m"}, "unique": {"key": "once"}});
@@ -100,6 +103,7 @@ fn a_hundred_submits_with_one_key_make_one_job_during_a_failover() {
 }
 
 #[test]
+#[ignore = "long: failover.rs has this feature in its one failover"]
 fn concurrency_and_unique_keys_hold_across_a_failover() {
     let mut cluster = Cluster::start(3, Options::default());
     let tenant = |number: usize| {
@@ -130,6 +134,7 @@ fn concurrency_and_unique_keys_hold_across_a_failover() {
 }
 
 #[test]
+#[ignore = "long: failover.rs has this feature in its one failover"]
 fn a_pause_survives_a_failover_and_a_purge_cancels_queued_jobs() {
     let mut cluster = Cluster::start(3, Options::default());
     cluster.retry_until_accepted("POST", "/v1/queues/held:pause", &json!({}));
@@ -152,6 +157,7 @@ fn a_pause_survives_a_failover_and_a_purge_cancels_queued_jobs() {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn rate_limits_hold_across_a_failover() {
     const COUNT: usize = 10;
     const PER_MS: u64 = 1_000;
@@ -184,19 +190,18 @@ fn expired_jobs_and_their_output_are_removed_on_all_nodes() {
     assert_eq!(ended["state"], "succeeded");
     let ran_on = (0..3).find(|node| cluster.nodes[*node].name == ended["node"]).expect("a node");
     cluster.until("its output", |cluster| output(cluster, ran_on, &job).then_some(()));
-    let (hit, epoch) = cluster.dispatcher();
+    let (hit, _) = cluster.dispatcher();
     let set = cluster.nodes[hit].ask("PATCH", "/v1/cluster/settings", r#"{"retention": "3s"}"#).expect("an answer");
     assert_eq!(set.status, 200, "{}", set.text());
-    cluster.nodes[hit].kill();
-    let (_, after) = cluster.successor(hit, epoch);
-    assert!(after > epoch);
-    cluster.nodes[hit].start();
+    for _ in 0..tier::size(0, 1) {
+        cluster.fail_over();
+    }
     cluster.until("the job to be forgotten by all nodes", |cluster| {
         let gone = |node: usize| cluster.nodes[node].ask("GET", &target, "").is_some_and(|answer| answer.status == 404);
         (0..3).all(gone).then_some(())
     });
     // Its node may have been down when the job was deleted. Then it cleans up its output a minute after its start.
-    cluster.until("its output to be gone", |cluster| (!output(cluster, ran_on, &job)).then_some(()));
+    until("its output to be gone", LIMIT, || (!output(&cluster, ran_on, &job)).then_some(()));
     let count = cluster.nodes[ran_on].read("/v1/jobs:count").expect("the counts");
     assert_eq!(count["total"], 0);
 }

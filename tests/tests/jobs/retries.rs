@@ -46,6 +46,7 @@ fn fails(times: u32, retry: Value) -> Value {
 }
 
 #[test]
+#[ignore = "long: the failover must fall between two times"]
 fn retry_delays_are_kept_across_a_failover() {
     let mut cluster = start();
     let policy = |attempts: u32, first: &str| {
@@ -142,6 +143,7 @@ fn noop(more: Value) -> Value {
 }
 
 #[test]
+#[ignore = "long: the failover must fall between two times"]
 fn delays_expiry_and_timeouts_hold_across_a_failover() {
     let _turn = TestPermit::exclusive();
     let mut cluster = start();
@@ -220,6 +222,7 @@ fn in_bulk(cluster: &mut Cluster, target: &str, body: &Value) {
 }
 
 #[test]
+#[ignore = "long: a failover in the middle of the work"]
 fn bulk_retries_and_cancels_apply_once() {
     const JOBS: usize = 40;
     let mut cluster = start();

@@ -6,6 +6,7 @@
 use relais_tests::cluster::schedules::{body, missing_and_repeated_slots};
 use relais_tests::cluster::wait::{stays, until};
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ fn start() -> Cluster {
 }
 
 #[test]
+#[ignore = "long: half a minute of real time"]
 fn each_scheduled_time_runs_once_across_three_failovers() {
     let mut cluster = start();
     let kinds = ["all", "once", "skip"];
@@ -58,6 +60,7 @@ fn each_scheduled_time_runs_once_across_three_failovers() {
 }
 
 #[test]
+#[ignore = "long: waits for scheduled times in real time"]
 fn pauses_overlap_rules_and_manual_runs_survive_a_failover() {
     let mut cluster = start();
     let (long, short) = (json!({"sleep": "10m"}), json!({}));
@@ -101,6 +104,7 @@ fn pauses_overlap_rules_and_manual_runs_survive_a_failover() {
 }
 
 #[test]
+#[ignore = "long: waits for scheduled times in real time"]
 fn missed_runs_follow_their_setting_after_an_outage() {
     let mut cluster = start();
     let kinds = ["all", "once", "skip"];
@@ -139,9 +143,9 @@ fn missed_runs_follow_their_setting_after_an_outage() {
 
 #[test]
 fn the_command_line_manages_schedules() {
-    let cluster = start();
+    let cluster = Cluster::start(tier::size(1, 3), Options::default());
     let relais = |args: &[&str]| {
-        let output = cluster.nodes[1].relais(args);
+        let output = cluster.nodes[tier::size(0, 1)].relais(args);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         (output.status.code(), text(&output.stdout), text(&output.stderr))
     };

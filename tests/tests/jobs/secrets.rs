@@ -7,8 +7,9 @@ use relais_host::encryption::decrypt_file;
 use relais_host::keyring::{KEYS_FILE, Keyring};
 use relais_protocol::secret::{SEALED_PREFIX, SealedFor};
 use relais_tests::cluster::program::own_kind;
-use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Node, Options};
 use relais_tests::load_generator::{LoadGenerator, Plan};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -115,8 +116,8 @@ fn work_externally(node: &Node) {
 }
 
 #[test]
-fn a_thousand_jobs_use_a_value_that_is_found_nowhere() {
-    let _turn = TestPermit::exclusive();
+fn many_jobs_use_a_value_that_is_found_nowhere() {
+    let _turn = tier::alone_if_long();
     let env =
         (0..3).map(|number| (number, "RELAIS_LOG", "info,relais_node=trace,relais_worker=trace".to_owned())).collect();
     let mut cluster =
@@ -138,8 +139,8 @@ fn a_thousand_jobs_use_a_value_that_is_found_nowhere() {
     cluster.retry_until_accepted("PUT", "/v1/schedules/yearly", &schedule);
     cluster.retry_until_accepted("POST", "/v1/schedules/yearly:trigger", &json!({}));
     let mut ids = Vec::new();
-    for _ in 0..2 {
-        ids.extend(cluster.submit_all(&kinds.iter().cycle().take(500).cloned().collect::<Vec<_>>()));
+    for _ in 0..tier::size(1, 2) {
+        ids.extend(cluster.submit_all(&kinds.iter().cycle().take(tier::size(20, 500)).cloned().collect::<Vec<_>>()));
         cluster.fail_over();
     }
     relais_tests::cluster::wait::until("all jobs to end", LIMIT, || {
@@ -156,7 +157,7 @@ fn a_thousand_jobs_use_a_value_that_is_found_nowhere() {
         answers += &job.to_string();
     }
     assert_eq!(cluster.row(&ids[0])["result"], json!(["***"]));
-    let of_jobs = ids[..50]
+    let of_jobs = ids[..tier::size(5, 50)]
         .iter()
         .flat_map(|id| ["logs", "events", "explain", "result"].map(|part| format!("/v1/jobs/{id}/{part}")));
     let fixed = [
@@ -265,7 +266,7 @@ fn secrets_outlive_new_keys_new_voters_and_a_restore() {
     let load =
         LoadGenerator::start(&cluster, &[Plan { clients: 2, per_second: 8.0, prefix: "load", spec: exec("true") }]);
     for round in 1..=3 {
-        cluster.until("more jobs", |_| (load.acknowledged() >= round * 15).then_some(()));
+        cluster.until("more jobs", |_| (load.acknowledged() >= round * tier::size(4, 15)).then_some(()));
         assert_eq!(cluster.retry_until_accepted("POST", "/v1/secrets:rotate-key", &json!({}))["secrets"], 1);
     }
     drop(load.finish());

@@ -1,111 +1,11 @@
 //! Webhooks: each end is delivered and signed, also if the dispatcher dies before the receiver answers. A receiver that
 //! never answers delays no other.
 
-use relais_api::webhook_signature::SigningKey;
+use crate::webhook_receiver::{Receiver, SECRET, told};
 use relais_protocol::time::UnixMs;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-
-const SECRET: &str = "whsec_c2VjcmV0";
-
-/// A received webhook.
-#[derive(Clone, Debug)]
-struct Message {
-    path: String,
-    headers: BTreeMap<String, String>,
-    body: String,
-}
-
-/// A webhook receiver. It refuses `/later` until it is opened, always refuses `/gone`, never answers `/never`, and asks
-/// for a long pause at `/busy`.
-struct Receiver {
-    addr: SocketAddr,
-    open: Arc<AtomicBool>,
-    messages: Arc<Mutex<Vec<Message>>>,
-}
-
-impl Receiver {
-    fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let addr = listener.local_addr().expect("its address");
-        let receiver = Self { addr, open: Arc::default(), messages: Arc::default() };
-        let (open, messages) = (receiver.open.clone(), receiver.messages.clone());
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let (open, messages) = (open.clone(), messages.clone());
-                std::thread::spawn(move || serve(&stream, &open, &messages));
-            }
-        });
-        receiver
-    }
-
-    fn job(&self, path: &str, payload: &Value) -> Value {
-        let url = format!("http://{}{path}", self.addr);
-        json!({"kind": "noop", "payload": payload, "notify": {"webhook": {"url": url, "secret": SECRET}}})
-    }
-
-    fn of(&self, path: &str) -> Vec<Message> {
-        let messages = self.messages.lock().expect("no panic");
-        messages.iter().filter(|message| message.path == path).cloned().collect()
-    }
-}
-
-fn serve(stream: &TcpStream, open: &AtomicBool, messages: &Mutex<Vec<Message>>) {
-    let mut reader = BufReader::new(stream);
-    while let Some(message) = read(&mut reader) {
-        let path = message.path.clone();
-        messages.lock().expect("no panic").push(message);
-        let status = match path.as_str() {
-            "/never" => {
-                let _ = reader.read(&mut [0]);
-                return;
-            }
-            "/gone" => "410 Gone",
-            "/later" if !open.load(Ordering::SeqCst) => "503 Service Unavailable",
-            "/busy" => "429 Too Many Requests\r\nRetry-After: 3600",
-            _ => "204 No Content",
-        };
-        let mut stream = stream;
-        if write!(stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").is_err() {
-            return;
-        }
-    }
-}
-
-fn read(reader: &mut BufReader<&TcpStream>) -> Option<Message> {
-    let mut line = String::new();
-    reader.read_line(&mut line).ok().filter(|bytes| *bytes > 0)?;
-    let path = line.split(' ').nth(1)?.to_owned();
-    let mut headers = BTreeMap::new();
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line).ok()?;
-        let Some((name, value)) = line.trim_end().split_once(": ") else { break };
-        headers.insert(name.to_ascii_lowercase(), value.to_owned());
-    }
-    let mut body = vec![0; headers.get("content-length")?.parse().ok()?];
-    reader.read_exact(&mut body).ok()?;
-    Some(Message { path, headers, body: String::from_utf8(body).ok()? })
-}
-
-/// Returns the job that a webhook is about, and checks its signature, id and type.
-fn told(message: &Message) -> String {
-    let header = |name: &str| message.headers.get(name).map_or("", String::as_str);
-    let (id, timestamp) = (header("webhook-id"), header("webhook-timestamp").parse().expect("seconds"));
-    let key = SigningKey::of(SECRET).expect("a key");
-    assert_eq!(header("webhook-signature"), key.sign(id, timestamp, &message.body));
-    let body: Value = serde_json::from_str(&message.body).expect("JSON");
-    let job = body["data"]["id"].as_str().expect("an id").to_owned();
-    assert_eq!(id, format!("{job}.0"));
-    assert_eq!(body["type"], format!("job.{}", body["data"]["state"].as_str().expect("a state")));
-    assert!(!message.body.contains(SECRET), "the secret is in the message");
-    job
-}
+use std::collections::BTreeSet;
 
 fn notice(cluster: &Cluster, node: usize, job: &str) -> Option<Value> {
     Some(cluster.nodes[node].read(&format!("/v1/jobs/{job}"))?["notify"]["webhook"].clone())
@@ -145,7 +45,7 @@ fn webhooks_are_delivered_after_a_failover() {
     let (hit, epoch) = cluster.dispatcher();
     cluster.nodes[hit].kill();
     let _ = cluster.successor(hit, epoch);
-    receiver.open.store(true, Ordering::SeqCst);
+    receiver.open();
     let alive = (hit + 1) % 3;
     cluster.until("all of them to be delivered", |cluster| {
         let is_told = |job: &String| notice(cluster, alive, job).is_some_and(|notice| notice["state"] == "delivered");
