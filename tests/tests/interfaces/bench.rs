@@ -3,6 +3,7 @@
 
 use relais_tests::cluster::program::program;
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -46,7 +47,7 @@ fn a_bench_measures_and_cleans_up() {
 
 #[test]
 fn an_interrupted_bench_cancels_its_jobs() {
-    let cluster = Cluster::start(3, Options::default());
+    let cluster = Cluster::start(tier::size(1, 3), Options::default());
     // With its queue paused, the bench is still running when it is interrupted.
     let paused = cluster.nodes[0].ask("POST", "/v1/queues/relais-bench:pause", "{}").expect("an answer");
     assert_eq!(paused.status, 200, "{}", paused.text());

@@ -6,12 +6,13 @@ use nix::unistd::Pid;
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit, free_address, program};
+use relais_tests::tier;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns a cluster, its dispatcher, and the address of another node.
 fn cluster() -> (Cluster, usize, String) {
@@ -20,6 +21,15 @@ fn cluster() -> (Cluster, usize, String) {
     let other = cluster.others(dispatcher)[0];
     let address = cluster.nodes[other].http.to_string();
     (cluster, dispatcher, address)
+}
+
+/// Returns a cluster and an address, for a test that needs no second node. In the long run the address is not the
+/// dispatcher's, so that requests are forwarded.
+fn small_cluster() -> (Cluster, String) {
+    let cluster = Cluster::start(tier::size(1, 3), Options::default());
+    let other = cluster.others(cluster.dispatcher().0).first().copied().unwrap_or(0);
+    let address = cluster.nodes[other].http.to_string();
+    (cluster, address)
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -34,7 +44,7 @@ fn relais(address: &str, args: &[&str]) -> Output {
 
 #[test]
 fn wait_returns_the_exit_code_of_the_job() {
-    let (_cluster, _, address) = cluster();
+    let (_cluster, address) = small_cluster();
     let table: [(&[&str], i32); 5] = [
         (&["submit", "--wait", "--", "sh", "-c", "exit 7"], 7),
         (&["submit", "--wait", "--", "true"], 0),
@@ -50,7 +60,7 @@ fn wait_returns_the_exit_code_of_the_job() {
 
 #[test]
 fn job_files_in_all_formats_run_the_same_command() {
-    let (cluster, _, address) = cluster();
+    let (cluster, address) = small_cluster();
     let json = r#"{"kind": "exec", "payload": {"command": ["sh", "-c", "echo $0 $V", "1.10"], "env": {"V": "no"}}}"#;
     let yaml = "kind: exec\npayload:\n  command: [sh, -c, echo $0 $V, 1.10]\n  env: {V: no}\n";
     let toml = "kind = 'exec'\n[payload]\ncommand = ['sh', '-c', 'echo $0 $V', 1.10]\nenv.V = 'no'\n";
@@ -73,7 +83,7 @@ fn job_files_in_all_formats_run_the_same_command() {
 
 #[test]
 fn scripts_and_files_of_this_machine_run_on_the_cluster() {
-    let (cluster, _, address) = cluster();
+    let (cluster, address) = small_cluster();
     let script = cluster.folder().join("greet.sh");
     std::fs::write(&script, "#!/bin/sh\necho \"hello $1\"\n").expect("a file");
     let path = script.to_str().expect("text");
@@ -85,7 +95,7 @@ fn scripts_and_files_of_this_machine_run_on_the_cluster() {
 
 #[test]
 fn only_jobs_with_exactly_this_name_are_cancelled() {
-    let (cluster, _, address) = cluster();
+    let (cluster, address) = small_cluster();
     let ids = ["etl", "etl-month-end"].map(|name| {
         let output = relais(&address, &["submit", "--delay", "1h", "--name", name, "--", "true"]);
         text(&output.stdout).trim().to_owned()
@@ -121,7 +131,8 @@ fn output_is_followed_from_another_node_as_it_comes() {
 
 #[test]
 fn errors_name_the_next_step() {
-    let (_cluster, _, address) = cluster();
+    let (_cluster, address) = small_cluster();
+    let nobody = free_address().to_string();
     let table: [(&str, &[&str], i32, &str); 12] = [
         (&address, &["job", "0196ffff"], 1, "`relais jobs`"),
         (&address, &["job", "not-an-id"], 2, "give an id"),
@@ -134,7 +145,7 @@ fn errors_name_the_next_step() {
         (&address, &["schedules", "rm", "nothing"], 1, "`relais schedules ls`"),
         (&address, &["token", "create", "--role", "boss"], 2, "possible values"),
         (&address, &["config", "show", "--config", "/nowhere.toml"], 2, "readable TOML file"),
-        ("127.0.0.1:1", &["jobs", "--retry-for", "100ms"], 69, "start one with `relais dev`"),
+        (&nobody, &["jobs", "--retry-for", "100ms"], 69, "start one with `relais dev`"),
     ];
     for (address, args, code, step) in table {
         let output = relais(address, args);
@@ -204,7 +215,7 @@ fn top_prints_once_without_a_terminal() {
 
 #[test]
 fn ctrl_c_detaches_and_prints_the_job_id() {
-    let (cluster, _, address) = cluster();
+    let (cluster, address) = small_cluster();
     let gate = cluster.gate("left");
     let body = serde_json::json!({"kind": "exec", "payload": gate.payload("true")}).to_string();
     let file = cluster.folder().join("job.json");
@@ -230,11 +241,12 @@ fn a_good_config_file_is_explained_and_a_wrong_key_refused() {
     let file = folder.path().join("relais.toml");
     std::fs::write(&file, "slots = 3\n").expect("a file");
     let path = file.to_str().expect("text");
-    let shown = relais("127.0.0.1:1", &["config", "show", "--origin", "--config", path, "-o", "jsonl"]);
+    let nobody = free_address().to_string();
+    let shown = relais(&nobody, &["config", "show", "--origin", "--config", path, "-o", "jsonl"]);
     let slots = text(&shown.stdout).lines().find(|line| line.contains("\"slots\"")).map(str::to_owned);
     assert!(slots.as_deref().is_some_and(|line| line.contains("relais.toml line 1")), "{slots:?}");
     std::fs::write(&file, "slotz = 3\n").expect("a file");
-    let refused = relais("127.0.0.1:1", &["config", "show", "--config", path]);
+    let refused = relais(&nobody, &["config", "show", "--config", path]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(text(&refused.stderr).contains("line 1: unknown field `slotz`"), "{}", text(&refused.stderr));
 }

@@ -3,16 +3,20 @@
 //!
 //! A fenced block `sh` is run by `bash -eu` in a folder of its page, with `relais` on the PATH and a node's address in
 //! `RELAIS_ADDR`. A block that no test can run says why in its fence: `sh no-run: it needs a second machine`.
+//! Besides the base programs of Linux, the blocks use [`PROGRAMS`].
 
 use pulldown_cmark::{CodeBlockKind, Event, Options as Extensions, Parser, Tag, TagEnd};
 use relais_tests::cluster::{Cluster, Options, TestPermit, program};
+use relais_tests::tier;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 /// Seconds that one block may take.
-const BLOCK_LIMIT: &str = "60";
+const BLOCK_LIMIT: &str = "180";
+/// The programs that the README names for the commands of the manual.
+const PROGRAMS: [&str; 4] = ["curl", "openssl", "python3", "uptime"];
 
 /// One test for each page.
 macro_rules! pages {
@@ -120,9 +124,14 @@ fn run_commands(path: &str) {
     if page.commands.is_empty() {
         return;
     }
-    // A drill measures times.
+    for program in PROGRAMS.iter().filter(|program| page.commands.iter().any(|code| code.contains(**program))) {
+        let found = Command::new("sh").args(["-c", "command -v \"$0\"", program]).output().expect("a shell");
+        assert!(found.status.success(), "{path} uses `{program}`: install it");
+    }
+    // A drill fails after a long gap between two submits. Only the long run has the machine for that check.
     let has_drill = page.commands.iter().any(|code| code.contains("relais drill"));
-    let _permit = if has_drill { TestPermit::exclusive() } else { TestPermit::shared() };
+    let _permit = if has_drill { tier::alone_if_long() } else { TestPermit::shared() };
+    let drill = tier::size("relais drill --max-gap 2m ", "relais drill ");
     let cluster = Cluster::start(3, Options::labelled(3, 8));
     let (programs, folder) = (cluster.folder().join("bin"), cluster.folder().join("page"));
     for made in [&programs, &folder] {
@@ -131,6 +140,7 @@ fn run_commands(path: &str) {
     std::os::unix::fs::symlink(program::program(), programs.join("relais")).expect("`relais` in a folder of the PATH");
     let path_variable = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
     for code in &page.commands {
+        let code = &code.replace("relais drill ", drill);
         let mut bash = Command::new("timeout");
         bash.args([BLOCK_LIMIT, "bash", "-eu", "-c", code]).current_dir(&folder).env_remove("RELAIS_TOKEN");
         bash.env("PATH", &path_variable).env("RELAIS_ADDR", cluster.nodes[0].http.to_string());

@@ -1,6 +1,6 @@
-//! Five hundred clients follow `/v1/events` of one node while ten thousand jobs run. Each sees every event once, also
-//! after it reconnects with its last event id. A client that does not read is disconnected and misses nothing when it
-//! returns. The node's memory grows by what the jobs need, not by the number of clients.
+//! Many clients follow `/v1/events` of one node while jobs run. Each sees every event once, also after it reconnects
+//! with its last event id. A client that does not read is disconnected and misses nothing when it returns. The
+//! node's memory grows by what the jobs need, not by the number of clients.
 
 use nix::sys::socket::{setsockopt, sockopt};
 use relais_tests::cluster::wait::until;
@@ -16,18 +16,21 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const CLIENTS: usize = 500;
 /// Every tenth client reconnects repeatedly.
 const RESTLESS_EVERY: usize = 10;
-/// The number of events after which it reconnects.
-const RESTLESS_AFTER: usize = 3_000;
-/// The number of clients that read nothing until the end.
-const DEAF: usize = 5;
-const JOBS: usize = 10_000;
-const BATCH: usize = 1_000;
+/// The number of batches in which the jobs are submitted.
+const BATCHES: usize = 10;
 /// The limit for the additional growth of the node's memory compared with a run without clients.
 const GROWTH_MIB: f64 = 50.0;
 const LIMIT: Duration = Duration::from_secs(300);
+
+/// The size of a test.
+struct Crowd {
+    clients: usize,
+    /// The number of further clients that read nothing until the end.
+    deaf: usize,
+    jobs: usize,
+}
 
 /// The position of an event in the journal, from its id.
 type EventPosition = (u64, u64, u64);
@@ -156,7 +159,7 @@ fn is_connected(node: &Node, client_port: u16) -> bool {
 }
 
 /// Runs all jobs, and returns the node's peak memory and the duration.
-fn run(cluster: &Cluster) -> (Memory, Duration) {
+fn run(cluster: &Cluster, jobs: usize) -> (Memory, Duration) {
     let node = &cluster.nodes[0];
     let began = Instant::now();
     let spec = json!({"kind": "noop", "payload": {}});
@@ -170,8 +173,8 @@ fn run(cluster: &Cluster) -> (Memory, Duration) {
         }
         peak
     });
-    for _ in 0..JOBS / BATCH {
-        let _ = cluster.submit_all(&vec![spec.clone(); BATCH]);
+    for _ in 0..BATCHES {
+        let _ = cluster.submit_all(&vec![spec.clone(); jobs / BATCHES]);
     }
     cluster.await_all_ended(0, LIMIT);
     over.store(true, Ordering::Relaxed);
@@ -179,13 +182,23 @@ fn run(cluster: &Cluster) -> (Memory, Duration) {
 }
 
 #[test]
+fn each_client_sees_every_event_once() {
+    serve(Crowd { clients: 20, deaf: 0, jobs: 200 });
+}
+
+#[test]
+#[ignore = "long: load, and clients that don't read are disconnected in real time"]
 fn five_hundred_clients_see_every_event_in_little_memory() {
     let _turn = TestPermit::exclusive();
+    serve(Crowd { clients: 500, deaf: 5, jobs: 10_000 });
+}
+
+fn serve(Crowd { clients, deaf, jobs }: Crowd) {
     let cluster = Cluster::start(1, Options { slots: 64, ..Options::default() });
     let node = &cluster.nodes[0];
     let _ = node.submit(&json!({"kind": "noop", "payload": {}}));
     let before = Memory::of(node);
-    let (alone, alone_took) = run(&cluster);
+    let (alone, alone_took) = run(&cluster, jobs);
     let from = newest(node);
     let calm = Memory::of(node);
 
@@ -193,24 +206,24 @@ fn five_hundred_clients_see_every_event_in_little_memory() {
     let follow = |number: usize| -> JoinHandle<(Seen, usize)> {
         let follower = Follower::new(node.http, &from, &end);
         let (joined, restless) = (joined.clone(), number % RESTLESS_EVERY == 0);
-        let most = if restless { RESTLESS_AFTER + number } else { usize::MAX };
+        let most = if restless { jobs * 3 / 10 + number } else { usize::MAX };
         thread::Builder::new().stack_size(256 << 10).spawn(move || follower.follow(most, &joined)).expect("a thread")
     };
-    let clients: Vec<_> = (0..CLIENTS).map(follow).collect();
-    until("all clients to follow", LIMIT, || (joined.load(Ordering::Relaxed) == CLIENTS).then_some(()));
-    let mut deaf: Vec<Follower> = (0..DEAF).map(|_| Follower::new(node.http, &from, &end)).collect();
+    let threads: Vec<_> = (0..clients).map(follow).collect();
+    until("all clients to follow", LIMIT, || (joined.load(Ordering::Relaxed) == clients).then_some(()));
+    let mut deaf: Vec<Follower> = (0..deaf).map(|_| Follower::new(node.http, &from, &end)).collect();
     let held: Vec<TcpStream> = deaf.iter_mut().map(|one| one.connect(Some(4_096))).collect();
     let deaf_ports: Vec<u16> = held.iter().map(|stream| stream.local_addr().expect("an address").port()).collect();
     until("the node to see the clients that don't read", LIMIT, || {
         deaf_ports.iter().all(|port| is_connected(node, *port)).then_some(())
     });
 
-    let (crowded, took) = run(&cluster);
+    let (crowded, took) = run(&cluster, jobs);
     let last = newest(node);
     end.set(place(&last).expect("an id")).expect("set once");
     // Clients that had already seen everything need one more event to notice the end.
     let _ = node.submit(&json!({"kind": "noop", "payload": {}, "delay": "1h"}));
-    let seen: Vec<(Seen, usize)> = clients.into_iter().map(|client| client.join().expect("it followed")).collect();
+    let seen: Vec<(Seen, usize)> = threads.into_iter().map(|client| client.join().expect("it followed")).collect();
 
     // The node frees the buffers of clients that don't read, and they miss nothing when they reconnect.
     until("the node to close the connections that are not read", LIMIT, || {
@@ -220,28 +233,28 @@ fn five_hundred_clients_see_every_event_in_little_memory() {
     for (mut one, stream) in deaf.into_iter().zip(held) {
         assert!(!one.read(stream, usize::MAX, || ()), "it was cut off before the end");
         let (again, _) = one.follow(usize::MAX, &joined);
-        assert!(again.events >= 3 * JOBS, "{again:?}");
+        assert!(again.events >= 3 * jobs, "{again:?}");
     }
 
     let visits: usize = seen.iter().map(|(_, visits)| visits).sum();
     let events = seen.iter().map(|(seen, _)| seen.events).max().unwrap_or_default();
     println!(
-        "{CLIENTS} clients in {visits} connections saw {events} events of {JOBS} jobs, in {:.1} s ({:.1} s without them)",
+        "{clients} clients in {visits} connections saw {events} events of {jobs} jobs, in {:.1} s ({:.1} s alone)",
         took.as_secs_f64(),
         alone_took.as_secs_f64()
     );
     println!(
-        "anonymous memory: {:.1} MiB at first, {:.1} at most with {JOBS} jobs and no client, {:.1} then, {:.1} at most \
-         with {JOBS} more and {CLIENTS} clients, {:.1} when they were gone",
+        "anonymous memory: {:.1} MiB at first, {:.1} at most with {jobs} jobs and no client, {:.1} then, {:.1} at most \
+         with {jobs} more and {clients} clients, {:.1} when they were gone",
         before.mib(),
         alone.mib(),
         calm.mib(),
         crowded.mib(),
         after.mib()
     );
-    assert!(events >= 3 * JOBS, "at least three events of each job: {events}");
+    assert!(events >= 3 * jobs, "at least three events of each job: {events}");
     compare(&seen, events);
-    assert!(visits > CLIENTS + CLIENTS / RESTLESS_EVERY, "some went away and came back: {visits}");
+    assert!(visits > clients + clients / RESTLESS_EVERY, "some went away and came back: {visits}");
     let jobs_need = (alone.mib() - before.mib()).max(0.0);
     let grew = crowded.mib() - calm.mib() - jobs_need;
     println!("grown by {grew:.1} MiB more than by the jobs alone");

@@ -73,21 +73,19 @@ impl User {
 }
 
 /// Returns a cluster of one node that serves all addresses, and the host and port that another machine would use.
-fn beyond_loopback() -> Option<(Cluster, String)> {
-    let Some(own) = own_addresses().first().copied() else {
-        println!("SKIPPED: this machine has only loopback addresses");
-        return None;
-    };
+fn beyond_loopback() -> (Cluster, String) {
+    let own = *own_addresses().first().expect("give this machine an IPv4 address besides loopback");
     let mut http = free_address();
     http.set_ip(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let place = NodeLocation { http, quic: free_address(), under: Vec::new() };
     let cluster = Cluster::start(1, Options { places: vec![place], ..Options::default() });
-    Some((cluster, format!("{own}:{}", http.port())))
+    (cluster, format!("{own}:{}", http.port()))
 }
 
 #[test]
+#[ignore = "needs an address besides loopback"]
 fn one_port_serves_https_and_plain_http() {
-    let Some((cluster, far)) = beyond_loopback() else { return };
+    let (cluster, far) = beyond_loopback();
     let user = User::of(&cluster);
     let near = format!("127.0.0.1:{}", cluster.nodes[0].http.port());
     let (https, http) = (format!("https://{far}/v1/cluster"), format!("http://{far}/v1/cluster"));

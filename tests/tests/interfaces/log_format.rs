@@ -53,10 +53,7 @@ fn each_line_of_a_log_is_an_object() {
 
 #[test]
 fn a_panic_is_one_line_that_names_its_place() {
-    if !has_planted_bugs() {
-        println!("SKIPPED: no panic can be planted in a `relais` that was built without the feature `planted`");
-        return;
-    }
+    assert!(has_planted_bugs(), "the program lacks the feature `planted`: build it with `cargo test --workspace`");
     let mut cluster = Cluster::start(1, options());
     let node = &mut cluster.nodes[0];
     node.kill();

@@ -1,7 +1,5 @@
 //! `/metrics`: Prometheus's own checker accepts it, the counts are correct, also after a failover, and the dashboard
 //! and the alerts in `deploy` use only metrics that exist.
-//!
-//! The checks need `promtool` (Debian package `prometheus`). Without it they are skipped and say so.
 
 use nix::sys::signal::Signal;
 use relais_tests::cluster::{Cluster, Options};
@@ -15,17 +13,11 @@ fn deploy(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(file)
 }
 
-/// Runs promtool with this standard input, and returns its complaints. Returns `None` if promtool is missing.
-fn promtool(arguments: &[&str], input: &str) -> Option<Result<(), String>> {
+/// Runs promtool with this standard input, and returns its complaints.
+fn promtool(arguments: &[&str], input: &str) -> Result<(), String> {
     let mut command = Command::new("promtool");
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let Ok(mut child) = command.spawn() else {
-        println!(
-            "SKIPPED: there is no promtool (Debian's package `prometheus`), so `{}` is not asked",
-            arguments.join(" ")
-        );
-        return None;
-    };
+    let mut child = command.spawn().expect("install promtool: `apt-get install prometheus`");
     let mut stdin = child.stdin.take().expect("its input");
     stdin.write_all(input.as_bytes()).expect("promtool reads");
     drop(stdin);
@@ -33,7 +25,7 @@ fn promtool(arguments: &[&str], input: &str) -> Option<Result<(), String>> {
     let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
     // A warning counts as a failure, too.
     let lints = arguments[1] == "metrics" && !said.trim().is_empty();
-    Some(if output.status.success() && !lints { Ok(()) } else { Err(said) })
+    if output.status.success() && !lints { Ok(()) } else { Err(said) }
 }
 
 fn page(cluster: &Cluster, node: usize) -> String {
@@ -178,13 +170,12 @@ fn check_dashboard() {
     assert!(rules.len() > 30, "only {} expressions were found", rules.len());
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string()).expect("rules");
-    if let Some(checked) = promtool(&["check", "rules", &file.path().display().to_string()], "") {
-        checked.unwrap_or_else(|said| panic!("an expression of the dashboard is none:\n{said}"));
-    }
+    promtool(&["check", "rules", &file.path().display().to_string()], "")
+        .unwrap_or_else(|said| panic!("an expression of the dashboard is none:\n{said}"));
 }
 
 #[test]
-fn metrics_are_correct_and_well_formed_on_every_node() {
+fn metrics_are_correct_on_every_node() {
     let cluster = Cluster::start(3, Options::default());
     work(&cluster);
     (0..3).for_each(|node| check_counts(&cluster, node));
@@ -194,10 +185,17 @@ fn metrics_are_correct_and_well_formed_on_every_node() {
     assert!(stood + 1 >= cluster.dispatcher().1, "{stood} elections for an epoch of {}", cluster.dispatcher().1);
     let pages: Vec<String> = (0..3).map(|node| page(&cluster, node)).collect();
     check_deploy(&pages);
-    for page in &pages {
-        if let Some(checked) = promtool(&["check", "metrics"], page) {
-            checked.unwrap_or_else(|said| panic!("promtool says of\n{page}\n{said}"));
-        }
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn metrics_are_well_formed_on_every_node() {
+    let cluster = Cluster::start(3, Options::default());
+    work(&cluster);
+    for node in 0..3 {
+        check_counts(&cluster, node);
+        let page = page(&cluster, node);
+        promtool(&["check", "metrics"], &page).unwrap_or_else(|said| panic!("promtool says of\n{page}\n{said}"));
     }
 }
 
@@ -258,6 +256,7 @@ fn any_node_reports_the_health_of_another() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn dashboard_alerts_and_scrape_config_are_valid() {
     check_dashboard();
     for arguments in [
@@ -266,10 +265,13 @@ fn dashboard_alerts_and_scrape_config_are_valid() {
         ["check", "config", "prometheus/prometheus.yml"],
     ] {
         let file = deploy(arguments[2]).display().to_string();
-        if let Some(checked) = promtool(&[arguments[0], arguments[1], &file], "") {
-            checked.unwrap_or_else(|said| panic!("promtool {}: {said}", arguments.join(" ")));
-        }
+        promtool(&[arguments[0], arguments[1], &file], "")
+            .unwrap_or_else(|said| panic!("promtool {}: {said}", arguments.join(" ")));
     }
+}
+
+#[test]
+fn each_alert_names_its_next_step() {
     let alerts = std::fs::read_to_string(deploy("prometheus/alerts.yml")).expect("the alerts");
     let count = |word: &str| alerts.matches(word).count();
     assert!(count("- alert:") >= 15);

@@ -1,15 +1,18 @@
 //! The output of jobs as people and programs read it: in the order in which it was written, with a mark where some of it
 //! is missing, at every node.
 
-use relais_tests::cluster::program::program;
+use relais_tests::cluster::http::Http;
+use relais_tests::cluster::program::{program, released};
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::tier;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+/// The time limit for an answer on a busy machine.
+const LIMIT: Duration = Duration::from_secs(60);
 /// The first and the last line of the long output, 8 bytes each: 12 MB in all.
 const LINES: (u64, u64) = (1_000_000, 2_500_000);
 
@@ -25,7 +28,7 @@ struct Event {
 fn events(cluster: &Cluster, node: usize, target: &str, last: &str) -> Vec<Event> {
     let headers = [("Last-Event-ID", last)];
     let headers = if last.is_empty() { &[][..] } else { &headers[..] };
-    let answer = cluster.nodes[node].client().send("GET", target, headers, b"").expect("an answer");
+    let answer = Http::new(cluster.nodes[node].http, LIMIT).send("GET", target, headers, b"").expect("an answer");
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(answer.header("x-accel-buffering"), Some("no"));
     assert!(answer.header("cache-control").is_some_and(|value| value.contains("no-cache")), "{:?}", answer.headers);
@@ -124,7 +127,7 @@ fn both_streams_are_in_order_at_every_node(cluster: &Cluster) {
 /// Sends a request and reads until the node closes the connection. Returns the head and the body.
 fn old_http(cluster: &Cluster, node: usize, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(cluster.nodes[node].http).expect("a connection");
-    stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a limit");
+    stream.set_read_timeout(Some(LIMIT)).expect("a limit");
     stream.write_all(request.as_bytes()).expect("it is sent");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("an answer and its end");
@@ -152,7 +155,7 @@ fn a_gap_is_marked(cluster: &Cluster) {
     let id = cluster.nodes[0].submit(&spec);
     cluster.await_state(&id, "succeeded");
     let written = (LINES.1 - LINES.0 + 1) * 8;
-    for (node, stream) in [(0, "merged"), (1, "stdout")] {
+    for (node, stream) in [(0, "merged"), (1, "stdout")].into_iter().take(tier::size(1, 2)) {
         let answer =
             cluster.nodes[node].ask("GET", &format!("/v1/jobs/{id}/logs?stream={stream}"), "").expect("output");
         let dropped = written - check_lines(&answer.text()) as u64;
@@ -195,12 +198,9 @@ fn silence_is_explained(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn nodes_of_the_released_version_still_answer() {
-    let Some(released) = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from) else {
-        println!("SKIPPED: RELAIS_RELEASED names no released program, so nothing was tried beside one");
-        return;
-    };
-    let cluster = Cluster::start(3, Options { programs: vec![(2, released)], ..Options::labelled(3, 8) });
+    let cluster = Cluster::start(3, Options { programs: vec![(2, released("0.1.0"))], ..Options::labelled(3, 8) });
     cluster.await_whole();
     // The released node reads from a new one, and a new one from the released one.
     for (node, reader) in [(1, 2), (2, 0)] {

@@ -1,20 +1,18 @@
-//! The web page in a real browser, and a check that the built page matches its source. Both need Node.js and Chromium;
-//! without them they are skipped and say so. `node/api/page/tests` drives the browser; this test runs the cluster, and
-//! kills and starts nodes on request.
+//! The web page in a real browser, and a check that the built page matches its source. `node/api/page/tests` drives the
+//! browser; this test runs the cluster, and kills and starts nodes on request.
 //!
 //! Screenshots of every view are in `target/tmp/page`.
 
 use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::tier;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::OnceLock;
+use std::sync::Once;
 
 /// The oldest Node.js version that the build supports.
 const NODE_LEAST: (u32, u32) = (20, 19);
-/// Error codes of npm without a registry.
-const OFFLINE: [&str; 5] = ["ENOTFOUND", "EAI_AGAIN", "ECONNREFUSED", "ETIMEDOUT", "ENETUNREACH"];
 
 fn home() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/api/page")
@@ -28,28 +26,18 @@ fn said(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Installs the dependencies once for all tests. Returns the reason if the tests can't run.
-fn prepared() -> Result<(), &'static str> {
-    static PREPARED: OnceLock<Result<(), String>> = OnceLock::new();
-    PREPARED.get_or_init(prepare).as_ref().copied().map_err(String::as_str)
-}
-
-fn prepare() -> Result<(), String> {
-    let Ok(version) = run("node", &["--version"]) else { return Err("there is no Node.js".to_owned()) };
-    let version = said(&version);
-    let mut parts = version.trim().trim_start_matches('v').split('.').map(|part| part.parse().unwrap_or(0));
-    if (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) < NODE_LEAST {
-        return Err(format!("Node.js is {}, and {}.{} is needed", version.trim(), NODE_LEAST.0, NODE_LEAST.1));
-    }
-    let Ok(installed) = run("npm", &["ci", "--no-audit", "--no-fund"]) else {
-        return Err("there is no npm".to_owned());
-    };
-    if installed.status.success() {
-        return Ok(());
-    }
-    let words = said(&installed);
-    assert!(OFFLINE.iter().any(|word| words.contains(word)), "npm ci failed:\n{words}");
-    Err("what the page is built with can't be fetched: there is no network".to_owned())
+/// Installs the dependencies once for all tests.
+fn prepare() {
+    static PREPARED: Once = Once::new();
+    // If it fails, the next test tries again, and so fails with the same advice.
+    PREPARED.call_once_force(|_| {
+        let advice = format!("install Node.js {}.{} or later, with npm", NODE_LEAST.0, NODE_LEAST.1);
+        let version = said(&run("node", &["--version"]).expect(&advice));
+        let mut parts = version.trim().trim_start_matches('v').split('.').map(|part| part.parse().unwrap_or(0));
+        assert!((parts.next().unwrap_or(0), parts.next().unwrap_or(0)) >= NODE_LEAST, "{advice}; this is {version}");
+        let installed = run("npm", &["ci", "--no-audit", "--no-fund"]).expect(&advice);
+        assert!(installed.status.success(), "`npm ci` failed; it needs a registry:\n{}", said(&installed));
+    });
 }
 
 /// Returns the browser in `RELAIS_CHROMIUM`, or one on the path.
@@ -62,20 +50,14 @@ fn chromium() -> Option<PathBuf> {
     std::env::split_paths(&path).flat_map(|folder| names.map(|name| folder.join(name))).find(|file| file.is_file())
 }
 
-fn skipped(why: &str) {
-    println!("SKIPPED: {why}");
-}
-
 /// Runs one part of the browser test, and performs its requests to kill or start nodes.
 fn browse(part: &str) {
     browse_by("http", part);
 }
 
 fn browse_by(scheme: &str, part: &str) {
-    if let Err(why) = prepared() {
-        return skipped(why);
-    }
-    let Some(chromium) = chromium() else { return skipped("there is no Chromium; `apt-get install chromium`") };
+    prepare();
+    let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
     let mut cluster = Cluster::start(3, Options::default());
     let authority = cluster.nodes[0].data_dir.join("identity/ca.pem");
     let nodes = cluster.nodes.iter().map(|node| {
@@ -83,7 +65,8 @@ fn browse_by(scheme: &str, part: &str) {
         json!({"name": node.name, "url": format!("{scheme}://{}/", node.http), "certificate": certificate})
     });
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
-    let given = json!({"nodes": nodes.collect::<Vec<_>>(), "out": out, "chromium": chromium, "part": part});
+    let given = json!({"nodes": nodes.collect::<Vec<_>>(), "out": out, "chromium": chromium, "part": part,
+        "long": tier::is_long()});
     let mut script = Command::new("node");
     script.args(["tests/browser.mjs", &given.to_string()]).current_dir(home()).env("NODE_EXTRA_CA_CERTS", authority);
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("node runs");
@@ -106,10 +89,9 @@ fn browse_by(scheme: &str, part: &str) {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn the_built_page_matches_its_source() {
-    if let Err(why) = prepared() {
-        return skipped(why);
-    }
+    prepare();
     let _turn = TestPermit::shared();
     for script in ["tests/unit.mjs", "tests/fresh.mjs"] {
         let output = run("node", &[script]).expect("node runs");
@@ -119,27 +101,33 @@ fn the_built_page_matches_its_source() {
 }
 
 #[test]
+#[ignore = "needs Chromium and Node.js"]
 fn every_view_opens_without_errors() {
     browse("walk");
 }
 
 #[test]
+#[ignore = "needs Chromium and Node.js"]
 fn the_page_is_live_over_https_and_survives_a_failover() {
+    let _turn = tier::alone_if_long();
     browse_by("https", "live");
 }
 
 #[test]
+#[ignore = "long: needs Chromium and Node.js"]
 fn a_list_of_a_hundred_thousand_jobs_scrolls() {
     let _turn = TestPermit::exclusive();
     browse("list");
 }
 
 #[test]
+#[ignore = "needs Chromium and Node.js"]
 fn markup_from_jobs_is_shown_as_text() {
     browse("hostile");
 }
 
 #[test]
+#[ignore = "needs Chromium and Node.js"]
 fn jobs_and_schedules_are_managed_in_the_page() {
     browse("manage");
 }

@@ -7,14 +7,13 @@ use rand::{Rng, RngCore, SeedableRng};
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
 use relais_tests::hostile_clients::{Bystander, ClientsThatNeverRead, Memory, SlowClients, head, send};
+use relais_tests::tier;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The limit for the growth of the node's memory.
 const GROWTH_MIB: f64 = 50.0;
-/// The number of random bytes to send.
-const CHANCE_BYTES: usize = 100 << 20;
 /// The largest number of random bytes on one connection.
 const CONNECTION_BYTES: usize = 256 << 10;
 /// The number of clients that send one byte per second.
@@ -32,14 +31,14 @@ fn endures(attack: impl FnOnce(&Node) -> String) {
     let mut cluster = Cluster::start(1, Options::default());
     let node = &cluster.nodes[0];
     let pid = node.pid();
-    let calm = Bystander::few(node, 40).median();
+    let calm = Bystander::few(node, tier::size(5, 40)).median();
     let before = Memory::of(node);
     let bystander = Bystander::at(node);
     let began = Instant::now();
     let what = attack(node);
     let took = began.elapsed();
     let besieged = bystander.end();
-    let afterwards = Bystander::few(node, 20);
+    let afterwards = Bystander::few(node, tier::size(5, 20));
     let peak = besieged.peak.max(afterwards.peak).expect("somebody looked").mib();
     println!(
         "{what}; took {:.1} s; memory {:.1} MiB before, {peak:.1} at most; {} others served meanwhile; submit p50 \
@@ -65,13 +64,13 @@ fn is_refusal(status: Option<u16>) -> bool {
 }
 
 #[test]
-fn a_hundred_megabytes_of_random_bytes_are_harmless() {
-    let _turn = TestPermit::exclusive();
+fn random_bytes_are_harmless() {
+    let _turn = tier::alone_if_long();
     endures(|node| {
         let mut random = StdRng::seed_from_u64(19);
         let mut outcomes = BTreeMap::<Option<u16>, usize>::new();
         let (mut sent, mut count) = (0, 0);
-        while sent < CHANCE_BYTES {
+        while sent < tier::size(5 << 20, 100 << 20) {
             // Random bytes alone, as the body of a request, or in the middle of a head.
             let first = match count % 3 {
                 0 => Vec::new(),
@@ -131,17 +130,6 @@ fn client_hello(random: &mut StdRng, name: &str) -> Vec<u8> {
     message
 }
 
-#[test]
-fn unfinished_tls_handshakes_are_disconnected() {
-    let mut random = StdRng::seed_from_u64(20);
-    let hello = client_hello(&mut random, "localhost");
-    endures(|node| {
-        let whole = slow(node, SLOW, "handshakes without a second message", &hello, &[22]);
-        let begun = slow(node, SLOW, "slow first messages", &hello[..5], &hello[5..]);
-        format!("{whole}; {begun}")
-    });
-}
-
 /// Returns oversized requests, each with its allowed answers.
 fn too_large(node: &Node) -> Vec<(&'static str, Vec<Vec<u8>>, &'static [u16])> {
     let json = "Content-Type: application/json\r\n";
@@ -193,10 +181,10 @@ fn too_large(node: &Node) -> Vec<(&'static str, Vec<Vec<u8>>, &'static [u16])> {
 
 #[test]
 fn oversized_requests_are_refused() {
-    let _turn = TestPermit::exclusive();
+    let _turn = tier::alone_if_long();
     endures(|node| {
         let mut told = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..tier::size(1, 3) {
             told.clear();
             for (what, pieces, allowed) in too_large(node) {
                 let outcome = send(node.http, pieces);
@@ -239,33 +227,59 @@ fn slow(node: &Node, count: usize, what: &str, first: &[u8], then: &[u8]) -> Str
     format!("{count} {what} ended after {:.1} s, by status: {:?}", began.elapsed().as_secs_f64(), clients.ends)
 }
 
+/// A way to be too slow: what a client sends at once, and what it then sends byte by byte.
+struct Slowness {
+    what: &'static str,
+    first: Vec<u8>,
+    then: Vec<u8>,
+}
+
+impl Slowness {
+    fn all(node: &Node) -> [Self; 5] {
+        let hello = client_hello(&mut StdRng::seed_from_u64(20), "localhost");
+        let begun = format!("GET /v1/jobs HTTP/1.1\r\nHost: {}\r\nX-Slow: ", node.http).into_bytes();
+        let second = [head(node, "GET /livez", ""), b"GET /livez HTTP/1.1\r\nX-Slow: ".to_vec()].concat();
+        let body = head(node, "POST /v1/jobs", "Content-Type: application/json\r\nContent-Length: 5000\r\n");
+        [
+            Self { what: "handshakes without a second message", first: hello.clone(), then: vec![22] },
+            Self { what: "slow first messages", first: hello[..5].to_vec(), then: hello[5..].to_vec() },
+            Self { what: "slow heads", first: begun, then: b"x".to_vec() },
+            Self { what: "slow second heads", first: second, then: b"x".to_vec() },
+            Self { what: "slow bodies", first: body, then: b" ".to_vec() },
+        ]
+    }
+
+    fn is_disconnected(&self, node: &Node, count: usize) -> String {
+        slow(node, count, self.what, &self.first, &self.then)
+    }
+}
+
+/// All kinds at once, so that the test waits for the time-outs only once.
 #[test]
-fn slow_request_heads_are_disconnected() {
+fn slow_clients_of_each_kind_are_disconnected() {
     endures(|node| {
-        let first = format!("GET /v1/jobs HTTP/1.1\r\nHost: {}\r\nX-Slow: ", node.http);
-        slow(node, SLOW, "slow heads", first.as_bytes(), b"x")
+        let kinds = Slowness::all(node);
+        std::thread::scope(|scope| {
+            let threads = kinds.each_ref().map(|kind| scope.spawn(move || kind.is_disconnected(node, 5)));
+            threads.map(|thread| thread.join().expect("all of them are disconnected")).join("; ")
+        })
     });
 }
 
 #[test]
-fn slow_second_requests_are_disconnected() {
-    endures(|node| {
-        let mut first = head(node, "GET /livez", "");
-        first.extend_from_slice(b"GET /livez HTTP/1.1\r\nX-Slow: ");
-        slow(node, SLOW, "slow second heads", &first, b"x")
-    });
-}
-
-#[test]
-fn slow_request_bodies_are_disconnected() {
-    endures(|node| {
-        let first = head(node, "POST /v1/jobs", "Content-Type: application/json\r\nContent-Length: 5000\r\n");
-        slow(node, SLOW, "slow bodies", &first, b" ")
+#[ignore = "long: load, and time-outs in real time"]
+fn a_thousand_slow_clients_of_each_kind_are_disconnected() {
+    std::thread::scope(|scope| {
+        // Each kind has a node of its own, since the limit on memory is for a thousand clients.
+        for kind in 0..5 {
+            scope.spawn(move || endures(|node| Slowness::all(node)[kind].is_disconnected(node, SLOW)));
+        }
     });
 }
 
 /// Bodies without their last byte. There is also a limit for all unfinished bodies together.
 #[test]
+#[ignore = "long: load, and time-outs in real time"]
 fn many_large_bodies_at_once_wait_for_room() {
     let _turn = TestPermit::exclusive();
     endures(|node| {
@@ -278,9 +292,10 @@ fn many_large_bodies_at_once_wait_for_room() {
 
 /// The node closes connections whose answers nobody reads, and frees their buffers.
 #[test]
+#[ignore = "long: load, and time-outs in real time"]
 fn clients_that_never_read_are_disconnected() {
     // It has to count the connections before the node closes them.
-    let _turn = relais_tests::cluster::TestPermit::exclusive();
+    let _turn = TestPermit::exclusive();
     endures(|node| {
         let open = || node.figure("process_open_fds").expect("a figure");
         // The node writes the description when it is first asked for it.
@@ -313,17 +328,13 @@ fn endless_pipelining_is_disconnected() {
 }
 
 #[test]
+#[ignore = "long: load, and time-outs in real time"]
 fn idle_connections_are_disconnected() {
     let _turn = TestPermit::exclusive();
     endures(|node| {
         let began = Instant::now();
-        let mut clients = match SlowClients::enter(node.http, IDLE, b"") {
-            Ok(clients) => clients,
-            Err(error) => {
-                println!("SKIPPED: {IDLE} connections can't be held open here: {error}");
-                return "no idle connections".to_owned();
-            }
-        };
+        let mut clients =
+            SlowClients::enter(node.http, IDLE, b"").expect("raise the limit of open files: `ulimit -n 20000`");
         let open = node.figure("process_open_fds");
         clients.wait(THROWN_OUT_LIMIT);
         assert_eq!(clients.open(), 0, "after {THROWN_OUT_LIMIT:?} not all were thrown out: {:?}", clients.ends);

@@ -3,6 +3,7 @@
 //
 //   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk|live|list|hostile|manage"}'
 //
+// With "long": true it checks times, and all variants of each view.
 // A node with an https: URL also has the file of its "certificate", the only one that the browser then accepts.
 import assert from "node:assert/strict";
 import { createHash, X509Certificate } from "node:crypto";

@@ -47,7 +47,9 @@ function views(job, name) {
 export async function walk(given) {
   const node = given.nodes[0];
   const job = await furnish(node);
-  for (const [guise, options] of GUISES) {
+  // The first and the last guise differ in width and in colours, so the quick run sees each of both.
+  const guises = given.long ? GUISES : [GUISES[0], GUISES.at(-1)];
+  for (const [guise, options] of guises) {
     const { context, seen } = await given.watched(options);
     const page = await context.newPage();
     for (const [name, path, said] of views(job, node.name)) {
@@ -66,7 +68,7 @@ export async function walk(given) {
   }
   await dialogs(given, node, job);
   harmless();
-  given.say(`${views(job, node.name).length} addresses in ${GUISES.length} guises: axe found nothing, no request left the origin`);
+  given.say(`${views(job, node.name).length} addresses in ${guises.length} guises: axe found nothing, no request left the origin`);
   await keyboard(given, node);
   await prefixed(given, node, job);
 }
