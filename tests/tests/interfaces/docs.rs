@@ -132,7 +132,10 @@ fn run_commands(path: &str) {
     let has_drill = page.commands.iter().any(|code| code.contains("relais drill"));
     let _permit = if has_drill { tier::alone_if_long() } else { TestPermit::shared() };
     let drill = tier::size("relais drill --max-gap 2m ", "relais drill ");
-    let cluster = Cluster::start(3, Options::labelled(3, 8));
+    let is_about_nodes =
+        |code: &String| ["relais drill", "n2", "voters", "--placement"].iter().any(|word| code.contains(word));
+    let nodes = if page.commands.iter().any(is_about_nodes) { 3 } else { tier::size(1, 3) };
+    let cluster = Cluster::start(nodes, Options::labelled(nodes, 8));
     let (programs, folder) = (cluster.folder().join("bin"), cluster.folder().join("page"));
     for made in [&programs, &folder] {
         fs::create_dir(made).expect("a folder for the page");

@@ -82,12 +82,18 @@ fn run_interleaved(cluster: &Cluster, node: usize, reader: usize) -> (String, St
 }
 
 #[test]
-fn output_is_in_order_and_says_what_is_missing() {
+fn output_is_in_order_and_silence_is_explained() {
     let cluster = Cluster::start(3, Options::labelled(3, 8));
     cluster.await_whole();
     both_streams_are_in_order_at_every_node(&cluster);
-    a_gap_is_marked(&cluster);
     silence_is_explained(&cluster);
+}
+
+#[test]
+fn a_gap_in_long_output_is_marked() {
+    // Between nodes, these megabytes cost most of the time. So in the quick run one node plays all parts.
+    let nodes = tier::size(1, 3);
+    a_gap_is_marked(&Cluster::start(nodes, Options::labelled(nodes, 8)));
 }
 
 fn both_streams_are_in_order_at_every_node(cluster: &Cluster) {
@@ -151,7 +157,7 @@ fn check_lines(text: &str) -> usize {
 
 fn a_gap_is_marked(cluster: &Cluster) {
     let payload = json!({"command": ["seq", LINES.0.to_string(), LINES.1.to_string()]});
-    let spec = json!({"kind": "exec", "payload": payload, "requires": cluster.requires_node(1)});
+    let spec = json!({"kind": "exec", "payload": payload, "requires": cluster.requires_node(tier::size(0, 1))});
     let id = cluster.nodes[0].submit(&spec);
     cluster.await_state(&id, "succeeded");
     let written = (LINES.1 - LINES.0 + 1) * 8;
@@ -167,11 +173,12 @@ fn a_gap_is_marked(cluster: &Cluster) {
         check_lines(&text_of(&all));
         let gap = all.iter().position(|event| event.name == "gap").expect("a gap");
         assert_eq!((&all[gap].data["stream"], &all[gap].data["bytes"]), (&json!("stdout"), &json!(dropped)));
-        let rest = events(cluster, 2, &format!("/v1/jobs/{id}/logs?follow=true&stream={stream}"), &all[gap].id);
+        let rest =
+            events(cluster, tier::size(0, 2), &format!("/v1/jobs/{id}/logs?follow=true&stream={stream}"), &all[gap].id);
         assert_eq!(text_of(&rest), text_of(&all[gap + 1..]), "the next node goes on after the gap");
 
         let mark = format!("relais: {dropped} bytes of stdout are missing here");
-        for args in [&["logs", &id][..], &["logs", "-f", &id]] {
+        for args in [&["logs", &id][..], &["logs", "-f", &id]].into_iter().take(tier::size(1, 2)) {
             let printed = cluster.nodes[node].relais(args);
             check_lines(std::str::from_utf8(&printed.stdout).expect("text"));
             let said = String::from_utf8(printed.stderr).expect("text");

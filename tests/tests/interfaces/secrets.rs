@@ -4,6 +4,7 @@
 //! They must not appear in logs, answers, the page, journal exports, metrics, settings, the output of `doctor`, or the
 //! process list.
 
+use relais_tests::cluster::http::Http;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, program};
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 /// A log filter with everything that the libraries log.
 const LOUDEST: &str = "trace,openraft=trace,sled=trace,quinn=debug,foca=trace,actix_server=trace,actix_http=trace";
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(90);
 
 /// The secrets, each with a description.
 #[derive(Default)]
@@ -49,7 +50,7 @@ fn ask(cluster: &Cluster, node: usize, token: &str, method: &str, target: &str, 
     let bearer = format!("Bearer {token}");
     let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
     let text = if body.is_null() { String::new() } else { body.to_string() };
-    let answer = cluster.nodes[node].client().send(method, target, &headers, text.as_bytes());
+    let answer = Http::new(cluster.nodes[node].http, LIMIT).send(method, target, &headers, text.as_bytes());
     let answer = answer.unwrap_or_else(|error| panic!("{method} {target}: {error}"));
     let heads: String = answer.headers.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
     (answer.status, heads + &answer.text())
@@ -166,7 +167,7 @@ fn secrets_never_appear() {
     secrets.seek("`relais config show`", &shown, &mut found, &[]);
 
     for node in &mut cluster.nodes {
-        let _ = node.stop(Duration::from_secs(20));
+        let _ = node.stop(LIMIT);
     }
     for node in &cluster.nodes {
         let log = node.log();

@@ -48,7 +48,7 @@ fn every_node_has_the_files_of_a_job() {
             .iter()
             .position(|has_none| *has_none)
     });
-    for node in 0..NODES {
+    for node in tier::size(vec![0, spare], (0..NODES).collect()) {
         // This node has to forward the submit.
         let id = cluster.nodes[spare].submit(&large_job(&cluster, node));
         assert_runs(&cluster, spare, &id);

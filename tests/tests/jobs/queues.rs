@@ -193,8 +193,13 @@ fn expired_jobs_and_their_output_are_removed_on_all_nodes() {
     let (hit, _) = cluster.dispatcher();
     let set = cluster.nodes[hit].ask("PATCH", "/v1/cluster/settings", r#"{"retention": "3s"}"#).expect("an answer");
     assert_eq!(set.status, 200, "{}", set.text());
-    for _ in 0..tier::size(0, 1) {
+    // A new dispatcher applies the setting at once; the old one would do so within a minute.
+    if tier::is_long() {
         cluster.fail_over();
+    } else {
+        cluster.until("a handover", |cluster| {
+            cluster.nodes[hit].ask("POST", "/v1/cluster:handover", "{}").filter(|answer| answer.status < 300)
+        });
     }
     cluster.until("the job to be forgotten by all nodes", |cluster| {
         let gone = |node: usize| cluster.nodes[node].ask("GET", &target, "").is_some_and(|answer| answer.status == 404);
