@@ -188,7 +188,7 @@ impl Node {
     /// Returns a client of its API.
     #[must_use]
     pub fn client(&self) -> Http {
-        Http::new(self.http, REQUEST_LIMIT)
+        Http::new(self.http, BUSY_LIMIT)
     }
 
     /// Sends one request, and returns `None` if there is no answer.
