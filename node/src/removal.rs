@@ -7,8 +7,8 @@
 //!   refuses its certificate ◄───────────┘
 //! ```
 //!
-//! The node leaves the journal first, while it still works, so the cluster always has a majority. Its jobs count as lost
-//! only when they can't run there any more. A node that learns of its own removal ends and keeps its data.
+//! [`relais_core::removal`] decides the steps of the dispatcher. A node that learns of its own removal ends and keeps
+//! its data.
 
 use crate::client::DispatcherClient;
 use crate::departure::Departure;
@@ -17,11 +17,12 @@ use crate::failover::handover::Handover;
 use crate::node::Node;
 use crate::voters::Voters;
 use relais_api::backend::{RemoveFailed, RemoveOptions};
-use relais_core::ledger::NodeRow;
+use relais_core::removal::{self, Request, Step};
+use relais_journal::Journal;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{Outcome, REMOVAL_SINCE, Record, rules_of};
+use relais_protocol::record::{Outcome, Record};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -87,11 +88,6 @@ impl Removal {
     }
 }
 
-/// Whether no attempt can run on a node: it has stopped, its leases have expired, or it has never served.
-fn is_at_rest(row: &NodeRow) -> bool {
-    matches!(row.node_state, NodeState::Left | NodeState::Offline | NodeState::Joining)
-}
-
 impl Removal {
     /// Removes a node. If it is this one, the process ends shortly after, and the path of its data is returned.
     pub(crate) async fn remove(
@@ -134,7 +130,8 @@ impl Removal {
     /// Asks the dispatcher to remove a node, and the next one if the role moves meanwhile.
     async fn ask(self: &Arc<Self>, node: NodeId, options: RemoveOptions) -> Result<(), RemoveFailed> {
         let RemoveOptions { force, dry_run, .. } = options;
-        self.check_versions(node).map_err(RemoveFailed::Refused)?;
+        removal::check_versions(&self.node.ledger.read(), node, self.node.clock.unix())
+            .map_err(|refusal| RemoveFailed::Refused(refusal.to_string()))?;
         let deadline = Instant::now() + HOLD_LIMIT;
         loop {
             let dispatcher = self.node.election.view().dispatcher;
@@ -162,7 +159,7 @@ impl Removal {
         // The removal continues if the requesting node disconnects, which may be the one that is removed.
         let work = self.node.runtime.spawn(async move {
             let _turn = removal.turn.lock().await;
-            timeout(REMOVE_LIMIT, removal.try_remove(node, force, dry_run)).await
+            timeout(REMOVE_LIMIT, removal.try_remove(Request { node, force, dry_run })).await
         });
         match work.await {
             Ok(Ok(Ok(reply))) => reply,
@@ -175,104 +172,45 @@ impl Removal {
         }
     }
 
-    async fn try_remove(&self, node: NodeId, force: bool, dry_run: bool) -> Result<Reply, String> {
+    async fn try_remove(&self, request: Request) -> Result<Reply, String> {
         let view = self.node.election.view();
         if !view.is_dispatcher {
             return Ok(Reply::NotDispatcher(view.dispatcher));
         }
-        let Some(row) = self.row(node) else {
-            let is_removed = self.node.ledger.own().removed_nodes().contains_key(&node);
-            return if is_removed { Ok(Reply::NodeRemoved) } else { Err(format!("there is no node {node}")) };
-        };
-        self.check_versions(node)?;
-        self.voters.check_without(node)?;
-        if !force {
-            self.check_idle(&row).await?;
+        let journal = self.node.journal().ok_or("the journal has not started")?;
+        let status = || journal.status().borrow().clone();
+        let begun = self.voters.decide(&status(), |voters, facts, ledger| {
+            removal::Removal::begin(request, voters, facts, ledger, self.node.clock.unix())
+        });
+        let Some(mut steps) = begun.map_err(|refusal| refusal.to_string())? else { return Ok(Reply::NodeRemoved) };
+        let (node, name) = (request.node, self.node.name_of(request.node));
+        let mut _released = None;
+        loop {
+            let step = self.voters.decide(&status(), |_, facts, ledger| steps.next(facts, ledger));
+            match step.map_err(|refusal| refusal.to_string())? {
+                Step::Wait => sleep(PAUSE).await,
+                Step::Release => {
+                    tracing::warn!(%node, name, force = request.force, "removing a node from the cluster");
+                    _released = Some(self.voters.release(node).await?);
+                }
+                Step::Retire => drop(self.node.call(node, &Call::Retire, RETIRE_LIMIT).await),
+                Step::Commit => return self.commit(node, &name).await,
+                Step::HandOver => {
+                    let next = self.handover.clone().hand_over_here(None).await?;
+                    return Ok(Reply::NotDispatcher(Some(next)));
+                }
+                Step::Done => return Ok(Reply::NodeRemoved),
+            }
         }
-        if dry_run {
-            return Ok(Reply::NodeRemoved);
-        }
-        if node == self.node.id {
-            return self.handover.clone().hand_over_here(None).await.map(|next| Reply::NotDispatcher(Some(next)));
-        }
-        tracing::warn!(%node, name = row.name, force, "removing a node from the cluster");
-        let _released = self.voters.release(node).await?;
-        self.retire(&row).await?;
+    }
+
+    async fn commit(&self, node: NodeId, name: &str) -> Result<Reply, String> {
         let committed = self.client.clone().propose(vec![Record::NodeRemoved(node)]).await;
         let committed = committed.map_err(|error| error.to_string())?;
         match committed.outcomes.each.first() {
             Some(Outcome::Done) => Ok(Reply::NodeRemoved),
-            other => Err(format!("the removal of node `{}` was refused ({other:?}); try again", row.name)),
+            other => Err(format!("the removal of node `{name}` was refused ({other:?}); try again")),
         }
-    }
-
-    fn row(&self, node: NodeId) -> Option<NodeRow> {
-        self.node.ledger.own().node(node).cloned()
-    }
-
-    /// Nodes of earlier versions can't read the record of a removal. The removed node itself never gets it.
-    fn check_versions(&self, node: NodeId) -> Result<(), String> {
-        let ledger = self.node.ledger.read();
-        ledger.check_rules_without(REMOVAL_SINCE, self.node.clock.unix(), |row| row.id == node)
-    }
-
-    /// Checks that a node is gone, or drained.
-    async fn check_idle(&self, row: &NodeRow) -> Result<(), String> {
-        // A node that has just fallen silent may be gone, or come back within its lease.
-        let is_heard =
-            |row: &NodeRow| row.id == self.node.id || self.node.transport().is_some_and(|net| net.is_connected(row.id));
-        let is_clear = |row: &NodeRow| is_at_rest(row) || row.node_state != NodeState::Suspect && is_heard(row);
-        let row = self.wait_for(row, is_clear).await?;
-        let running = self.node.ledger.own().running_on(row.id).count();
-        if is_at_rest(&row) || row.draining && running == 0 {
-            return Ok(());
-        }
-        let name = &row.name;
-        let jobs = match running {
-            0 => "no job runs there now".to_owned(),
-            1 => "1 job runs there".to_owned(),
-            _ => format!("{running} jobs run there"),
-        };
-        Err(format!(
-            "node `{name}` is online, and {jobs}; drain it first (`relais node drain {name} --wait`), or remove it at \
-             once, with --force: jobs that still run there then count as lost"
-        ))
-    }
-
-    /// Ends the work of a node. If it can't be reached, waits until its leases have expired.
-    async fn retire(&self, row: &NodeRow) -> Result<(), String> {
-        if !is_at_rest(row) {
-            if rules_of(&row.facts.version) < REMOVAL_SINCE {
-                return Err(format!("node `{}` runs version {}; stop it first", row.name, row.facts.version));
-            }
-            drop(self.node.call(row.id, &Call::Retire, RETIRE_LIMIT).await);
-        }
-        self.wait_for(row, is_at_rest).await.map(drop)
-    }
-
-    /// Waits until the row of a node matches a condition.
-    async fn wait_for(&self, row: &NodeRow, condition: impl Fn(&NodeRow) -> bool) -> Result<NodeRow, String> {
-        let lease_ms = self.node.ledger.own().settings().lease_ms;
-        let waited = timeout(REMOVE_LIMIT - RETIRE_LIMIT, async {
-            loop {
-                match self.row(row.id) {
-                    Some(now) if !condition(&now) => sleep(PAUSE).await,
-                    now => return now,
-                }
-            }
-        });
-        let gone = || format!("node `{}` is already removed", row.name);
-        waited.await.map_or_else(
-            |_| {
-                Err(format!(
-                    "node `{}` does not answer, and its jobs may run until its lease of {} s has expired; try again \
-                     after that",
-                    row.name,
-                    lease_ms / 1_000
-                ))
-            },
-            |now| now.ok_or_else(gone),
-        )
     }
 
     /// Removes the node with this name if it is gone for good, so that a new machine can have the name.

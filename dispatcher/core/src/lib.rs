@@ -11,5 +11,8 @@ pub mod dispatcher;
 pub mod election;
 pub mod ledger;
 pub mod planted;
+pub mod removal;
+pub mod rotation;
 pub mod rows;
 pub mod takeover;
+pub mod voters;

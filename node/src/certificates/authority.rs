@@ -1,16 +1,16 @@
 //! The cluster's certificate authority (CA): each node trusts the CAs that the ledger names, each voter has their keys,
-//! and the dispatcher leads the replacement of one CA by another.
+//! and the dispatcher leads the replacement of one CA by another. [`relais_core::rotation`] decides its steps.
 
 use super::{Certificates, text};
 use futures::future::join_all;
 use relais_api::backend::{CertificateStatus, RotationStatus};
+use relais_core::rotation::{self, Action, Survey};
 use relais_protocol::authority::{CA_SETTING, CaRotation, RotationStep};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
 use relais_protocol::record::{RENEWAL_SINCE, Record};
 use relais_protocol::secret::Plaintext;
 use relais_transport::identity::{ClusterCa, Validity};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Time for a node to tell the state of its certificates.
@@ -18,19 +18,6 @@ const STATE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The certificates of all nodes; `None` for those that do not answer.
 type States = Vec<(NodeId, Option<NodeCertificates>)>;
-
-/// Returns the nodes that have not done their part of the current step. `new` is the new CA.
-fn unfinished(step: RotationStep, new: [u8; 32], states: &States, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
-    let is_done = |node: &NodeId, state: &NodeCertificates| match step {
-        RotationStep::Distribute => {
-            state.trusted.contains(&new) && (!voters.contains(node) || state.keys.contains(&new))
-        }
-        RotationStep::Renew => state.node.1 == new && state.http.is_none_or(|(_, issuer)| issuer == new),
-        RotationStep::Done => true,
-    };
-    let left = states.iter().filter(|(node, state)| !state.as_ref().is_some_and(|state| is_done(node, state)));
-    left.map(|(node, _)| *node).collect()
-}
 
 impl Certificates {
     /// Trusts the CAs that the ledger names, and gets their keys if this node is a voter.
@@ -95,10 +82,8 @@ impl Certificates {
     }
 
     fn trusts_cas_of_ledger(&self) -> bool {
-        let (identity, rotation) = (self.identity(), self.node.ledger.read().ca_rotation());
-        rotation.is_none_or(|rotation| {
-            identity.ca_pem() == rotation.trusted() && identity.old_ca.is_some() == rotation.replaced().is_some()
-        })
+        let (identity, stored) = (self.identity(), self.node.ledger.read().ca_rotation());
+        rotation::is_followed(stored.as_ref(), &identity.ca_pem(), identity.old_ca.is_some())
     }
 
     /// Begins to replace the CA, unless that is under way. Only the dispatcher does it.
@@ -107,14 +92,19 @@ impl Certificates {
     /// Returns why it is not possible now, and what to do.
     pub(crate) async fn rotate_here(&self) -> Result<(), String> {
         let _guard = self.rotation.lock().await;
-        let rotation = {
+        let stored = {
             let ledger = self.node.ledger.read();
             ledger.check_rules(RENEWAL_SINCE, self.node.clock.unix())?;
             ledger.ca_rotation()
         };
-        match rotation {
-            Some(rotation) if rotation.step != RotationStep::Done => Ok(()),
-            _ => self.distribute_new_ca(self.identity().ca.certificate_pem()).await,
+        self.perform(rotation::begin(stored, self.identity().ca.certificate_pem())).await
+    }
+
+    async fn perform(&self, action: Action) -> Result<(), String> {
+        match action {
+            Action::CreateCa(old) => self.distribute_new_ca(old).await,
+            Action::Store(rotation) => self.store(&rotation).await,
+            Action::Wait | Action::Survey => Ok(()),
         }
     }
 
@@ -141,27 +131,21 @@ impl Certificates {
     /// Begins the next step of the replacement when all nodes have done their part. Only the dispatcher does it.
     pub(super) async fn continue_rotation(&self) {
         let _guard = self.rotation.lock().await;
-        let rotation = self.node.ledger.read().ca_rotation().filter(|rotation| rotation.step != RotationStep::Done);
-        let Some(rotation) = rotation.filter(|_| self.node.election.view().is_dispatcher) else { return };
-        let continued = match rotation.step {
-            // Every voter was asked for the key. The one that had it is gone, and nothing depends on that CA yet.
-            RotationStep::Distribute if self.lacks_key_of(&rotation.new) => self.distribute_new_ca(rotation.old).await,
-            _ if !self.unfinished(&rotation, &self.all().await).is_empty() => Ok(()),
-            RotationStep::Distribute => self.store(&CaRotation { step: RotationStep::Renew, ..rotation }).await,
-            _ => self.store(&CaRotation { step: RotationStep::Done, ..rotation }).await,
-        };
-        if let Err(error) = continued {
+        let current = rotation::under_way(self.node.ledger.read().ca_rotation());
+        let Some(current) = current.filter(|_| self.node.election.view().is_dispatcher) else { return };
+        let has_new_key = self.identity().trusted().any(|ca| ca.can_sign() && ca.certificate_pem() == current.new);
+        let mut action = rotation::next(&current, has_new_key, None);
+        if action == Action::Survey {
+            action = rotation::next(&current, has_new_key, Some(&self.survey(&current, self.all().await)));
+        }
+        if let Err(error) = self.perform(action).await {
             tracing::warn!(error, "could not continue to replace the certificate authority; trying again");
         }
     }
 
-    fn lacks_key_of(&self, certificate: &str) -> bool {
-        !self.identity().trusted().any(|ca| ca.can_sign() && ca.certificate_pem() == certificate)
-    }
-
-    fn unfinished(&self, rotation: &CaRotation, states: &States) -> Vec<NodeId> {
+    fn survey(&self, rotation: &CaRotation, answers: States) -> Survey {
         let new = ClusterCa::from_pem(&rotation.new, None).map_or([0; 32], |ca| ca.sha256());
-        unfinished(rotation.step, new, states, &self.node.election.view().voters)
+        Survey { new, answers, voters: self.node.election.view().voters.clone() }
     }
 
     /// Asks all nodes for the state of their certificates.
@@ -182,13 +166,13 @@ impl Certificates {
     /// Returns the CA and the certificates of all nodes.
     pub(crate) async fn status(&self) -> CertificateStatus {
         let (states, ca) = (self.all().await, self.identity().ca.clone());
-        let rotation = self.node.ledger.read().ca_rotation().filter(|rotation| rotation.step != RotationStep::Done);
+        let rotation = rotation::under_way(self.node.ledger.read().ca_rotation());
         CertificateStatus {
             authority: ca.certificate_pem(),
             authority_expires_at: Validity::of(ca.certificate()).map(|validity| validity.until).unwrap_or_default(),
             rotation: rotation.map(|rotation| RotationStatus {
                 step: rotation.step,
-                waiting_for: self.unfinished(&rotation, &states),
+                waiting_for: self.survey(&rotation, states.clone()).unfinished(rotation.step),
             }),
             nodes: states,
         }
@@ -205,41 +189,5 @@ impl Certificates {
             Some(Reply::Failed(reason)) => Err(reason),
             _ => Err("the dispatcher did not answer; try again".to_owned()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use relais_protocol::time::UnixMs;
-
-    #[test]
-    fn a_step_ends_when_all_nodes_have_done_their_part() {
-        let (old, new) = ([1; 32], [2; 32]);
-        let state = |trusted: &[[u8; 32]], keys: &[[u8; 32]], own, http: Option<[u8; 32]>| NodeCertificates {
-            node: (UnixMs(0), own),
-            http: http.map(|http| (UnixMs(0), http)),
-            trusted: trusted.to_vec(),
-            keys: keys.to_vec(),
-        };
-        let left = |step, states: [Option<NodeCertificates>; 3]| {
-            let states: States = (1..).map(NodeId).zip(states).collect();
-            unfinished(step, new, &states, &[NodeId(1), NodeId(2)].into())
-                .into_iter()
-                .map(|node| node.0)
-                .collect::<Vec<_>>()
-        };
-        let ready = || Some(state(&[old, new], &[old, new], old, None));
-        let without_key = || Some(state(&[old, new], &[old], old, None));
-        assert_eq!(left(RotationStep::Distribute, [ready(), ready(), None]), [3], "it does not answer");
-        assert_eq!(
-            left(RotationStep::Distribute, [ready(), without_key(), without_key()]),
-            [2],
-            "a voter needs the key"
-        );
-        assert_eq!(left(RotationStep::Distribute, [ready(), ready(), Some(state(&[old], &[], old, None))]), [3]);
-        let renewed = |http| Some(state(&[old, new], &[], new, http));
-        assert_eq!(left(RotationStep::Renew, [renewed(None), renewed(Some(new)), renewed(Some(old))]), [3]);
-        assert_eq!(left(RotationStep::Renew, [ready(), renewed(None), renewed(None)]), [1]);
     }
 }

@@ -1,6 +1,6 @@
-//! Selects the members of the journal, and the voters among them. Pure: the dispatcher repeats the selection several
-//! times a second.
+//! Selects the members of the journal, and the voters among them.
 
+use crate::planted::is_planted;
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,11 +47,11 @@ pub(crate) struct Selection {
 
 /// The settings for the voters.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
+pub struct Rules {
     /// The setting `voters`.
-    pub(crate) voters: usize,
+    pub voters: usize,
     /// The setting `replace_after`, in ms.
-    pub(crate) replace_after_ms: u64,
+    pub replace_after_ms: u64,
 }
 
 /// Since when nodes have been down, and since when a change of voters has been unfinished, by this dispatcher's clock.
@@ -115,7 +115,8 @@ pub(crate) fn select(me: RaftId, members: &Members, nodes: &[Candidate], rules: 
         |raft: &RaftId| nodes.iter().find(|node| node.raft.node() == raft.node()).is_none_or(|node| node.raft != *raft);
     let following = |node: &Candidate| members.learners.contains(&node.raft);
     let voting = rank_voters(me, members, nodes, rules);
-    let up = rank_others(me, nodes, |node| node.up && following(node), false);
+    let may_vote = |node: &Candidate| following(node) && (node.up || is_planted("absent-learner-votes"));
+    let up = rank_others(me, nodes, may_vote, false);
     let ranked: Vec<RankedCandidate<'_>> = voting.iter().cloned().chain(up).collect();
     let size_now = size(&ranked, members.voters.len(), rules.voters);
     // A learner that is down for a short time remains a member, too.

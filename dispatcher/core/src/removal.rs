@@ -1,0 +1,241 @@
+//! Decides the steps by which the dispatcher removes a node from the cluster for good.
+//!
+//! ```text
+//!   check ─► out of the journal ─► retire: no attempt can run there ─► commit `NodeRemoved`
+//! ```
+//!
+//! The node leaves the journal first, while it still works, so the cluster always has a majority. Its jobs count as
+//! lost only when they can't run there any more. Nothing here is stored: if the dispatcher fails, the request is
+//! repeated, and the next one begins with the check.
+
+use crate::ledger::{Ledger, NodeRow};
+use crate::planted::is_planted;
+use crate::voters::{Facts, Reconciler, VoteNeeded};
+use relais_protocol::ids::NodeId;
+use relais_protocol::node::NodeState;
+use relais_protocol::record::{REMOVAL_SINCE, rules_of};
+use relais_protocol::time::{Mono, UnixMs};
+
+/// Time to take a node out of the journal, in ms.
+const RELEASE_LIMIT_MS: u64 = 8_000;
+/// Time for a silent node to be heard again, or for its leases to expire, in ms.
+const SILENCE_LIMIT_MS: u64 = 11_000;
+
+/// The request to remove a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    /// The node.
+    pub node: NodeId,
+    /// Whether to remove it even if it is online and not drained.
+    pub force: bool,
+    /// Whether to stop after the check.
+    pub dry_run: bool,
+}
+
+/// What the dispatcher does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Ask again in a moment.
+    Wait,
+    /// Call [`Reconciler::release`], end the release together with the removal, and ask again.
+    Release,
+    /// Tell the node to kill its jobs and to leave, and ask again.
+    Retire,
+    /// The last step: commit the record `NodeRemoved`.
+    Commit,
+    /// The last step: hand the role over. The node is the dispatcher, and the next one has to remove it.
+    HandOver,
+    /// Nothing is left to do: the node was removed before, or this is a dry run.
+    Done,
+}
+
+/// Why a node is not removed. The text says what to do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The cluster never had this node.
+    #[error("there is no node {0}")]
+    NoSuchNode(NodeId),
+    /// Another request was faster.
+    #[error("node `{0}` is already removed")]
+    AlreadyRemoved(String),
+    /// Other nodes could not read the record.
+    #[error("{0}")]
+    OthersTooOld(String),
+    /// The node does not understand the call to retire.
+    #[error("node `{name}` runs version {version}; stop it first")]
+    TooOld {
+        /// Its name.
+        name: String,
+        /// Its version.
+        version: String,
+    },
+    /// See [`VoteNeeded::OnlyVoter`].
+    #[error(
+        "node `{0}` is the only voter, and without it the cluster would end. Another node must vote first (see `relais \
+         cluster status` and the setting `voters`). To end a cluster of one node, stop it and delete its data directory"
+    )]
+    OnlyVoter(String),
+    /// See [`VoteNeeded::NoMajority`].
+    #[error(
+        "without node `{name}`, the remaining voters would have no majority, because {} can't be reached. Start it, or \
+         remove it first if it is gone for good",
+        .down.join(" and ")
+    )]
+    NoMajority {
+        /// Its name.
+        name: String,
+        /// The names of the voters that are down.
+        down: Vec<String>,
+    },
+    /// See [`VoteNeeded::OnlyWitnesses`].
+    #[error("node `{0}` is the only voter that can dispatch; add another node first, since a witness never does")]
+    OnlyWitnesses(String),
+    /// The node is neither gone nor drained.
+    #[error(
+        "node `{name}` is online, and {}; drain it first (`relais node drain {name} --wait`), or remove it at once, \
+         with --force: jobs that still run there then count as lost",
+        jobs_there(.running)
+    )]
+    Online {
+        /// Its name.
+        name: String,
+        /// The number of its running jobs.
+        running: usize,
+    },
+    /// The node is silent, but still has a lease.
+    #[error(
+        "node `{name}` does not answer, and its jobs may run until its lease of {lease_s} s has expired; try again \
+         after that"
+    )]
+    Silent {
+        /// Its name.
+        name: String,
+        /// The setting `lease`, in seconds.
+        lease_s: u64,
+    },
+    /// The change of the journal's members was not committed.
+    #[error("node `{0}` could not be taken out of the journal in time; try again")]
+    StillMember(String),
+}
+
+fn jobs_there(running: &usize) -> String {
+    match running {
+        0 => "no job runs there now".to_owned(),
+        1 => "1 job runs there".to_owned(),
+        _ => format!("{running} jobs run there"),
+    }
+}
+
+/// What a removal waits for.
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    /// Until it is clear whether the node is up. One that has just fallen silent may come back within its lease.
+    Checking,
+    /// Until the node is no member of the journal.
+    Releasing,
+    /// Until no attempt can run on the node.
+    Retiring,
+}
+
+/// One try of one dispatcher to remove a node.
+#[derive(Debug)]
+pub struct Removal {
+    request: Request,
+    /// The node as it was at the check.
+    row: NodeRow,
+    phase: Phase,
+    /// The first call in this phase. The time for the step before it does not count.
+    waits_since: Option<Mono>,
+}
+
+/// Whether no attempt can run on a node: it has stopped, its leases have expired, or it has never served.
+fn is_at_rest(row: &NodeRow) -> bool {
+    matches!(row.node_state, NodeState::Left | NodeState::Offline | NodeState::Joining)
+}
+
+/// Checks that all nodes can read the record of a removal. The removed node itself never gets it.
+///
+/// # Errors
+/// Some run an earlier version.
+pub fn check_versions(ledger: &Ledger, node: NodeId, now: UnixMs) -> Result<(), Refusal> {
+    ledger.check_rules_without(REMOVAL_SINCE, now, |row| row.id == node).map_err(Refusal::OthersTooOld)
+}
+
+impl Removal {
+    /// Begins a removal. Returns `None` if the node was removed before.
+    ///
+    /// # Errors
+    /// There is no such node, or the cluster could not continue without it.
+    pub fn begin(
+        request: Request,
+        voters: &mut Reconciler,
+        facts: &Facts,
+        ledger: &Ledger,
+        now: UnixMs,
+    ) -> Result<Option<Self>, Refusal> {
+        let node = request.node;
+        let Some(row) = ledger.node(node) else {
+            return if ledger.removed_nodes().contains_key(&node) { Ok(None) } else { Err(Refusal::NoSuchNode(node)) };
+        };
+        check_versions(ledger, node, now)?;
+        let name_of = |node: NodeId| ledger.node(node).map_or_else(|| node.to_string(), |row| row.name.clone());
+        voters.check_without(facts, node).map_err(|needed| match needed {
+            VoteNeeded::OnlyVoter => Refusal::OnlyVoter(name_of(node)),
+            VoteNeeded::NoMajority(down) => {
+                Refusal::NoMajority { name: name_of(node), down: down.into_iter().map(name_of).collect() }
+            }
+            VoteNeeded::OnlyWitnesses => Refusal::OnlyWitnesses(name_of(node)),
+        })?;
+        Ok(Some(Self { request, row: row.clone(), phase: Phase::Checking, waits_since: None }))
+    }
+
+    /// Returns the next step.
+    ///
+    /// # Errors
+    /// The removal ends here, and the node stays in the cluster.
+    pub fn next(&mut self, facts: &Facts, ledger: &Ledger) -> Result<Step, Refusal> {
+        let waited_ms = facts.now.since(*self.waits_since.get_or_insert(facts.now));
+        let Request { node, force, dry_run } = self.request;
+        let name = self.row.name.clone();
+        let row = ledger.node(node).ok_or_else(|| Refusal::AlreadyRemoved(name.clone()))?;
+        let is_heard = row.node_state != NodeState::Suspect && facts.reaches(node);
+        match self.phase {
+            Phase::Checking if force || is_at_rest(row) || is_heard => {
+                let running = ledger.running_on(node).count();
+                if !(force || is_at_rest(row) || row.draining && running == 0) {
+                    Err(Refusal::Online { name, running })
+                } else if dry_run {
+                    Ok(Step::Done)
+                } else if node == facts.members.leader.node() {
+                    Ok(Step::HandOver)
+                } else {
+                    Ok(self.enter(Phase::Releasing, Step::Release))
+                }
+            }
+            Phase::Releasing if facts.members.is_without(node) || is_planted("removed-while-member") => {
+                if is_at_rest(&self.row) {
+                    self.enter(Phase::Retiring, Step::Wait);
+                    self.next(facts, ledger)
+                } else if rules_of(&self.row.facts.version) < REMOVAL_SINCE {
+                    Err(Refusal::TooOld { name, version: self.row.facts.version.clone() })
+                } else {
+                    Ok(self.enter(Phase::Retiring, Step::Retire))
+                }
+            }
+            Phase::Retiring if is_at_rest(row) || is_planted("removed-while-working") => Ok(Step::Commit),
+            Phase::Releasing if waited_ms >= RELEASE_LIMIT_MS => Err(Refusal::StillMember(name)),
+            _ if waited_ms >= SILENCE_LIMIT_MS => {
+                Err(Refusal::Silent { name, lease_s: ledger.settings().lease_ms / 1_000 })
+            }
+            _ => Ok(Step::Wait),
+        }
+    }
+
+    fn enter(&mut self, phase: Phase, step: Step) -> Step {
+        (self.phase, self.waits_since) = (phase, None);
+        step
+    }
+}
+
+#[cfg(test)]
+mod tests;
