@@ -1,8 +1,8 @@
 //! Simulates 3 to 5 hosts with the real journal: openraft, the store and the ledger, in one runtime with a simulated
 //! clock, over faulty links and disks.
 //!
-//! The cores of the election and the dispatcher are real, too. The code that connects them is here. No jobs run; see
-//! [`simulator`](crate::simulator) for that.
+//! The cores of the election, the dispatcher and the voters are real, too. The code that connects them is here. No jobs
+//! run; see [`simulator`](crate::simulator) for that.
 //!
 //! ```text
 //!   clients ─► actor (dispatcher, election) ─► RaftJournal ─► openraft ─► log, ledger (store) ─► host's disk
@@ -46,10 +46,10 @@ use observer::Observer;
 use parking_lot::Mutex;
 use plan::Plan;
 use process::network::Network;
+use relais_core::voters::Reconciler;
 use relais_journal::Journal;
 use relais_protocol::ids::{ClusterId, Incarnation, NodeId, RaftId};
 use relais_protocol::record::Record;
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,9 +71,9 @@ struct JournalSimulation {
     observer: Arc<Observer>,
     network: Arc<Network>,
     hosts: Vec<Host>,
-    /// The wanted voters.
-    voters: Mutex<BTreeSet<NodeId>>,
-    /// Held while a journal is lost, since losing two at once would exceed what the cluster promises to survive.
+    /// Serves whichever node is the dispatcher.
+    reconciler: Mutex<Reconciler>,
+    /// Held while a journal is lost or released, since losing two at once would exceed what the cluster promises to survive.
     damage: tokio::sync::Mutex<()>,
     closing: AtomicBool,
 }
@@ -95,7 +95,7 @@ impl JournalSimulation {
         };
         let simulation = Arc::new(Self {
             seed,
-            voters: Mutex::new(plan.voters.clone()),
+            reconciler: Mutex::default(),
             plan,
             observer,
             network: Arc::new(Network::new(rng.split())),

@@ -1,8 +1,8 @@
 //! A deterministic simulator of a whole cluster, driven by one seed.
 //!
-//! The ledger and the cores of the dispatcher, the election and the worker are the product's own code. Everything
-//! around them is a model: clocks, network, disks, the replicated log, the processes of jobs, clients, and the code
-//! that connects the cores of a node.
+//! The ledger and the cores of the dispatcher, the election, the worker, the voters and the removal of nodes are the
+//! product's own code. Everything around them is a model: clocks, network, disks, the replicated log, the processes of
+//! jobs, clients, and the code that connects the cores of a node.
 //!
 //! ```text
 //!              seed ─► plan ─► faults ──┐
@@ -16,7 +16,8 @@
 //!
 //! The log is purged and sends snapshots, voters change through joint sets, and a journal that lost synced entries is
 //! put aside. There are other [profiles](Profile): a pair that forks its journal and merges it again, one with faults
-//! that aim at leases, one with external workers, and one with journals alone.
+//! that aim at leases, one with external workers, one that removes nodes, one with journals alone, and one with the
+//! replacement of the certificate authority alone.
 //!
 //! Not modelled: the output of jobs, gossip, and the encoding of messages.
 
@@ -31,6 +32,7 @@ mod pair;
 mod plan;
 mod raft;
 mod report;
+mod rotations;
 mod sweep;
 mod trace;
 mod workload;
@@ -100,6 +102,7 @@ pub(crate) struct Simulation {
     observed_index: u64,
     snapshots: u64,
     voter_changes: u64,
+    removals: node::removal::Removals,
     violations: Vec<Violation>,
     /// The state that exists only in a pair.
     pair: Option<Box<Pair>>,
@@ -149,6 +152,7 @@ impl Simulation {
             observed_index: 0,
             snapshots: 0,
             voter_changes: 0,
+            removals: node::removal::Removals::default(),
             violations: Vec::new(),
             planned_submits: planned_load.planned_submits,
             schedules: planned_load.schedules,
@@ -182,6 +186,11 @@ impl Simulation {
         for (number, fault) in self.plan.faults.clone().into_iter().enumerate() {
             self.schedule(fault.at, Event::FaultBegins(number));
             self.schedule(fault.until, Event::FaultEnds(number));
+        }
+        for removal in self.plan.removals.clone() {
+            if let Some(at) = removal.gone_at {
+                self.schedule(at, Event::Gone(removal.node));
+            }
         }
         self.schedule(self.plan.heal_at, Event::Heal);
         self.begin_outside();
@@ -236,6 +245,7 @@ impl Simulation {
             Event::FaultBegins(number) => self.begin_fault(number),
             Event::FaultEnds(number) => self.end_fault(number),
             Event::Start(node) => self.start_node(node),
+            Event::Gone(node) => self.crash(node),
             Event::Join(node) => {
                 *self.faults.entry(FaultKind::Join).or_default() += 1;
                 self.start_node(node);
@@ -277,12 +287,16 @@ impl Simulation {
     fn arrive(&mut self, id: NodeId, from: NodeId, message: Message) {
         use relais_core::election::Input;
         use relais_protocol::message::OrdersAnswer;
+        if self.refuses(id, from) {
+            return;
+        }
         match message {
             Message::Heartbeat(heartbeat) => self.on_heartbeat(id, heartbeat),
             Message::PreVoteRequest(question) => self.step_election(id, Input::Asked(question)),
             Message::PreVoteReply(answer) => self.step_election(id, Input::Answered(answer)),
             Message::Raft(from, to, message) => self.on_raft(id, from, to, *message),
             Message::StartElection => self.step_election(id, Input::StartElection),
+            Message::Retire => self.retire(id),
             Message::Orders(call, orders) => self.on_orders(id, from, call, orders),
             Message::OrdersAnswer(call, answer) => self.on_orders_answer(id, call, answer == OrdersAnswer::Accepted),
             Message::Report(call, report) => self.on_report(id, from, call, report),

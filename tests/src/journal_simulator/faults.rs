@@ -7,6 +7,7 @@ use super::plan::FaultKind::*;
 use super::plan::FaultPlan;
 use super::process::actor::ActorMessage;
 use super::process::network::LinkState;
+use super::voters;
 use relais_journal::Journal;
 use relais_protocol::ids::{Index, NodeId};
 use std::sync::Arc;
@@ -133,7 +134,8 @@ fn can_lose_one(simulation: &JournalSimulation) -> bool {
     let Some(process) = simulation.dispatcher().and_then(|node| simulation.host(node).process()) else { return false };
     let status = process.journal.status().borrow().clone();
     let is_settled = status.committed == status.last_log.map(|last| Index(last.index)) && !status.is_joint;
-    is_settled && process.leads() && status.voters.iter().all(|id| simulation.host(id.node()).raft_id() == *id)
+    let are_whole = status.voters.iter().all(|id| simulation.host(id.node()).raft_id() == *id);
+    is_settled && process.leads() && status.voters.len() >= 3 && are_whole
 }
 
 async fn damage(simulation: &Arc<JournalSimulation>, plan: &mut FaultPlan) -> bool {
@@ -158,8 +160,11 @@ fn damage_disk(simulation: &JournalSimulation, host: &Host, plan: &mut FaultPlan
 /// The case for which journals have numbers: one voter lags, another loses its journal and returns empty, and the
 /// dispatcher dies. The two that are left must not elect a leader.
 async fn damage_in_a_gap(simulation: &Arc<JournalSimulation>, plan: &mut FaultPlan, dispatcher: NodeId) -> bool {
-    let voters = simulation.voters.lock().clone();
-    let mut others = voters.into_iter().filter(|node| *node != dispatcher);
+    let Some(process) = voters::leading(simulation) else { return false };
+    let voters = process.journal.status().borrow().voters.clone();
+    // A process that is held keeps its store open.
+    drop(process);
+    let mut others = voters.into_iter().map(|id| id.node()).filter(|node| *node != dispatcher);
     let (Some(loses), Some(lags)) = (others.next(), others.next()) else { return false };
     let (loser, terms) = (simulation.host(loses), simulation.host(dispatcher));
     let lifecycle = (loser.lifecycle.try_lock(), terms.lifecycle.try_lock(), simulation.damage.try_lock());
@@ -181,21 +186,17 @@ async fn damage_in_a_gap(simulation: &Arc<JournalSimulation>, plan: &mut FaultPl
     true
 }
 
-/// Replaces a voter by another host, or removes it for a while.
+/// Takes a voter out of the journal for a while, as its removal from the cluster would. Another host may replace it.
 async fn replace_voter(simulation: &JournalSimulation, plan: &FaultPlan, dispatcher: NodeId) -> bool {
-    let goes = {
-        let mut voters = simulation.voters.lock();
-        let candidate = simulation.hosts.iter().map(|host| host.node).find(|node| !voters.contains(node));
-        let goes = voters.iter().copied().rfind(|node| *node != dispatcher);
-        let Some(goes) = goes.filter(|_| candidate.is_some() || voters.len() > 3) else { return false };
-        voters.remove(&goes);
-        voters.extend(candidate);
-        goes
-    };
+    let Ok(_damage) = simulation.damage.try_lock() else { return false };
+    let facts = voters::leading(simulation).map(|process| voters::facts(simulation, &process));
+    let Some(facts) = facts.filter(|_| can_lose_one(simulation)) else { return false };
+    let goes = facts.members.voters.iter().map(|id| id.node()).rfind(|node| *node != dispatcher);
+    let may_go = |node: &NodeId| simulation.reconciler.lock().check_without(&facts, *node).is_ok();
+    let Some(goes) = goes.filter(may_go) else { return false };
+    simulation.reconciler.lock().release(goes);
     pause(plan.lasts).await;
-    if simulation.voters.lock().len().is_multiple_of(2) {
-        simulation.voters.lock().insert(goes);
-    }
+    simulation.reconciler.lock().end_release(goes);
     true
 }
 

@@ -60,14 +60,13 @@ fn show(process: Option<Arc<Process>>) -> String {
     process.map_or_else(|| "it is down".to_owned(), |process| format!("{:?}", *process.journal.status().borrow()))
 }
 
-/// Returns whether all wanted voters vote under their current raft ids, and no old raft id is a member.
+/// Returns whether the wanted number of voters vote under their current raft ids, and no old one is a member.
 pub(crate) fn voters_are_as_wanted(simulation: &JournalSimulation) -> bool {
     let Some(process) = simulation.dispatcher().and_then(|node| simulation.host(node).process()) else { return false };
     let status = process.journal.status().borrow().clone();
-    let mut wanted: Vec<_> = simulation.voters.lock().iter().map(|node| simulation.host(*node).raft_id()).collect();
-    wanted.retain(|id| !status.voters.contains(id));
-    let members = status.voters.len() + status.learners.len();
-    wanted.is_empty() && !status.is_joint && members == simulation.hosts.len()
+    let members: BTreeSet<_> = status.voters.union(&status.learners).copied().collect();
+    let current = simulation.hosts.iter().map(|host| host.raft_id()).collect();
+    status.voters.len() == simulation.plan.voters && !status.is_joint && members == current
 }
 
 /// Makes every replica hash its rows at one index.

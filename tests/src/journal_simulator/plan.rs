@@ -2,7 +2,6 @@
 
 use crate::rng::Rng;
 use relais_protocol::ids::NodeId;
-use std::collections::BTreeSet;
 
 /// A planned fault.
 #[derive(Clone, Debug)]
@@ -23,7 +22,8 @@ pub(crate) struct FaultPlan {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) hosts: u32,
-    pub(crate) voters: BTreeSet<NodeId>,
+    /// The setting `voters`.
+    pub(crate) voters: usize,
     /// The number of log entries that are kept before a checkpoint.
     pub(crate) kept_entries: u64,
     pub(crate) clients: u64,
@@ -40,7 +40,7 @@ impl Plan {
         let faults = (0..rng.range(3, 8)).map(|_| fault(rng, hosts, faults_for_ms)).collect();
         Self {
             hosts,
-            voters: (1..=voters).map(NodeId).collect(),
+            voters,
             kept_entries: rng.pick(&[8, 20, 60, 5_000]).unwrap_or(20),
             clients: rng.range(2, 5),
             pace_ms: rng.range(20, 150),

@@ -1,52 +1,77 @@
-//! Reconciles the voters, as the leader of a real cluster does: new hosts become learners, wanted learners become
-//! voters, and the raft id of a journal that was put aside is removed.
+//! Connects the core that reconciles the members of the journal. No workers run here, so the ledger has no nodes: the
+//! facts about them come from the hosts.
 
 use super::JournalSimulation;
 use super::process::Process;
-use relais_journal::{ChangeError, Journal, JournalStatus};
-use relais_protocol::ids::{NodeId, RaftId};
-use std::collections::BTreeSet;
+use relais_core::voters::{Change, Facts, Membership, NodeView, Rules};
+use relais_journal::{ChangeError, Journal};
+use relais_protocol::ids::{Incarnation, NodeId};
+use relais_protocol::time::Mono;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between two steps.
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of steps after which an unfinished change of another leader is completed.
-const FOREIGN_CHANGE_STEPS: u32 = 5;
 /// The time limit for a change. It is tried again later.
 const CHANGE_LIMIT: Duration = Duration::from_secs(2);
-
-/// The next membership change.
-#[derive(Debug, PartialEq, Eq)]
-enum MembershipChange {
-    Learner(RaftId),
-    Voters(BTreeSet<RaftId>),
-    Remove(RaftId),
-}
+/// The setting `replace_after`, in ms. Many faults last longer.
+const REPLACE_AFTER_MS: u64 = 1_000;
 
 /// Reconciles the voters through whichever node is the dispatcher.
 pub(crate) async fn reconcile_voters(simulation: Arc<JournalSimulation>) {
-    let mut half_done = 0;
+    let mut last_run = None;
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
-        let Some(process) = simulation.dispatcher().and_then(|node| simulation.host(node).process()) else { continue };
-        let status = process.journal.status().borrow().clone();
-        half_done = if status.is_joint { half_done + 1 } else { 0 };
-        if status.is_joint && half_done < FOREIGN_CHANGE_STEPS || !process.leads() {
-            continue;
+        let Some(process) = leading(&simulation) else { continue };
+        if last_run.replace((process.id, process.run)) != Some((process.id, process.run)) {
+            simulation.reconciler.lock().not_dispatcher();
         }
-        if let Some(next) = next_change(&simulation, &status, process.id.node()) {
+        let next = simulation.reconciler.lock().next(&facts(&simulation, &process));
+        if let Some(next) = next {
             change(&simulation, &process, next).await;
         }
     }
 }
 
-async fn change(simulation: &JournalSimulation, process: &Process, next_change: MembershipChange) {
-    let is_of_voters = matches!(next_change, MembershipChange::Voters(_));
+/// Returns the process of the dispatcher, if it leads the journal.
+pub(crate) fn leading(simulation: &JournalSimulation) -> Option<Arc<Process>> {
+    simulation.dispatcher().and_then(|node| simulation.host(node).process()).filter(|process| process.leads())
+}
+
+/// Returns what the leader knows of its cluster.
+pub(crate) fn facts(simulation: &JournalSimulation, process: &Process) -> Facts {
+    let (status, leader, network) = (process.journal.status().borrow().clone(), process.id.node(), &simulation.network);
+    let is_connected = |node: &NodeId| {
+        network.process(*node).is_some() && !network.is_cut(leader, *node) && !network.is_cut(*node, leader)
+    };
+    let nodes = simulation.hosts.iter().map(|host| NodeView {
+        raft: host.raft_id(),
+        incarnation: Incarnation(0),
+        domain: host.node.to_string(),
+        witness: false,
+        is_online: true,
+    });
+    Facts {
+        now: Mono(simulation.observer.now().0),
+        members: Membership {
+            leader: status.id,
+            voters: status.voters,
+            learners: status.learners,
+            is_joint: status.is_joint,
+        },
+        nodes: nodes.collect(),
+        connected: simulation.hosts.iter().map(|host| host.node).filter(is_connected).collect(),
+        rules: Rules { voters: simulation.plan.voters, replace_after_ms: REPLACE_AFTER_MS },
+    }
+}
+
+async fn change(simulation: &JournalSimulation, process: &Process, next_change: Change) {
+    simulation.observer.say(process.id.node(), || format!("{next_change:?}"));
+    let is_of_voters = matches!(next_change, Change::SetVoters(_));
     let changing = match next_change {
-        MembershipChange::Learner(id) => process.journal.add_learner(id),
-        MembershipChange::Voters(ids) => process.journal.change_voters(ids),
-        MembershipChange::Remove(id) => process.journal.remove_learner(id),
+        Change::AddLearner(id) => process.journal.add_learner(id),
+        Change::SetVoters(ids) => process.journal.change_voters(ids),
+        Change::RemoveLearner(id) => process.journal.remove_learner(id),
     };
     match tokio::time::timeout(CHANGE_LIMIT, changing).await {
         Ok(Ok(())) => simulation.observer.count(|counts| counts.voters_changed += u64::from(is_of_voters)),
@@ -54,36 +79,4 @@ async fn change(simulation: &JournalSimulation, process: &Process, next_change: 
         // The next step tries again.
         Ok(Err(_)) | Err(_) => {}
     }
-}
-
-fn next_change(simulation: &JournalSimulation, status: &JournalStatus, leader: NodeId) -> Option<MembershipChange> {
-    let known: BTreeSet<RaftId> = status.voters.union(&status.learners).copied().collect();
-    let current = |node: NodeId| simulation.host(node).raft_id();
-    let is_reached = |node: NodeId| {
-        simulation.network.process(node).is_some()
-            && !simulation.network.is_cut(leader, node)
-            && !simulation.network.is_cut(node, leader)
-    };
-    let mut all = simulation.hosts.iter().map(|host| current(host.node));
-    if let Some(new) = all.find(|id| !known.contains(id) && is_reached(id.node())).filter(|_| !status.is_joint) {
-        return Some(MembershipChange::Learner(new));
-    }
-    let seats = simulation.voters.lock().clone();
-    let mut voters: BTreeSet<RaftId> = status.voters.clone();
-    for node in &seats {
-        let id = current(*node);
-        if known.contains(&id) && (is_reached(*node) || *node == leader) {
-            voters.retain(|voter| voter.node() != *node);
-            voters.insert(id);
-        }
-    }
-    // An old voter leaves once its replacement votes. The leader never removes itself.
-    let seated = voters.iter().filter(|voter| seats.contains(&voter.node())).count();
-    if seated == seats.len() {
-        voters.retain(|voter| seats.contains(&voter.node()) || voter.node() == leader);
-    }
-    if voters != status.voters || status.is_joint {
-        return Some(MembershipChange::Voters(voters));
-    }
-    status.learners.iter().copied().find(|id| current(id.node()) != *id).map(MembershipChange::Remove)
 }

@@ -32,6 +32,8 @@ pub(crate) enum Event {
     FaultEnds(usize),
     /// A node that is down starts again.
     Start(NodeId),
+    /// The machine of a node is lost for good.
+    Gone(NodeId),
     /// All faults end.
     Heal,
     /// The schedules, the groups and the operator take their next step.
@@ -53,6 +55,7 @@ impl Event {
             Self::FaultBegins(fault) => (5, *fault as u64),
             Self::FaultEnds(fault) => (6, *fault as u64),
             Self::Start(node) => (7, u64::from(node.0)),
+            Self::Gone(node) => (8, u64::from(node.0)),
             Self::Heal => (9, 0),
             Self::Join(node) => (10, u64::from(node.0)),
             Self::WorkloadTick => (11, 0),
@@ -144,6 +147,8 @@ pub(crate) enum Message {
     /// A message between two journals. A node that lost its journal has a new one, with another raft id.
     Raft(RaftId, RaftId, Box<RaftMessage>),
     StartElection,
+    /// The receiver is being removed, and must end its work.
+    Retire,
     Orders(u64, Orders),
     OrdersAnswer(u64, OrdersAnswer),
     Report(u64, Box<Report>),
@@ -181,6 +186,7 @@ impl Message {
             Self::ReadIndexAnswer(..) => 13,
             Self::Pair(_) => 14,
             Self::ExternalWorker(..) => 15,
+            Self::Retire => 16,
         }
     }
 }

@@ -85,7 +85,7 @@ impl Simulation {
                 self.stop(plan.node);
                 ActiveFault::down(&[plan.node])
             }
-            Join | CrashInChange => ActiveFault::default(),
+            Join | CrashInChange | Removal => ActiveFault::default(),
         };
         self.active_faults.insert(number, struck);
     }

@@ -20,6 +20,8 @@ use relais_protocol::state::JobState;
 const ALL_END_WITHIN_MS: u64 = 60_000;
 /// How long the run continues after all jobs ended, so that late messages arrive.
 const LATE_MESSAGES_MS: u64 = 1_500;
+/// The number of nodes that replicate the journal without a vote.
+const STANDBYS: usize = 2;
 
 impl Simulation {
     /// Returns whether the run can end: everything has finished, or the time is over.
@@ -85,9 +87,13 @@ impl Simulation {
         unfinished.extend((held > 0).then(|| format!("{held} things are held by the operator")));
         unfinished
             .extend(process.ledger.nodes().filter(|row| row.draining).map(|row| format!("node {} drains", row.id)));
-        for node in &self.nodes {
+        unfinished.extend(self.unfinished_removals(&process.ledger));
+        let members = process.raft.log().members().all();
+        for node in self.nodes.iter().filter(|node| !self.removals.removed.contains(&node.id)) {
             let Some(other) = node.process.as_deref() else { continue };
-            if other.applied + 4 < process.applied {
+            // Only the voters and a few other nodes replicate the journal.
+            let must_follow = members.contains(&node.raft_id()) || members.len() < self.plan.voters + STANDBYS;
+            if must_follow && other.applied + 4 < process.applied {
                 unfinished.push(format!("node {} is at index {}, not {}", node.id, other.applied, process.applied));
             }
             if other.worker.running() + other.worker.unsettled().len() > 0 || !node.worker_state.is_idle() {
@@ -104,7 +110,11 @@ impl Simulation {
         let is_there = |raft: &RaftId| self.nodes[raft.node().0 as usize - 1].raft_id() == *raft;
         let voters = members.voters();
         let there = voters.iter().filter(|raft| is_there(raft)).count();
-        let wanted = self.plan.voters.min(self.ids.len());
+        // Only a pair has an even number of voters.
+        let wanted = match self.plan.voters.min(self.ids.len() - self.removals.removed.len()) {
+            4 => 3,
+            wanted => wanted,
+        };
         let whole = !members.is_joint() && there == voters.len() && there >= wanted;
         (!whole).then(|| format!("the voters are {voters:?}, {there} of them are there, {wanted} are wanted"))
     }

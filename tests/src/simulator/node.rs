@@ -7,6 +7,7 @@ pub(crate) mod election;
 pub(crate) mod http;
 pub(crate) mod journal;
 pub(crate) mod reads;
+pub(crate) mod removal;
 pub(crate) mod shutdown;
 pub(crate) mod voters;
 pub(crate) mod webhooks;
@@ -25,11 +26,13 @@ use relais_core::election::{Election, ElectionConfig, Input as ElectionInput, Jo
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted as planted;
 use relais_core::rows::MemoryRows;
+use relais_core::voters::Reconciler;
 use relais_protocol::ids::{DispatcherTerm, Generation, Incarnation, Index, NodeId, RaftId};
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::Finish;
 use relais_protocol::time::{Mono, UnixMs};
 use relais_worker::core::{Input as WorkerInput, Worker, WorkerConfig};
+use removal::RemovalTry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use worker::WorkerState;
@@ -105,6 +108,10 @@ pub(crate) struct NodeProcess {
     pub(crate) worker: Worker,
     pub(crate) requests: HeldRequests,
     pub(crate) reads: Reads,
+    pub(crate) reconciler: Reconciler,
+    pub(crate) removal: Option<RemovalTry>,
+    /// True if it has ended its work, because it is being removed.
+    pub(crate) is_retired: bool,
 }
 
 /// The uninterrupted contact of a voter with a dispatcher.
@@ -192,6 +199,9 @@ impl Node {
             worker,
             requests: HeldRequests::default(),
             reads: Reads::default(),
+            reconciler: Reconciler::default(),
+            removal: None,
+            is_retired: false,
         }));
     }
 
@@ -286,7 +296,7 @@ pub(crate) fn facts(node: &Node) -> NodeFacts {
 impl Simulation {
     /// Starts a node's process, unless it runs.
     pub(crate) fn start_node(&mut self, id: NodeId) {
-        if self.node(id).process.is_some() {
+        if self.node(id).process.is_some() || self.is_gone(id) {
             return;
         }
         let now = self.now;

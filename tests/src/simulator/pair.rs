@@ -25,7 +25,7 @@ use relais_core::dispatcher::Input as DispatcherInput;
 use relais_core::election::{Cause, Input};
 use relais_core::takeover::{Effect, JournalProgress, TakeoverConfig, TakeoverRule, TakeoverSettings, WaitReason};
 use relais_protocol::history::{Side, TakeoverCause};
-use relais_protocol::ids::{Generation, Incarnation, Index, NodeId, RaftId};
+use relais_protocol::ids::{Generation, Index, NodeId, RaftId};
 use relais_protocol::message::Heartbeat;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,8 +74,6 @@ struct PairState {
     /// The next merge starts no earlier than this.
     next_heal_at: u64,
     stopping: Option<PlannedStop>,
-    /// Runs of the peer that left the voters for a planned stop.
-    removed: BTreeSet<Incarnation>,
     /// The peer's removal from the voters may take until then.
     removing_until: u64,
 }
@@ -118,7 +116,6 @@ impl Simulation {
             heal: None,
             next_heal_at: 0,
             stopping: None,
-            removed: BTreeSet::new(),
             removing_until: 0,
         };
         pair.states.insert(id, state);

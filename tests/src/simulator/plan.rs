@@ -2,6 +2,7 @@
 
 pub(crate) mod leases;
 pub(crate) mod pair;
+pub(crate) mod removals;
 
 use super::raft::log::{Entry, Membership, Payload};
 use crate::rng::{Rng, mix};
@@ -10,6 +11,7 @@ use relais_protocol::ids::{ClusterId, Epoch, Generation, NodeId, RaftId};
 use relais_protocol::record::{Batch, Join, RULES, Record};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
+use removals::RemovalPlan;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -36,6 +38,9 @@ pub(crate) struct Plan {
     pub(crate) founders: u32,
     /// The wanted number of voters, once there are enough nodes.
     pub(crate) voters: usize,
+    /// The setting `replace_after`, in ms.
+    pub(crate) replace_after_ms: u64,
+    pub(crate) removals: Vec<RemovalPlan>,
     /// Nodes that join later, with their start times.
     pub(crate) joins: BTreeMap<NodeId, u64>,
     pub(crate) slots: Vec<u32>,
@@ -94,6 +99,8 @@ impl Plan {
             external_workers: 0,
             checkpoint_every: rng.range(3, 60),
             entries_kept: rng.range(1, 40),
+            replace_after_ms: if rng.chance(50) { rng.range(1_000, 4_000) } else { 60_000 },
+            removals: Vec::new(),
         }
     }
 }
@@ -216,10 +223,11 @@ pub(crate) enum FaultKind {
     Stop,
     Join,
     CrashInChange,
+    Removal,
 }
 
 impl FaultKind {
-    /// The kinds that are chosen at random. A join, and a crash during a voter change, are part of the cluster's plan.
+    /// The kinds that are chosen at random. Joins, removals and a crash during a voter change are part of the plan.
     pub(crate) const ALL: [Self; 35] = [
         CrashDispatcher,
         CrashNode,
@@ -309,11 +317,16 @@ pub enum Profile {
     Journals,
     /// Like `Any`, always with external workers and jobs for them.
     Outside,
+    /// Three to seven nodes and faults of any kind, during which an operator removes nodes.
+    Removals,
+    /// Replacements of the certificate authority alone, in a random order of events.
+    Rotations,
 }
 
 impl Profile {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Any, Self::Pair, Self::Leases, Self::Journals, Self::Outside];
+    pub const ALL: [Self; 7] =
+        [Self::Any, Self::Pair, Self::Leases, Self::Journals, Self::Outside, Self::Removals, Self::Rotations];
 
     /// Returns the name for commands and reports.
     #[must_use]
@@ -324,6 +337,8 @@ impl Profile {
             Self::Leases => "leases",
             Self::Journals => "journals",
             Self::Outside => "outside",
+            Self::Removals => "removals",
+            Self::Rotations => "rotations",
         }
     }
 
@@ -340,10 +355,11 @@ impl Profile {
         }
     }
 
-    /// Returns the plan of a seed. Journals alone don't use it.
+    /// Returns the plan of a seed. Journals and rotations alone don't use it.
     pub(crate) fn plan(self, rng: &mut Rng) -> Plan {
         match self {
-            Self::Journals => Plan::new(rng),
+            Self::Journals | Self::Rotations => Plan::new(rng),
+            Self::Removals => removals::plan(rng),
             Self::Any => {
                 let any = Plan::new(rng);
                 Plan { external_workers: if rng.chance(15) { rng.range(1, 3) as usize } else { 0 }, ..any }
@@ -371,6 +387,9 @@ pub(crate) fn initial_entries(plan: &Plan) -> Vec<Entry> {
     };
     let mut records =
         vec![Record::Bootstrap { cluster: ClusterId(1), name: "n1".into() }, Record::TokenCreated(Box::new(token))];
+    // A pair is what two nodes make of a setting of three or more.
+    records.push(Record::Setting { key: "voters".into(), value: plan.voters.max(3).to_string() });
+    records.push(Record::Setting { key: "replace_after".into(), value: format!("{}ms", plan.replace_after_ms) });
     if plan.tie_break.is_some() {
         records.push(Record::Setting { key: "takeover".into(), value: "tiebreak:10.0.0.9:80".into() });
     }

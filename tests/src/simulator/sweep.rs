@@ -18,8 +18,10 @@ use std::time::Duration;
 /// Runs one seed, and returns the text of its trace if `with_text` is set. A panic in a core is a violation, too.
 #[must_use]
 pub fn one_seed(profile: Profile, seed: u64, with_text: bool) -> (Report, Option<String>) {
-    if profile == Profile::Journals {
-        return super::journals_only::run(seed, with_text);
+    match profile {
+        Profile::Journals => return super::journals_only::run(seed, with_text),
+        Profile::Rotations => return super::rotations::run(seed, with_text),
+        _ => {}
     }
     let run = || {
         let mut simulation = Simulation::new(profile, seed, with_text);

@@ -23,7 +23,7 @@ pub(crate) struct PlannedLoad {
 
 impl PlannedLoad {
     /// Returns the load of a seed. Pairs have no schedules, since the tests of the ledger cover their merge. Profiles
-    /// that aim at leases have only groups.
+    /// that aim at leases or removals have no operator, and no groups with a member on each node.
     pub(crate) fn of_seed(profile: Profile, seed: u64, nodes: u32) -> Self {
         let schedules = if profile == Profile::Pair { Vec::new() } else { schedules::of_seed(seed, nodes) };
         let mut planned_submits = groups::of_seed(seed);

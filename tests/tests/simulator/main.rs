@@ -3,6 +3,7 @@
 
 mod fuzz;
 mod model;
+mod reconciling;
 mod replicas;
 mod tidy;
 mod world;

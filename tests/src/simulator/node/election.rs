@@ -219,7 +219,10 @@ impl Simulation {
             Timer::Election => self.on_election_tick(id),
             Timer::DispatcherCore => self.on_core_tick(id),
             Timer::Worker => self.on_worker_tick(id),
-            Timer::Voters => self.reconcile_voters(id),
+            Timer::Voters => {
+                self.continue_removal(id);
+                self.reconcile_voters(id);
+            }
         }
         let Some(run) = self.node(id).process.as_deref().map(|process| process.incarnation) else { return };
         self.schedule(timer.every_ms(), Event::Process(id, run, ProcessEvent::Tick(timer)));

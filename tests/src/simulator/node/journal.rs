@@ -258,9 +258,11 @@ impl Simulation {
                 LedgerEvent::Promoted { dispatcher_term, node, incarnation, .. } => {
                     self.history.terms.push(TermStart { index: Index(index), dispatcher_term, node, incarnation });
                 }
+                LedgerEvent::NodeRemoved(node) => self.observe_removal(node),
                 _ => {}
             }
         }
+        self.check_removed_are_out(id, index);
     }
 
     /// Records the digest of a node's current ledger.

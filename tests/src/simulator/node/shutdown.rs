@@ -37,7 +37,7 @@ impl Simulation {
     /// Says goodbye and exits, once the worker has finished.
     pub(crate) fn leave_and_exit(&mut self, id: NodeId) {
         let Some(process) = self.node(id).process.as_deref_mut() else { return };
-        if !std::mem::replace(&mut process.leaving, true) {
+        if !process.is_retired && !std::mem::replace(&mut process.leaving, true) {
             self.heartbeat(id);
             self.schedule_in_process(id, EXIT_MS, ProcessEvent::Exit);
         }

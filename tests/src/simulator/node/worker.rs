@@ -222,6 +222,16 @@ impl Simulation {
         worker_state.unsettled_ticks = 0;
     }
 
+    /// Notes that a node is removed. Its jobs that need no lease may run elsewhere from now on, although they may still
+    /// run here. Returns the other jobs that still run here.
+    pub(crate) fn give_up_jobs(&mut self, id: NodeId) -> Vec<JobId> {
+        let children = &self.nodes[id.0 as usize - 1].worker_state.children;
+        for child in children.values().filter(|child| !child.leased) {
+            self.history.executions[child.execution].lease_over = Some(At(self.now));
+        }
+        children.iter().filter(|(_, child)| child.leased && !child.killed).map(|((job, _), _)| *job).collect()
+    }
+
     pub(crate) fn on_child_exit(&mut self, id: NodeId, job: JobId, fence: Fence, version: u32) {
         let now = self.now;
         let node = self.node(id);
@@ -235,7 +245,7 @@ impl Simulation {
         let execution = &mut self.history.executions[child.execution];
         execution.ended = Some(At(now));
         execution.outcome = Some(child.outcome);
-        execution.lease_over = (child.leased && over < now).then_some(At(over));
+        execution.lease_over = execution.lease_over.or((child.leased && over < now).then_some(At(over)));
         self.schedule_in_process(id, 0, ProcessEvent::JobEnded(job, fence));
     }
 

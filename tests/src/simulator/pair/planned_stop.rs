@@ -1,11 +1,9 @@
 //! A planned stop of one node of a pair: it hands over its role and leaves the voters, so that the other node continues
-//! in the same history. Also the rules by which the voters of a pair are reconciled.
+//! in the same history.
 
 use crate::simulator::Simulation;
 use crate::simulator::events::{Message, PairEvent, PairMessage, ProcessEvent};
-use relais_protocol::ids::{Incarnation, NodeId, RaftId};
-use relais_protocol::node::NodeState;
-use std::collections::BTreeSet;
+use relais_protocol::ids::{Incarnation, NodeId};
 
 /// The time limit for leaving the voters, in ms.
 const LEAVE_VOTERS_MS: u64 = 6_000;
@@ -77,59 +75,19 @@ impl Simulation {
         let (voters, settled) = (members.voters(), process.raft.commit >= process.raft.log().last_change());
         let is_out = !voters.iter().any(|raft| raft.node() == node) && settled;
         let mut out = Vec::new();
-        let rest: BTreeSet<RaftId> = voters.into_iter().filter(|raft| raft.node() != node).collect();
-        let begins = !is_out && process.raft.may_change() && rest.contains(&process.raft.id);
-        if begins {
+        let rest = process.reconciler.stop_voter(node, incarnation, &voters).filter(|_| process.raft.may_change());
+        let begins = rest.is_some();
+        if let Some(rest) = rest {
             process.raft.change_voters(now, rest, &mut out);
         }
         if let Some(pair) = self.pair.as_deref_mut()
             && let Some(state) = pair.states.get_mut(&id)
         {
-            state.removed.insert(incarnation);
             state.removing_until = if is_out { 0 } else { now + TRY_LIMIT_MS };
             pair.counts.removed += u64::from(begins);
         }
         if is_out {
             self.send(id, node, Message::Pair(PairMessage::VoterRemoved));
-        }
-        self.handle_raft_effects(id, out);
-    }
-
-    /// Reconciles the voters of a pair: a node that comes back becomes a learner, and a voter once it has nearly the
-    /// whole log.
-    pub(crate) fn reconcile_pair(&mut self, id: NodeId) {
-        let now = self.now;
-        let Some(pair) = self.pair.as_deref() else { return };
-        let Some(state) = pair.states.get(&id) else { return };
-        let Some(process) = self.nodes[id.0 as usize - 1].process.as_deref() else { return };
-        if !process.election.leads() || !process.raft.may_change() {
-            return;
-        }
-        let rows = process.ledger.nodes().filter(|row| row.id != id && row.facts.journal > 0);
-        let peer = rows.map(|row| (row, RaftId::new(row.id, row.facts.journal))).next();
-        let members = process.raft.log().members().clone();
-        let up = peer.filter(|(row, _)| {
-            let is_responsive = self.nodes[row.id.0 as usize - 1].process.is_some() && self.network.is_open(id, row.id);
-            row.node_state == NodeState::Online && is_responsive && !state.removed.contains(&row.incarnation)
-        });
-        let up = up.map(|(_, raft)| raft);
-        let peer = peer.map(|(_, raft)| raft);
-        let is_old = |raft: &RaftId| raft.node() != id && peer.is_some_and(|peer| *raft != peer);
-        // A voter stays one while it is down. A journal that was put aside does not.
-        let mut voters: BTreeSet<RaftId> = members.voters().into_iter().filter(|raft| !is_old(raft)).collect();
-        voters.extend(up.filter(|raft| members.learners.contains(raft) && process.raft.is_caught_up(*raft)));
-        let learner = up.filter(|raft| !members.all().contains(raft));
-        let gone = members.learners.iter().copied().find(is_old);
-        let mut out = Vec::new();
-        let Some(process) = self.node(id).process.as_deref_mut() else { return };
-        if let Some(learner) = learner {
-            process.raft.add_learner(now, learner, &mut out);
-        } else if voters != members.voters() {
-            process.raft.change_voters(now, voters.clone(), &mut out);
-            self.trace.line(now, id.0.into(), || format!("changes the voters to {voters:?}"));
-            self.voter_changes += 1;
-        } else if let Some(gone) = gone {
-            process.raft.remove_learner(now, gone, &mut out);
         }
         self.handle_raft_effects(id, out);
     }

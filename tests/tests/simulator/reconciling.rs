@@ -1,0 +1,29 @@
+//! Sweeps the profiles that remove nodes and that replace the certificate authority. The voters are reconciled in every
+//! profile with whole nodes.
+
+use relais_tests::cluster::TestPermit;
+use relais_tests::simulator::{Profile, SweepReport, sweep};
+use relais_tests::tier;
+
+/// Sweeps a profile, and checks that there is no violation.
+fn sweep_without_violation(profile: Profile, seeds: u64) -> SweepReport {
+    let _permit = TestPermit::shared();
+    let threads = std::thread::available_parallelism().map_or(2, usize::from);
+    let swept = sweep(profile, tier::count("RELAIS_FIRST_SEED", 1, 1), seeds, threads);
+    println!("{}: {swept}", profile.name());
+    let complaints: Vec<String> = swept.violated().take(10).map(|report| report.failure_message()).collect();
+    assert!(complaints.is_empty(), "{} seeds broke a promise\n{}", swept.violated().count(), complaints.join("\n"));
+    swept
+}
+
+#[test]
+fn a_removed_node_neither_votes_nor_works() {
+    let swept = sweep_without_violation(Profile::Removals, tier::count("RELAIS_SPECIAL_SEEDS", 20, 400));
+    assert!(swept.reports.iter().all(|report| report.faults.contains_key("removal")), "a seed removed no node");
+}
+
+#[test]
+fn nodes_trust_each_other_while_their_authority_is_replaced() {
+    let swept = sweep_without_violation(Profile::Rotations, tier::count("RELAIS_SPECIAL_SEEDS", 300, 20_000));
+    assert!(swept.median(|report| report.jobs as u64) >= 2, "most seeds should replace the authority twice or more");
+}
