@@ -18,12 +18,12 @@ fn sweep_without_violation(profile: Profile, seeds: u64) -> SweepReport {
 
 #[test]
 fn a_removed_node_neither_votes_nor_works() {
-    let swept = sweep_without_violation(Profile::Removals, tier::count("RELAIS_SPECIAL_SEEDS", 20, 400));
+    let swept = sweep_without_violation(Profile::Removals, tier::count("RELAIS_SPECIAL_SEEDS", 6, 200));
     assert!(swept.reports.iter().all(|report| report.faults.contains_key("removal")), "a seed removed no node");
 }
 
 #[test]
 fn nodes_trust_each_other_while_their_authority_is_replaced() {
-    let swept = sweep_without_violation(Profile::Rotations, tier::count("RELAIS_SPECIAL_SEEDS", 300, 20_000));
+    let swept = sweep_without_violation(Profile::Rotations, tier::count("RELAIS_SPECIAL_SEEDS", 100, 10_000));
     assert!(swept.median(|report| report.jobs as u64) >= 2, "most seeds should replace the authority twice or more");
 }

@@ -1,6 +1,5 @@
 //! Selects the members of the journal, and the voters among them.
 
-use crate::planted::is_planted;
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,8 +114,7 @@ pub(crate) fn select(me: RaftId, members: &Members, nodes: &[Candidate], rules: 
         |raft: &RaftId| nodes.iter().find(|node| node.raft.node() == raft.node()).is_none_or(|node| node.raft != *raft);
     let following = |node: &Candidate| members.learners.contains(&node.raft);
     let voting = rank_voters(me, members, nodes, rules);
-    let may_vote = |node: &Candidate| following(node) && (node.up || is_planted("absent-learner-votes"));
-    let up = rank_others(me, nodes, may_vote, false);
+    let up = rank_others(me, nodes, |node| node.up && following(node), false);
     let ranked: Vec<RankedCandidate<'_>> = voting.iter().cloned().chain(up).collect();
     let size_now = size(&ranked, members.voters.len(), rules.voters);
     // A learner that is down for a short time remains a member, too.
