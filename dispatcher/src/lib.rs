@@ -208,7 +208,7 @@ impl DispatcherActor {
 
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // These inputs arrive all the time. They bring no deadline closer, unless they lead to a commit.
-        if !matches!(input, Input::Report(..) | Input::Clock(_)) {
+        if !matches!(input, Input::Report(..) | Input::Clock(_) | Input::MajorityHeard(_)) {
             self.end_rest(ctx);
         }
         let now = self.parts.context.now();

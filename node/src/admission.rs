@@ -10,9 +10,10 @@ use bytes::Bytes;
 use relais_api::backend::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
+use relais_protocol::feature::{Feature, too_old};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
-use relais_protocol::record::{Join, Outcome, RENEWAL_SINCE, Record, Refusal, rules_of};
+use relais_protocol::record::{Join, Outcome, Record, Refusal};
 use relais_protocol::token::{Token, TokenRole};
 use relais_transport::Purpose;
 use relais_transport::identity::{JoinToken, SecretHash, node_of_certificate, public_key_of, sha256};
@@ -131,6 +132,12 @@ impl Admission {
     }
 
     async fn admit(self: Arc<Self>, join: JoinRequest) -> JoinReply {
+        if let Err(error) = self.client.clone().wait_until_fresh().await {
+            return JoinReply::Refused(format!("{error}; try again when there is a dispatcher"));
+        }
+        if let Some(why) = too_old(&join.version, self.node.ledger.read().rules()) {
+            return JoinReply::Refused(format!("this node {why}"));
+        }
         let record = Record::Join(Box::new(Join {
             name: join.name.clone(),
             secret_hash: SecretHash::of(&join.secret).0,
@@ -189,8 +196,11 @@ impl Admission {
     }
 
     fn sign(&self, node: NodeId, join: &JoinRequest) -> JoinReply {
-        let days =
-            if rules_of(&join.version) < RENEWAL_SINCE { LONG_CERTIFICATE_DAYS } else { certificate_days(&self.node) };
+        let days = if !Feature::CertificateRenewal.is_known_by(&join.version) {
+            LONG_CERTIFICATE_DAYS
+        } else {
+            certificate_days(&self.node)
+        };
         let rotation = self.node.ledger.read().ca_rotation();
         let identity = self.node.identity.read();
         let signed = identity.ca.admit(identity.cluster, node, &join.signing_request, self.node.clock.unix(), days);

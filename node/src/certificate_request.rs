@@ -1,8 +1,8 @@
 //! The request for a node's certificate, with which a node joins or renews, and how long the certificate is valid.
 
 use crate::node::Node;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{ClusterId, NodeId};
-use relais_protocol::record::RENEWAL_SINCE;
 use serde::{Deserialize, Serialize};
 
 /// Validity of a node's certificate, in days.
@@ -47,6 +47,6 @@ pub enum JoinReply {
 /// Returns the validity of a certificate that is issued now, in days.
 pub(crate) fn certificate_days(node: &Node) -> u32 {
     let now = node.clock.unix();
-    let all_renew = node.ledger.read().check_rules(RENEWAL_SINCE, now).is_ok();
+    let all_renew = node.ledger.read().check_feature(Feature::CertificateRenewal, now).is_ok();
     if all_renew { CERTIFICATE_DAYS } else { LONG_CERTIFICATE_DAYS }
 }

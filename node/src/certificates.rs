@@ -22,9 +22,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use relais_api::exposition::Page;
 use relais_protocol::codec;
+use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer, NodeCertificates};
-use relais_protocol::record::{RENEWAL_SINCE, rules_of};
 use relais_protocol::time::{Mono, UnixMs};
 use relais_transport::identity::{HttpCert, Identity, IdentityError, NodeCert, Validity};
 use relais_transport::{JOIN_ANSWER_BYTES_MAX, Purpose};
@@ -133,7 +133,7 @@ impl Certificates {
             return;
         }
         // While other nodes accept its certificate, a node can wait until it is connected.
-        let is_served = || can_sign || !self.voters(RENEWAL_SINCE).is_empty();
+        let is_served = || can_sign || !self.voters(Feature::CertificateRenewal.rules()).is_empty();
         let own = if is_served() || !self.is_accepted() { self.renew_own().await } else { Ok(()) };
         let http = if is_served() { self.renew_http().await } else { Ok(()) };
         let mut retries = self.retries.lock();
@@ -192,7 +192,7 @@ impl Certificates {
         };
         let request = codec::encode(codec::FORMAT, &request);
         let mut refused = NO_VOTER.to_owned();
-        for voter in self.voters(RENEWAL_SINCE) {
+        for voter in self.voters(Feature::CertificateRenewal.rules()) {
             match self.ask(voter, &Control::Admit(request.clone())).await {
                 Ok(ControlAnswer::Admitted(reply)) => match certificate_of(&reply) {
                     Ok(certificate) => return Ok(certificate),

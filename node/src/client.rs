@@ -58,6 +58,8 @@ pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 /// Time for a read to learn the commit index, and to apply the entries up to it.
 const READ_LIMIT: Duration = Duration::from_secs(2);
+/// The reason for [`Rejection::TooNew`].
+const TOO_NEW: &str = "some nodes can't read this yet; upgrade all nodes, then run `relais cluster upgrade --finish`";
 
 type Waiting = oneshot::Sender<Result<(), DispatcherUnavailable>>;
 
@@ -163,6 +165,7 @@ impl DispatcherClient {
                     return Reply::Failed("a majority of the voters has too little disk space left".to_owned());
                 }
                 Err(Rejection::TooLong) => return Reply::Failed("a record is too long for the journal".to_owned()),
+                Err(Rejection::TooNew) => return Reply::Failed(TOO_NEW.to_owned()),
             }
         }
         Reply::Committed { index: all.index, outcomes: all.outcomes }

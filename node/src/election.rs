@@ -212,5 +212,5 @@ pub(crate) fn journal_view(status: &JournalStatus) -> JournalView {
 }
 
 pub(crate) fn last_log(status: &JournalStatus) -> LogPosition {
-    status.last_log.map(|at| LogPosition { term: at.term, index: at.index }).unwrap_or_default()
+    status.last_log.map(Into::into).unwrap_or_default()
 }

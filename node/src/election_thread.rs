@@ -4,7 +4,6 @@
 use crate::election::{ElectionHandle, Message};
 use crate::election::{JOURNAL_HEARD_MS, journal_view, last_log};
 use crate::services::Services;
-use bytes::Bytes;
 use relais_core::dispatcher::{Input as DispatcherInput, Space};
 use relais_core::election::{Effect, Election, ElectionConfig, Input, JournalView};
 use relais_journal::Journal;
@@ -287,6 +286,7 @@ impl ElectionThread {
                 services.node.dispatcher.input(DispatcherInput::Majority(false));
                 services.node.dispatcher.input(DispatcherInput::Deposed(self.election.dispatcher_term()));
             }
+            Effect::MajorityHeard(at) => services.node.dispatcher.input(DispatcherInput::MajorityHeard(at)),
             Effect::HandOver(candidate) => self.hand_over(services, candidate),
         }
     }
@@ -309,7 +309,7 @@ impl ElectionThread {
 
     fn request_pre_votes(&self, services: &Arc<Services>, others: &[NodeId], pre_vote: &PreVoteRequest) {
         let Some(net) = services.node.transport() else { return };
-        let request = Bytes::from(codec::encode(codec::FORMAT, &Control::PreVoteRequest(pre_vote.clone())));
+        let request = services.node.encode_for_all(&Control::PreVoteRequest(pre_vote.clone()));
         for other in others {
             let call = net.call(*other, Purpose::Election, request.clone(), PRE_VOTE_LIMIT);
             let handle = self.handle.clone();
@@ -357,7 +357,7 @@ impl ElectionThread {
             last_log: self.journal.last_log,
             hears: self.election.heard_dispatcher(now),
         });
-        let bytes = Bytes::from(codec::encode(codec::FORMAT, &heartbeat));
+        let bytes = services.node.encode_for_all(&heartbeat);
         let connected = net.connected();
         let to_non_voters_divisor =
             if connected.len() > MANY_NODES { TO_MANY_NON_VOTERS_DIVISOR } else { TO_NON_VOTERS_DIVISOR };

@@ -79,7 +79,7 @@ impl Gossip {
             net_in_bytes_per_second: metrics.net_in_bytes_per_second,
             net_out_bytes_per_second: metrics.net_out_bytes_per_second,
             journal_index: status.applied.unwrap_or_default().0,
-            last_log: status.last_log.map(|at| LogPosition { term: at.term, index: at.index }).unwrap_or_default(),
+            last_log: status.last_log.map(|at| LogPosition::new(at.term, at.index)).unwrap_or_default(),
             version: facts.version.clone(),
             journal: self.node.raft_id().journal(),
             limits: self.limits.reported(),

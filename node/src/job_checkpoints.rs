@@ -9,10 +9,11 @@
 use crate::node::Node;
 use parking_lot::Mutex;
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::{Call, Reply};
-use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, JOB_CHECKPOINTS_SINCE, Record};
+use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Record};
 use relais_protocol::time::Mono;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ impl JobCheckpoints {
 
     /// Returns whether all nodes can read the records of checkpoints.
     pub(crate) fn are_supported(&self) -> bool {
-        self.node.ledger.read().check_rules(JOB_CHECKPOINTS_SINCE, self.node.clock.unix()).is_ok()
+        self.node.ledger.read().check_feature(Feature::JobCheckpoints, self.node.clock.unix()).is_ok()
     }
 
     /// Keeps a checkpoint, unless a newer one is here. `is_own` says that its attempt runs on this node.
@@ -81,6 +82,11 @@ impl JobCheckpoints {
         heard.max(stored).filter(|(of, _)| *of == fence).map_or(0, |(_, number)| number)
     }
 
+    /// Returns the newest checkpoint of a job that is in memory.
+    pub(crate) fn latest_of(&self, job: JobId) -> Option<JobCheckpoint> {
+        self.latest.lock().get(&job).map(|latest| latest.checkpoint.clone())
+    }
+
     /// Drops a checkpoint that is in the journal now, and all earlier ones of its job.
     pub(crate) fn forget(&self, stored: &JobCheckpoint) {
         let mut latest = self.latest.lock();
@@ -91,7 +97,7 @@ impl JobCheckpoints {
 
     /// Returns the records with which an attempt begins at the newest checkpoint that the dispatcher has heard.
     pub(crate) fn resume(&self, job: JobId, fence: Fence) -> Vec<Record> {
-        let heard = self.latest.lock().get(&job).map(|latest| latest.checkpoint.clone());
+        let heard = self.latest_of(job);
         let has_any = heard.is_some() || self.node.ledger.read().job_checkpoint(job).is_some();
         if !has_any || !self.are_supported() {
             return Vec::new();

@@ -11,21 +11,27 @@ use crate::node::Node;
 use crate::secrets::Secrets;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
-use relais_protocol::secret::needs_opening;
+use relais_protocol::secret::{Plaintext, SealedFor, needs_opening};
 use relais_protocol::spec::COPY;
-use relais_worker::executor::{InputError, InputSource};
+use relais_worker::executor::{InputError, InputSource, NewCheckpoint};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time for the dispatcher to answer. It may have to create a key first.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// The pause before a call is repeated.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two calls that seal the checkpoints of running attempts.
+const SEAL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an attempt waits for its input. A failover ends well within this time.
 const INPUT_LIMIT: Duration = Duration::from_secs(60);
 
@@ -37,13 +43,18 @@ pub(crate) struct JobInputs {
     pub(crate) secrets: Arc<Secrets>,
     /// The checkpoints.
     pub(crate) checkpoints: Arc<JobCheckpoints>,
+    /// The latest checkpoints of this node's attempts that have a secret, until they are sealed.
+    unsealed: Mutex<BTreeMap<JobId, NewCheckpoint>>,
+    has_unsealed: Notify,
 }
 
 impl JobInputs {
     /// Creates the service.
     #[must_use]
     pub(crate) fn new(node: Arc<Node>, client: Arc<DispatcherClient>, secrets: Arc<Secrets>) -> Arc<Self> {
-        Arc::new(Self { checkpoints: JobCheckpoints::new(node.clone()), node, client, secrets })
+        let (checkpoints, unsealed, has_unsealed) =
+            (JobCheckpoints::new(node.clone()), Mutex::default(), Notify::new());
+        Arc::new(Self { node, client, secrets, checkpoints, unsealed, has_unsealed })
     }
 
     /// Sends a call to the dispatcher, and to the next one if it dies.
@@ -131,14 +142,65 @@ impl JobInputs {
         let mut access = self.secrets.access(&job, Some(node));
         let input = if job.spec.kind == COPY {
             copy_tasks::input(&self.node, &mut access, fence, node, Side::Near).await?
-        } else if needs_opening(&order.payload) {
+        } else if needs_opening(&order.kind, &order.payload) {
             access.open(order.payload).await?
         } else {
             AttemptInput::default()
         };
+        self.seal_checkpoints().await;
         let records = [access.records(), self.checkpoints.resume(id, fence)].concat();
         self.node.commit_here(records).await.map_err(InputError::Unavailable)?;
-        Ok(AttemptInput { checkpoint: self.node.ledger.read().job_checkpoint(id).and_then(|row| row.text), ..input })
+        let Some(row) = self.node.ledger.read().job_checkpoint(id) else { return Ok(input) };
+        let checkpoint = match row.fields.sealed_text() {
+            Some(sealed) => Some(self.secrets.keys.open(&SealedFor::Job, sealed).await?.0),
+            None => row.text,
+        };
+        Ok(AttemptInput { checkpoint, ..input })
+    }
+
+    /// Seals the checkpoints that wait for it, and passes them on. If that fails, they wait for the next call.
+    ///
+    /// While the cluster can't store a sealed one, it is dropped. The next attempt then repeats some steps, which is safe.
+    /// To continue from the masked text would not be.
+    async fn seal_checkpoints(&self) {
+        let waiting: Vec<NewCheckpoint> = self.unsealed.lock().values().cloned().collect();
+        let values: Vec<Plaintext> = waiting.iter().filter_map(|new| new.unmasked.clone()).collect();
+        let mut sealed = Vec::new();
+        if !values.is_empty() && self.can_seal_checkpoints() {
+            let Ok(Reply::Sealed(answer)) = self.seal(values).await else { return };
+            sealed = answer;
+        }
+        let mut sealed = sealed.into_iter();
+        for NewCheckpoint { mut shown, .. } in waiting {
+            let (job, position) = (shown.job, shown.position());
+            if let Some(sealed) = sealed.next() {
+                shown.fields.set(Field::SealedText(sealed));
+                self.checkpoints.hear(shown, true);
+            }
+            let mut unsealed = self.unsealed.lock();
+            if unsealed.get(&job).is_some_and(|new| new.shown.position() == position) {
+                unsealed.remove(&job);
+            }
+        }
+    }
+
+    /// The future is boxed, because a call that this node answers itself can lead to another one.
+    fn seal(&self, values: Vec<Plaintext>) -> BoxFuture<'_, Result<Reply, String>> {
+        self.ask(Call::Seal(SealedFor::Job, values)).boxed()
+    }
+
+    fn can_seal_checkpoints(&self) -> bool {
+        self.node.ledger.read().check_feature(Feature::SealedCheckpoints, self.node.clock.unix()).is_ok()
+    }
+
+    /// Seals checkpoints as they come, as long as the node runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            if self.unsealed.lock().is_empty() {
+                self.has_unsealed.notified().await;
+            }
+            tokio::join!(self.seal_checkpoints(), sleep(SEAL_INTERVAL));
+        }
     }
 }
 
@@ -164,13 +226,24 @@ impl InputSource for JobInputs {
         .boxed()
     }
 
-    fn save(&self, checkpoint: JobCheckpoint) {
-        self.checkpoints.hear(checkpoint, true);
+    fn save(&self, checkpoint: NewCheckpoint) {
+        if checkpoint.unmasked.is_none() {
+            return self.checkpoints.hear(checkpoint.shown, true);
+        }
+        self.unsealed.lock().insert(checkpoint.shown.job, checkpoint);
+        self.has_unsealed.notify_one();
     }
 
-    fn save_last(&self, checkpoint: JobCheckpoint) -> BoxFuture<'_, ()> {
+    fn save_last(&self, checkpoint: NewCheckpoint) -> BoxFuture<'_, ()> {
         async move {
+            // The attempt may have written it so long ago that this node has forgotten it.
+            let (job, has_secret) = (checkpoint.shown.job, checkpoint.unmasked.is_some());
+            self.save(checkpoint);
+            if has_secret {
+                self.seal_checkpoints().await;
+            }
             // If this fails, the checkpoint is still sent like any other.
+            let Some(checkpoint) = self.checkpoints.latest_of(job) else { return };
             let record = Record::JobCheckpoint(Box::new(checkpoint.clone()));
             if self.checkpoints.are_supported() && self.client.clone().propose(vec![record]).await.is_ok() {
                 self.checkpoints.forget(&checkpoint);

@@ -5,6 +5,7 @@ use crate::membership::LimitStatus;
 use parking_lot::RwLock;
 use relais_core::dispatcher::Space;
 use relais_host::metrics::RESERVED_FILE_DESCRIPTORS;
+use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,8 +14,6 @@ use tokio::sync::watch;
 /// With less free space than this, a journal accepts no entries at all, in bytes. All nodes use the same value, because
 /// they know only how much space each other one has.
 const LAST_FREE: u64 = 16 << 20;
-/// With older rules than these, a journal accepts no entries as soon as its space is low.
-const TWO_STEPS_SINCE: u16 = 3;
 
 /// The resources that this node lacks, as last checked.
 pub(crate) struct Limits {
@@ -116,7 +115,7 @@ pub(crate) fn reason(limits: &LimitStatus) -> Option<String> {
 pub(crate) fn space_of(limits: &LimitStatus, rules: u16) -> Space {
     match limits.closed {
         false => Space::Enough,
-        true if limits.disk_free_bytes < LAST_FREE || rules < TWO_STEPS_SINCE => Space::Out,
+        true if limits.disk_free_bytes < LAST_FREE || !Feature::LowSpace.is_in(rules) => Space::Out,
         true => Space::Low,
     }
 }
@@ -141,7 +140,7 @@ pub(crate) fn hardly_any_left(open: u64, max: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::record::RULES;
+    use relais_protocol::feature::RULES;
 
     #[test]
     fn clients_can_use_up_the_file_descriptors() {

@@ -21,6 +21,7 @@ use relais_host::config::FAILURE_DOMAIN_LABEL;
 use relais_host::data_dir::Folders;
 use relais_journal::{Journal, RaftJournal, SharedLedger};
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Incarnation, Index, NodeId, RaftId};
 use relais_protocol::message::{CALL_BYTES_MAX, Call, Reply};
 use relais_protocol::node::{NodeFacts, NodeRow};
@@ -31,7 +32,7 @@ use relais_transport::{CallError, Net, Purpose};
 use relais_worker::actor::WorkerHandle;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -90,6 +91,8 @@ pub(crate) struct Node {
     transport_last_active_ms: Arc<AtomicU64>,
     journal: OnceLock<Arc<RaftJournal>>,
     is_serving: AtomicBool,
+    /// The rules that all nodes know, for threads that must not wait for the ledger.
+    common_rules: AtomicU16,
 }
 
 /// The parts of a new [`Node`].
@@ -185,6 +188,7 @@ impl Node {
             transport_last_active_ms: Arc::default(),
             journal: OnceLock::new(),
             is_serving: AtomicBool::new(false),
+            common_rules: AtomicU16::new(0),
         })
     }
 
@@ -357,6 +361,22 @@ impl Node {
         let transport = self.transport().ok_or_else(|| "the transport has not started".to_owned())?;
         let answer = transport.call(to, purpose, relayed, Duration::from_millis(u64::from(limit))).await;
         answer.map_err(|error| error.to_string())
+    }
+
+    /// Sets the rules that all nodes know.
+    pub(crate) fn set_common_rules(&self, rules: u16) {
+        self.common_rules.store(rules, Ordering::Relaxed);
+    }
+
+    /// Returns whether all nodes can read added fields.
+    pub(crate) fn all_read_fields(&self) -> bool {
+        Feature::AddedFields.is_in(self.common_rules.load(Ordering::Relaxed))
+    }
+
+    /// Encodes a message so that every node can read it: without its added fields during an upgrade.
+    pub(crate) fn encode_for_all(&self, message: &impl serde::Serialize) -> Bytes {
+        let encode = if self.all_read_fields() { codec::encode } else { codec::encode_without_fields };
+        encode(codec::FORMAT, message).into()
     }
 }
 

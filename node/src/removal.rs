@@ -205,8 +205,13 @@ impl Removal {
     }
 
     async fn commit(&self, node: NodeId, name: &str) -> Result<Reply, String> {
-        let committed = self.client.clone().propose(vec![Record::NodeRemoved(node)]).await;
-        let committed = committed.map_err(|error| error.to_string())?;
+        // Not forwarded: another dispatcher may have made the node a member of the journal again.
+        let Ok(committed) = self.node.dispatcher.propose(vec![Record::NodeRemoved(node)]).await else {
+            return match self.node.election.view().dispatcher.filter(|other| *other != self.node.id) {
+                Some(other) => Ok(Reply::NotDispatcher(Some(other))),
+                None => Err(format!("the removal of node `{name}` could not be stored; try again")),
+            };
+        };
         match committed.outcomes.each.first() {
             Some(Outcome::Done) => Ok(Reply::NodeRemoved),
             other => Err(format!("the removal of node `{name}` was refused ({other:?}); try again")),

@@ -14,9 +14,10 @@ use relais_host::data_dir::write_atomically;
 use relais_host::keyring::{KEYS_FILE, Keyring, OpenError};
 use relais_journal::Journal;
 use relais_protocol::definition::DefinitionKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::message::{Call, Reply};
-use relais_protocol::record::{DEFINITIONS_SINCE, Record, Reseal};
+use relais_protocol::record::{Record, Reseal};
 use relais_protocol::secret::{CurrentKey, KEY_SETTING, Plaintext, SealedFor};
 use relais_worker::executor::InputError;
 use std::collections::BTreeSet;
@@ -181,7 +182,7 @@ impl SecretKeys {
     /// The caller must hold [`SecretKeys::change`].
     async fn create_key(self: &Arc<Self>) -> Result<(), String> {
         // The node that asks may not know the versions of the others yet.
-        self.node.ledger.read().check_rules(DEFINITIONS_SINCE, self.node.clock.unix())?;
+        self.node.ledger.read().check_feature(Feature::Definitions, self.node.clock.unix())?;
         if self.node.journal().is_none_or(|journal| journal.status().borrow().is_joint) {
             return Err("the voters are being changed".to_owned());
         }

@@ -15,7 +15,7 @@ use relais_protocol::secret::{Plaintext, SEALED_PREFIX, SealedFor, references, s
 use relais_protocol::time::Mono;
 use relais_protocol::webhook::Webhook;
 use relais_worker::executor::InputError;
-use relais_worker::mask::Mask;
+use relais_worker::mask::Masks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -32,6 +32,7 @@ pub(crate) struct Secrets {
     pub(crate) keys: Arc<SecretKeys>,
     /// The current entries of the audit trail, by secret and submitter.
     entries: Mutex<BTreeMap<(String, String), (AuditId, Mono)>>,
+    masks: Masks,
 }
 
 /// The access of one job to secrets and connections.
@@ -48,7 +49,7 @@ impl Secrets {
     /// Creates the service.
     #[must_use]
     pub(crate) fn new(node: Arc<Node>, keys: Arc<SecretKeys>) -> Arc<Self> {
-        Arc::new(Self { node, keys, entries: Mutex::default() })
+        Arc::new(Self { node, keys, entries: Mutex::default(), masks: Masks::default() })
     }
 
     /// Begins the access of a job that runs on `node`.
@@ -56,28 +57,28 @@ impl Secrets {
         Access { secrets: self, job, node, used: BTreeSet::new() }
     }
 
-    /// Returns the secret with which the webhook of a job is signed.
-    pub(crate) async fn of_webhook(&self, job: &Job, webhook: &Webhook) -> Result<Option<String>, InputError> {
-        let value = match (webhook.secret_name(), &webhook.secret) {
-            (Some(name), _) => {
-                let mut access = self.access(job, None);
-                let value = access.secret(name).await?;
-                self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
-                value
-            }
+    /// Returns the webhook of a job with its URL and its secret in clear.
+    pub(crate) async fn open_webhook(&self, job: &Job, webhook: &Webhook) -> Result<Webhook, InputError> {
+        let (mut access, mut opened) = (self.access(job, None), webhook.clone());
+        if let Some(name) = webhook.fields.url_secret() {
+            opened.url = access.secret(name).await?.0.trim().to_owned();
+        }
+        match (webhook.secret_name(), &webhook.secret) {
+            (Some(name), _) => opened.secret = Some(access.secret(name).await?.0),
             (None, Some(sealed)) if sealed.starts_with(SEALED_PREFIX) => {
-                self.keys.open(&SealedFor::Job, sealed).await?
+                opened.secret = Some(self.keys.open(&SealedFor::Job, sealed).await?.0);
             }
-            (None, clear) => return Ok(clear.clone()),
-        };
-        Ok(Some(value.0))
+            (None, _) => {}
+        }
+        self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
+        Ok(opened)
     }
 
-    /// Masks the current values of a job's secrets in a text.
+    /// Masks the current values of a job's secrets in a text. JSON keeps its shape.
     pub(crate) async fn mask(&self, job: &Job, text: Plaintext) -> Result<String, String> {
         let (mut access, mut values) = (self.access(job, None), Vec::new());
         let names: BTreeSet<String> =
-            references(&job.spec.payload).into_iter().map(|one| one.reference.secret).collect();
+            references(&job.spec.kind, &job.spec.payload).into_iter().map(|one| one.reference.secret).collect();
         for name in names {
             match access.secret(&name).await {
                 Ok(value) => values.push(value),
@@ -85,7 +86,7 @@ impl Secrets {
                 Err(InputError::Unavailable(why)) => return Err(why),
             }
         }
-        Ok(Mask::of(&values).map(|mask| mask.text(&text.0)).unwrap_or(text.0))
+        Ok(self.masks.of(&values).await.map(|mask| mask.json(&text.0)).unwrap_or(text.0))
     }
 
     fn audit_record(&self, name: &str, submitter: &str) -> Record {
@@ -142,7 +143,8 @@ impl Access<'_> {
             payload = with_opened(&payload, &values).ok_or_else(damaged)?;
         }
         let (mut input, mut values, mut bytes) = (AttemptInput::default(), Vec::new(), 0);
-        for placed in references(&payload) {
+        let names_secrets = self.secrets.node.ledger.read().names_secrets(&self.job.spec);
+        for placed in references(&self.job.spec.kind, &payload).into_iter().filter(|_| names_secrets) {
             let value = self.secret(&placed.reference.secret).await?;
             let json = serde_json::Value::from(placed.reference.prefix + &value.0).to_string();
             bytes += json.len();

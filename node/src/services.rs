@@ -190,6 +190,7 @@ impl Services {
         runtime.spawn(self.rejoin.clone().run());
         runtime.spawn(self.gossip.clone().run());
         runtime.spawn(self.inputs.secrets.keys.clone().run());
+        runtime.spawn(self.inputs.clone().run());
         runtime.spawn(self.inputs.checkpoints.clone().run());
         runtime.spawn(self.audit.clone().run());
         runtime.spawn(self.backups.clone().run());

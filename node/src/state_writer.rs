@@ -14,6 +14,7 @@ use relais_host::data_dir::{DataDir, Folders, KnownPeer, NodeFile, write_atomica
 use relais_protocol::ids::DispatcherTerm;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// State that is not written yet.
@@ -24,6 +25,7 @@ struct Pending {
     dispatcher_term: Option<DispatcherTerm>,
     peers: Option<Vec<KnownPeer>>,
     unsettled: Option<Vec<u8>>,
+    closes_to_old_versions: bool,
     closed: bool,
 }
 
@@ -38,6 +40,7 @@ struct Shared {
     pending: Mutex<Pending>,
     changed: Condvar,
     written: watch::Sender<Written>,
+    is_closed_to_old_versions: AtomicBool,
 }
 
 /// Accepts the state to write, and never waits for the disk. Dropping it ends its thread.
@@ -54,7 +57,8 @@ impl StateWriter {
         dispatcher_term: DispatcherTerm,
     ) -> io::Result<Self> {
         let (written, _) = watch::channel(Written { version: 0, dispatcher_term });
-        let shared = Arc::new(Shared { pending: Mutex::default(), changed: Condvar::new(), written });
+        let (pending, is_closed_to_old_versions) = (Mutex::default(), AtomicBool::new(false));
+        let shared = Arc::new(Shared { pending, changed: Condvar::new(), written, is_closed_to_old_versions });
         let writer = Writer { shared: shared.clone(), dir, folders };
         std::thread::Builder::new().name("relais-state".to_owned()).spawn(move || writer.run())?;
         Ok(Self(shared))
@@ -78,6 +82,13 @@ impl StateWriter {
     /// Stores the addresses of the other nodes.
     pub(crate) fn peers(&self, peers: Vec<KnownPeer>) {
         self.put(|pending| pending.peers = Some(peers));
+    }
+
+    /// Makes versions before 0.6.0 refuse the data directory. They would skip the entries that they can't read.
+    pub(crate) fn close_to_old_versions(&self) {
+        if !self.0.is_closed_to_old_versions.swap(true, Ordering::Relaxed) {
+            self.put(|pending| pending.closes_to_old_versions = true);
+        }
     }
 
     /// Stores the encoded results that no dispatcher has committed yet.
@@ -141,7 +152,11 @@ impl Writer {
     }
 
     fn write(&self, pending: Pending) {
-        let Pending { dispatcher_term, peers, unsettled, .. } = pending;
+        let Pending { dispatcher_term, peers, unsettled, closes_to_old_versions, .. } = pending;
+        if closes_to_old_versions && let Err(error) = self.update(NodeFile::close_to_old_versions) {
+            tracing::debug!(error, "could not mark the data directory for this version; trying again");
+            self.shared.is_closed_to_old_versions.store(false, Ordering::Relaxed);
+        }
         if let Some(dispatcher_term) = dispatcher_term {
             // The peers are in the same file, so write both at once.
             let saved = self.update(|node| {

@@ -1,17 +1,32 @@
-//! A node's part in an upgrade of the cluster: it keeps the way back open, and finishes the upgrade in time.
+//! A node's part in an upgrade of the cluster: it keeps the way back open, finishes the upgrade in time, and then shuts
+//! out the old version.
 
 use crate::node::Node;
+use relais_protocol::feature::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval between two looks at the upgrade.
-const INTERVAL: Duration = Duration::from_secs(2);
-/// The first rules whose versions read the current format of the journal's folder.
-const JOURNAL_FORMAT_SINCE: u16 = 3;
+const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Commits the steps of an upgrade when they are due, while this node is the dispatcher.
+/// Shuts out versions that can't read what the cluster has written.
+pub(crate) fn apply_rules(node: &Node) {
+    let ledger = node.ledger.read();
+    let (common, required) = (ledger.nodes().next().map_or(0, |_| ledger.rules()), ledger.required_rules());
+    drop(ledger);
+    node.set_common_rules(common);
+    if let Some(net) = node.transport() {
+        net.require_rules(required);
+    }
+    if Feature::AddedFields.is_in(required) {
+        node.state_file.close_to_old_versions();
+    }
+}
+
+/// Follows the rules of the cluster. Commits the steps of an upgrade when they are due, while this node is the dispatcher.
 pub(crate) async fn run(node: Arc<Node>) {
     loop {
+        apply_rules(&node);
         node.next_tick(INTERVAL).await;
         if !node.election.view().is_dispatcher {
             continue;
@@ -25,7 +40,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 /// Returns whether the cluster can go back to a version that can't read the current format of the journal.
 pub(crate) fn needs_old_format(node: &Node) -> bool {
-    node.ledger.read().rules() < JOURNAL_FORMAT_SINCE
+    !Feature::JournalFiles.is_in(node.ledger.read().rules())
 }
 
 /// Writes the closed journal in the format that those versions read.

@@ -129,7 +129,7 @@ impl WebhookSender {
                 }
                 let Some(job) = ledger.job(id) else { continue };
                 let Some(webhook) = job.spec.options().notify.clone() else { continue };
-                let host = delivery::host(&webhook.url);
+                let host = delivery::receiver(&webhook);
                 let held = self.hosts.entry(host.clone()).or_default();
                 if *held >= PER_HOST {
                     continue;
@@ -153,9 +153,9 @@ impl WebhookSender {
             Delivery { job: job.id, rerun: job.rerun, since, webhook, host, body, sent_at: self.node.clock.unix() };
         let (client, node, dispatcher) = (self.client.clone(), self.node.clone(), self.dispatcher.clone());
         self.in_progress.spawn(async move {
-            let receipt = match (secrets.of_webhook(&job, &delivery.webhook).await, client.get().await) {
-                (Ok(secret), Ok(client)) => {
-                    delivery.webhook.secret = secret;
+            let receipt = match (secrets.open_webhook(&job, &delivery.webhook).await, client.get().await) {
+                (Ok(opened), Ok(client)) => {
+                    delivery.webhook = opened;
                     delivery.run(client).await
                 }
                 (Err(InputError::Refused(why) | InputError::Unavailable(why)), _) => delivery.failed(why),

@@ -7,16 +7,22 @@
 //! Values with much repetition (a batch of records, a large report) can be compressed. Then a bit of the version byte
 //! is set, and the uncompressed length and one LZ4 block follow. This pays off because most bytes of fixed-width
 //! numbers are zero.
+//!
+//! Another bit says that the value has [added fields](crate::fields). Without it, those take no bytes at all.
 
+use crate::feature::Feature;
 use bincode::Options;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::cell::Cell;
 
 /// The format of messages between nodes, and of records and rows on disk.
 pub const FORMAT: u8 = 1;
 
 /// The bit of the version byte that marks compressed values.
 const PACKED: u8 = 0x80;
+/// The bit of the version byte that marks values with added fields.
+const WITH_FIELDS: u8 = 0x40;
 /// The number of bytes after the version byte that hold the uncompressed length.
 const PACKED_LENGTH: usize = 4;
 /// Shorter values are not compressed.
@@ -53,15 +59,41 @@ fn options(cap: usize) -> impl Options {
     bincode::DefaultOptions::new().with_fixint_encoding().reject_trailing_bytes().with_limit(cap as u64)
 }
 
-/// Encodes `value`, preceded by `version`.
-///
-/// # Panics
-/// Never for the types of this crate. The only error that bincode can return when it writes to memory is for a sequence
-/// of unknown length, and they have none.
-#[must_use]
-pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
+thread_local! {
+    // serde passes no context to the members of a struct, so the thread keeps it during one call of this module.
+    static HAS_FIELDS: Cell<bool> = const { Cell::new(false) };
+    static NEWEST: Cell<Option<Feature>> = const { Cell::new(None) };
+}
+
+/// Returns whether the value that this thread encodes or decodes has added fields.
+pub(crate) fn has_added_fields() -> bool {
+    HAS_FIELDS.get()
+}
+
+/// Notes that the value that this thread encodes has a field of this feature.
+pub(crate) fn note_feature(feature: Feature) {
+    NEWEST.set(Feature::newer(NEWEST.get(), Some(feature)));
+}
+
+/// Runs one pass of serde, with or without added fields. Also returns the newest feature of the fields that it has met.
+fn pass<R>(has_fields: bool, run: impl FnOnce() -> R) -> (R, Option<Feature>) {
+    /// Ends the pass, also after a panic.
+    struct End;
+    impl Drop for End {
+        fn drop(&mut self) {
+            HAS_FIELDS.set(false);
+        }
+    }
+    let _end = End;
+    HAS_FIELDS.set(has_fields);
+    NEWEST.set(None);
+    (run(), NEWEST.get())
+}
+
+fn write<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.push(version);
+    // In memory, bincode fails only for a sequence of unknown length, and the types of this crate have none.
     bincode::DefaultOptions::new()
         .with_fixint_encoding()
         .serialize_into(&mut bytes, value)
@@ -69,14 +101,46 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Returns the length of the result of [`encode`] without encoding the value.
-///
-/// # Panics
-/// Never for the types of this crate, as for [`encode`].
-#[must_use]
-pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> usize {
+fn size<T: Serialize + ?Sized>(value: &T) -> usize {
     let options = bincode::DefaultOptions::new().with_fixint_encoding();
     1 + options.serialized_size(value).expect("a value of fixed shape has a size") as usize
+}
+
+/// Encodes `value`, preceded by `version`.
+#[must_use]
+pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
+    match pass(false, || write(version, value)) {
+        (bytes, None) => bytes,
+        _ => pass(true, || write(version | WITH_FIELDS, value)).0,
+    }
+}
+
+/// Like [`encode`], but leaves out all added fields. This is for messages that make sense without them, to nodes that may
+/// not know them.
+#[must_use]
+pub fn encode_without_fields<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
+    pass(false, || write(version, value)).0
+}
+
+/// Returns the length of the result of [`encode`] without encoding the value.
+#[must_use]
+pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> usize {
+    match pass(false, || size(value)) {
+        (bytes, None) => bytes,
+        _ => pass(true, || size(value)).0,
+    }
+}
+
+/// Returns the newest feature that an added field of the value needs, however deep in it the field is.
+#[must_use]
+pub fn feature_of<T: Serialize + ?Sized>(value: &T) -> Option<Feature> {
+    pass(false, || size(value)).1
+}
+
+/// Decodes the bytes after the version byte `found`.
+fn read<T: DeserializeOwned>(found: u8, bytes: &[u8], cap: usize) -> Result<T, CodecError> {
+    let (value, _) = pass(found & WITH_FIELDS != 0, || options(cap).deserialize(bytes));
+    value.map_err(|error| CodecError::Malformed(error.to_string()))
 }
 
 /// Splits `items`, in order, into parts of at most `count_max` items and `bytes_max` encoded bytes. An item longer than
@@ -116,7 +180,7 @@ pub fn encode_packed<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
     if head + length >= plain.len() {
         return plain;
     }
-    packed[0] = version | PACKED;
+    packed[0] = plain[0] | PACKED;
     packed[1..head].copy_from_slice(&whole.to_le_bytes());
     packed.truncate(head + length);
     // The buffer has room for the worst case, and entries stay in memory for a while.
@@ -129,7 +193,8 @@ pub fn encode_packed<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
 /// # Errors
 /// See [`CodecError`]. At most `cap` bytes are allocated for the uncompressed data, and as many again for the value.
 pub fn decode_packed<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize) -> Result<T, CodecError> {
-    let Some((head, block)) = bytes.split_at_checked(1 + PACKED_LENGTH).filter(|_| bytes[0] == version | PACKED) else {
+    let is_packed = |(head, _): &(&[u8], &[u8])| head[0] & !WITH_FIELDS == version | PACKED;
+    let Some((head, block)) = bytes.split_at_checked(1 + PACKED_LENGTH).filter(is_packed) else {
         return decode(version, bytes, cap);
     };
     let length = u32::from_le_bytes([head[1], head[2], head[3], head[4]]) as usize;
@@ -142,7 +207,7 @@ pub fn decode_packed<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize)
     if unpacked != length {
         return Err(malformed(&"the uncompressed data is shorter than announced"));
     }
-    options(cap).deserialize(&plain).map_err(|error| malformed(&error))
+    read(head[0], &plain, cap)
 }
 
 /// Decodes the result of [`encode`] with the same version.
@@ -151,13 +216,13 @@ pub fn decode_packed<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize)
 /// See [`CodecError`]. At most `cap` bytes are allocated.
 pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize) -> Result<T, CodecError> {
     let (found, rest) = bytes.split_first().ok_or(CodecError::Empty)?;
-    if *found != version {
+    if *found & !WITH_FIELDS != version {
         return Err(CodecError::Version { found: *found, known: version });
     }
     if rest.len() > cap {
         return Err(CodecError::TooLong { bytes: rest.len(), cap });
     }
-    options(cap).deserialize(rest).map_err(|e| CodecError::Malformed(e.to_string()))
+    read(*found, rest, cap)
 }
 
 #[cfg(test)]

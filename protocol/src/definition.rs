@@ -1,5 +1,6 @@
 //! Definitions: secrets and connections. An administrator sets them, and jobs refer to them by name.
 
+use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::ids::JobId;
 use crate::queue::{QueuePattern, selects};
@@ -113,6 +114,9 @@ pub struct DefinitionRow {
     pub last_use: Option<(UnixMs, JobId)>,
     /// The last change of this row.
     pub changed: Stamp,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 /// Stands for the value of a named secret.

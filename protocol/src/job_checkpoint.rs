@@ -1,5 +1,6 @@
 //! Checkpoints of jobs: an attempt notes how far it has come, and the next attempt continues there.
 
+use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::ids::{Fence, JobId};
 use crate::time::UnixMs;
@@ -17,8 +18,11 @@ pub struct JobCheckpoint {
     pub fence: Fence,
     /// Grows with each checkpoint of the attempt, from 1. With 0, the dispatcher assigns the next number.
     pub number: u64,
-    /// Its content.
+    /// Its content. If that has a secret, this is masked, and the true text is in [`Fields::sealed_text`].
     pub text: String,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 impl JobCheckpoint {
@@ -44,4 +48,7 @@ pub struct JobCheckpointRow {
     pub resumed: Vec<(Fence, String)>,
     /// The last change of this row.
     pub changed: Stamp,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }

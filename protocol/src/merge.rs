@@ -126,7 +126,7 @@ pub struct Merged {
     pub duplicates: u32,
     /// Jobs that became an alias of another job with the same idempotency key.
     pub aliases: u32,
-    /// Settings, queues, nodes, tokens and schedules that both sides had changed. The later change wins.
+    /// Settings, queues, nodes, tokens, schedules, secrets and connections that both sides had changed. The later change wins.
     pub conflicts: u32,
 }
 

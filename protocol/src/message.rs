@@ -23,13 +23,31 @@ pub const CONTROL_BYTES_MAX: usize = 64 << 10;
 /// The largest message with orders, reports or forwarded calls, in bytes. A forwarded submit can have files.
 pub const CALL_BYTES_MAX: usize = 26 << 20;
 
-/// A position in the replicated log, ordered by term, then by index.
+/// A position in the replicated log. Positions are ordered as the journal orders them when it votes: by term, then by the
+/// leader, since one term can have several, then by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The term of the entry.
     pub term: u64,
+    /// The leader that wrote the entry; 0 if the sender of the position did not say.
+    #[serde(default, with = "crate::fields::untagged")]
+    pub leader: RaftId,
     /// The index of the entry.
     pub index: u64,
+}
+
+impl LogPosition {
+    /// Returns a position whose leader is not known.
+    #[must_use]
+    pub const fn new(term: u64, index: u64) -> Self {
+        Self { term, leader: RaftId(0), index }
+    }
+
+    /// Returns this position in a form that can be compared with `own`. Without a leader, only term and index count.
+    #[must_use]
+    pub fn beside(self, own: Self) -> Self {
+        if self.leader == RaftId(0) { Self { leader: own.leader, ..self } } else { self }
+    }
 }
 
 /// A datagram.

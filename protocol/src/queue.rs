@@ -4,6 +4,7 @@
 //! the start times of the last jobs are kept, rounded up to a 64th of the period. So a row stays small, the limit is
 //! never exceeded, and at most a 64th of the capacity is lost.
 
+use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::job::JobPosition;
 use crate::spec::QueueName;
@@ -125,6 +126,9 @@ pub struct QueueRow {
     pub paused: bool,
     /// The last change.
     pub changed: Stamp,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 /// A change to a queue. The queue need not exist.

@@ -6,6 +6,7 @@ use crate::audit::AuditRecord;
 use crate::codec;
 use crate::definition::{DefinitionChange, DefinitionId};
 use crate::failover::{Failover, FailoverReport};
+use crate::feature::Feature;
 use crate::file::FilePiece;
 use crate::group::{GroupId, GroupSubmit};
 use crate::history::Takeover;
@@ -36,45 +37,6 @@ pub const BATCH_DECODE_CAP: usize = 4 << 20;
 pub const RECORD_BYTES_MAX: usize = BATCH_DECODE_CAP - 64;
 /// The most bytes in the error message of an attempt.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
-/// The newest version of the rules for applying a [`Batch`]. Since version 2, each entry moves a limited number of jobs
-/// whose time has come or that have ended, and the next entry continues. Since version 3, a wrong ledger time is
-/// corrected. Since version 4, jobs can have files. Since version 5, nodes can be removed and renew their
-/// certificates, there is an audit trail, tokens can be limited to queues, and jobs can have secrets and checkpoints.
-pub const RULES: u16 = 5;
-/// The first version of the rules with files of jobs.
-pub const FILES_SINCE: u16 = 4;
-/// The first version of the rules by which nodes can be removed.
-pub const REMOVAL_SINCE: u16 = 5;
-/// The first version of the rules whose nodes renew their certificates, and can replace the certificate authority.
-pub const RENEWAL_SINCE: u16 = 5;
-/// The first version of the rules whose nodes serve HTTPS.
-pub const HTTPS_SINCE: u16 = 5;
-/// The first version of the rules with the audit trail, and with tokens that are limited to queues.
-pub const RIGHTS_SINCE: u16 = 5;
-/// The first version of the rules whose nodes limit the resources of jobs, and run them as other users.
-pub const LIMITS_SINCE: u16 = 5;
-/// The first version of the rules with secrets, sealed values, connections and copy jobs.
-pub const DEFINITIONS_SINCE: u16 = 5;
-/// The first version of the rules with checkpoints of jobs.
-pub const JOB_CHECKPOINTS_SINCE: u16 = 5;
-
-/// Returns the newest rules that a version of the software supports.
-#[must_use]
-pub fn rules_of(version: &str) -> u16 {
-    match version {
-        "0.1.0" => 1,
-        "0.2.0" => 2,
-        "0.3.0" => 3,
-        "0.4.0" => 4,
-        _ => RULES,
-    }
-}
-
-/// Returns the first version of the software that supports these rules.
-#[must_use]
-pub fn version_of(rules: u16) -> String {
-    format!("0.{rules}.0")
-}
 
 /// A journal entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -242,7 +204,7 @@ pub enum Record {
         /// The reason.
         reason: String,
     },
-    /// Sets the ledger's time back because it was ahead of the wall clocks. Requires rules 3 or later, and must be the
+    /// Sets the ledger's time back because it was ahead of the wall clocks. It must be the
     /// first record of its entry.
     CorrectClock {
         /// The correct time.
@@ -251,15 +213,14 @@ pub enum Record {
         since: UnixMs,
     },
     /// Stores a piece of a file for jobs that are submitted after it. The pieces of a file are stored in their order.
-    /// Requires rules 4 or later.
     FilePiece(Box<FilePiece>),
-    /// Removes a node for good. Its journal must not be a member any more. Requires rules 5 or later.
+    /// Removes a node for good. Its journal must not be a member any more.
     NodeRemoved(NodeId),
-    /// Adds the request to the audit trail that proposed the records before this one. Requires rules 5 or later.
+    /// Adds the request to the audit trail that proposed the records before this one.
     AuditEntry(Box<AuditRecord>),
-    /// Creates a token that is limited to queues. Requires rules 5 or later.
+    /// Creates a token that is limited to queues.
     LimitedTokenCreated(Box<LimitedToken>),
-    /// Sets or deletes a secret or a connection. This record and all below require rules 5 or later.
+    /// Sets or deletes a secret or a connection.
     DefinitionChanged(Box<DefinitionChange>),
     /// Notes that a job uses a secret or a connection.
     DefinitionUsed(Box<DefinitionId>, JobId),
@@ -303,6 +264,59 @@ pub fn split(records: Vec<Record>) -> Vec<Vec<Record>> {
 }
 
 impl Record {
+    /// Returns the newest feature that a replica must know to apply it; `None` if every version can.
+    #[must_use]
+    pub fn feature(&self) -> Option<Feature> {
+        let of_variant = match self {
+            Self::Tick
+            | Self::Bootstrap { .. }
+            | Self::Promote { .. }
+            | Self::Submit(_)
+            | Self::Finish(_)
+            | Self::Cancel { .. }
+            | Self::Retry { .. }
+            | Self::Delete { .. }
+            | Self::Join(_)
+            | Self::NodeUp { .. }
+            | Self::NodeStateChanged { .. }
+            | Self::Drain { .. }
+            | Self::TokenCreated(_)
+            | Self::TokenRevoked { .. }
+            | Self::Setting { .. }
+            | Self::Failover(_)
+            | Self::Audit
+            | Self::Takeover(_)
+            | Self::Merge(_)
+            | Self::FailoverReported(_)
+            | Self::Forget { .. }
+            | Self::Queue(_)
+            | Self::ScheduleSet(_)
+            | Self::ScheduleRemoved(_)
+            | Self::SchedulePaused { .. }
+            | Self::ScheduleTriggered { .. }
+            | Self::ScheduleFired(_)
+            | Self::ScheduleMissed(..)
+            | Self::Delivered(_)
+            | Self::NodeSet(_)
+            | Self::Lease(_)
+            | Self::LeaseEnd(_)
+            | Self::SubmitGroup(_)
+            | Self::CancelGroup { .. } => None,
+            Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
+            Self::FilePiece(_) => Some(Feature::Files),
+            Self::NodeRemoved(_) => Some(Feature::NodeRemoval),
+            Self::AuditEntry(_) => Some(Feature::AuditTrail),
+            Self::LimitedTokenCreated(_) => Some(Feature::LimitedTokens),
+            Self::DefinitionChanged(_) | Self::DefinitionUsed(..) | Self::SecretResealed(_) => {
+                Some(Feature::Definitions)
+            }
+            Self::JobCheckpoint(_) | Self::JobResumed(..) | Self::RetryFromStart { .. } => {
+                Some(Feature::JobCheckpoints)
+            }
+        };
+        Feature::newer(of_variant, codec::feature_of(self))
+    }
+
     /// Returns the spec of the jobs that this record submits, now or at the times of a schedule.
     #[must_use]
     pub fn new_job(&self) -> Option<&JobSpec> {

@@ -1,9 +1,10 @@
-//! Redacts secrets in job payloads for display: the values of environment variables and HTTP headers. Their names stay
-//! visible. Workers and executors get the real values.
+//! Redacts secrets in job payloads for display: the values of environment variables and HTTP headers, and the passwords of
+//! URLs. Workers and executors get the real values.
 //!
-//! Secrets in a job's output or arguments are not detected.
+//! Other secrets in a job's output or arguments are not detected.
 
 use crate::definition::SecretRef;
+use crate::json_text::{self, Token};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -97,24 +98,76 @@ pub fn replaced<'a>(text: &'a str, parts: impl IntoIterator<Item = (&'a str, imp
     result + &text[from..]
 }
 
-/// Returns the payload with its private values replaced. The rest of the text does not change.
+/// Returns the passwords of the URLs in a text, as slices of it. `$NAME` and `{name}` only stand for a password.
+pub fn url_passwords(text: &str) -> impl Iterator<Item = &str> {
+    text.split("://").skip(1).filter_map(|rest| {
+        let authority = rest.split(|c: char| "/?#\"".contains(c) || c.is_whitespace()).next()?;
+        let (_, password) = authority.rsplit_once('@')?.0.split_once(':')?;
+        (!password.is_empty() && !password.starts_with(['$', '{'])).then_some(password)
+    })
+}
+
+/// Returns a text with [`HIDDEN`] in place of the passwords of its URLs.
+#[must_use]
+pub fn without_passwords(text: &str) -> Cow<'_, str> {
+    let mut passwords = url_passwords(text).map(|password| (password, HIDDEN)).peekable();
+    if passwords.peek().is_none() { Cow::Borrowed(text) } else { Cow::Owned(replaced(text, passwords)) }
+}
+
+/// Returns whether a text has a URL whose password was replaced by [`without_passwords`].
+#[must_use]
+pub fn has_hidden_password(text: &str) -> bool {
+    text.contains(":(left out)@")
+}
+
+/// Returns the payload with its private values and the passwords of its URLs replaced. The rest of the text does not
+/// change.
 pub fn redacted(payload: &str) -> Cow<'_, str> {
     let values = private_values(payload);
-    if values.is_empty() {
-        return Cow::Borrowed(payload);
-    }
     let hidden = format!("\"{HIDDEN}\"");
-    Cow::Owned(replaced(payload, values.into_iter().map(|value| (value, &hidden))))
+    let shown = match values.is_empty() {
+        true => Cow::Borrowed(payload),
+        false => Cow::Owned(replaced(payload, values.into_iter().map(|value| (value, &hidden)))),
+    };
+    if !shown.contains('@') && !shown.contains("\\u0040") {
+        return shown;
+    }
+    let hide = |token: Token<'_>| match token {
+        Token::Text(text) => {
+            Some(without_passwords(text)).filter(|shown| shown != text).map(|shown| shown.into_owned().into())
+        }
+        _ => None,
+    };
+    json_text::replace(&shown, hide).map_or(shown, Cow::Owned)
+}
+
+/// Returns the JSON pointer of a string with a hidden password, below `value`.
+fn hidden_password_in(value: &Value) -> Option<String> {
+    let below = |key: &str, value| Some(format!("/{}{}", escaped(key), hidden_password_in(value)?));
+    match value {
+        Value::String(text) => has_hidden_password(text).then(String::new),
+        Value::Array(items) => {
+            items.iter().enumerate().find_map(|(at, item)| Some(format!("/{at}{}", hidden_password_in(item)?)))
+        }
+        Value::Object(fields) => fields.iter().find_map(|(key, value)| below(key, value)),
+        _ => None,
+    }
+}
+
+/// Escapes a key for a JSON pointer.
+fn escaped(key: &str) -> String {
+    key.replace('~', "~0").replace('/', "~1")
 }
 
 /// Returns the JSON pointer of a value that is [`HIDDEN`], if there is one. A client that submits a payload it has read
 /// from the API would otherwise lose the secret without noticing.
 pub fn placeholder_in(payload: &Value) -> Option<String> {
-    PRIVATE.iter().find_map(|field| {
+    let in_private = PRIVATE.iter().find_map(|field| {
         let values = payload.get(field)?.as_object()?;
         let (name, _) = values.iter().find(|(_, value)| *value == HIDDEN)?;
-        Some(format!("/payload/{field}/{}", name.replace('~', "~0").replace('/', "~1")))
-    })
+        Some(format!("/{field}/{}", escaped(name)))
+    });
+    in_private.or_else(|| hidden_password_in(payload)).map(|pointer| format!("/payload{pointer}"))
 }
 
 #[cfg(test)]
@@ -141,6 +194,9 @@ mod tests {
             ),
             (r#"{"headers":[["a","s3"]],"env":null}"#, r#"{"headers":"(left out)","env":null}"#),
             (r#"["env"]"#, r#"["env"]"#),
+            (r#"{"url": "https:\/\/ops:s3@h/a", "n": 1.10}"#, r#"{"url": "https://ops:(left out)@h/a", "n": 1.10}"#),
+            (r#"["psql pg://u:s@3@h x", "pg://u:$PW@h"]"#, r#"["psql pg://u:(left out)@h x", "pg://u:$PW@h"]"#),
+            (r#"["http://h:80/a@b", "ssh://git@h:22"]"#, r#"["http://h:80/a@b", "ssh://git@h:22"]"#),
         ] {
             assert_eq!(redacted(payload), shown);
         }
@@ -150,5 +206,7 @@ mod tests {
     fn placeholders_in_submitted_payloads_are_found() {
         assert_eq!(placeholder_in(&json!({"env": {"A/B": HIDDEN}})), Some("/payload/env/A~1B".to_owned()));
         assert_eq!(placeholder_in(&json!({"env": {"A": "x"}, "headers": null, "stdin": HIDDEN})), None);
+        let shown = json!({"command": ["curl", without_passwords("http://ops:s3@h")]});
+        assert_eq!(placeholder_in(&shown), Some("/payload/command/1".to_owned()));
     }
 }

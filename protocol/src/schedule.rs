@@ -4,6 +4,7 @@
 //! it. The id of the job that a schedule creates follows from the schedule's name and the scheduled time. So a time
 //! that is proposed twice, by a retry or on both sides of a split, creates one job.
 
+use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::ids::JobId;
 use crate::spec::JobSpec;
@@ -175,6 +176,9 @@ pub struct ScheduleRow {
     pub defined: Stamp,
     /// The last change to this row.
     pub changed: Stamp,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 /// The results of the scheduled times.

@@ -39,7 +39,7 @@ impl fmt::Debug for Plaintext {
 /// The place for which a value is sealed. It can't be opened for another one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SealedFor {
-    /// The private values of a job, or the secret of its webhook.
+    /// The private values of a job, the secret of its webhook, or its checkpoint.
     Job,
     /// A named secret, and its version.
     Secret(String, u64),
@@ -91,11 +91,18 @@ impl PlacedRef<'_> {
     }
 }
 
-/// Returns the references in `env`, `headers` and `stdin` of a payload, in order. This is cheap if there are none.
+/// Returns whether JSON text may have a reference. This is cheap. The name of a field can contain escapes.
 #[must_use]
-pub fn references(payload: &str) -> Vec<PlacedRef<'_>> {
+pub fn may_have_references(json: &str) -> bool {
+    json.contains("\"secret\"") || json.contains("\\u00")
+}
+
+/// Returns the references of a payload, in order: in `env`, `headers` and `stdin`, and in the `url` of an `http` job. This is
+/// cheap if there are none.
+#[must_use]
+pub fn references<'a>(kind: &str, payload: &'a str) -> Vec<PlacedRef<'a>> {
     let mut found = Vec::new();
-    if !payload.contains("\"secret\"") {
+    if !may_have_references(payload) {
         return found;
     }
     for (field, value) in fields_of(payload).unwrap_or_default() {
@@ -107,7 +114,7 @@ pub fn references(payload: &str) -> Vec<PlacedRef<'_>> {
                 json,
             }));
         };
-        if field == "stdin" {
+        if field == "stdin" || (kind, field.as_str()) == ("http", "url") {
             add(None, value);
         } else if PRIVATE.contains(&field.as_str()) {
             fields_of(value).unwrap_or_default().into_iter().for_each(|(key, json)| add(Some(key), json));
@@ -150,8 +157,8 @@ pub fn with_opened(payload: &str, opened: &Plaintext) -> Option<String> {
 
 /// Returns whether a worker can't use this stored payload before the dispatcher has opened it.
 #[must_use]
-pub fn needs_opening(payload: &str) -> bool {
-    sealed_in(payload).is_some() || !references(payload).is_empty()
+pub fn needs_opening(kind: &str, payload: &str) -> bool {
+    sealed_in(payload).is_some() || !references(kind, payload).is_empty()
 }
 
 impl Webhook {
@@ -208,8 +215,12 @@ mod tests {
     fn references_count_only_where_a_value_may_stand() {
         let payload = r#"{"body": {"secret": "no"}, "env": {"a/b": {"secret": "one"}, "secret": "no", "L": ["no"]},
             "stdin": {"secret": "two"}, "headers": {"H": {"secret": "no", "other": 1}}}"#;
-        let found: Vec<_> =
-            references(payload).iter().map(|one| format!("{} {}", one.pointer(), one.reference.secret)).collect();
+        let found: Vec<_> = references("exec", payload)
+            .iter()
+            .map(|one| format!("{} {}", one.pointer(), one.reference.secret))
+            .collect();
         assert_eq!(found, ["/payload/env/a~1b one", "/payload/stdin two"]);
+        let in_url = r#"{"url": {"s\u0065cret": "chat"}}"#;
+        assert_eq!(["http", "external"].map(|kind| references(kind, in_url).len()), [1, 0]);
     }
 }

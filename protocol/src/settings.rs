@@ -4,6 +4,7 @@
 //! never fails: keys and values that this version does not know are stored and ignored ([`Settings::of`]), so that
 //! replicas of different versions stay equal.
 
+use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::time::{duration_text, is_plain_number, parse_duration_ms};
 use serde::{Deserialize, Serialize};
@@ -73,6 +74,9 @@ pub struct SettingRow {
     pub value: String,
     /// The last change.
     pub changed: Stamp,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 /// Why a setting was rejected.

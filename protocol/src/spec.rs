@@ -1,5 +1,6 @@
 //! Job specs. The HTTP API validates them, so code that receives a [`JobSpec`] need not do it again.
 
+use crate::fields::Fields;
 use crate::ids::{JobId, NodeId};
 use crate::state::StateName;
 use crate::time::UnixMs;
@@ -127,6 +128,9 @@ pub struct JobOptions {
     pub on_complete: Option<Box<JobSpec>>,
     /// The group, job or other source that the job was created from, if it was not submitted directly.
     pub origin: Option<Origin>,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 /// The origin of a job that was not submitted directly.

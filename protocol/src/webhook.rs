@@ -1,5 +1,6 @@
 //! Webhooks that are called when a job ends, and the state of their delivery.
 
+use crate::fields::Fields;
 use crate::ids::{Fence, JobId};
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -17,16 +18,22 @@ pub const DELIVERY_FENCE: Fence = Fence(0);
 /// A webhook that is called when a job ends.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
-    /// The URL: `http` or `https`.
+    /// The URL: `http` or `https`. It is empty if [`Fields::url_secret`] has it.
     pub url: String,
     /// The key that signs the request; `None` for unsigned requests.
     pub secret: Option<String>,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 impl fmt::Debug for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secret = self.secret.as_ref().map(|_| "secret");
-        f.debug_struct("Webhook").field("url", &self.url).field("secret", &secret).finish()
+        f.debug_struct("Webhook")
+            .field("url", &crate::redaction::without_passwords(&self.url))
+            .field("secret", &secret)
+            .finish()
     }
 }
 

@@ -14,9 +14,10 @@ pub mod payload;
 
 pub use exec::{Exec, FileStore, Grace, JobUsers, UserError, clear_work_folder};
 pub use http::Http;
-pub use input::{InputError, InputSource, TaskInput};
+pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};
 pub use noop::Noop;
 
+use crate::mask::Masks;
 use crate::output::{Capture, OutputSummary, Stream};
 use futures::future::BoxFuture;
 use relais_protocol::ids::{Fence, JobId};
@@ -247,13 +248,14 @@ pub struct Executors {
     kinds: BTreeMap<String, Arc<dyn Executor>>,
     clock: Clock,
     source: Option<Arc<dyn InputSource>>,
+    masks: Masks,
 }
 
 impl Executors {
     /// Creates an empty set of executors.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
-        Self { kinds: BTreeMap::new(), clock, source: None }
+        Self { kinds: BTreeMap::new(), clock, source: None, masks: Masks::default() }
     }
 
     /// Creates the executors of the built-in kinds: `exec`, `http` and `noop`.
@@ -294,7 +296,7 @@ impl Executors {
     pub async fn run(&self, task: Task, stop: StopSignal) -> AttemptResult {
         if let Some(executor) = self.kinds.get(&task.kind) {
             return match &self.source {
-                Some(source) => input::run(source, Arc::clone(executor), &self.clock, task, stop).await,
+                Some(source) => input::run(source, &self.masks, Arc::clone(executor), &self.clock, task, stop).await,
                 None => Arc::clone(executor).run(task, stop).await,
             };
         }

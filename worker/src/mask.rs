@@ -1,59 +1,63 @@
 //! Replaces the values of secrets in the texts and the output of an attempt. This guards against accidents: a job that
 //! wants to reveal its secret can always encode it in another way.
+//!
+//! The work is linear in the output, whatever the size of the secrets. An automaton finds only the first [`HEAD_BYTES`] of
+//! each spelling. From there the mask covers as many bytes as match, so a long secret is also masked if it breaks off.
+
+mod spellings;
 
 use aho_corasick::{AhoCorasick, MatchKind};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
+use relais_protocol::json_text::{self, Replacement, Token};
 use relais_protocol::secret::Plaintext;
-use serde_json::Value;
-use std::collections::BTreeSet;
+use serde::de::IgnoredAny;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// Stands in the place of a secret.
 const MARK: &str = "***";
 /// Shorter values are not masked: they are part of too many other texts.
-const VALUE_BYTES_MIN: usize = 4;
-/// The same for the lines of a value, and for its base64.
-const PART_BYTES_MIN: usize = 12;
+pub const VALUE_BYTES_MIN: usize = 4;
+/// So many bytes from the start of a secret count as that secret.
+const HEAD_BYTES: usize = 64;
+/// The number of masks that a node keeps for the next attempts.
+const MASKS_KEPT: usize = 32;
 
 /// Finds the secrets of an attempt. It is cheap to clone.
 #[derive(Clone)]
 pub struct Mask {
-    spellings: Arc<BTreeSet<String>>,
-    finder: AhoCorasick,
+    /// In order, without duplicates.
+    spellings: Arc<[String]>,
+    heads: AhoCorasick,
 }
 
-/// Returns the forms in which programs commonly print a value.
-fn spellings(value: &str) -> Vec<String> {
-    let (bytes, json) = (value.as_bytes(), Value::from(value).to_string());
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    let in_url = |byte: &u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    let mut all = vec![value.to_owned(), json[1..json.len() - 1].to_owned(), bytes.iter().map(in_url).collect()];
-    all.extend([hex.to_ascii_uppercase(), hex, STANDARD.encode(bytes)]);
-    // In the base64 of a longer text, the value begins at any of three offsets.
-    let embedded = (0..3).map(|skipped| STANDARD.encode(bytes[skipped..].as_chunks::<3>().0.as_flattened()));
-    let lines = value.lines().map(|line| line.trim().to_owned());
-    all.extend(embedded.chain(lines).filter(|part| part.len() >= PART_BYTES_MIN));
-    all
+fn common_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
+fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 impl Mask {
     /// Returns a mask for these values; `None` if there is nothing to mask.
-    ///
-    /// # Panics
-    /// If the values have billions of bytes.
-    #[must_use]
-    pub fn of(values: &[Plaintext]) -> Option<Self> {
-        let values = values.iter().map(|value| value.0.trim()).filter(|value| value.len() >= VALUE_BYTES_MIN);
-        let spellings: BTreeSet<String> = values.flat_map(spellings).collect();
+    fn of(values: &[Plaintext]) -> Option<Self> {
+        let spellings: BTreeSet<String> = values.iter().flat_map(|value| spellings::of(&value.0)).collect();
         spellings.first()?;
-        let mut finder = AhoCorasick::builder();
-        // The faster kind would take a kilobyte for each byte of a secret.
-        finder.match_kind(MatchKind::LeftmostLongest).kind(Some(aho_corasick::AhoCorasickKind::ContiguousNFA));
-        Some(Self { finder: finder.build(&spellings).expect("secrets are short"), spellings: Arc::new(spellings) })
+        let heads: BTreeSet<&[u8]> = spellings.iter().map(|one| &one.as_bytes()[..one.len().min(HEAD_BYTES)]).collect();
+        let heads =
+            AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(heads).expect("heads are short");
+        Some(Self { heads, spellings: spellings.into_iter().collect() })
+    }
+
+    /// Returns how many bytes from the start of `text` are the start of a spelling, and whether that is all of `text` and
+    /// the spelling goes on.
+    fn matching(&self, text: &[u8]) -> (usize, bool) {
+        let after = self.spellings.partition_point(|one| one.as_bytes() <= text);
+        let neighbours = &self.spellings[after.saturating_sub(1)..(after + 1).min(self.spellings.len())];
+        let len = neighbours.iter().map(|one| common_len(one.as_bytes(), text)).max().unwrap_or(0);
+        (len, self.spellings.get(after).is_some_and(|next| next.as_bytes().starts_with(text)))
     }
 
     /// Masks a whole text.
@@ -62,68 +66,81 @@ impl Mask {
         String::from_utf8_lossy(&self.stream(&mut text.as_bytes().to_vec(), true)).into_owned()
     }
 
+    /// Masks a text that may have been cut off in the middle of a secret.
+    #[must_use]
+    pub fn cut_text(&self, text: &str) -> String {
+        let mut rest = text.trim_end_matches(char::REPLACEMENT_CHARACTER).as_bytes().to_vec();
+        let mut masked = self.stream(&mut rest, false);
+        masked.extend_from_slice(if rest.len() < VALUE_BYTES_MIN { &rest } else { MARK.as_bytes() });
+        String::from_utf8_lossy(&masked).into_owned()
+    }
+
+    /// Masks JSON text so that it keeps its shape. A number is masked only if it is a secret as a whole: the digits of a
+    /// short one occur in too many others. Any other text is masked as text.
+    #[must_use]
+    pub fn json(&self, json: &str) -> String {
+        if !is_json(json) {
+            return self.text(json);
+        }
+        let is_spelling = |text: &str| self.spellings.binary_search_by(|one| one.as_str().cmp(text)).is_ok();
+        let masked = json_text::replace(json, |token| match token {
+            Token::Text(text) => Some(self.text(text)).filter(|masked| masked != text).map(Replacement::from),
+            Token::Number(number) => is_spelling(number).then(|| MARK.to_owned().into()),
+            Token::Nested(rest) => {
+                let matching = rest.get(..self.matching(rest.as_bytes()).0)?;
+                let is_secret = is_spelling(matching) && is_json(matching);
+                is_secret.then(|| Replacement { text: MARK.to_owned(), nested_len: matching.len() })
+            }
+        });
+        masked.unwrap_or_else(|| json.to_owned())
+    }
+
     /// Takes bytes from the front of `pending`, and returns them masked. Bytes that may be the beginning of a secret stay
     /// there, unless the stream has ended.
     pub fn stream(&self, pending: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
-        let may_continue = |at: &usize| {
-            let rest = &pending[*at..];
-            self.spellings.iter().any(|one| one.len() > rest.len() && one.as_bytes().starts_with(rest))
-        };
-        let mut tail = pending.len().saturating_sub(self.finder.max_pattern_len())..pending.len();
-        let undecided = if has_ended { None } else { tail.find(may_continue) }.unwrap_or(pending.len());
         let (mut masked, mut done) = (Vec::with_capacity(pending.len()), 0);
-        for found in self.finder.find_iter(pending.as_slice()).take_while(|found| found.start() < undecided) {
-            masked.extend_from_slice(&pending[done..found.start()]);
+        let may_continue = |at: usize| !has_ended && self.matching(&pending[at..]).1;
+        let tail = pending.len().saturating_sub(HEAD_BYTES);
+        let undecided = loop {
+            let found = self.heads.find(&pending[done..]).map(|found| (done + found.start(), found.len()));
+            let next = found.map_or(pending.len(), |(start, _)| start);
+            if let Some(at) = (done.max(tail)..next).find(|at| may_continue(*at)) {
+                break at;
+            }
+            let Some((start, head)) = found.filter(|(start, _)| !may_continue(*start)) else { break next };
+            masked.extend_from_slice(&pending[done..start]);
             masked.extend_from_slice(MARK.as_bytes());
-            done = found.end();
-        }
-        masked.extend_from_slice(&pending[done..undecided.max(done)]);
-        pending.drain(..undecided.max(done));
+            done = start + if head < HEAD_BYTES { head } else { self.matching(&pending[start..]).0 };
+        };
+        masked.extend_from_slice(&pending[done..undecided]);
+        pending.drain(..undecided);
         masked
     }
 }
 
-/// Returns masked JSON text as valid JSON. It becomes a string if a secret stood outside of one.
-#[must_use]
-pub fn valid_json(masked: String) -> String {
-    if serde_json::from_str::<serde::de::IgnoredAny>(&masked).is_ok() {
-        masked
-    } else {
-        Value::from(masked).to_string()
+/// The masks that were used last. It is cheap to clone.
+#[derive(Clone, Default)]
+pub struct Masks(Arc<Mutex<VecDeque<(Arc<[Plaintext]>, Arc<OnceCell<Option<Mask>>>)>>>);
+
+impl Masks {
+    /// Returns the mask for these values; `None` if there is nothing to mask. It is built once, on a thread of its own.
+    ///
+    /// # Panics
+    /// If that thread panics. No text may be stored without its mask.
+    pub async fn of(&self, values: &[Plaintext]) -> Option<Mask> {
+        values.first()?;
+        let (values, cell) = {
+            let mut kept = self.0.lock();
+            let known = kept.iter().position(|(known, _)| **known == *values).and_then(|at| kept.remove(at));
+            let entry = known.unwrap_or_else(|| (values.into(), Arc::default()));
+            kept.push_front(entry.clone());
+            kept.truncate(MASKS_KEPT);
+            entry
+        };
+        let build = async || tokio::task::spawn_blocking(move || Mask::of(&values)).await.expect("a mask can be built");
+        cell.get_or_init(build).await.clone()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn mask(values: &[&str]) -> Mask {
-        Mask::of(&values.iter().map(|value| Plaintext((*value).to_owned())).collect::<Vec<_>>()).unwrap()
-    }
-
-    #[test]
-    fn a_secret_is_masked_wherever_the_stream_is_cut() {
-        let (mask, text) = (mask(&["abab", "ababcd\n", "x"]), "aabab x ababcd abababab aba");
-        for size in 1..=text.len() {
-            let (mut pending, mut masked) = (Vec::new(), Vec::new());
-            for piece in text.as_bytes().chunks(size) {
-                pending.extend(piece);
-                masked.extend(mask.stream(&mut pending, false));
-            }
-            assert_eq!(pending, b"aba");
-            masked.extend(mask.stream(&mut pending, true));
-            assert_eq!(String::from_utf8(masked).unwrap(), "a*** x *** ****** aba", "pieces of {size}");
-        }
-    }
-
-    #[test]
-    fn common_encodings_are_masked() {
-        let mask = mask(&["pa\"ss word/42é", "123456"]);
-        assert_eq!(mask.text(r#"pa\"ss word/42é pa%22ss%20word%2F42%C3%A9 313233343536 MTIzNDU2"#), "*** *** *** ***");
-        for user in ["a:", "ab:", "abc:"] {
-            assert!(mask.text(&STANDARD.encode(format!("{user}pa\"ss word/42é\n"))).contains(MARK), "{user}");
-        }
-        assert_eq!(valid_json(mask.text(r#"["123456"]"#)), r#"["***"]"#);
-        assert_eq!(valid_json(mask.text("[123456]")), r#""[***]""#);
-    }
-}
+mod tests;

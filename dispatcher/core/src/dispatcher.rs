@@ -13,6 +13,7 @@ mod batches;
 mod clock;
 mod external_workers;
 mod failover_recorder;
+mod majority;
 mod pause;
 mod promotion;
 mod retention;
@@ -27,6 +28,7 @@ use batches::Batches;
 use clock::{ClockTrust, Timestamps};
 use external_workers::ExternalWorkers;
 use failover_recorder::FailoverRecorder;
+use majority::MajorityProof;
 use pause::Pause;
 use relais_protocol::history::Takeover;
 use relais_protocol::ids::{DispatcherTerm, Incarnation, LeaseRequestId, NodeId};
@@ -87,6 +89,8 @@ pub enum Rejection {
     Full,
     /// The records don't fit into one entry. Nothing was done.
     TooLong,
+    /// A record needs a feature that the cluster can't use before its upgrade is finished. Nothing was done.
+    TooNew,
 }
 
 /// An event that the dispatcher must handle.
@@ -119,6 +123,8 @@ pub enum Input {
     OrdersFailed(NodeId),
     /// Whether a majority of the voters was heard within a lease.
     Majority(bool),
+    /// A majority of the voters followed this node at this time.
+    MajorityHeard(Mono),
     /// Start or stop holding back proposals, for a handover.
     Hold(bool),
     /// How much disk space a majority of the voters has. If there is none, leases are still renewed, and workers keep
@@ -179,6 +185,7 @@ pub struct DispatcherCore {
     /// The highest dispatcher term that this process has seen start.
     seen: DispatcherTerm,
     majority: bool,
+    proof: MajorityProof,
     voters: usize,
     batches: Batches,
     workers: Workers,
@@ -215,6 +222,7 @@ impl DispatcherCore {
             dispatcher_term: None,
             seen: DispatcherTerm::default(),
             majority: false,
+            proof: MajorityProof::default(),
             voters: 0,
             batches: Batches::default(),
             workers: Workers::default(),
@@ -271,12 +279,14 @@ impl DispatcherCore {
                 self.batches.promote(vec![Record::Takeover(takeover), promote]);
             }
             Input::Committed(committed) => {
+                self.proof.batch_ended(true);
                 self.continue_promotion(ledger);
                 self.retention_step_applied(now, ledger, &committed.outcomes);
                 self.committed(now, ledger, &committed, &mut effects);
                 self.continue_due_jobs(ledger);
             }
             Input::Failed(rejection) => {
+                self.proof.batch_ended(false);
                 self.pause.allow_retry();
                 self.retry_retention(now);
                 self.batches.fail(rejection, &mut effects);
@@ -291,6 +301,7 @@ impl DispatcherCore {
             Input::Gone(node) => self.suspect(ledger, node),
             Input::OrdersFailed(node) => self.workers.orders_failed(node),
             Input::Majority(majority) => self.majority = majority,
+            Input::MajorityHeard(at) => self.proof.heard(at),
             Input::Hold(hold) => self.batches.hold(hold),
             Input::Space(space) => {
                 self.pause.allow_retry();

@@ -30,7 +30,7 @@ pub use types::{Candidate, CandidateStatus, Cause, Effect, ElectionConfig, Input
 use patience::Patience;
 use prevote::PromisedVote;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
-use relais_protocol::message::{Heartbeat, LogPosition};
+use relais_protocol::message::{Heartbeat, LogPosition, PreVoteRequest};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +64,10 @@ struct Voter {
     last_log: LogPosition,
     ready: bool,
     hears: Option<NodeId>,
+    /// Since when its heartbeats have arrived without a gap.
+    steady_since: Mono,
+    /// The last time at which it certainly followed no other node.
+    followed_at: Mono,
 }
 
 /// The election logic of one node.
@@ -96,6 +100,8 @@ pub struct Election {
     /// When this node last refused a candidate because its own log is longer.
     refused_at: Option<Mono>,
     majority_at: Mono,
+    /// The time in the last [`Effect::MajorityHeard`].
+    proven_at: Mono,
     overtaken: bool,
 }
 
@@ -129,6 +135,7 @@ impl Election {
             refused_for_promise: false,
             refused_at: None,
             majority_at: now,
+            proven_at: Mono(0),
             overtaken: false,
         }
     }
@@ -147,7 +154,10 @@ impl Election {
             }
             Input::PromoteFailed => self.on_promote_failed(now),
             Input::DispatcherDied => self.on_dispatcher_died(now),
-            Input::Asked(request) => self.on_prevote_request(now, &request, &mut effects),
+            Input::Asked(request) => {
+                let last_log = request.last_log.beside(self.journal.last_log);
+                self.on_prevote_request(now, &PreVoteRequest { last_log, ..request }, &mut effects);
+            }
             Input::Answered(answer) => self.on_prevote_answer(now, &answer),
             Input::StartElection => self.on_stand_now(now, &mut effects),
             Input::HandedOver => self.on_handed_over(now),
@@ -207,8 +217,19 @@ impl Election {
 
     fn on_heartbeat(&mut self, now: Mono, heartbeat: &Heartbeat, effects: &mut Vec<Effect>) {
         if heartbeat.voter {
-            let voter =
-                Voter { heard_at: now, last_log: heartbeat.last_log, ready: heartbeat.ready, hears: heartbeat.hears };
+            let known = self.voters.get(&heartbeat.from);
+            let steady_since = known.filter(|known| self.is_live(now, known)).map_or(now, |known| known.steady_since);
+            // The first heartbeats after a gap may have waited while this process stood still, so they prove nothing.
+            let follows =
+                heartbeat.hears.is_none_or(|heard| heard == self.me) && now.since(steady_since) >= self.config.lease_ms;
+            let voter = Voter {
+                heard_at: now,
+                last_log: heartbeat.last_log.beside(self.journal.last_log),
+                ready: heartbeat.ready,
+                hears: heartbeat.hears,
+                steady_since,
+                followed_at: if follows { now } else { known.map_or(Mono(0), |known| known.followed_at) },
+            };
             let before = self.voters.insert(heartbeat.from, voter);
             if !before.is_some_and(|before| self.is_live(now, &before)) && self.journal.voters.contains(&heartbeat.from)
             {
@@ -423,6 +444,7 @@ impl Election {
             }
             Phase::Confirmed { stand_at } if now >= stand_at => self.stand(now, effects),
             Phase::Leading => {
+                self.prove_majority(now, effects);
                 if self.hears_majority(now) {
                     self.majority_at = now;
                 } else if now.since(self.majority_at) >= 2 * self.config.lease_ms + self.config.tolerated_stall_ms

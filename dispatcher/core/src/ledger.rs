@@ -78,13 +78,14 @@ use ready_queues::ReadyQueues;
 use relais_protocol::codec::{self, CodecError};
 use relais_protocol::definition::{DefinitionId, DefinitionRow};
 use relais_protocol::failover::{Failover, FailoverReport};
+use relais_protocol::feature::{RULES, version_of};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::{Lineage, Side, Takeover};
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Fence, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::JobPosition;
 use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::merge::Merged;
-use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcome, Outcomes, RULES, Record, Refusal};
+use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcome, Outcomes, Record, Refusal};
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::settings::{SettingRow, Settings};
 use relais_protocol::state::StateName;
@@ -182,6 +183,8 @@ pub struct Effects {
     pub events: Vec<Event>,
     /// Whether each replica must now count and hash its rows.
     pub audit: bool,
+    /// Why this version can't apply the entry. The replica must stop: to skip the entry would lose its changes.
+    pub too_new: Option<String>,
 }
 
 /// A stored row could not be read.
@@ -215,6 +218,8 @@ pub struct Ledger {
     clock: ClockRow,
     /// The version of the rules by which the current entry is applied.
     entry_rules: u16,
+    /// The newest rules of the entries that were applied since the ledger was loaded.
+    applied_rules: u16,
     applied: Index,
     overlay: Overlay,
     jobs: JobTable,
@@ -254,6 +259,7 @@ impl Ledger {
             head: Head::default(),
             clock: ClockRow::default(),
             entry_rules: RULES,
+            applied_rules: 0,
             applied: Index(0),
             overlay: Overlay::new(rows),
             jobs: JobTable::default(),
@@ -283,17 +289,24 @@ impl Ledger {
         }
     }
 
-    /// Applies the entry at `index`. If `payload` is not a valid batch, only the index changes, on every replica. Such
-    /// entries come only from release 0.1.0: later releases split a batch before it is too long to decode.
+    /// Applies the entry at `index`. If this version can't, nothing changes, and [`Effects::too_new`] says why.
     pub fn apply(&mut self, index: Index, payload: &[u8]) -> Effects {
-        match codec::decode_packed::<Batch>(codec::FORMAT, payload, BATCH_DECODE_CAP) {
-            Ok(batch) => self.apply_batch(index, batch),
-            Err(error) => {
-                tracing::error!(%index, %error, "skipped a journal entry that is not a valid batch");
+        let why = match codec::decode_packed::<Batch>(codec::FORMAT, payload, BATCH_DECODE_CAP) {
+            Ok(batch) if batch.rules <= RULES => return self.apply_batch(index, batch),
+            Ok(batch) => format!("it needs relais {} or later", version_of(batch.rules)),
+            // Only release 0.1.0 wrote such entries. None of its replicas applied them, so no replica may.
+            Err(error @ codec::CodecError::TooLong { .. }) => {
+                tracing::error!(%index, %error, "passed over a journal entry that is too long");
                 self.applied = index;
-                Effects::default()
+                return Effects::default();
             }
-        }
+            Err(error) => error.to_string(),
+        };
+        let version = version_of(RULES);
+        let too_new = format!(
+            "relais {version} can't apply entry {index} of the journal ({why}); install the version that the other nodes run"
+        );
+        Effects { too_new: Some(too_new), ..Effects::default() }
     }
 
     /// Applies a decoded batch.
@@ -326,6 +339,7 @@ impl Ledger {
         self.place_jobs();
         self.write_queue_flows();
         self.write_head();
+        self.note_applied_rules(self.entry_rules);
         effects.outcomes.epoch = self.head.dispatcher_term.epoch;
         effects.events = std::mem::take(&mut self.events);
         effects

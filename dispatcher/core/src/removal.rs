@@ -11,9 +11,9 @@
 use crate::ledger::{Ledger, NodeRow};
 use crate::planted::is_planted;
 use crate::voters::{Facts, Reconciler, VoteNeeded};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{REMOVAL_SINCE, rules_of};
 use relais_protocol::time::{Mono, UnixMs};
 
 /// Time to take a node out of the journal, in ms.
@@ -158,7 +158,7 @@ fn is_at_rest(row: &NodeRow) -> bool {
 /// # Errors
 /// Some run an earlier version.
 pub fn check_versions(ledger: &Ledger, node: NodeId, now: UnixMs) -> Result<(), Refusal> {
-    ledger.check_rules_without(REMOVAL_SINCE, now, |row| row.id == node).map_err(Refusal::OthersTooOld)
+    ledger.check_rules_without(Feature::NodeRemoval.rules(), now, |row| row.id == node).map_err(Refusal::OthersTooOld)
 }
 
 impl Removal {
@@ -216,7 +216,7 @@ impl Removal {
                 if is_at_rest(&self.row) {
                     self.enter(Phase::Retiring, Step::Wait);
                     self.next(facts, ledger)
-                } else if rules_of(&self.row.facts.version) < REMOVAL_SINCE {
+                } else if !Feature::NodeRemoval.is_known_by(&self.row.facts.version) {
                     Err(Refusal::TooOld { name, version: self.row.facts.version.clone() })
                 } else {
                     Ok(self.enter(Phase::Retiring, Step::Retire))

@@ -146,11 +146,14 @@ impl Reconciler {
         } else if self.absences.unfinished_ms(facts.now) < ABANDONED_MS {
             return None;
         }
-        let (selection, _) = self.select(facts, &self.released.clone());
+        let (selection, candidates) = self.select(facts, &self.released.clone());
         if let Some(learner) = selection.add_learner.filter(|_| !members.is_joint) {
             Some(Change::AddLearner(learner))
         } else if selection.voters != members.voters || members.is_joint {
-            Some(Change::SetVoters(selection.voters))
+            // Another voter may have died since a removal was checked.
+            let up = candidates.iter().filter(|one| one.up && selection.voters.contains(&one.raft)).count();
+            let loses_majority = !self.released.is_empty() && !members.is_joint && up * 2 <= selection.voters.len();
+            (!loses_majority || is_planted("removal-ignores-majority")).then_some(Change::SetVoters(selection.voters))
         } else {
             selection.remove_learner.map(Change::RemoveLearner)
         }

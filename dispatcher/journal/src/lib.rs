@@ -106,6 +106,8 @@ pub struct Applied {
     pub outcomes: Outcomes,
     /// Whether to write a checkpoint of exactly this state. Nodes can then compare their ledgers at the same index.
     pub checkpoint: bool,
+    /// Why the entry was not applied: a later version wrote it. The journal stops.
+    pub too_new: Option<String>,
 }
 
 /// The state machine cannot read the stored rows.

@@ -43,3 +43,9 @@ impl From<LogId> for LogPosition {
         Self { term: id.leader_id.term, leader: RaftId(id.leader_id.node_id), index: id.index }
     }
 }
+
+impl From<LogPosition> for relais_protocol::message::LogPosition {
+    fn from(LogPosition { term, leader, index }: LogPosition) -> Self {
+        Self { term, leader, index }
+    }
+}

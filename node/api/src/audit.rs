@@ -19,8 +19,9 @@ use crate::http::response::HandlerResult;
 use parking_lot::Mutex;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{AuditId, Index};
-use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, RIGHTS_SINCE, Record};
+use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -169,7 +170,7 @@ fn new_record(api: &Api, entry: AuditEntry, records: u32, others: u64) -> Record
 
 /// Returns whether all nodes can read the trail.
 fn is_supported(api: &Api) -> bool {
-    api.backend.ledger().check_rules(RIGHTS_SINCE, api.backend.now()).is_ok()
+    api.backend.ledger().check_feature(Feature::AuditTrail, api.backend.now()).is_ok()
 }
 
 /// Adds an entry without changes in the journal.

@@ -2,6 +2,7 @@
 
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::{Api, audit};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::record::{Committed, Outcome, Record};
 use std::time::Duration;
@@ -53,9 +54,9 @@ pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Commit
     Ok(committed)
 }
 
-/// Refuses the field at `pointer` while the cluster can't use it. `rules` is the first version of the rules that has it.
-pub(crate) fn check_rules(api: &Api, rules: u16, pointer: &str) -> Result<(), Problem> {
-    api.backend.ledger().check_rules(rules, api.backend.now()).map_err(|detail| {
+/// Refuses the field at `pointer` while the cluster can't use it.
+pub(crate) fn check_feature(api: &Api, feature: Feature, pointer: &str) -> Result<(), Problem> {
+    api.backend.ledger().check_feature(feature, api.backend.now()).map_err(|detail| {
         let error = FieldError { pointer: pointer.to_owned(), detail };
         Problem::with_field_errors(ProblemKind::Conflict, vec![error])
     })

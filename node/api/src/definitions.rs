@@ -3,7 +3,7 @@
 pub(crate) mod connections;
 pub(crate) mod secrets;
 
-use crate::commit::{check_rules, commit, wait_until_applied};
+use crate::commit::{check_feature, commit, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -15,8 +15,9 @@ use relais_core::ledger::Ledger;
 use relais_protocol::definition::{
     DEFINITIONS_MAX, Definition, DefinitionChange, DefinitionId, DefinitionRow, check_name,
 };
+use relais_protocol::feature::Feature;
 use relais_protocol::queue::QueuePattern;
-use relais_protocol::record::{DEFINITIONS_SINCE, Record};
+use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -105,7 +106,7 @@ impl Change {
                 "there is no dispatcher to confirm the current version. Nothing was changed; try again in a moment";
             return Err(Problem::new(ProblemKind::NoDispatcher, detail));
         }
-        check_rules(api, DEFINITIONS_SINCE, "")?;
+        check_feature(api, Feature::Definitions, "")?;
         let ledger = api.backend.ledger();
         let before = ledger.definition(&id).map(|(_, definition)| definition.clone());
         Ok(Self { version: ledger.next_version(&id), id, before })
@@ -137,6 +138,7 @@ impl Change {
             updated_at: api.backend.now(),
             last_use,
             changed: Default::default(),
+            fields: Default::default(),
         };
         Ok((if before.is_some() { StatusCode::OK } else { StatusCode::CREATED }, DefinitionView::of((&row, &content))))
     }

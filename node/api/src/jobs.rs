@@ -18,7 +18,7 @@ pub(crate) mod view;
 pub(crate) mod webhook;
 
 use crate::Api;
-use crate::commit::{check_rules, commit, wait_until_applied};
+use crate::commit::{check_feature, commit, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
@@ -29,9 +29,10 @@ use crate::read::{self, NodeNames};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
-use relais_protocol::record::{JOB_CHECKPOINTS_SINCE, Outcome, Record};
+use relais_protocol::record::{Outcome, Record};
 use relais_protocol::spec::{QueueName, split_label};
 use relais_protocol::state::StateName;
 use serde::{Deserialize, Serialize};
@@ -300,7 +301,7 @@ impl RetryBody {
         if json::read_optional::<Self>(body)?.from_start != Some(true) {
             return Ok(|job| Record::Retry { job });
         }
-        check_rules(api, JOB_CHECKPOINTS_SINCE, "/from_start")?;
+        check_feature(api, Feature::JobCheckpoints, "/from_start")?;
         Ok(|job| Record::RetryFromStart { job })
     }
 }

@@ -12,8 +12,9 @@ use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, NodeNames};
 use crate::{Api, schema};
 use relais_core::ledger::{Ledger, NodeRow};
+use relais_protocol::feature::Feature;
 use relais_protocol::node::{NodeFacts, NodeState};
-use relais_protocol::record::{HTTPS_SINCE, Record, rules_of};
+use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -166,7 +167,7 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus]) -> NodeView {
 /// The node's port serves both schemes.
 fn https_url(facts: &NodeFacts) -> Option<String> {
     let (_, address) = facts.http.split_once("://")?;
-    (rules_of(&facts.version) >= HTTPS_SINCE).then(|| format!("https://{address}"))
+    (Feature::Https.is_known_by(&facts.version)).then(|| format!("https://{address}"))
 }
 
 fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {

@@ -6,7 +6,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use actix_web::http::StatusCode;
 use relais_protocol::codec::FORMAT;
-use relais_protocol::record::RULES;
+use relais_protocol::feature::RULES;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -198,7 +198,8 @@ schemas! {
         "properties": {
             "method": {"type": ["string", "null"], "default": "GET",
                 "enum": ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", null]},
-            "url": {"type": "string", "format": "uri", "description": "An http or https URL."},
+            "url": {"description": "An http or https URL, or a named secret that has it.",
+                "allOf": [{"$ref": "#/components/schemas/TextOrSecret"}]},
             "headers": {"type": ["object", "null"],
                 "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"}},
             "body": {"description": "A string is sent unchanged, any other value as JSON."}}});

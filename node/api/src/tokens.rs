@@ -3,7 +3,7 @@
 
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::commit::{check_rules, commit, wait_until_applied};
+use crate::commit::{check_feature, commit, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -13,8 +13,9 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use bytes::Bytes;
+use relais_protocol::feature::Feature;
 use relais_protocol::queue::QueuePattern;
-use relais_protocol::record::{RIGHTS_SINCE, Record};
+use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
 use relais_protocol::time::parse_duration_ms;
 use relais_protocol::token::{LimitedToken, Token, TokenRole};
@@ -155,7 +156,7 @@ fn check_queues(api: &Api, role: TokenRole, queues: &[String]) -> Result<Vec<Que
         QueuePattern::parse(queue).map_err(|why| Problem::invalid_field(format!("/queues/{index}"), why))
     };
     let queues = queues.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
-    check_rules(api, RIGHTS_SINCE, "/queues")?;
+    check_feature(api, Feature::LimitedTokens, "/queues")?;
     Ok(queues)
 }
 

@@ -63,12 +63,13 @@ impl Restore {
         let cluster = ClusterId(random_u128());
         let mut backup = open(&self.file, &passphrase).map_err(refused)?;
         let journal = new.folders().journal().join("current");
-        let node = restore(&journal, &mut backup, cluster, name.as_str()).map_err(refused)?;
         let now = Clock::from_env().unix();
+        let node = restore(&journal, &mut backup, cluster, name.as_str(), now).map_err(refused)?;
         Identity::restore(&new.folders().identity(), &manifest.authority, (cluster, node.id), now).map_err(local)?;
         let finished = new.finish(|file| {
             (file.cluster, file.node, file.name) = (Some(cluster), Some(node.id), name.to_string());
             file.incarnation = node.incarnation;
+            file.close_to_old_versions();
         });
         finished.map_err(local)?;
         self.print(&manifest, &name)?;

@@ -7,6 +7,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use relais_protocol::definition::DefinitionKind::Secret;
 use relais_protocol::secret::VALUE_BYTES_MAX;
+use relais_worker::mask::VALUE_BYTES_MIN;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read};
@@ -113,7 +114,11 @@ impl Set {
             }
             None => read_value(io::stdin()).map_err(|error| error.to_string()),
         };
-        let mut body = json!({ "value": value.map_err(|why| Failure::Usage(format!("can't read the value: {why}")))? });
+        let value = value.map_err(|why| Failure::Usage(format!("can't read the value: {why}")))?;
+        if (1..VALUE_BYTES_MIN).contains(&value.trim().len()) {
+            printer.note(&format!("a value of under {VALUE_BYTES_MIN} bytes is not masked in the output of jobs"));
+        }
+        let mut body = json!({ "value": value });
         if self.reset_scope || !self.queue.is_empty() {
             body["queues"] = json!(self.queue);
         }

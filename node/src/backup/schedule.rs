@@ -9,9 +9,10 @@ use relais_core::ledger::{Ledger, NodeRow};
 use relais_host::encryption::{encrypt_file, read_passphrase};
 use relais_host::new_file::NewFile;
 use relais_protocol::backup::{BACKUP_STATE_KEY, BackupState};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{ClusterId, NodeId};
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{Record, rules_of};
+use relais_protocol::record::Record;
 use relais_protocol::settings::Settings;
 use relais_protocol::time::{Mono, UnixMs, duration_text};
 use std::fs::{self, File};
@@ -24,8 +25,6 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed backup, in ms, unless backups are more frequent.
 const RETRY_MS: u64 = 60_000;
-/// The first version of the rules that came with scheduled backups.
-const BACKUPS_SINCE: u16 = 5;
 /// The ending of a backup's name.
 const ENDING: &str = ".backup";
 
@@ -72,7 +71,7 @@ pub(crate) fn warning(settings: &Settings, state: &BackupState, now: UnixMs) -> 
 /// Returns the voter that writes the scheduled backups: any one but the dispatcher, if possible.
 fn writer<'r>(rows: impl Iterator<Item = &'r NodeRow>, view: &ElectionView) -> Option<NodeId> {
     let can_write = |row: &&NodeRow| {
-        let is_new = rules_of(&row.facts.version) >= BACKUPS_SINCE;
+        let is_new = Feature::Backups.is_known_by(&row.facts.version);
         view.voters.contains(&row.id) && row.node_state == NodeState::Online && !row.facts.witness && is_new
     };
     rows.filter(can_write).map(|row| (view.dispatcher == Some(row.id), row.id)).min().map(|(_, id)| id)

@@ -6,9 +6,10 @@ use futures::future::join_all;
 use relais_api::backend::{CertificateStatus, RotationStatus};
 use relais_core::rotation::{self, Action, Survey};
 use relais_protocol::authority::{CA_SETTING, CaRotation, RotationStep};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
-use relais_protocol::record::{RENEWAL_SINCE, Record};
+use relais_protocol::record::Record;
 use relais_protocol::secret::Plaintext;
 use relais_transport::identity::{ClusterCa, Validity};
 use std::time::Duration;
@@ -94,7 +95,7 @@ impl Certificates {
         let _guard = self.rotation.lock().await;
         let stored = {
             let ledger = self.node.ledger.read();
-            ledger.check_rules(RENEWAL_SINCE, self.node.clock.unix())?;
+            ledger.check_feature(Feature::CertificateRenewal, self.node.clock.unix())?;
             ledger.ca_rotation()
         };
         self.perform(rotation::begin(stored, self.identity().ca.certificate_pem())).await

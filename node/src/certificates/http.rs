@@ -4,9 +4,9 @@ use super::{Certificates, NO_VOTER, is_due, on_disk, text};
 use crate::certificate_request::CERTIFICATE_DAYS;
 use relais_host::config::StartConfig;
 use relais_host::network::ip_addresses;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
-use relais_protocol::record::RENEWAL_SINCE;
 use relais_protocol::time::UnixMs;
 use relais_transport::identity::{HttpCert, Identity, is_reserved};
 use std::collections::BTreeSet;
@@ -72,7 +72,7 @@ impl Certificates {
 
     async fn request_http(&self, request: Vec<u8>) -> Result<Vec<u8>, String> {
         let mut refused = NO_VOTER.to_owned();
-        for voter in self.voters(RENEWAL_SINCE) {
+        for voter in self.voters(Feature::CertificateRenewal.rules()) {
             match self.ask(voter, &Control::HttpCertificate(request.clone())).await {
                 Ok(ControlAnswer::HttpCertificate(certificate)) => return Ok(certificate),
                 Ok(_) => {}

@@ -150,6 +150,7 @@ impl DispatcherClient {
             Err(Rejection::NotDispatcher) => Reply::NotDispatcher(self.node.election.view().dispatcher),
             Err(Rejection::Full) => Reply::Failed("a majority of the voters has too little disk space left".to_owned()),
             Err(Rejection::TooLong) => Reply::Failed("a record is too long for the journal".to_owned()),
+            Err(Rejection::TooNew) => Reply::Failed(super::TOO_NEW.to_owned()),
         }
     }
 }

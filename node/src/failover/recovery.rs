@@ -8,7 +8,7 @@ use relais_api::backend::RecoveryPlan;
 use relais_core::election::Cause;
 use relais_journal::Journal;
 use relais_protocol::history::{Side, TakeoverCause};
-use relais_protocol::ids::NodeId;
+use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::message::{Call, JournalSummary, LogPosition, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,21 +34,29 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// Time for the first term to begin.
 const TERM_LIMIT: Duration = Duration::from_secs(10);
 
-/// Returns the most complete journal: the highest history, then the longest log, then the lowest node id.
+/// Returns the most complete journal: the highest history, then the latest log, then the lowest node id.
 fn best(holdings: &[JournalSummary]) -> Option<&JournalSummary> {
-    holdings.iter().max_by_key(|held| (held.history, held.last_log, std::cmp::Reverse(held.node)))
+    // Nodes of version 0.5.0 don't say which leader wrote their last entry.
+    let have_leaders = holdings.iter().all(|held| held.last_log.leader != RaftId(0) || held.last_log.index == 0);
+    let end = |at: LogPosition| if have_leaders { at } else { LogPosition::new(at.term, at.index) };
+    holdings.iter().max_by_key(|held| (held.history, end(held.last_log), std::cmp::Reverse(held.node)))
 }
 
 impl Recovery {
     /// Describes the journal of this node.
     pub(crate) fn journal_summary(&self) -> JournalSummary {
         let status = self.node.journal().map(|journal| journal.status().borrow().clone()).unwrap_or_default();
+        let last_log = crate::election::last_log(&status);
         JournalSummary {
             node: self.node.id,
             name: self.node.name.clone(),
             journal: status.id,
             history: status.history,
-            last_log: status.last_log.map(|at| LogPosition { term: at.term, index: at.index }).unwrap_or_default(),
+            last_log: if self.node.all_read_fields() {
+                last_log
+            } else {
+                LogPosition::new(last_log.term, last_log.index)
+            },
             committed: status.committed,
             applied: status.applied,
             voters: status.voters.iter().map(|raft| raft.node()).collect(),
@@ -171,5 +179,28 @@ impl Recovery {
         self.replica.fork(generation, Cause::Recovered, self.node.clock.mono()).await?;
         let elected = tokio::time::timeout(TERM_LIMIT, changed.until_dispatcher(self.node.id)).await;
         elected.map_err(|_| "the journal was forked, but no dispatcher term began in time; the log says why".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_entries_of_the_later_leader_of_a_term_are_the_most_complete() {
+        let held = |node: u32, leader: u64, index| JournalSummary {
+            node: NodeId(node),
+            name: String::new(),
+            journal: RaftId::default(),
+            history: None,
+            last_log: LogPosition { term: 5, leader: RaftId(leader), index },
+            committed: None,
+            applied: None,
+            voters: Vec::new(),
+            dispatcher: None,
+            dispatcher_term: Default::default(),
+        };
+        assert_eq!(best(&[held(1, 1, 12), held(3, 2, 11)]).unwrap().node, NodeId(3));
+        assert_eq!(best(&[held(1, 0, 12), held(3, 2, 11)]).unwrap().node, NodeId(1));
     }
 }

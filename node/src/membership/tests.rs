@@ -33,7 +33,7 @@ fn status(running: u32) -> NodeStatus {
         net_in_bytes_per_second: 10,
         net_out_bytes_per_second: 20,
         journal_index: 42,
-        last_log: relais_protocol::message::LogPosition { term: 3, index: 42 },
+        last_log: relais_protocol::message::LogPosition::new(3, 42),
         version: "0.1.0".to_owned(),
         journal: 1,
         limits: LimitStatus { disk_free_bytes: 1 << 40, closed: false, files_short: true, sync_us: 300 },

@@ -6,14 +6,11 @@
 
 use crate::node::failure_domain;
 use relais_core::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::node::{NodeRow, NodeState};
-use relais_protocol::record::rules_of;
 use relais_protocol::time::UnixMs;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// The first version of the software that takes copies, as [`rules_of`] counts them.
-const COPIES_SINCE: u16 = 5;
 
 /// A node that can keep copies of another node's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +32,7 @@ pub(super) fn holders(ledger: &Ledger, source: NodeId, now: UnixMs) -> Vec<Holde
         NodeState::Joining => false,
     };
     let can_hold = |row: &&NodeRow| {
-        row.id != source && !row.facts.witness && rules_of(&row.facts.version) >= COPIES_SINCE && stays(row)
+        row.id != source && !row.facts.witness && Feature::OutputCopies.is_known_by(&row.facts.version) && stays(row)
     };
     let holder = |row: &NodeRow| Holder {
         node: row.id,

@@ -124,6 +124,7 @@ async fn stop(node: Running) {
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;
     let close = relais_journal::Journal::shutdown(&*journal);
     // The way back needs a closed journal, so the last checkpoint may take longer then.
+    upgrade::apply_rules(&services.node);
     let keeps_way_back = upgrade::needs_old_format(&services.node);
     let is_closed = timeout(if keeps_way_back { WAY_BACK_LIMIT } else { CLOSE_LIMIT }, close).await.is_ok();
     net.close().await;

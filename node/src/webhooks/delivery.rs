@@ -40,17 +40,22 @@ pub(super) struct Undelivered {
     pub(super) retry_after_ms: u64,
 }
 
-/// Returns the host and port of a URL. Deliveries are limited for each host.
-pub(super) fn host(url: &str) -> String {
+/// Returns the host and port of a webhook, or the secret that has them. Deliveries are limited for each receiver.
+pub(super) fn receiver(webhook: &Webhook) -> String {
+    if let Some(name) = webhook.fields.url_secret() {
+        return format!("the URL in the secret `{name}`");
+    }
+    let url = &webhook.url;
     let parsed = Url::parse(url).ok();
     let host = parsed.as_ref().and_then(|url| Some((url.host_str()?, url.port_or_known_default()?)));
     host.map_or_else(|| url.to_owned(), |(host, port)| format!("{host}:{port}"))
 }
 
 impl Delivery {
-    /// The id of the message. It is the same in each attempt, but changes when the job is run again.
+    /// The id of the message. It is the same in each attempt, but changes when the job is run again. It has no dot:
+    /// the signed text has dots between its parts, and so some receivers refuse one.
     fn id(&self) -> String {
-        format!("{}.{}", self.job, self.rerun)
+        format!("{}_{}", self.job, self.rerun)
     }
 
     pub(super) async fn run(self, client: reqwest::Client) -> Receipt {
@@ -73,13 +78,28 @@ impl Delivery {
         let answer = match request.body(self.body.clone()).send().await {
             Ok(answer) if answer.status().is_success() => Ok(answer.status().as_u16()),
             Ok(answer) => Err(Undelivered {
-                reason: format!("{} answered {}{}", self.host, answer.status(), redirect(&answer)),
+                reason: format!("{} answered {}{}", self.host, answer.status(), self.redirect(&answer)),
                 is_final: answer.status() == StatusCode::GONE,
                 retry_after_ms: retry_after_ms(answer.headers(), self.sent_at).unwrap_or(0),
             }),
             Err(error) => return self.failed(error_text(error)),
         };
         self.receipt(answer)
+    }
+
+    /// Returns what to do if the receiver has moved. Webhooks follow no redirects.
+    fn redirect(&self, answer: &Response) -> String {
+        let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
+        match location.and_then(|location| answer.url().join(location.to_str().ok()?).ok()) {
+            None => String::new(),
+            // The new address is as secret as the old one.
+            Some(_) if self.webhook.fields.url_secret().is_some() => {
+                ", a redirect, which webhooks don't follow; put the new address into the secret".to_owned()
+            }
+            Some(url) => {
+                format!(", a redirect to {}, which webhooks don't follow; use that address as `url`", url_text(&url))
+            }
+        }
     }
 
     /// The result if no answer came.
@@ -91,15 +111,6 @@ impl Delivery {
     fn receipt(self, answer: Result<u16, Undelivered>) -> Receipt {
         Receipt { job: self.job, rerun: self.rerun, since: self.since, host: self.host, answer }
     }
-}
-
-/// Returns what to do if the receiver has moved. Webhooks follow no redirects.
-fn redirect(answer: &Response) -> String {
-    let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
-    let target = location.and_then(|location| answer.url().join(location.to_str().ok()?).ok());
-    let describe =
-        |url| format!(", a redirect to {}, which webhooks don't follow; use that address as `url`", url_text(&url));
-    target.map(describe).unwrap_or_default()
 }
 
 /// Returns the wait in the header `Retry-After`, which has seconds or a date.

@@ -23,9 +23,11 @@ use crate::refusal::Refusal;
 use crate::serve;
 use crate::shared::Shared;
 use quinn::{ConnectionError, VarInt};
+use relais_protocol::feature::too_old;
 use relais_protocol::ids::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a retired connection may finish its calls.
@@ -40,6 +42,10 @@ pub(super) fn activate(shared: &Arc<Shared>, link: &Arc<Link>) -> Result<(), Han
         if shared.removed.read().contains(&link.peer) {
             let reason = format!("node {} ({}) was removed from the cluster", link.peer, link.detail.name);
             return Err(HandshakeError { refusal: Refusal::Removed, reason });
+        }
+        if let Some(why) = too_old(&link.detail.software, shared.required_rules.load(Ordering::Relaxed)) {
+            let reason = format!("node {} ({}) {why}", link.peer, link.detail.name);
+            return Err(HandshakeError { refusal: Refusal::Version, reason });
         }
         if let Some(old) = links.get(&link.peer)
             && !old.is_closed()
@@ -89,6 +95,18 @@ pub(super) fn refuse_removed(shared: &Shared, removed: &BTreeSet<NodeId>) {
     shared.removed.write().extend(removed);
     for link in shared.links.read().values().filter(|link| removed.contains(&link.peer)) {
         link.connection.close(VarInt::from_u32(CLOSE_REMOVED), b"this node was removed from the cluster");
+    }
+}
+
+/// Closes the connections of nodes that don't know these rules, and refuses new ones.
+pub(super) fn require_rules(shared: &Shared, rules: u16) {
+    if shared.required_rules.fetch_max(rules, Ordering::Relaxed) >= rules {
+        return;
+    }
+    for link in shared.links.read().values() {
+        if let Some(why) = too_old(&link.detail.software, rules) {
+            link.connection.close(VarInt::from_u32(crate::quic::CLOSE_REFUSED), format!("this node {why}").as_bytes());
+        }
     }
 }
 

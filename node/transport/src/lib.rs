@@ -237,6 +237,11 @@ impl Net {
         connections::refuse_removed(&self.inner.shared, removed);
     }
 
+    /// Refuses nodes that don't know these rules, from now on, and closes their connections.
+    pub fn require_rules(&self, rules: u16) {
+        connections::require_rules(&self.inner.shared, rules);
+    }
+
     /// Returns whether this node was removed from the cluster, as far as this transport was told.
     #[must_use]
     pub fn is_removed(&self, node: NodeId) -> bool {

@@ -10,7 +10,7 @@ use relais_protocol::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -23,6 +23,8 @@ pub(super) struct Shared {
     pub(super) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
     /// Nodes that were removed from the cluster.
     pub(super) removed: RwLock<BTreeSet<NodeId>>,
+    /// The rules that a peer must know.
+    pub(super) required_rules: AtomicU16,
     /// Notified after each change of `links`.
     changes: watch::Sender<()>,
     pub(super) counters: Counters,
@@ -48,6 +50,7 @@ impl Shared {
             inbound,
             links: RwLock::default(),
             removed: RwLock::default(),
+            required_rules: AtomicU16::new(0),
             changes: watch::Sender::new(()),
             counters: Counters::default(),
             refusals,

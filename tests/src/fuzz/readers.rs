@@ -9,13 +9,14 @@ use relais_host::config::StartConfig;
 use relais_node::certificate_request::{JoinReply, JoinRequest};
 use relais_node::membership::{Identity, Input, Membership};
 use relais_protocol::codec;
+use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Incarnation, Index, NodeId};
 use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Orders,
     OrdersAnswer, Reply, Report, ReportAnswer,
 };
 use relais_protocol::node::NodeFacts;
-use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcomes, RULES, Record};
+use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcomes, Record};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::time::{Mono, UnixMs};
 use relais_transport::frames_in;

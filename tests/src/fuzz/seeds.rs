@@ -5,6 +5,7 @@
 
 use relais_node::membership::{Effect, Identity, Input, Membership};
 use relais_protocol::codec;
+use relais_protocol::feature::RULES;
 use relais_protocol::group::{GroupId, GroupSize, GroupSubmit};
 use relais_protocol::ids::{
     ClusterId, DispatcherTerm, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId, RaftId,
@@ -15,7 +16,7 @@ use relais_protocol::message::{
     PreVoteRequest, Reply, Report, ReportAnswer, StartOrder, Verdict,
 };
 use relais_protocol::node::NodeFacts;
-use relais_protocol::record::{Batch, Finish, Outcome, Outcomes, RULES, Record, Submit};
+use relais_protocol::record::{Batch, Finish, Outcome, Outcomes, Record, Submit};
 use relais_protocol::schedule::{DueSchedule, Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::spec::{JobOptions, JobSpec, OnDisconnect, Origin, QueueName};
 use relais_protocol::time::{Mono, UnixMs};
@@ -24,7 +25,7 @@ use serde::Serialize;
 type Seeds = Vec<(&'static str, Vec<u8>)>;
 
 const DISPATCHER_TERM: DispatcherTerm = DispatcherTerm { generation: Generation(0), epoch: Epoch(1) };
-const LAST: LogPosition = LogPosition { term: 3, index: 70 };
+const LAST: LogPosition = LogPosition::new(3, 70);
 
 fn behind(first: u8, rest: &[u8]) -> Vec<u8> {
     [&[first], rest].concat()

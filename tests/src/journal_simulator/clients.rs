@@ -107,7 +107,9 @@ async fn attempt(simulation: &Arc<JournalSimulation>, front: NodeId, record: Rec
             Some(Outcome::Submitted { id, .. }) => RequestOutcome::Acknowledged(*id),
             _ => RequestOutcome::Refused,
         },
-        Ok(Err(Rejection::NotDispatcher | Rejection::Full | Rejection::TooLong)) => RequestOutcome::Refused,
+        Ok(Err(Rejection::NotDispatcher | Rejection::Full | Rejection::TooLong | Rejection::TooNew)) => {
+            RequestOutcome::Refused
+        }
         Ok(Err(Rejection::Unknown)) | Err(_) => RequestOutcome::Unknown,
     }
 }

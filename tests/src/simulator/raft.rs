@@ -310,7 +310,7 @@ impl Raft {
             progress.sent_at = Some(now);
         }
         let entries = self.stable.log.from(next, count);
-        let before = LogPosition { term: self.stable.log.term_at(next - 1).unwrap_or(0), index: next - 1 };
+        let before = LogPosition::new(self.stable.log.term_at(next - 1).unwrap_or(0), next - 1);
         out.push(RaftEffect::Send(to, RaftMessage::Append(Append { term, before, entries, commit, round })));
     }
 

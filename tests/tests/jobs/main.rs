@@ -20,6 +20,7 @@ mod queued;
 mod queues;
 mod retries;
 mod schedules;
+mod secret_places;
 mod secrets;
 mod story;
 mod trace;

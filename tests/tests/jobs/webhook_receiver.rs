@@ -103,7 +103,7 @@ pub(crate) fn told(message: &Message) -> String {
     assert_eq!(header("webhook-signature"), key.sign(id, timestamp, &message.body));
     let body: Value = serde_json::from_str(&message.body).expect("JSON");
     let job = body["data"]["id"].as_str().expect("an id").to_owned();
-    assert_eq!(id, format!("{job}.0"));
+    assert_eq!(id, format!("{job}_0"));
     assert_eq!(body["type"], format!("job.{}", body["data"]["state"].as_str().expect("a state")));
     assert!(!message.body.contains(SECRET), "the secret is in the message");
     job

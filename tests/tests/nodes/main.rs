@@ -12,6 +12,7 @@ mod fencing;
 mod full_disk;
 mod handover;
 mod joining;
+mod old_versions;
 mod package;
 mod pair;
 mod planted;

@@ -18,7 +18,7 @@ const SEEDS_TELLING: u64 = 200;
 
 /// Every planted bug, its place (in one of the product's cores, or in the simulator's model of the rest), and the
 /// profile that finds it.
-const PLANTED: [(&str, &str, Profile); 53] = [
+const PLANTED: &[(&str, &str, Profile)] = &[
     // The journal and its disk.
     ("sync-skipped", "model of the store", Profile::Any),
     ("failed-sync-ignored", "model of the store", Profile::Journals),
@@ -41,6 +41,7 @@ const PLANTED: [(&str, &str, Profile); 53] = [
     ("epoch-ignored", "ledger and dispatcher's core", Profile::Any),
     ("epoch-not-raised", "ledger", Profile::Any),
     ("lease-not-regranted", "dispatcher's core", Profile::Any),
+    ("lease-without-majority", "dispatcher's core", Profile::Leases),
     ("lost-on-suspicion", "dispatcher's core", Profile::Any),
     ("report-answered-early", "dispatcher's core", Profile::Any),
     ("stamp-of-the-wall-clock", "dispatcher's core", Profile::Any),
@@ -74,6 +75,12 @@ const PLANTED: [(&str, &str, Profile); 53] = [
     ("settled-forgotten", "worker's core", Profile::Any),
     ("fenced-not-reported", "worker's core", Profile::Any),
     ("lease-from-answer", "worker's core", Profile::Leases),
+    // Voters, removal and the replacement of the authority.
+    ("removal-ignores-majority", "voters' core", Profile::Removals),
+    ("removed-while-member", "removal's core", Profile::Removals),
+    ("removed-while-working", "removal's core", Profile::Removals),
+    ("rotation-skips-silent-nodes", "rotation's core", Profile::Rotations),
+    ("rotation-begun-twice", "rotation's core", Profile::Rotations),
     // The pair.
     ("tail-dropped", "model of the journal's fork", Profile::Pair),
     ("merge-drops-tombstones", "ledger's merge", Profile::Pair),
@@ -243,7 +250,7 @@ fn planted_bugs_are_found() {
         return search_here();
     }
     let only = std::env::var("RELAIS_PLANTED_ONLY").unwrap_or_default();
-    let asked_for: Vec<_> = PLANTED.into_iter().filter(|(name, ..)| name.contains(&only)).collect();
+    let asked_for: Vec<_> = PLANTED.iter().copied().filter(|(name, ..)| name.contains(&only)).collect();
     let missed: Vec<&str> = asked_for
         .iter()
         .filter(|(name, place, profile)| !look_for(name, place, *profile))

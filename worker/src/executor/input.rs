@@ -2,13 +2,14 @@
 //! masks the secrets in everything that it leaves behind.
 
 use super::{AttemptResult, AttemptStatus, Clock, ErrorType, Executor, ProgressSink, StopSignal, Task, wait_for_stop};
-use crate::mask::{Mask, valid_json};
+use crate::mask::{Mask, Masks};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job_checkpoint::JobCheckpoint;
+use relais_protocol::lease::PROGRESS_BYTES_MAX;
 use relais_protocol::message::AttemptInput;
-use relais_protocol::secret::needs_opening;
+use relais_protocol::secret::{Plaintext, needs_opening};
 use relais_protocol::spec::COPY;
 use std::sync::Arc;
 
@@ -32,20 +33,38 @@ pub enum InputError {
     Unavailable(String),
 }
 
+/// A checkpoint as its attempt wrote it.
+#[derive(Clone, Debug)]
+pub struct NewCheckpoint {
+    /// The checkpoint as people may see it.
+    pub shown: JobCheckpoint,
+    /// Its true text, if the mask has changed it. The next attempt must get this one.
+    pub unmasked: Option<Plaintext>,
+}
+
+impl NewCheckpoint {
+    /// Returns checkpoint `number` of an attempt, with its text before and after the mask.
+    #[must_use]
+    pub fn new((job, fence): (JobId, Fence), number: u64, text: String, masked: String) -> Self {
+        let unmasked = (masked != text).then_some(Plaintext(text));
+        Self { shown: JobCheckpoint { job, fence, number, text: masked, fields: Default::default() }, unmasked }
+    }
+}
+
 /// Has the secrets and checkpoints of jobs.
 pub trait InputSource: Send + Sync {
     /// Returns the input of an attempt. Unless `is_sealed` is set, its payload is complete already.
     fn input(&self, job: JobId, fence: Fence, is_sealed: bool) -> BoxFuture<'_, Result<AttemptInput, InputError>>;
 
     /// Takes a checkpoint of a running attempt. Must not block.
-    fn save(&self, checkpoint: JobCheckpoint);
+    fn save(&self, checkpoint: NewCheckpoint);
 
     /// Takes the last checkpoint of an attempt, and waits a moment until it is stored.
-    fn save_last(&self, checkpoint: JobCheckpoint) -> BoxFuture<'_, ()>;
+    fn save_last(&self, checkpoint: NewCheckpoint) -> BoxFuture<'_, ()>;
 }
 
 async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> Result<AttemptInput, AttemptStatus> {
-    let is_sealed = task.kind == COPY || needs_opening(&task.payload);
+    let is_sealed = task.kind == COPY || needs_opening(&task.kind, &task.payload);
     let may_resume = task.attempt > 1 && !matches!(task.kind.as_str(), "noop" | "http");
     if !is_sealed && !may_resume {
         return Ok(AttemptInput::default());
@@ -60,16 +79,15 @@ async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> R
     }
 }
 
-fn masking(sink: ProgressSink, mask: Option<Mask>) -> ProgressSink {
-    match mask {
-        Some(mask) => Arc::new(move |text| sink(mask.text(&text))),
-        None => sink,
-    }
+/// Masks a progress text. Executors cut a long one, perhaps in the middle of a secret.
+fn masked_progress(mask: &Mask, text: &str) -> String {
+    if text.len() > PROGRESS_BYTES_MAX / 2 { mask.cut_text(text) } else { mask.text(text) }
 }
 
 /// Runs an attempt with its input.
 pub(super) async fn run(
     source: &Arc<dyn InputSource>,
+    masks: &Masks,
     executor: Arc<dyn Executor>,
     clock: &Clock,
     mut task: Task,
@@ -80,20 +98,23 @@ pub(super) async fn run(
             Ok(input) => input,
             Err(status) => return status.with(task.output, clock(), clock()),
         };
-    let mask = Mask::of(&secrets);
-    let last = Arc::new(Mutex::new(None::<JobCheckpoint>));
+    let mask = masks.of(&secrets).await;
+    let last = Arc::new(Mutex::new(None::<NewCheckpoint>));
     let save: ProgressSink = {
-        let (source, last, job, fence) = (Arc::clone(source), Arc::clone(&last), task.job, task.fence);
+        let (source, last, attempt) = (Arc::clone(source), Arc::clone(&last), (task.job, task.fence));
+        // The checkpoint of a copy has no secret, but a name in it may look like one.
+        let mask = mask.clone().filter(|_| task.kind != COPY);
         Arc::new(move |text| {
+            let masked = mask.as_ref().map_or_else(|| text.clone(), |mask| mask.text(&text));
             let mut last = last.lock();
-            let number = last.as_ref().map_or(1, |last| last.number + 1);
-            source.save(last.insert(JobCheckpoint { job, fence, number, text }).clone());
+            let number = last.as_ref().map_or(1, |last| last.shown.number + 1);
+            source.save(last.insert(NewCheckpoint::new(attempt, number, text, masked)).clone());
         })
     };
-    // The checkpoint of a copy has no secret, but a name in it may look like one.
-    let save_checkpoint = Some(masking(save, mask.clone().filter(|_| task.kind != COPY)));
-    task.input = TaskInput { checkpoint, save_checkpoint, file_variables };
-    task.progress = task.progress.map(|sink| masking(sink, mask.clone()));
+    task.input = TaskInput { checkpoint, save_checkpoint: Some(save), file_variables };
+    if let Some((mask, sink)) = mask.clone().zip(task.progress.clone()) {
+        task.progress = Some(Arc::new(move |text| sink(masked_progress(&mask, &text))));
+    }
     task.payload = payload.map_or(task.payload, |opened| opened.0);
     if let Some(mask) = &mask {
         task.output.mask(mask.clone());
@@ -102,8 +123,8 @@ pub(super) async fn run(
     let mut ended = executor.run(task, stop).await;
     if let Some(mask) = mask {
         ended.error = ended.error.map(|(kind, message)| (kind, mask.text(&message)));
-        ended.progress = ended.progress.map(|text| mask.text(&text));
-        ended.result = ended.result.map(|json| valid_json(mask.text(&json)));
+        ended.progress = ended.progress.map(|text| masked_progress(&mask, &text));
+        ended.result = ended.result.map(|json| mask.json(&json));
     }
     let last = last.lock().clone();
     if let Some(last) = last {

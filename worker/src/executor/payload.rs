@@ -93,8 +93,8 @@ pub struct NoopPayload {
     pub fail_times: u16,
 }
 
-const MISPLACED_SECRET: &str = "must be a string. A secret can stand in `env`, `headers` and `stdin`, as {\"secret\": \
-                                \"name\"} with the optional fields `prefix` and `file`";
+const MISPLACED_SECRET: &str = "must be a string. A secret can stand in `env`, `headers`, `stdin` and `url`, as \
+                                {\"secret\": \"name\"} with the optional fields `prefix` and `file`";
 
 fn invalid<T>(pointer: impl Into<String>, message: impl Into<String>) -> Result<T, PayloadError> {
     Err(PayloadError { pointer: pointer.into(), message: message.into() })

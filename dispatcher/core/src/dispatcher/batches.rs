@@ -6,6 +6,7 @@
 use super::{DispatcherCore, Effect, Now, Rejection, Ticket};
 use crate::ledger::Ledger;
 use relais_protocol::codec;
+use relais_protocol::feature::RULES;
 use relais_protocol::record::{
     BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Batch, Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal,
 };
@@ -21,6 +22,8 @@ struct Proposal {
     records: Vec<Record>,
     /// The encoded size of the records.
     bytes: usize,
+    /// Whether all nodes are known to be able to read them.
+    is_checked: bool,
 }
 
 /// The tickets of a batch in flight, and the number of records of each.
@@ -71,7 +74,7 @@ impl Batches {
         let fits = bytes <= RECORD_BYTES_MAX;
         if fits {
             self.waiting_records += records.len();
-            self.waiting.push_back(Proposal { ticket, records, bytes });
+            self.waiting.push_back(Proposal { ticket, records, bytes, is_checked: false });
         }
         fits
     }
@@ -121,6 +124,21 @@ impl Batches {
         self.waiting_records = self.waiting.iter().map(|proposal| proposal.records.len()).sum();
     }
 
+    /// Rejects the waiting proposals that have a record that `is_allowed` does not accept.
+    fn reject_too_new(&mut self, is_allowed: impl Fn(&Record) -> bool, effects: &mut Vec<Effect>) {
+        self.waiting.retain_mut(|proposal| {
+            if std::mem::replace(&mut proposal.is_checked, true) || proposal.records.iter().all(&is_allowed) {
+                return true;
+            }
+            match proposal.ticket {
+                Some(ticket) => effects.push(Effect::Reply(ticket, Err(Rejection::TooNew))),
+                None => tracing::error!("records of the dispatcher were dropped because some nodes can't read them"),
+            }
+            self.waiting_records -= proposal.records.len();
+            false
+        });
+    }
+
     /// Starts or stops holding back records because there is no valid time for them. The start of a new term is not
     /// held back.
     pub(super) fn set_awaits_clock(&mut self, awaits: bool) {
@@ -148,24 +166,27 @@ impl Batches {
         drained
     }
 
-    /// Returns the records of the next batch, if no batch is in flight or at least `overlap` records are waiting.
-    pub(super) fn next(&mut self, overlap: usize) -> Option<Vec<Record>> {
+    /// Returns whether a batch is due: none is in flight, or at least `overlap` records are waiting.
+    fn may_send(&self, overlap: usize) -> bool {
         // A `Promote` needs a batch of its own and nothing else in flight: other records would still belong to the old
         // term. Records after a merge would be rejected if the merge raises the epoch. Records after a time correction
         // would have the wrong time.
         if self.in_flight() && (self.promoting || self.blocks_next || self.promote.is_some()) {
+            return false;
+        }
+        let has_room = !self.in_flight() || self.flights.len() < FLIGHTS_MAX && self.waiting_records >= overlap;
+        self.promote.is_some() || self.is_open() && !self.awaits_clock && !self.waiting.is_empty() && has_room
+    }
+
+    /// Returns the records of the next batch, if one is due.
+    pub(super) fn next(&mut self, overlap: usize) -> Option<Vec<Record>> {
+        if !self.may_send(overlap) {
             return None;
         }
         if let Some(records) = self.promote.take() {
             self.promoting = true;
             self.flights.push_back(vec![(None, records.len())]);
             return Some(records);
-        }
-        if !self.is_open() || self.awaits_clock || self.waiting.is_empty() {
-            return None;
-        }
-        if self.in_flight() && (self.flights.len() >= FLIGHTS_MAX || self.waiting_records < overlap) {
-            return None;
         }
         let (mut records, mut flight, mut bytes) = (Vec::new(), Flight::new(), 0);
         while let Some(first) = self.waiting.front() {
@@ -292,7 +313,15 @@ impl DispatcherCore {
 
     pub(super) fn send_batch(&mut self, now: Now, ledger: &Ledger, effects: &mut Vec<Effect>) {
         self.batches.set_awaits_clock(self.awaits_clock(now, ledger));
+        if !self.batches.may_send(self.config.overlap_records) {
+            return;
+        }
+        let rules = ledger.rules();
+        if rules < RULES {
+            self.batches.reject_too_new(|record| ledger.allows(rules, record), effects);
+        }
         while let Some(records) = self.batches.next(self.config.overlap_records) {
+            self.proof.batch_proposed(now.mono);
             self.counts.batches += 1;
             self.counts.records += records.len() as u64;
             // The empty entry before a `Promote` must not make jobs due.
@@ -303,7 +332,7 @@ impl DispatcherCore {
                 _ => None,
             });
             effects.push(Effect::Propose(Batch {
-                rules: ledger.rules(),
+                rules,
                 generation: begun.unwrap_or(dispatcher_term.generation),
                 epoch: dispatcher_term.epoch,
                 stamp,

@@ -24,6 +24,8 @@ use relais_protocol::state::StateName;
 use relais_protocol::time::Mono;
 use std::collections::BTreeMap;
 
+/// How much the proof of a majority may be overdue when a lease is renewed, in ms.
+const PROOF_LATE_MS: u64 = 400;
 /// A lease of an external worker.
 struct ExternalLease {
     until: Mono,
@@ -203,6 +205,10 @@ impl DispatcherCore {
         let Some((external_worker, cancel)) = ledger.external_worker(heartbeat.job, heartbeat.fence) else {
             return HeartbeatAnswer::Over;
         };
+        // External workers count a whole lease from each answer, so they can't be given a shorter one.
+        if self.proof.lease_ms(now.mono, external_worker.lease_ms) + PROOF_LATE_MS < external_worker.lease_ms {
+            return HeartbeatAnswer::Busy;
+        }
         match self.external_workers.held.get_mut(&(heartbeat.job, heartbeat.fence)) {
             // The next entry may already give the job to another worker.
             Some(held) if held.ending => HeartbeatAnswer::Over,

@@ -3,6 +3,7 @@
 mod clocks;
 mod external_workers;
 mod failover;
+mod gates;
 mod large;
 mod merges;
 mod rest;
@@ -22,6 +23,9 @@ use relais_protocol::spec::{JobOptions, JobSpec, QueueName};
 use relais_protocol::state::StateName;
 use std::sync::Arc;
 mod schedules;
+
+/// The proof of a majority for tests that are about something else: it never ages.
+const ALWAYS: Mono = Mono(u64::MAX);
 
 /// A dispatcher with its own ledger and a journal that commits at once.
 struct Fixture {
@@ -46,6 +50,7 @@ impl Fixture {
             records: vec![Record::Bootstrap { cluster: ClusterId(1), name: "n1".into() }],
         });
         fixture.input(Input::Majority(true));
+        fixture.input(Input::MajorityHeard(ALWAYS));
         fixture.input(Input::Promote(NodeId(1), Incarnation(1)));
         fixture.report(1, vec![], vec![]);
         fixture

@@ -6,6 +6,7 @@ use super::{DispatcherCore, Effect, Now, Ticket};
 use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
 use relais_protocol::codec;
+use relais_protocol::feature::rules_of;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::message::{Order, Report, ReportAnswer};
 use relais_protocol::node::NodeState;
@@ -140,7 +141,10 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, ReportAnswer::StaleTerm(dispatcher_term)));
             return;
         }
-        let Some(row) = ledger.node(report.node).filter(|_| self.majority && !self.pause.is_active()) else {
+        let lease_ms = self.proof.lease_ms(now.mono, self.config.lease_ms);
+        let is_too_old = report.facts.as_ref().is_some_and(|facts| rules_of(&facts.version) < ledger.required_rules());
+        let may_renew = self.majority && !self.pause.is_active() && lease_ms > 0 && !is_too_old;
+        let Some(row) = ledger.node(report.node).filter(|_| may_renew) else {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;
         };
@@ -150,7 +154,7 @@ impl DispatcherCore {
         }
         if self.batches.is_stopped() {
             self.renew(now.mono, &report);
-            let (lease_ms, settled, stop) = (self.config.lease_ms, Vec::new(), Vec::new());
+            let (settled, stop) = (Vec::new(), Vec::new());
             effects.push(Effect::Answer(ticket, ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }));
             return;
         }
@@ -162,7 +166,6 @@ impl DispatcherCore {
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
         let ends = new.map(|finish| Record::Finish(Box::new(finish.bounded())));
         let records: Vec<Record> = ends.chain(node_state).collect();
-        let lease_ms = self.config.lease_ms;
         let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop };
         if records.is_empty() && settled.is_empty() {
             effects.push(Effect::Answer(ticket, answer));

@@ -1,9 +1,12 @@
 //! Ranks the voters by how suitable they are as the next dispatcher.
 
-use super::{Candidate, CandidateStatus, Election, Voter};
+use super::{Candidate, CandidateStatus, Effect, Election, Voter};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::LogPosition;
 use relais_protocol::time::Mono;
+
+/// The least time between two proofs of a majority, in ms. Each one wakes the dispatcher.
+const PROOF_INTERVAL_MS: u64 = 180;
 
 impl Election {
     /// Returns how many live, ready voters rank higher: they have a longer log, or an equal one and a higher id (the
@@ -61,6 +64,19 @@ impl Election {
                     fresh && voter.hears.is_none_or(|heard| heard == self.me)
                 })
         })
+    }
+
+    /// Tells the dispatcher the latest time at which a majority followed it, if that has moved on.
+    pub(super) fn prove_majority(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let followed = |at: &Mono| {
+            let is_follower = |node: &NodeId| self.voters.get(node).is_some_and(|voter| voter.followed_at >= *at);
+            self.journal.agree(|node| *node == self.me || is_follower(node))
+        };
+        let times = self.voters.values().map(|voter| voter.followed_at).chain([now]);
+        if let Some(at) = times.filter(|at| at.since(self.proven_at) >= PROOF_INTERVAL_MS).filter(followed).max() {
+            self.proven_at = at;
+            effects.push(Effect::MajorityHeard(at));
+        }
     }
 
     pub(super) fn live(&self, now: Mono) -> impl Iterator<Item = (NodeId, &Voter)> {

@@ -3,6 +3,7 @@
 mod histories;
 mod promised_votes;
 mod slow_disks;
+mod two_leaders;
 
 use super::*;
 use relais_protocol::ids::{Epoch, Incarnation, RaftId};
@@ -73,7 +74,7 @@ impl World {
     }
 
     fn log(&self, id: NodeId) -> LogPosition {
-        LogPosition { term: 1, index: self.logs.get(&id).copied().unwrap_or(5) }
+        LogPosition::new(1, self.logs.get(&id).copied().unwrap_or(5))
     }
 
     fn view(&mut self, id: NodeId) {
@@ -141,7 +142,7 @@ impl World {
                     );
                 }
             }
-            Effect::Resign(_) => {}
+            Effect::Resign(_) | Effect::MajorityHeard(_) => {}
         }
     }
 
@@ -250,7 +251,7 @@ fn promotions_from_earlier_runs_are_ignored() {
     let now = Mono(world.now);
     let mut restarted = Election::new(ElectionConfig::default(), NodeId(3), 3, now);
     let voters = [1, 2, 3].map(NodeId).into();
-    let last_log = LogPosition { term: 9, index: 6 };
+    let last_log = LogPosition::new(9, 6);
     let view = JournalView { leads: true, term: 9, last_log, voters, ..JournalView::default() };
     assert_eq!(restarted.handle(now, Input::Journal(view)), [Effect::Promote]);
     let dispatcher_term = |epoch| DispatcherTerm { epoch: Epoch(epoch), ..DispatcherTerm::default() };
@@ -371,7 +372,7 @@ fn a_change_of_voters_needs_majorities_of_the_old_and_the_new_ones() {
 fn candidates_with_a_shorter_log_are_refused() {
     let mut world = World::new();
     world.now = 1_000;
-    let request = asked_by(1, LogPosition { term: 1, index: 4 });
+    let request = asked_by(1, LogPosition::new(1, 4));
     let effects = world.nodes.get_mut(&NodeId(2)).unwrap().handle(Mono(1_000), Input::Asked(request));
     let verdict = |effects: &[Effect]| match &effects[0] {
         Effect::Answer(_, answer) => answer.verdict,
@@ -386,7 +387,7 @@ fn a_restarted_node_with_the_longest_log_can_win_without_knowing_the_term() {
     world.run(1_000);
     world.down.insert(NodeId(3));
     world.now += 1_000;
-    let request = asked_by(1, LogPosition { term: 1, index: 9 });
+    let request = asked_by(1, LogPosition::new(1, 9));
     let now = Mono(world.now);
     let effects = world.nodes.get_mut(&NodeId(2)).unwrap().handle(now, Input::Asked(request));
     let says = |verdict| effects.iter().any(|e| matches!(e, Effect::Answer(_, answer) if answer.verdict == verdict));

@@ -147,6 +147,8 @@ pub enum Effect {
     /// This node leads the journal but can't be the dispatcher. Bring this other node up to date, then make it stand.
     /// The effect is repeated until the journal has another leader.
     HandOver(NodeId),
+    /// Tell the dispatcher that a majority of the voters followed it at this time.
+    MajorityHeard(Mono),
 }
 
 /// A voter and its place in the ranking for the next dispatcher.

@@ -86,7 +86,7 @@ mod tests {
     fn up(rows: &[(u32, u64, bool)]) -> Vec<RunningVoter> {
         let row = |(node, index, can_dispatch): &(u32, u64, bool)| RunningVoter {
             node: NodeId(*node),
-            last_log: LogPosition { term: 1, index: *index },
+            last_log: LogPosition::new(1, *index),
             can_dispatch: *can_dispatch,
         };
         rows.iter().map(row).collect()

@@ -141,8 +141,8 @@ impl Ledger {
     }
 
     fn set_setting(&mut self, key: String, value: String) -> Outcome {
-        let changed = self.stamp();
-        self.store_setting(SettingRow { key, value, changed });
+        let (changed, fields) = (self.stamp(), self.set_now(self.settings.get(&key).map(|row| &row.fields)));
+        self.store_setting(SettingRow { key, value, changed, fields });
         Outcome::Done
     }
 

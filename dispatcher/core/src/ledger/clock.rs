@@ -20,6 +20,7 @@ use super::dependencies::start_at;
 use super::{Event, Ledger, LoadError, tables};
 use crate::rows::Rows;
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupRow;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{DispatcherTerm, JobId};
@@ -32,8 +33,6 @@ use serde::{Deserialize, Serialize};
 /// Clock differences up to this value, in ms, are not corrected. The ledger's time then continues from the latest
 /// timestamp.
 pub const TOLERANCE_MS: u64 = 5_000;
-/// The first version of the rules that corrects the time. By earlier rules, the time never goes back.
-const CORRECTED_SINCE: u16 = 3;
 /// A larger step between two entries, in ms, means an outage or a wrong clock. An idle cluster writes an entry each
 /// minute.
 const JUMP_MS: u64 = 120_000;
@@ -160,13 +159,13 @@ impl ClockCorrection {
 impl Ledger {
     /// Returns whether the rules of the current entry correct the time.
     pub(super) fn corrects_time(&self) -> bool {
-        self.entry_rules >= CORRECTED_SINCE
+        self.entry_has(Feature::ClockCorrection)
     }
 
     /// Returns whether all nodes support clock corrections.
     #[must_use]
     pub fn can_correct_clock(&self) -> bool {
-        self.rules() >= CORRECTED_SINCE
+        Feature::ClockCorrection.is_in(self.rules())
     }
 
     /// Returns the last correction.

@@ -10,21 +10,20 @@
 //! that restarts in between makes the same changes as the others.
 
 use super::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 
 /// The maximum number of jobs that an entry moves without a record of their own. This takes about 10 ms.
 pub(super) const MAX_TRANSITIONS: usize = 1_000;
-/// The first version of the rules with this limit. By earlier rules, an entry moves all jobs that are due.
-const LIMITED_SINCE: u16 = 2;
 
 impl Ledger {
     /// Prepares for an entry that is applied by version `rules`.
     pub(super) fn begin_entry(&mut self, rules: u16) {
         self.entry_rules = rules;
-        self.transitions_left = if rules >= LIMITED_SINCE { self.max_transitions } else { usize::MAX };
-        self.dependencies.begin(rules >= LIMITED_SINCE);
+        self.transitions_left = if Feature::LimitedEntries.is_in(rules) { self.max_transitions } else { usize::MAX };
+        self.dependencies.begin(Feature::LimitedEntries.is_in(rules));
     }
 
     /// Returns whether the current rules limit the work of one entry.
@@ -56,13 +55,13 @@ impl Ledger {
     /// Returns whether the next entry will move jobs whose dependencies have ended. By the first rules, no such jobs
     /// are left over.
     fn has_ready_dependents(&self) -> bool {
-        self.dependencies.has_ready() && self.rules() >= LIMITED_SINCE
+        self.dependencies.has_ready() && Feature::LimitedEntries.is_in(self.rules())
     }
 
     /// Returns whether a `Forget` record would remove expired keys. By the first rules, only an audit does this.
     #[must_use]
     pub fn has_removable_keys(&self, now: UnixMs) -> bool {
-        self.has_expired_keys(now) && self.rules() >= LIMITED_SINCE
+        self.has_expired_keys(now) && Feature::LimitedEntries.is_in(self.rules())
     }
 
     /// Returns whether the last entry left changes that are already due.

@@ -4,6 +4,7 @@
 use super::placement::ATTEMPTS_KEPT;
 use super::{Ledger, tables};
 use relais_protocol::codec;
+use relais_protocol::fields::Fields;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job_checkpoint::{JobCheckpoint, JobCheckpointRow};
 use relais_protocol::record::{Outcome, Refusal};
@@ -30,7 +31,13 @@ impl Ledger {
     }
 
     /// Sets the content of a job's checkpoint, unless it has a newer one.
-    fn advance_job_checkpoint(&mut self, job: JobId, position: (Fence, u64), text: Option<String>) -> Outcome {
+    fn advance_job_checkpoint(
+        &mut self,
+        job: JobId,
+        position: (Fence, u64),
+        text: Option<String>,
+        fields: Fields,
+    ) -> Outcome {
         if self.jobs.state(&self.overlay, job).is_none() {
             return Outcome::Refused(Refusal::NoSuchJob);
         }
@@ -39,12 +46,12 @@ impl Ledger {
             known => known.map(|known| known.resumed).unwrap_or_default(),
         };
         let (at, changed) = (self.head.now, self.stamp());
-        self.store_job_checkpoint(JobCheckpointRow { job, position, text, at, resumed, changed });
+        self.store_job_checkpoint(JobCheckpointRow { job, position, text, at, resumed, changed, fields });
         Outcome::Done
     }
 
     pub(super) fn set_job_checkpoint(&mut self, checkpoint: JobCheckpoint) -> Outcome {
-        self.advance_job_checkpoint(checkpoint.job, checkpoint.position(), Some(checkpoint.text))
+        self.advance_job_checkpoint(checkpoint.job, checkpoint.position(), Some(checkpoint.text), checkpoint.fields)
     }
 
     pub(super) fn resume_job(&mut self, job: JobId, fence: Fence) -> Outcome {
@@ -64,7 +71,7 @@ impl Ledger {
             && let Some(last) = self.job(job).and_then(|mut job| job.attempts.pop())
         {
             // A checkpoint of the last attempt may still be on its way.
-            self.advance_job_checkpoint(job, (last.fence, u64::MAX), None);
+            self.advance_job_checkpoint(job, (last.fence, u64::MAX), None, Fields::default());
         }
         outcome
     }

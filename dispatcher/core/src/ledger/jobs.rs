@@ -9,6 +9,7 @@ use super::tables;
 use super::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::Rows;
+use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{AttemptEnd, AttemptOutcome, Cancel, ErrorKind, Job, JobError, JobPosition};
@@ -17,9 +18,6 @@ use relais_protocol::record::{Finish, Outcome, Refusal, Submit};
 use relais_protocol::spec::{Jitter, OnDisconnect, OnLost, RetryPolicy};
 use relais_protocol::state::JobState;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// The first version of the rules that supports more attempts than a job's row keeps.
-const ALL_NUMBERED_SINCE: u16 = 3;
 
 impl Ledger {
     /// Returns the version stamp for rows that change now.
@@ -423,7 +421,7 @@ impl Ledger {
     /// the fencing token after the last number, stop spreading the retry delays after as many attempts as the row
     /// keeps, and turn a delay of 0 into the longest one after very many failures.
     fn numbers_all_attempts(&self) -> bool {
-        self.entry_rules >= ALL_NUMBERED_SINCE
+        self.entry_has(Feature::AllAttemptsNumbered)
     }
 
     /// Returns `state`, or `Failed` if the job would wait for another attempt but has no attempt number left. Two

@@ -8,6 +8,7 @@
 //! the other side has issued. The dispatcher continues in the new epoch and gives every worker a full lease, including
 //! those of the other side.
 
+mod conflicts;
 pub(super) mod export;
 pub(super) mod join;
 
@@ -17,13 +18,14 @@ use super::{Event, Ledger};
 use join::{
     end_superseded_attempts, join_jobs, join_keys, join_limited_tokens, join_nodes, join_settings, join_tokens,
 };
+use relais_protocol::fields::{Field, Fields};
 use relais_protocol::history::{Side, Stamp};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{Cancel, Job, KeyRow};
 use relais_protocol::merge::{Merge, MergeRow, Merged, Tombstone, TombstoneId, renamed};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::settings::SettingRow;
+use relais_protocol::settings::{SettingRow, Settings};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{LimitedTokenRow, TokenRow};
@@ -33,6 +35,11 @@ use relais_protocol::token::{LimitedTokenRow, TokenRow};
 fn correct_merged_row(row: &mut MergeRow, error: ClockError, since: Stamp) {
     let now = UnixMs(error.since.0.saturating_sub(1));
     let of = |submit_stamp: Stamp| if submit_stamp > since { ClockError { since: UnixMs(0), ..error } } else { error };
+    let correct = |fields: &mut Fields| {
+        if fields.set_at().is_some_and(|at| *at > now) {
+            fields.set(Field::SetAt(now));
+        }
+    };
     match row {
         MergeRow::Job(job) => of(job.submit_stamp).correct_job(job),
         MergeRow::Group(group) => of(group.submit_stamp).correct_group(group),
@@ -43,15 +50,19 @@ fn correct_merged_row(row: &mut MergeRow, error: ClockError, since: Stamp) {
         MergeRow::Schedule(schedule, log) => {
             schedule.created_at = schedule.created_at.min(now);
             log.settled = log.settled.min(now);
+            correct(&mut schedule.fields);
         }
         MergeRow::AuditEntry(row) => row.at = row.at.min(now),
-        MergeRow::Definition(row) => row.updated_at = row.updated_at.min(now),
+        MergeRow::Definition(row) => {
+            row.updated_at = row.updated_at.min(now);
+            correct(&mut row.fields);
+        }
+        MergeRow::Setting(row) => correct(&mut row.fields),
+        MergeRow::Queue(row) => correct(&mut row.fields),
         MergeRow::JobCheckpoint(row) => row.at = row.at.min(now),
-        MergeRow::Setting(_)
-        | MergeRow::Token(_)
+        MergeRow::Token(_)
         | MergeRow::LimitedToken(_)
         | MergeRow::Failover(_)
-        | MergeRow::Queue(_)
         | MergeRow::GroupSpec(_)
         | MergeRow::GroupInputs(_)
         | MergeRow::FilePiece(_) => {}
@@ -126,7 +137,7 @@ impl Ledger {
             MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),
             MergeRow::RemovedNode(row) => self.merge_removed_node(row),
             MergeRow::AuditEntry(row) => self.merge_audit_row(*row),
-            MergeRow::Definition(row) => self.merge_definition(*row),
+            MergeRow::Definition(row) => self.merge_definition(*row, since, merged),
             MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
             MergeRow::LimitedToken(row) => self.merge_limited_token(row, since, merged),
         }
@@ -182,8 +193,12 @@ impl Ledger {
             return;
         }
         let joined = join_settings(own, &row);
-        merged.conflicts += u32::from(own.changed > since);
-        if joined != *own {
+        let is_news = joined != *own;
+        // The cluster keeps some state of its own among the settings. Nobody needs to hear of that.
+        if own.changed > since && Settings::KEYS.contains(&row.key.as_str()) {
+            self.note_conflict(format_args!("setting `{}`", row.key), &joined.fields, merged);
+        }
+        if is_news {
             self.store_setting(SettingRow { changed: self.stamp(), ..joined });
         }
     }

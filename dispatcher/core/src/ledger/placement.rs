@@ -6,11 +6,12 @@
 use super::nodes::{accepts_work, is_match};
 use super::resources::Resources;
 use super::{Event, Ledger};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, Incarnation, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, ExternalWorker, Job};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::queue::QueuePattern;
-use relais_protocol::record::{DEFINITIONS_SINCE, Record};
+use relais_protocol::record::Record;
 use relais_protocol::size::{cores_text, rough_bytes_text};
 use relais_protocol::spec::{COPY, QueueName, Requires};
 use relais_protocol::state::JobState;
@@ -22,8 +23,6 @@ pub(super) const ATTEMPTS_KEPT: usize = 50;
 
 /// After this many queues without a job that fits, the others are found by the requirements of their jobs.
 const SKIPPED_MAX: usize = 16;
-/// The first version of the rules that does so. Skipped queues count for the fair share, so passes can differ.
-const BY_CLASS_SINCE: u16 = 5;
 /// The internal setting with the ids of the voters.
 const VOTERS_KEY: &str = "voter_ids";
 
@@ -38,7 +37,7 @@ impl Ledger {
     pub fn note_voters(&self, voters: &BTreeSet<NodeId>) -> Option<Record> {
         let matters = self.nodes().count() > self.settings().voters;
         let voters: Vec<NodeId> = voters.iter().copied().filter(|_| matters).collect();
-        (voters != self.noted_voters() && self.rules() >= DEFINITIONS_SINCE).then(|| Record::Setting {
+        (voters != self.noted_voters() && Feature::Definitions.is_in(self.rules())).then(|| Record::Setting {
             key: VOTERS_KEY.to_owned(),
             value: voters.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
         })
@@ -54,7 +53,7 @@ impl Ledger {
     ) {
         let (mut skipped, mut turns) = (0, None::<BTreeSet<(u64, QueueName)>>);
         loop {
-            if turns.is_none() && skipped >= SKIPPED_MAX && self.entry_rules >= BY_CLASS_SINCE {
+            if turns.is_none() && skipped >= SKIPPED_MAX && self.entry_has(Feature::PlacementByClass) {
                 let queues = self.ready_queues.with_class(patterns, |requires| fits(self, requires));
                 turns = Some(queues.filter_map(|name| self.ready_queues.turn_of(name)).collect());
             }

@@ -4,6 +4,7 @@ use super::{JobSearch, Ledger, Resources};
 use relais_protocol::authority::{CA_SETTING, CaRotation};
 use relais_protocol::backup::{BACKUP_STATE_KEY, BackupState};
 use relais_protocol::failover::{Failover, FailoverReport};
+use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Epoch, Fence, JobId, NodeId};
 use relais_protocol::job::Job;
@@ -11,7 +12,6 @@ use relais_protocol::limits::Limits;
 use relais_protocol::message::StartOrder;
 use relais_protocol::node::NodeRow;
 use relais_protocol::queue::{QueuePattern, selects};
-use relais_protocol::record::{LIMITS_SINCE, rules_of};
 use relais_protocol::schedule::{FiringLog, ScheduleName, ScheduleRow};
 use relais_protocol::settings::Settings;
 use relais_protocol::state::{JobState, StateName};
@@ -206,7 +206,7 @@ impl Ledger {
     pub fn start_order(&self, id: JobId, fence: Fence) -> Option<StartOrder> {
         let (job, node) = self.running_job(id, fence)?;
         let options = job.spec.options();
-        let knows_limits = |node| self.node(node).is_some_and(|row| rules_of(&row.facts.version) >= LIMITS_SINCE);
+        let knows_limits = |node| self.node(node).is_some_and(|row| Feature::JobLimits.is_known_by(&row.facts.version));
         let limits = Limits::of(&options.requires).filter(|_| job.spec.kind == "exec" && knows_limits(node));
         Some(StartOrder {
             job: id,

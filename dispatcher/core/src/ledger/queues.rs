@@ -102,9 +102,10 @@ impl Ledger {
             config: QueueConfig::default(),
             paused: false,
             changed: self.stamp(),
+            fields: Default::default(),
         });
         set(&mut row);
-        row.changed = self.stamp();
+        (row.changed, row.fields) = (self.stamp(), self.set_now(Some(&row.fields)));
         self.store_queue(row);
         Outcome::Done
     }
@@ -148,8 +149,11 @@ impl Ledger {
             return;
         }
         let joined = join_queues(own, &row);
-        merged.conflicts += u32::from(own.changed > since);
-        if joined != *own {
+        let is_news = joined != *own;
+        if own.changed > since {
+            self.note_conflict(format_args!("queue `{}`", row.name), &joined.fields, merged);
+        }
+        if is_news {
             self.store_queue(QueueRow { changed: self.stamp(), ..joined });
         }
     }

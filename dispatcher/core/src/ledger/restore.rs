@@ -5,11 +5,18 @@
 //! from which no changes will come.
 
 use super::Ledger;
+use relais_protocol::feature::RULES;
 use relais_protocol::history::TakeoverCause;
-use relais_protocol::ids::{ClusterId, DispatcherTerm, Incarnation, Index, NodeId};
+use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, Index, NodeId};
 use relais_protocol::merge::Merge;
 use relais_protocol::node::{NodeFacts, NodeState};
-use relais_protocol::record::{Batch, RULES, Record};
+use relais_protocol::record::{Batch, Record};
+use relais_protocol::time::UnixMs;
+
+/// A restored cluster begins at an epoch that follows from the time since then: 2026-01-01.
+const EPOCHS_FROM: UnixMs = UnixMs(1_767_225_600_000);
+/// No cluster changes its dispatcher that often. Fencing tokens stay below 2^53 for four centuries.
+const MS_PER_EPOCH: u64 = 100;
 
 /// The first node of a restored cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,11 +29,13 @@ pub struct RestoredNode {
 
 impl Ledger {
     /// Makes this ledger the first state of `cluster`, as if an entry at `index` had done so. The first node takes the
-    /// place of the old node with the same name, if there is one.
-    pub fn restore(&mut self, index: Index, cluster: ClusterId, name: &str) -> RestoredNode {
+    /// place of the old node with the same name, if there is one. `time` is the wall-clock time.
+    pub fn restore(&mut self, index: Index, cluster: ClusterId, name: &str, time: UnixMs) -> RestoredNode {
         let DispatcherTerm { generation, epoch } = self.head.dispatcher_term;
-        // The old cluster may have had more dispatchers since. Their fencing tokens must not repeat.
-        let from = DispatcherTerm { generation, epoch: epoch.after(TakeoverCause::Recovery) };
+        // The old cluster may have had more dispatchers since, and so may clusters that were restored before this one.
+        // Their fencing tokens must not repeat. Nothing here knows of those clusters, but the clock has moved on since.
+        let by_clock = Epoch(time.since(EPOCHS_FROM) / MS_PER_EPOCH);
+        let from = DispatcherTerm { generation, epoch: epoch.max(by_clock).after(TakeoverCause::Recovery) };
         let (since, now) = ((generation, self.applied), self.head.now);
         let end_of_split = Record::Merge(Box::new(Merge { from, since, rows: Vec::new(), last: true, now }));
         let nodes: Vec<(NodeId, Incarnation)> = self.nodes().map(|row| (row.id, row.incarnation)).collect();

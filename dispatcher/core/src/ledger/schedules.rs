@@ -160,7 +160,8 @@ impl Ledger {
             }
             let name = schedule.name.clone();
             let paused = paused.unwrap_or(false);
-            let row = ScheduleRow { schedule, paused, created_at: now, defined: stamp, changed: stamp };
+            let fields = self.set_now(None);
+            let row = ScheduleRow { schedule, paused, created_at: now, defined: stamp, changed: stamp, fields };
             self.store_schedule(Entry { row, log: empty_log(name, now, stamp) });
             return Outcome::Done;
         };
@@ -173,7 +174,8 @@ impl Ledger {
         if times_changed || entry.row.paused {
             entry.log.settled = entry.log.settled.max(now);
         }
-        entry.row = ScheduleRow { schedule, paused, defined: stamp, changed: stamp, ..entry.row };
+        let fields = self.set_now(Some(&entry.row.fields));
+        entry.row = ScheduleRow { schedule, paused, defined: stamp, changed: stamp, fields, ..entry.row };
         entry.log.changed = stamp;
         self.store_schedule(entry);
         Outcome::Done
@@ -202,6 +204,7 @@ impl Ledger {
             entry.log.settled = entry.log.settled.max(now);
         }
         (entry.row.paused, entry.row.defined, entry.row.changed, entry.log.changed) = (on, stamp, stamp, stamp);
+        entry.row.fields = self.set_now(Some(&entry.row.fields));
         self.store_schedule(entry);
         Outcome::Done
     }
@@ -400,10 +403,13 @@ impl Ledger {
                 let both_changed = own.row.defined > since && row.defined > since && own.row.defined != row.defined;
                 let mut joined = Entry { row: join_schedules(&own.row, &row), log: join_logs(&own.log, &log) };
                 (joined.row.changed, joined.log.changed) = (own.row.changed, own.log.changed);
-                if joined.row == own.row && joined.log == own.log {
+                let is_news = joined.row != own.row || joined.log != own.log;
+                if both_changed {
+                    self.note_conflict(format_args!("schedule `{name}`"), &joined.row.fields, merged);
+                }
+                if !is_news {
                     return;
                 }
-                merged.conflicts += u32::from(both_changed);
                 joined
             }
         };

@@ -4,10 +4,11 @@
 use super::*;
 use crate::rows::MemoryRows;
 use proptest::prelude::*;
+use relais_protocol::feature::RULES;
 use relais_protocol::ids::Generation;
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::node::{NodeFacts, NodeState};
-use relais_protocol::record::{Finish, RULES, Submit};
+use relais_protocol::record::{Finish, Submit};
 use relais_protocol::spec::{Condition, Dependency, JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime};
 use relais_protocol::state::JobState;
 
@@ -400,10 +401,17 @@ proptest! {
 }
 
 #[test]
-fn invalid_entries_are_skipped() {
+fn entries_of_later_versions_stop_the_replica_and_only_overlong_ones_are_passed_over() {
     let mut fixture = Fixture::new(1);
-    let effects = fixture.ledger.apply(Index(99), b"\x01nonsense");
-    assert!(effects.outcomes.each.is_empty());
+    let (before, term) = (fixture.ledger.applied(), fixture.ledger.dispatcher_term());
+    let records = vec![submit(1, JobOptions::default())];
+    let later = Batch { rules: RULES + 1, generation: term.generation, epoch: term.epoch, stamp: UnixMs(0), records };
+    for payload in [b"\x01nonsense".to_vec(), codec::encode(codec::FORMAT, &later)] {
+        let why = fixture.ledger.apply(Index(99), &payload).too_new.unwrap();
+        assert!(why.contains("install the version") && fixture.ledger.applied() == before, "{why}");
+    }
+    let effects = fixture.ledger.apply(Index(99), &vec![codec::FORMAT; BATCH_DECODE_CAP + 2]);
+    assert!(effects.outcomes.each.is_empty() && effects.too_new.is_none());
     assert_eq!(fixture.ledger.applied(), Index(99));
     assert_eq!(fixture.ledger.dispatcher_term().generation, Generation(0));
     assert!(fixture.ledger.job(JobId(1)).is_none());

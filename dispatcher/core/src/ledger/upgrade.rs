@@ -7,8 +7,9 @@
 //! ignore it.
 
 use super::{Ledger, NodeRow};
+use relais_protocol::feature::{Feature, RULES, rules_of, version_of};
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{RULES, Record, rules_of, version_of};
+use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 
 /// The row with the newest rules that the cluster may use.
@@ -37,6 +38,46 @@ impl Ledger {
     pub fn rules(&self) -> u16 {
         let known = self.expected_nodes(self.head.now).map(|row| rules_of(&row.facts.version)).min();
         known.unwrap_or(RULES).min(self.allowed_rules().unwrap_or(RULES))
+    }
+
+    /// Returns the rules that a node must know to be part of the cluster, because entries have used them. After a start
+    /// this is 0 until an entry is applied.
+    #[must_use]
+    pub fn required_rules(&self) -> u16 {
+        self.applied_rules
+    }
+
+    /// Raises [`Ledger::required_rules`] after an entry. A new cluster or a restored one uses the newest rules before it
+    /// knows the version of any node; such entries don't count.
+    pub(super) fn note_applied_rules(&mut self, rules: u16) {
+        if rules > self.applied_rules && self.nodes().any(|row| !row.facts.version.is_empty()) {
+            self.applied_rules = rules.min(self.rules()).max(self.applied_rules);
+        }
+    }
+
+    /// Returns whether the entry that is being applied may use a feature.
+    pub(super) fn entry_has(&self, feature: Feature) -> bool {
+        feature.is_in(self.entry_rules)
+    }
+
+    /// Returns whether an entry with these rules may have this record.
+    #[must_use]
+    pub fn allows(&self, rules: u16, record: &Record) -> bool {
+        match record {
+            // The node itself never gets this record. It may be the last one of an old version.
+            Record::NodeRemoved(node) => {
+                self.check_rules_without(Feature::NodeRemoval.rules(), self.head.now, |row| row.id == *node).is_ok()
+            }
+            _ => record.feature().is_none_or(|feature| feature.is_in(rules)),
+        }
+    }
+
+    /// Checks that the cluster may use a feature.
+    ///
+    /// # Errors
+    /// See [`Ledger::check_rules`].
+    pub fn check_feature(&self, feature: Feature, now: UnixMs) -> Result<(), String> {
+        self.check_rules(feature.rules(), now)
     }
 
     /// Returns the rules that the last upgrade allows; `None` if there was none.

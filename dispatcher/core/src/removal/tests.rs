@@ -3,9 +3,10 @@
 use super::*;
 use crate::rows::MemoryRows;
 use crate::voters::tests::cluster;
+use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Incarnation, Index};
 use relais_protocol::node::NodeFacts;
-use relais_protocol::record::{Batch, Join, Outcome, RULES, Record};
+use relais_protocol::record::{Batch, Join, Outcome, Record};
 use relais_protocol::token::{Token, TokenRole};
 use std::sync::Arc;
 

@@ -44,7 +44,7 @@ impl Node {
             goodbye: false,
             voter: true,
             ready: true,
-            last_log: LogPosition { term: 1, index: 9 },
+            last_log: LogPosition::new(1, 9),
             hears: None,
         };
         change(&mut heartbeat);

@@ -13,6 +13,7 @@ use openraft::CommittedLeaderId;
 use relais_core::ledger::{Ledger, RestoredNode};
 use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, Index, RaftId};
+use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
@@ -31,8 +32,9 @@ pub fn restore(
     backup: &mut BackupReader<impl Read>,
     cluster: ClusterId,
     name: &str,
+    now: UnixMs,
 ) -> io::Result<RestoredNode> {
-    let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name));
+    let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name, now));
     restored.map_err(|error| match error {
         StoreError::Io(error) => error,
         error => io::Error::other(error),
@@ -45,6 +47,7 @@ fn create_checkpoint(
     backup: &mut BackupReader<impl Read>,
     cluster: ClusterId,
     name: &str,
+    now: UnixMs,
 ) -> Result<(RestoredNode, VoteState), StoreError> {
     let store = import_rows(new, backup)?;
     let summary = &backup.manifest().ledger;
@@ -54,7 +57,7 @@ fn create_checkpoint(
     };
     let mut ledger = Ledger::load(store.clone(), Index(summary.index)).map_err(|error| damaged(&error))?;
     let index = summary.index + 1;
-    let node = ledger.restore(Index(index), cluster, name);
+    let node = ledger.restore(Index(index), cluster, name, now);
     let (changes, generation) = (ledger.drain_changes(), ledger.dispatcher_term().generation);
     drop(ledger);
     if store.syncer.has_failed() {

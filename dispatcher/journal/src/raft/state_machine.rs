@@ -112,6 +112,12 @@ impl StateMachineAdapter {
         Ok(())
     }
 
+    /// Stops the store, so that no checkpoint passes over an entry that was not applied.
+    fn stop(&self, reason: String) -> StorageError {
+        self.checkpoints.syncer.fail(reason.clone());
+        write_error(reason)
+    }
+
     async fn apply_one(&mut self, entry: Entry<TypeConfig>) -> Result<Outcomes, StorageError> {
         let index = Index(entry.log_id.index);
         self.applied = Some(entry.log_id);
@@ -123,11 +129,11 @@ impl StateMachineAdapter {
             }
             EntryPayload::Normal(payload) => {
                 let apply = || self.state_machine.apply(index, &payload.bytes);
-                let Ok(Applied { outcomes, checkpoint }) = catch_unwind(AssertUnwindSafe(apply)) else {
-                    let reason = format!("cannot apply entry {index}: the ledger panicked");
-                    self.checkpoints.syncer.fail(reason.clone());
-                    return Err(write_error(reason));
-                };
+                let Applied { outcomes, checkpoint, too_new } = catch_unwind(AssertUnwindSafe(apply))
+                    .map_err(|_| self.stop(format!("cannot apply entry {index}: the ledger panicked")))?;
+                if let Some(reason) = too_new {
+                    return Err(self.stop(reason));
+                }
                 if checkpoint {
                     self.checkpoint(true).await?;
                 }

@@ -53,7 +53,7 @@ impl StateMachine for Map {
         state.changed.insert(key.to_vec(), row);
         state.applied.push(index.0);
         let outcomes = Outcomes { each: Vec::new(), epoch: relais_protocol::ids::Epoch(index.0) };
-        Applied { outcomes, checkpoint: payload[0] == b'!' }
+        Applied { outcomes, checkpoint: payload[0] == b'!', too_new: None }
     }
 
     fn drain_changes(&self) -> Arc<Changes> {

@@ -6,7 +6,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read, schema};
 use relais_core::ledger::Ledger;
-use relais_protocol::record::{RULES, version_of};
+use relais_protocol::feature::{RULES, version_of};
 use serde::Serialize;
 use utoipa::ToSchema;
 

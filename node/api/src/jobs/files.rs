@@ -2,12 +2,13 @@
 //! the cluster can run.
 
 use crate::Api;
-use crate::commit::{check_rules, commit_all};
+use crate::commit::{check_feature, commit_all};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
 use crate::jobs::spec::NewFile;
+use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, cut};
-use relais_protocol::record::{Committed, FILES_SINCE, LIMITS_SINCE, Outcome, Record, Refusal};
+use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
 use std::collections::BTreeMap;
 
@@ -24,12 +25,12 @@ pub(crate) async fn commit_with_files(
 /// Like [`commit_with_files`], for records that are sealed already.
 pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
     if records.iter().filter_map(Record::new_job).any(JobSpec::names_user) {
-        check_rules(api, LIMITS_SINCE, "/payload/user")?;
+        check_feature(api, Feature::JobLimits, "/payload/user")?;
     }
     if files.is_empty() {
         return commit_all(api, records).await;
     }
-    check_rules(api, FILES_SINCE, "/files")?;
+    check_feature(api, Feature::Files, "/files")?;
     // A node without a ledger does not know which files are stored. The first attempt to commit the jobs tells.
     if api.backend.has_ledger() {
         store(api, files, false).await?;

@@ -1,23 +1,25 @@
 //! Secrets in submitted jobs: checks those that they name, also through connections, and seals the private values
 //! before the journal gets them.
 
-use crate::commit::{check_rules, unexpected_reply};
+use crate::commit::{check_feature, unexpected_reply};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::read::{self, Freshness};
 use crate::{Api, definitions};
 use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload};
 use relais_core::ledger::Ledger;
 use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::message::{Call, Reply};
-use relais_protocol::record::{DEFINITIONS_SINCE, Record};
-use relais_protocol::secret::{SealedFor, references};
+use relais_protocol::record::Record;
+use relais_protocol::secret::{SealedFor, may_have_references, references};
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_protocol::webhook::Webhook;
 use std::collections::BTreeMap;
 
 /// Returns whether a request body may name a secret or a connection. This is cheap.
 pub(crate) fn may_name_any(body: &[u8]) -> bool {
-    str::from_utf8(body).is_ok_and(|text| text.contains("\"secret\"") || text.contains("\"copy\""))
+    str::from_utf8(body).is_ok_and(|text| may_have_references(text) || text.contains("\"copy\""))
 }
 
 /// Checks the secrets and connections that the jobs of a request name.
@@ -34,16 +36,26 @@ impl<'a> Names<'a> {
 
     /// Refuses a job that may not use what it names. Limits the job to the nodes that may.
     pub(crate) fn check(&self, spec: &mut JobSpec) -> Result<(), Problem> {
-        let named: Vec<_> =
-            references(&spec.payload).into_iter().map(|one| (one.pointer(), one.reference.secret)).collect();
-        for (pointer, name) in named {
-            self.require(spec, &DefinitionKind::Secret.named(&name), &pointer)?;
+        let named = references(&spec.kind, &spec.payload).into_iter();
+        let named: Vec<_> = named.map(|one| (one.pointer(), one.reference.secret)).collect();
+        for (pointer, name) in &named {
+            if pointer == "/payload/url" {
+                check_feature(self.api, Feature::SecretUrls, pointer)?;
+            }
+            self.require(spec, &DefinitionKind::Secret.named(name), pointer)?;
+        }
+        if !named.is_empty() && check_feature(self.api, Feature::AddedFields, "").is_ok() {
+            spec.options.get_or_insert_default().fields.set(Field::NamesSecrets(()));
         }
         if spec.kind == COPY {
             self.check_copy(spec)?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(Webhook::secret_name) {
             self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/secret")?;
+        }
+        if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.url_secret()) {
+            check_feature(self.api, Feature::SecretUrls, "/notify/webhook/url")?;
+            self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/url")?;
         }
         match spec.options.as_mut().and_then(|options| options.on_complete.as_mut()) {
             Some(follows) => self.check(follows).map_err(|problem| problem.with_pointer_prefix("/on_complete")),
@@ -52,7 +64,7 @@ impl<'a> Names<'a> {
     }
 
     fn check_copy(&self, spec: &mut JobSpec) -> Result<(), Problem> {
-        check_rules(self.api, DEFINITIONS_SINCE, "/kind")?;
+        check_feature(self.api, Feature::Definitions, "/kind")?;
         let copy = match Payload::parse(&spec.payload).map_err(invalid)? {
             Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
             Payload::Copy(copy) => copy,
@@ -100,7 +112,7 @@ impl<'a> Names<'a> {
     }
 
     fn find(&self, spec: &JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
-        check_rules(self.api, DEFINITIONS_SINCE, pointer)?;
+        check_feature(self.api, Feature::Definitions, pointer)?;
         let ledger = self.api.backend.ledger();
         let Some((_, definition)) = ledger.definition(id) else {
             let problem = Problem::invalid_field(pointer, definitions::missing(&ledger, id));
@@ -152,7 +164,7 @@ pub(crate) async fn seal(api: &Api, records: &mut [Record]) -> Result<(), Proble
         None
     };
     records.iter_mut().filter_map(Record::new_job_mut).for_each(|spec| spec.seal(&mut collect));
-    if values.is_empty() || check_rules(api, DEFINITIONS_SINCE, "").is_err() {
+    if values.is_empty() || check_feature(api, Feature::Definitions, "").is_err() {
         return Ok(());
     }
     let count = values.len();

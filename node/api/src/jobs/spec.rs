@@ -188,14 +188,15 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         }
     };
     let kind = raw.kind.as_ref().map(|kind| &*kind.0)?;
-    for named in relais_protocol::secret::references(text) {
+    for named in relais_protocol::secret::references(kind, text) {
         let pointer = named.pointer();
         if named.reference.file && (kind, named.field.as_str()) != ("exec", "env") {
             push(errors, &format!("{pointer}/file"), "is only valid in `env` of an `exec` job; remove it");
         }
         // The checks of the kind see a text here, as its executor will.
         if let Some(place) = value.pointer_mut(&pointer["/payload".len()..]) {
-            *place = named.reference.prefix.into();
+            let is_whole_url = named.field == "url" && named.reference.prefix.is_empty();
+            *place = if is_whole_url { "http://localhost/".into() } else { named.reference.prefix.into() };
         }
     }
     if rules::kind_error(kind).is_none()

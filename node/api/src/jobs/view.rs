@@ -422,7 +422,8 @@ pub(crate) struct NotifyView<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Webhook)]
 struct WebhookView<'a> {
-    url: &'a str,
+    #[schema(value_type = schema::TextOrSecret)]
+    url: WebhookUrl<'a>,
     signed: bool,
     /// `pending`, `delivered` or `given_up`, once the job has ended.
     #[schema(value_type = Option<schema::DeliveryState>)]
@@ -436,6 +437,23 @@ struct WebhookView<'a> {
     tries: Option<u32>,
     /// When the next try follows, if none is under way.
     next_try_at: Option<Time>,
+}
+
+/// The URL of a webhook without its password, or the name of the secret that has it.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum WebhookUrl<'a> {
+    Text(Cow<'a, str>),
+    Secret { secret: &'a str },
+}
+
+impl<'a> WebhookUrl<'a> {
+    fn of(webhook: &'a Webhook) -> Self {
+        match webhook.fields.url_secret() {
+            Some(secret) => Self::Secret { secret },
+            None => Self::Text(redaction::without_passwords(&webhook.url)),
+        }
+    }
 }
 
 /// The state of a delivery that is not finished.
@@ -463,7 +481,7 @@ impl<'a> NotifyView<'a> {
         };
         let since = delivery.map(|delivery| Time(delivery.at));
         let signed = webhook.secret.is_some();
-        let url = &webhook.url;
+        let url = WebhookUrl::of(webhook);
         Self { webhook: WebhookView { url, signed, state, since, status, error, tries: None, next_try_at: None } }
     }
 }

@@ -1,21 +1,26 @@
 //! The secrets and checkpoints of jobs that run on external workers.
 
-use crate::commit::{check_rules, commit_all, unexpected_reply};
+use crate::commit::{check_feature, commit_all, unexpected_reply};
 use crate::http::problem::Problem;
 use crate::{Api, read};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::{ErrorKind, Job, JobError};
-use relais_protocol::job_checkpoint::{CHECKPOINT_BYTES_MAX, JobCheckpoint};
+use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use relais_protocol::lease::{LeaseEnd, LeaseOutcome};
 use relais_protocol::message::{AttemptInput, Call, Reply};
-use relais_protocol::record::{JOB_CHECKPOINTS_SINCE, Record};
-use relais_protocol::secret::{Plaintext, needs_opening, references};
-use relais_worker::mask::valid_json;
+use relais_protocol::record::Record;
+use relais_protocol::secret::{Plaintext, SealedFor, sealed_in};
+use relais_worker::executor::NewCheckpoint;
+use serde::de::IgnoredAny;
+use serde_json::Value;
 
 /// Returns the input of a leased attempt. Without one, the attempt is ended, and its worker must not get the job.
 pub(super) async fn of(api: &Api, job: &Job, fence: Fence) -> Option<AttemptInput> {
-    let may_resume = fence.number() > 1 && check_rules(api, JOB_CHECKPOINTS_SINCE, "").is_ok();
-    if !may_resume && !needs_opening(&job.spec.payload) {
+    let may_resume = fence.number() > 1 && check_feature(api, Feature::JobCheckpoints, "").is_ok();
+    let is_complete = sealed_in(&job.spec.payload).is_none() && !api.backend.ledger().names_secrets(&job.spec);
+    if !may_resume && is_complete {
         return Some(AttemptInput::default());
     }
     let how = match api.backend.ask_dispatcher(Call::AttemptInput(job.id, fence)).await {
@@ -36,7 +41,7 @@ pub(super) async fn masked(
     text: Option<String>,
 ) -> Result<Option<String>, Problem> {
     let Some(text) = text else { return Ok(None) };
-    let has_secrets = |job: &Job| !references(&job.spec.payload).is_empty();
+    let has_secrets = |job: &Job| api.backend.ledger().names_secrets(&job.spec);
     let running = api.backend.ledger().running_job(job, fence).map(|(job, _)| has_secrets(job));
     if running.is_none() {
         read::refresh(api, false).await;
@@ -69,18 +74,32 @@ pub(super) async fn masked_outcome(
     })
 }
 
+/// A dispatcher of version 0.5.0 masks a result as text, which may break its JSON. Then it becomes a string.
+fn valid_json(masked: String) -> String {
+    if serde_json::from_str::<IgnoredAny>(&masked).is_ok() { masked } else { Value::from(masked).to_string() }
+}
+
 /// Checks the checkpoint of a heartbeat.
 pub(super) fn check_checkpoint(api: &Api, text: &str) -> Result<(), Problem> {
     if text.len() > CHECKPOINT_BYTES_MAX {
         return Err(Problem::invalid_field("/checkpoint", "is longer than 4 KiB; send only the position of the work"));
     }
-    check_rules(api, JOB_CHECKPOINTS_SINCE, "/checkpoint")
+    check_feature(api, Feature::JobCheckpoints, "/checkpoint")
 }
 
 /// Passes the checkpoint of a heartbeat to the dispatcher.
 pub(super) async fn save_checkpoint(api: &Api, job: JobId, fence: Fence, text: Option<String>) -> Result<(), Problem> {
-    if let Some(text) = masked(api, job, fence, text).await? {
-        api.backend.ask_dispatcher(Call::JobCheckpoints(vec![JobCheckpoint { job, fence, number: 0, text }])).await?;
+    let Some((masked, text)) = masked(api, job, fence, text.clone()).await?.zip(text) else { return Ok(()) };
+    let NewCheckpoint { mut shown, unmasked } = NewCheckpoint::new((job, fence), 0, text, masked);
+    if let Some(unmasked) = unmasked {
+        // Without it, the next attempt repeats some steps, which is safe. To continue from the masked text would not be.
+        if check_feature(api, Feature::SealedCheckpoints, "").is_err() {
+            return Ok(());
+        }
+        let reply = api.backend.ask_dispatcher(Call::Seal(SealedFor::Job, vec![unmasked])).await?;
+        let Reply::Sealed(mut sealed) = reply else { return Err(unexpected_reply()) };
+        shown.fields.set(Field::SealedText(sealed.pop().ok_or_else(unexpected_reply)?));
     }
+    api.backend.ask_dispatcher(Call::JobCheckpoints(vec![shown])).await?;
     Ok(())
 }

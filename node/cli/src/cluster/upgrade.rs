@@ -10,14 +10,12 @@ use crate::nodes::{path, post_action};
 use crate::output::{Format, Printer};
 use health::retry;
 use machine::Machine;
-use relais_protocol::record::rules_of;
+use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::time::parse_duration_ms;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The first rules whose nodes start again after SIGUSR2.
-const SIGNAL_SINCE: u16 = 5;
 /// Time for a change of the settings to reach a node.
 const SETTING_LIMIT: Duration = Duration::from_secs(10);
 
@@ -111,7 +109,7 @@ impl Upgrade {
             check_version(client, version).await?;
             health::check_all(client, &[]).await?;
             machine.install().await?;
-            if rules_of(node.version.as_deref().unwrap_or_default()) >= SIGNAL_SINCE {
+            if Feature::RestartSignal.is_known_by(node.version.as_deref().unwrap_or_default()) {
                 machine.signal().await?;
             } else {
                 machine.link_old_path().await?;

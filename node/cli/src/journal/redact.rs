@@ -3,7 +3,7 @@
 //! Hashes of secrets are always removed. Values of environment variables and headers of jobs are removed unless the
 //! user asks for them.
 
-use relais_protocol::redaction::{HIDDEN, PRIVATE};
+use relais_protocol::redaction::{HIDDEN, PRIVATE, redacted, without_passwords};
 use serde_json::Value;
 
 /// The fields of records and rows that contain hashes of secrets.
@@ -20,6 +20,9 @@ pub(super) fn redact(value: &mut Value, with_values: bool) {
                 match name.as_str() {
                     "payload" => parse_payload(field, with_values),
                     SIGNING_KEY_FIELD if !with_values => hide(Some(field)),
+                    "url" if !with_values && field.is_string() => {
+                        *field = Value::from(without_passwords(field.as_str().unwrap_or_default()));
+                    }
                     "output_tail" => *field = Value::from(bytes_to_text(field)),
                     _ => redact(field, with_values),
                 }
@@ -32,7 +35,9 @@ pub(super) fn redact(value: &mut Value, with_values: bool) {
 
 /// Replaces the JSON text of a payload by the parsed JSON, without private values.
 fn parse_payload(field: &mut Value, with_values: bool) {
-    let parsed = field.as_str().and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let parsed = field
+        .as_str()
+        .and_then(|text| serde_json::from_str::<Value>(&if with_values { text.into() } else { redacted(text) }).ok());
     let Some(mut parsed) = parsed else { return };
     if !with_values && let Value::Object(fields) = &mut parsed {
         for name in PRIVATE {

@@ -7,7 +7,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-const FORMAT: u32 = 1;
+/// The format of a directory that versions before 0.6.0 can use, too.
+const OPEN_FORMAT: u32 = 1;
+/// The format once the journal may have added fields. The content of the file is the same.
+const FORMAT: u32 = 2;
 
 /// The content of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +48,7 @@ pub struct KnownPeer {
 impl Default for NodeFile {
     fn default() -> Self {
         Self {
-            format: FORMAT,
+            format: OPEN_FORMAT,
             cluster: None,
             node: None,
             name: String::new(),
@@ -74,6 +77,11 @@ impl NodeFile {
             return Err(DataDirError::TooNew { file: file.to_path_buf(), found, supported: FORMAT });
         }
         serde_json::from_value(value).map_err(damaged)
+    }
+
+    /// Makes versions before 0.6.0 refuse the data directory.
+    pub fn close_to_old_versions(&mut self) {
+        self.format = FORMAT;
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {

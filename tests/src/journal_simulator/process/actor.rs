@@ -11,7 +11,7 @@ use relais_core::ledger::Event;
 use relais_journal::{Journal, JournalStatus, ProposeError, Role};
 use relais_protocol::codec;
 use relais_protocol::ids::{DispatcherTerm, Index, NodeId};
-use relais_protocol::message::{Heartbeat, LogPosition, PreVoteReply, PreVoteRequest};
+use relais_protocol::message::{Heartbeat, PreVoteReply, PreVoteRequest};
 use relais_protocol::record::{Batch, Committed, Outcomes, Record};
 use relais_protocol::time::{Mono, UnixMs};
 use std::collections::BTreeMap;
@@ -186,6 +186,7 @@ impl Actor {
                 }
             }
             Effect::Answer(to, answer) => network.send(me, to, move || ActorMessage::Answered(answer.clone())),
+            Effect::MajorityHeard(at) => self.dispatch(DispatcherInput::MajorityHeard(at)),
             Effect::Probe(of) => self.probe(of),
             // Every host here can be the dispatcher, so none has to lead for another.
             Effect::HandOver(candidate) => {
@@ -293,7 +294,7 @@ impl Actor {
 }
 
 fn view(status: &JournalStatus) -> JournalView {
-    let last = status.last_log.map(|at| LogPosition { term: at.term, index: at.index });
+    let last = status.last_log.map(Into::into);
     JournalView {
         leads: status.role == Role::Leader,
         term: status.term,

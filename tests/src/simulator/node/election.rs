@@ -46,6 +46,7 @@ impl Simulation {
                     self.trace.line(now, id.0.into(), || format!("answers n{to}: {:?}", answer.verdict));
                     self.send(id, to, Message::PreVoteReply(answer));
                 }
+                Effect::MajorityHeard(at) => self.step_dispatcher(id, DispatcherInput::MajorityHeard(at)),
                 Effect::Probe(of) => self.probe(id, of),
                 Effect::Stand => self.stand(id, handed_over),
                 Effect::Promote => self.promote(id),

@@ -110,7 +110,7 @@ impl Simulation {
         let Some(process) = node.process.as_deref() else { return };
         let log = process.raft.log();
         let Some(term) = log.term_at(index) else { return };
-        let (at, members) = (LogPosition { term, index }, log.members_at(index).clone());
+        let (at, members) = (LogPosition::new(term, index), log.members_at(index).clone());
         let message = RaftMessage::Snapshot {
             term: process.raft.stable.term,
             snapshot: Arc::new(Snapshot { at, members, rows }),

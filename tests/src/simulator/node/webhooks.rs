@@ -15,7 +15,11 @@ const DELIVERIES_MAX: usize = 8;
 
 /// Returns a webhook for some jobs. The choice depends on a number of the spec, so it uses no random numbers.
 pub(crate) fn webhook(number: u64) -> Option<Webhook> {
-    number.is_multiple_of(5).then(|| Webhook { url: "http://receiver/".into(), secret: None })
+    number.is_multiple_of(5).then(|| Webhook {
+        url: "http://receiver/".into(),
+        secret: None,
+        fields: Default::default(),
+    })
 }
 
 impl Simulation {

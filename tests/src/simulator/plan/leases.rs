@@ -1,5 +1,5 @@
 //! Plans with jobs that run longer than a lease, and faults that aim at leases: a late answer to a worker, and a
-//! dispatcher that is cut off together with its running jobs.
+//! dispatcher that is cut off together with its running jobs, also while it stands still.
 
 use super::FaultKind;
 use super::FaultKind::*;
@@ -24,7 +24,11 @@ pub(crate) fn plan(rng: &mut Rng) -> Plan {
         let mut plan = |kind: FaultKind, strength, from: u64, to: u64| {
             faults.push(FaultPlan { kind, at: at + from, until: at + to, node: other, other, strength });
         };
-        if rng.chance(60) {
+        if rng.chance(30) {
+            // The dispatcher wakes up, reads the heartbeats that have waited, and hears nothing more.
+            plan(PauseDispatcher, 100, 0, rng.range(900, 1_900));
+            plan(CutDispatcher, 100, rng.range(120, 300), 8_000);
+        } else if rng.chance(60) {
             // A worker gets one last, late answer, and then nothing more.
             plan(HoldDispatcher, 30, 0, 1_900);
             plan(OneWayToDispatcher, 30, rng.range(520, 800), 7_500);

@@ -107,7 +107,7 @@ impl Log {
     }
 
     pub(crate) fn last(&self) -> LogPosition {
-        self.entries.back().map_or(self.base, |entry| LogPosition { term: entry.term, index: self.last_index() })
+        self.entries.back().map_or(self.base, |entry| LogPosition::new(entry.term, self.last_index()))
     }
 
     /// Returns the entry at `index`, which counts from 1, unless it is purged or does not exist yet.
@@ -166,7 +166,7 @@ impl Log {
         self.base_members = self.members_at(index).clone();
         self.entries.drain(..(index - self.base.index) as usize);
         self.changes.retain(|(at, _)| *at > index);
-        self.base = LogPosition { term, index };
+        self.base = LogPosition::new(term, index);
     }
 
     /// Replaces the log up to the position of a snapshot. Later entries stay only if they continue from it.

@@ -329,12 +329,18 @@ fn the_successor_repeats_a_cancel_and_starts_no_retry() {
 #[test]
 fn checkpoints_and_pending_webhooks_are_kept() {
     let mut cluster = Cluster::new(2);
-    let notify = Some(Webhook { url: "http://receiver.example/".into(), secret: None });
+    let notify = Some(Webhook { url: "http://receiver.example/".into(), secret: None, fields: Default::default() });
     cluster.submit(1, JobOptions { notify, ..JobOptions::default() });
     cluster.end(1, AttemptOutcome::Succeeded);
     cluster.submit(2, JobOptions::default());
     let (job, fence) = cluster.started[0];
-    cluster.propose(Record::JobCheckpoint(Box::new(JobCheckpoint { job, fence, number: 1, text: "half".into() })));
+    cluster.propose(Record::JobCheckpoint(Box::new(JobCheckpoint {
+        job,
+        fence,
+        number: 1,
+        text: "half".into(),
+        fields: Default::default(),
+    })));
     cluster.fail_over();
     let ledger = &cluster.fixture.ledger;
     assert_eq!(ledger.pending_webhooks().collect::<Vec<_>>(), [JobId(1)]);

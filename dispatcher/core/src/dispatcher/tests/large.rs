@@ -1,7 +1,8 @@
 //! Tests with more work than fits into one journal entry.
 
 use super::*;
-use relais_protocol::record::{BATCH_BYTES_MAX, RULES, rules_of};
+use relais_protocol::feature::{RULES, rules_of};
+use relais_protocol::record::BATCH_BYTES_MAX;
 use relais_protocol::spec::StartTime;
 
 #[test]

@@ -15,6 +15,7 @@ fn restarted() -> (Fixture, Batch) {
     fixture.ms += 60_000;
     fixture.core = DispatcherCore::new(DispatcherConfig::default(), node, Incarnation(3));
     fixture.input(Input::Majority(true));
+    fixture.input(Input::MajorityHeard(ALWAYS));
     (fixture, unapplied)
 }
 

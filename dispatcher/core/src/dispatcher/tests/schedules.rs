@@ -115,6 +115,7 @@ impl World {
 
     pub(super) fn becomes_dispatcher(&mut self) {
         self.input(Input::Majority(true));
+        self.input(Input::MajorityHeard(ALWAYS));
         self.next_batch = NextBatch::Committed;
         self.input(Input::Promote(NodeId(1), Incarnation(self.incarnation)));
         assert!(self.core.dispatcher_term().is_some());

@@ -17,12 +17,12 @@ fn a_dispatcher_with_a_lower_generation_does_not_block_an_election() {
         goodbye: false,
         voter: true,
         ready: true,
-        last_log: LogPosition { term: 4, index: 90 },
+        last_log: LogPosition::new(4, 90),
         hears: Some(NodeId(1)),
     };
     // It hears the other dispatcher before its own journal is open.
     survivor.handle(Mono(10), Input::Heartbeat(heartbeat.clone()));
-    let last_log = LogPosition { term: 5, index: 80 };
+    let last_log = LogPosition::new(5, 80);
     let view =
         JournalView { voters: [NodeId(2)].into(), last_log, term: 5, history: Generation(2), ..JournalView::default() };
     survivor.handle(Mono(20), Input::Journal(view));
@@ -39,7 +39,7 @@ fn a_dispatcher_resigns_if_its_voters_follow_another_one() {
     let mut world = World::new();
     world.run(1_000);
     let leader = world.nodes.get_mut(&NodeId(3)).unwrap();
-    let (dispatcher_term, last_log) = (leader.dispatcher_term(), LogPosition { term: 1, index: 5 });
+    let (dispatcher_term, last_log) = (leader.dispatcher_term(), LogPosition::new(1, 5));
     let mut effects = Vec::new();
     for ms in (0..1_250).step_by(25) {
         for from in [1, 2].map(NodeId) {

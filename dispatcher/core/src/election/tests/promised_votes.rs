@@ -4,7 +4,7 @@
 use super::*;
 
 fn position(index: u64) -> LogPosition {
-    LogPosition { term: 2, index }
+    LogPosition::new(2, index)
 }
 
 /// Returns one of five voters. It hears no other node, and its log ends at `index`.

@@ -191,14 +191,14 @@ fn state_rank(node_state: NodeState) -> u8 {
 /// Joins two versions of a setting. The later one wins.
 #[must_use]
 pub(in crate::ledger) fn join_settings(a: &SettingRow, b: &SettingRow) -> SettingRow {
-    let order = |row: &SettingRow| (row.changed, row.value.clone());
+    let order = |row: &SettingRow| (row.fields.set_at().copied(), row.changed, row.value.clone());
     if order(a) >= order(b) { a.clone() } else { b.clone() }
 }
 
 /// Joins two versions of a queue configuration. The later one wins.
 #[must_use]
 pub(in crate::ledger) fn join_queues(a: &QueueRow, b: &QueueRow) -> QueueRow {
-    let order = |row: &QueueRow| (row.changed, codec::encode(codec::FORMAT, row));
+    let order = |row: &QueueRow| (row.fields.set_at().copied(), row.changed, codec::encode(codec::FORMAT, row));
     if order(a) >= order(b) { a.clone() } else { b.clone() }
 }
 
@@ -227,7 +227,9 @@ pub(in crate::ledger) fn join_keys(a: &KeyRow, b: &KeyRow) -> KeyRow {
 /// Joins two versions of a schedule. The later definition wins.
 #[must_use]
 pub(in crate::ledger) fn join_schedules(a: &ScheduleRow, b: &ScheduleRow) -> ScheduleRow {
-    let order = |row: &ScheduleRow| (row.defined, codec::encode(codec::FORMAT, &(&row.schedule, row.paused)));
+    let order = |row: &ScheduleRow| {
+        (row.fields.set_at().copied(), row.defined, codec::encode(codec::FORMAT, &(&row.schedule, row.paused)))
+    };
     let (later, other) = if order(a) >= order(b) { (a, b) } else { (b, a) };
     ScheduleRow {
         created_at: later.created_at.min(other.created_at),

@@ -7,7 +7,13 @@ use relais_protocol::job_checkpoint::JobCheckpoint;
 const JOB: JobId = JobId(1);
 
 fn checkpoint(fence: Fence, number: u64, text: &str) -> Record {
-    Record::JobCheckpoint(Box::new(JobCheckpoint { job: JOB, fence, number, text: text.to_owned() }))
+    Record::JobCheckpoint(Box::new(JobCheckpoint {
+        job: JOB,
+        fence,
+        number,
+        text: text.to_owned(),
+        fields: Default::default(),
+    }))
 }
 
 fn text(ledger: &Ledger) -> Option<String> {

@@ -36,7 +36,7 @@ fn options(kind: u8) -> JobOptions {
     let depends_on = parent.into_iter().collect();
     let idempotency_key = with_key.map(|key| format!("k{key}"));
     let requires = Requires { memory_bytes: u64::from(kind % 4) << 30, ..Requires::default() };
-    let notify = (kind % 2 == 0).then(|| Webhook { url: "http://h/".into(), secret: None });
+    let notify = (kind % 2 == 0).then(|| Webhook { url: "http://h/".into(), secret: None, fields: Default::default() });
     let options =
         JobOptions { retry, start, idempotency_key, depends_on, concurrency, unique, ..JobOptions::default() };
     JobOptions { requires, notify, ..options }

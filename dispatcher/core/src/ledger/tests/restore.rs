@@ -10,9 +10,13 @@ const NEW: ClusterId = ClusterId(77);
 impl Fixture {
     /// Loads the rows of this ledger as a backup, and restores them for a node with this name.
     fn restored(&mut self, name: &str) -> (Self, RestoredNode) {
+        self.restored_at(name, UnixMs(0))
+    }
+
+    fn restored_at(&mut self, name: &str, time: UnixMs) -> (Self, RestoredNode) {
         let mut ledger = self.load_snapshot();
         let index = self.index + 1;
-        let node = ledger.restore(Index(index), NEW, name);
+        let node = ledger.restore(Index(index), NEW, name, time);
         ledger.check_invariants().unwrap();
         (Self { ledger, rows: self.rows.clone(), index, now: self.now }, node)
     }
@@ -46,6 +50,21 @@ fn a_restored_cluster_runs_the_jobs_of_the_lost_nodes_again() {
         let left = new.ledger.nodes().filter(|row| row.node_state == NodeState::Left).count();
         assert_eq!(left, new.ledger.nodes().count() - 1);
     }
+}
+
+#[test]
+fn fencing_tokens_grow_from_one_restore_of_a_backup_to_the_next() {
+    const FIRST: u64 = 1_800_000_000_000;
+    let mut old = Fixture::pair();
+    old.apply(submit(1, JobOptions::default()));
+    let (mut rehearsal, node) = old.restored_at("n1", UnixMs(FIRST));
+    for _ in 0..5 {
+        rehearsal.start(node);
+    }
+    let used = Fence::new(rehearsal.ledger.dispatcher_term().epoch, u16::MAX);
+    let (mut real, node) = old.restored_at("n1", UnixMs(FIRST + 2_000));
+    real.start(node);
+    assert!(real.fence(1) > used && real.fence(1).0 < 1 << 53, "{} after {used}", real.fence(1));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 use relais_protocol::webhook::{DeliveryResult, DeliveryState, Webhook};
 
 fn with_webhook() -> JobOptions {
-    let notify = Some(Webhook { url: "http://127.0.0.1:1/".into(), secret: None });
+    let notify = Some(Webhook { url: "http://127.0.0.1:1/".into(), secret: None, fields: Default::default() });
     JobOptions { notify, ..JobOptions::default() }
 }
 

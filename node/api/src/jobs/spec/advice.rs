@@ -3,8 +3,12 @@
 
 use crate::http::warning::Warning;
 use crate::jobs::spec::raw::{RawRequires, RawRetry, RawSpec};
+use relais_protocol::definition::SecretRef;
+use relais_protocol::secret::may_have_references;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
+use serde::Deserialize;
+use serde_json::Value;
 
 /// Less memory than this is reserved only by mistake.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
@@ -15,7 +19,25 @@ pub(super) fn of(raw: &RawSpec<'_>) -> Vec<Warning> {
     let memory = raw.requires.as_ref().and_then(|requires| tiny_memory(&requires.0));
     let times = [("/timeout", &raw.timeout), ("/delay", &raw.delay)];
     let times = times.into_iter().filter_map(|(pointer, text)| in_milliseconds(pointer, text.as_ref()?));
-    retry.into_iter().chain(memory).chain(times).collect()
+    retry.into_iter().chain(memory).chain(times).chain(secret_in_body(raw)).collect()
+}
+
+/// A body is sent as it is written, and some APIs have a field `secret` of their own. So this is no error.
+fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
+    fn has_reference(value: &Value) -> bool {
+        match value {
+            Value::Object(fields) => SecretRef::deserialize(value).is_ok() || fields.values().any(has_reference),
+            Value::Array(items) => items.iter().any(has_reference),
+            _ => false,
+        }
+    }
+    let payload = raw.payload?.get();
+    if raw.kind.as_ref()?.0 != "http" || !may_have_references(payload) {
+        return None;
+    }
+    let detail = "has {\"secret\": …}, which is sent as that text; a secret can stand only in `headers` and `url`";
+    has_reference(serde_json::from_str::<Value>(payload).ok()?.get("body")?)
+        .then(|| Warning::new("/payload/body", detail))
 }
 
 /// JavaScript counts in milliseconds.

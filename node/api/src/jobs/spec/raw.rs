@@ -183,9 +183,10 @@ pub(crate) struct RawNotify<'a> {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = WebhookSpec)]
 pub(crate) struct RawWebhook<'a> {
-    #[schema(required = true, value_type = String, format = "uri", max_length = 2048)]
+    /// An http or https URL of up to 2,048 characters, or a named secret that has it.
+    #[schema(required = true, value_type = schema::TextOrSecret)]
     #[serde(borrow)]
-    pub(crate) url: Option<Text<'a>>,
+    pub(crate) url: Option<&'a RawValue>,
     /// 1 to 256 characters, or a named secret.
     #[schema(value_type = Option<schema::TextOrSecret>)]
     #[serde(borrow)]

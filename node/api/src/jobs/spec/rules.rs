@@ -5,6 +5,7 @@ use crate::jobs::spec::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, R
 use crate::jobs::spec::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::webhook_signature::SigningKey;
 use relais_protocol::definition::SecretRef;
+use relais_protocol::fields::{Field, Fields};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::queue::CONCURRENCY_MAX;
 use relais_protocol::secret::NAMED_PREFIX;
@@ -70,6 +71,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         notify: raw.notify.and_then(|raw| webhook(&raw.0, errors)),
         on_complete: None,
         origin: None,
+        fields: Fields::default(),
     };
     let spec = JobSpec {
         kind: raw.kind?.0.into_owned(),
@@ -295,12 +297,18 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
         push(errors, "/notify/webhook/url", "is missing");
         return None;
     };
-    if let Some(wrong) = url_error(&url.0) {
-        push(errors, "/notify/webhook/url", &wrong);
+    let name_in = |json: &str| SecretRef::parse(json).filter(|named| named.prefix.is_empty() && !named.file);
+    let fields: Fields = name_in(url.get()).map(|named| Field::UrlSecret(named.secret)).into_iter().collect();
+    let url: Option<String> = serde_json::from_str(url.get()).ok();
+    match url.as_deref().map(url_error) {
+        Some(Some(wrong)) => push(errors, "/notify/webhook/url", &wrong),
+        None if fields.url_secret().is_none() => {
+            push(errors, "/notify/webhook/url", "must be a string, or {\"secret\": \"name\"}");
+        }
+        _ => {}
     }
     let secret = raw.0.secret.and_then(|json| {
-        let named = SecretRef::parse(json.get()).filter(|named| named.prefix.is_empty() && !named.file);
-        let secret = named
+        let secret = name_in(json.get())
             .map(|named| format!("{NAMED_PREFIX}{}", named.secret))
             .or_else(|| serde_json::from_str(json.get()).ok());
         if secret.is_none() {
@@ -311,12 +319,15 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
     if let Some(wrong) = secret.as_deref().and_then(secret_error) {
         push(errors, "/notify/webhook/secret", &wrong);
     }
-    Some(Webhook { url: url.0.to_string(), secret })
+    Some(Webhook { url: url.unwrap_or_default(), secret, fields })
 }
 
 fn url_error(url: &str) -> Option<String> {
     if url.chars().count() > URL_CHARS_MAX {
         return Some(format!("is longer than {URL_CHARS_MAX} characters"));
+    }
+    if relais_protocol::redaction::has_hidden_password(url) {
+        return Some("has a redacted password from an API response; replace it with the real one".to_owned());
     }
     match Url::parse(url) {
         Err(error) => Some(format!("is not a valid URL: {error}")),

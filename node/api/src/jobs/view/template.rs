@@ -194,11 +194,12 @@ pub(crate) struct NotifyTemplateView<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = WebhookUrl)]
 struct WebhookTemplateView<'a> {
-    url: &'a str,
+    #[schema(value_type = crate::schema::TextOrSecret)]
+    url: super::WebhookUrl<'a>,
 }
 
 impl<'a> NotifyTemplateView<'a> {
     pub(crate) fn of(webhook: &'a Webhook) -> Self {
-        Self { webhook: WebhookTemplateView { url: &webhook.url } }
+        Self { webhook: WebhookTemplateView { url: super::WebhookUrl::of(webhook) } }
     }
 }

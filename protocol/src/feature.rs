@@ -1,0 +1,136 @@
+//! The features that earlier versions lack. A cluster uses one only when all its nodes know it, and when it can't go back
+//! to a version that does not.
+//!
+//! Each release has a number for its *rules*: version 0.6.0 has the rules 6. Every journal entry names the rules by which
+//! it is applied, so replicas of different versions stay equal.
+
+/// The rules of this version.
+pub const RULES: u16 = 6;
+
+/// Something that an earlier version can't read, or does in another way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// An entry moves a limited number of jobs whose time has come, and the next entry continues.
+    LimitedEntries,
+    /// A wrong ledger time is corrected.
+    ClockCorrection,
+    /// The number of an attempt counts all attempts of its job.
+    AllAttemptsNumbered,
+    /// Jobs can still end on a disk that takes no new ones.
+    LowSpace,
+    /// The journal is stored in files that only grow, and in two databases.
+    JournalFiles,
+    /// Jobs have files.
+    Files,
+    /// Nodes can be removed.
+    NodeRemoval,
+    /// Nodes renew their certificates, and can replace the certificate authority.
+    CertificateRenewal,
+    /// Nodes serve HTTPS.
+    Https,
+    /// A node restarts on a signal.
+    RestartSignal,
+    /// There is an audit trail.
+    AuditTrail,
+    /// Tokens can be limited to queues.
+    LimitedTokens,
+    /// Nodes limit the resources of jobs, and run them as other users.
+    JobLimits,
+    /// There are secrets, sealed values, connections and copy jobs.
+    Definitions,
+    /// Jobs have checkpoints.
+    JobCheckpoints,
+    /// Placement passes over a whole class of jobs that fit nowhere.
+    PlacementByClass,
+    /// Voters write scheduled backups.
+    Backups,
+    /// Nodes keep copies of each other's output.
+    OutputCopies,
+    /// Values can have [added fields](crate::fields).
+    AddedFields,
+    /// A merge keeps the change that is later by the clock, and lists its conflicts.
+    MergeByTime,
+    /// A checkpoint that contains a secret is stored sealed.
+    SealedCheckpoints,
+    /// A secret can stand for a URL.
+    SecretUrls,
+}
+
+impl Feature {
+    /// Returns the first rules that have it.
+    #[must_use]
+    pub const fn rules(self) -> u16 {
+        match self {
+            Self::LimitedEntries => 2,
+            Self::ClockCorrection | Self::AllAttemptsNumbered | Self::LowSpace | Self::JournalFiles => 3,
+            Self::Files => 4,
+            Self::NodeRemoval
+            | Self::CertificateRenewal
+            | Self::Https
+            | Self::RestartSignal
+            | Self::AuditTrail
+            | Self::LimitedTokens
+            | Self::JobLimits
+            | Self::Definitions
+            | Self::JobCheckpoints
+            | Self::PlacementByClass
+            | Self::Backups
+            | Self::OutputCopies => 5,
+            Self::AddedFields | Self::MergeByTime | Self::SealedCheckpoints | Self::SecretUrls => 6,
+        }
+    }
+
+    /// Returns whether these rules have it.
+    #[must_use]
+    pub const fn is_in(self, rules: u16) -> bool {
+        rules >= self.rules()
+    }
+
+    /// Returns whether a node of this version knows it.
+    #[must_use]
+    pub fn is_known_by(self, version: &str) -> bool {
+        self.is_in(rules_of(version))
+    }
+
+    /// Returns the newer of two features.
+    pub(crate) fn newer(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        one.into_iter().chain(other).max_by_key(|feature| feature.rules())
+    }
+}
+
+/// Returns the newest rules that a version of the software shares with this one. A node that has not reported its version
+/// yet has an empty one.
+#[must_use]
+pub fn rules_of(version: &str) -> u16 {
+    let minor = version.strip_prefix("0.").and_then(|rest| rest.split('.').next()?.parse().ok());
+    minor.map_or(RULES, |minor: u16| minor.min(RULES))
+}
+
+/// Returns the first version of the software that has these rules.
+#[must_use]
+pub fn version_of(rules: u16) -> String {
+    format!("0.{rules}.0")
+}
+
+/// Says why a node of this version can't be part of a cluster that uses these rules. The text follows the node's name.
+#[must_use]
+pub fn too_old(version: &str, rules: u16) -> Option<String> {
+    (rules_of(version) < rules).then(|| {
+        let needed = version_of(rules);
+        format!(
+            "runs relais {version}, which can't read the data of this cluster; install relais {needed} or later, and \
+             start it again"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rules_follow_from_the_version() {
+        assert_eq!(version_of(RULES), env!("CARGO_PKG_VERSION"));
+        assert_eq!(["0.1.0", "0.5.0", "0.5.3", "0.99.0", "1.0.0", ""].map(rules_of), [1, 5, 5, RULES, RULES, RULES]);
+    }
+}

@@ -1,0 +1,185 @@
+//! Optional fields of stored structs and messages. [`Field`] lists all of them.
+//!
+//! bincode writes the fields of a struct by position, so a plain new field would make all stored values unreadable. A
+//! struct grows by a member of the type [`Fields`] instead. A value in which no such field is set has the same bytes as
+//! before, so old data opens unchanged, and nodes of the last release can read it. Any other value has a flag in its
+//! version byte: see [`crate::codec`].
+
+use crate::codec;
+use crate::feature::Feature;
+use crate::history::Stamp;
+use crate::time::UnixMs;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Defines [`Field`], and for each of its variants a method of [`Fields`] that reads it.
+macro_rules! fields {
+    ($($(#[$doc:meta])* $variant:ident($value:ty), read by $getter:ident, since $feature:ident;)*) => {
+        /// An optional field with its value. The position of a variant is its stored tag, so new ones go at the end.
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        pub enum Field {
+            $($(#[$doc])* $variant($value),)*
+        }
+
+        impl Field {
+            fn feature(&self) -> Feature {
+                match self {
+                    $(Self::$variant(_) => Feature::$feature,)*
+                }
+            }
+        }
+
+        impl Fields {
+            $(
+                $(#[$doc])*
+                #[must_use]
+                pub fn $getter(&self) -> Option<&$value> {
+                    self.0.iter().find_map(|field| if let Field::$variant(value) = field { Some(value) } else { None })
+                }
+            )*
+        }
+    };
+}
+
+fields! {
+    /// Of a setting, queue, schedule, secret or connection: when it was last set, by the ledger's clock.
+    SetAt(UnixMs), read by set_at, since MergeByTime;
+    /// Of a secret or connection: the change that last set it. A use of it changes its row, but not this.
+    SetStamp(Stamp), read by set_stamp, since MergeByTime;
+    /// Of a secret or connection: when its name was first used.
+    CreatedAt(UnixMs), read by created_at, since AddedFields;
+    /// Of a job: `{"secret": …}` in its payload was accepted as the name of a secret.
+    NamesSecrets(()), read by names_secrets, since AddedFields;
+    /// Of a webhook: the name of the secret that has its URL.
+    UrlSecret(String), read by url_secret, since SecretUrls;
+    /// Of a checkpoint: its true text, sealed. The text beside it is masked.
+    SealedText(String), read by sealed_text, since SealedCheckpoints;
+}
+
+/// The optional fields of a struct, in the order of their tags. Declare the member with
+/// `#[serde(default, skip_serializing_if = "Fields::is_left_out")]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fields(Vec<Field>);
+
+impl Fields {
+    /// Sets a field, in place of an earlier value.
+    pub fn set(&mut self, field: Field) {
+        self.0.retain(|other| std::mem::discriminant(other) != std::mem::discriminant(&field));
+        self.0.push(field);
+        self.0.sort();
+    }
+
+    /// Returns whether nothing is written for it.
+    #[must_use]
+    pub fn is_left_out(&self) -> bool {
+        self.0.is_empty() && !codec::has_added_fields()
+    }
+}
+
+impl FromIterator<Field> for Fields {
+    fn from_iter<I: IntoIterator<Item = Field>>(fields: I) -> Self {
+        let mut all = Self::default();
+        fields.into_iter().for_each(|field| all.set(field));
+        all
+    }
+}
+
+impl Serialize for Fields {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.iter().for_each(|field| codec::note_feature(field.feature()));
+        write_added(&self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        read_added(deserializer).map(Self)
+    }
+}
+
+fn write_added<S: Serializer>(value: &impl Serialize, serializer: S) -> Result<S::Ok, S::Error> {
+    match serializer.is_human_readable() || codec::has_added_fields() {
+        true => value.serialize(serializer),
+        false => serializer.serialize_unit(),
+    }
+}
+
+fn read_added<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
+    match deserializer.is_human_readable() || codec::has_added_fields() {
+        true => T::deserialize(deserializer),
+        false => Ok(T::default()),
+    }
+}
+
+/// For `#[serde(with)]` on a member that version 0.6.0 has added to a struct that must stay `Copy`. It is absent while it
+/// has its default value. Later versions can't use this, because such a member has no tag.
+pub(crate) mod untagged {
+    use super::{Deserialize, Deserializer, Feature, Serialize, Serializer, codec};
+
+    pub(crate) fn serialize<S: Serializer, T: Serialize + Default + PartialEq>(
+        value: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        if *value != T::default() {
+            codec::note_feature(Feature::AddedFields);
+        }
+        super::write_added(value, serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
+        super::read_added(deserializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{CodecError, FORMAT, decode, decode_packed, encode, encode_packed, encoded_len};
+
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Row {
+        before: u8,
+        #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+        fields: Fields,
+        after: u8,
+    }
+
+    fn row(fields: impl IntoIterator<Item = Field>) -> Row {
+        Row { before: 1, fields: fields.into_iter().collect(), after: 2 }
+    }
+
+    #[test]
+    fn a_value_without_fields_has_the_bytes_of_the_old_struct() {
+        let old = encode(FORMAT, &(1_u8, 2_u8));
+        assert_eq!((encode(FORMAT, &row([])), decode(FORMAT, &old, 99)), (old, Ok(row([]))));
+        assert_eq!(serde_json::to_string(&row([])).unwrap(), r#"{"before":1,"after":2}"#);
+        assert_eq!(codec::feature_of(&row([])), None);
+    }
+
+    #[test]
+    fn fields_survive_beside_values_that_have_none() {
+        let mut rows = vec![row([]); 600];
+        rows[7] = row([Field::UrlSecret("old".into()), Field::SetAt(UnixMs(5)), Field::UrlSecret("chat".into())]);
+        assert_eq!(rows[7], row([Field::SetAt(UnixMs(5)), Field::UrlSecret("chat".into())]));
+        assert_eq!((rows[7].fields.url_secret().unwrap().as_str(), rows[7].fields.sealed_text()), ("chat", None));
+        let (plain, packed) = (encode(FORMAT, &rows), encode_packed(FORMAT, &rows));
+        assert!(plain.len() == encoded_len(&rows) && packed.len() < plain.len());
+        for bytes in [plain, packed] {
+            assert_ne!(bytes[0] & !0x80, FORMAT, "earlier versions refuse this version byte");
+            assert_eq!(decode_packed::<Vec<Row>>(FORMAT, &bytes, 1 << 20).as_ref(), Ok(&rows));
+        }
+        assert_eq!(codec::feature_of(&rows).map(Feature::rules), Some(6));
+        assert_eq!(serde_json::from_value::<Row>(serde_json::to_value(&rows[7]).unwrap()).unwrap(), rows[7]);
+        assert_eq!(codec::encode_without_fields(FORMAT, &rows[7]), encode(FORMAT, &row([])));
+    }
+
+    #[test]
+    fn a_field_of_a_later_version_is_an_error() {
+        let mut bytes = encode(FORMAT, &row([Field::NamesSecrets(())]));
+        // The version, `before`, the number of fields, and then the tag.
+        bytes[1 + 1 + 8] = 200;
+        assert!(matches!(decode::<Row>(FORMAT, &bytes, 99), Err(CodecError::Malformed(_))));
+    }
+}

@@ -1,0 +1,72 @@
+//! Changes single values in JSON text. All other bytes stay as their author wrote them, so numbers keep their digits.
+
+use serde_json::Value;
+
+/// Returns the length of the string at the start of `json`, with its quotes.
+fn string_len(json: &[u8]) -> usize {
+    let mut at = 1;
+    while at < json.len() && json[at] != b'"' {
+        at += if json[at] == b'\\' { 2 } else { 1 };
+    }
+    (at + 1).min(json.len())
+}
+
+/// A place in JSON text.
+#[derive(Clone, Copy, Debug)]
+pub enum Token<'a> {
+    /// A string or the name of a field, without quotes and escapes.
+    Text(&'a str),
+    /// A number, as it is written.
+    Number(&'a str),
+    /// An object or an array begins. This is all the text from there on.
+    Nested(&'a str),
+}
+
+/// What becomes of a [`Token`].
+#[derive(Clone, Debug)]
+pub struct Replacement {
+    /// The string that takes its place.
+    pub text: String,
+    /// For [`Token::Nested`]: the length of the object or array.
+    pub nested_len: usize,
+}
+
+impl From<String> for Replacement {
+    fn from(text: String) -> Self {
+        Self { text, nested_len: 0 }
+    }
+}
+
+/// Returns valid JSON text with the tokens replaced for which `change` returns something; `None` if there are none. It does
+/// not recurse, so the text may have any depth.
+pub fn replace(json: &str, mut change: impl FnMut(Token<'_>) -> Option<Replacement>) -> Option<String> {
+    let (bytes, mut changed, mut copied, mut at) = (json.as_bytes(), String::new(), 0, 0);
+    while at < bytes.len() {
+        let (len, new) = match bytes[at] {
+            b'"' => {
+                let len = string_len(&bytes[at..]);
+                let quoted = &json[at..at + len];
+                // Half of a surrogate pair can't be decoded. The rest of such a string still counts.
+                let text =
+                    serde_json::from_str::<String>(quoted).unwrap_or_else(|_| quoted.trim_matches('"').to_owned());
+                (len, change(Token::Text(&text)))
+            }
+            b'-' | b'0'..=b'9' => {
+                let len = bytes[at..].iter().take_while(|byte| b"+-.eE0123456789".contains(byte)).count();
+                (len, change(Token::Number(&json[at..at + len])))
+            }
+            b'{' | b'[' => {
+                let new = change(Token::Nested(&json[at..]));
+                (new.as_ref().map_or(1, |new| new.nested_len), new)
+            }
+            _ => (1, None),
+        };
+        if let Some(new) = new {
+            changed.push_str(&json[copied..at]);
+            changed.push_str(&Value::from(new.text).to_string());
+            copied = at + len;
+        }
+        at += len;
+    }
+    (copied > 0).then(|| changed + &json[copied..])
+}

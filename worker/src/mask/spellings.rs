@@ -1,0 +1,150 @@
+//! The forms in which programs commonly print a secret, or the password inside it.
+
+use super::VALUE_BYTES_MIN;
+use crate::http_client::url_text;
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use relais_protocol::redaction::url_passwords;
+use reqwest::Url;
+use serde_json::Value;
+use std::fmt::Write;
+
+/// Shorter lines of a value are not masked by themselves.
+const LINE_BYTES_MIN: usize = 12;
+/// The same for the base64 of a value inside a longer text.
+const BASE64_BYTES_MIN: usize = 8;
+/// The most passwords that are taken from one value.
+const PASSWORDS_MAX: usize = 100;
+/// The name of a field or parameter with a password has one of these words.
+const PASSWORD_WORDS: [&str; 8] = ["pass", "pwd", "secret", "token", "key", "sig", "auth", "credential"];
+/// The punctuation that URL encoders leave as it is: RFC 3986, Python's `quote`, `encodeURIComponent`, HTML forms and Java,
+/// and `encodeURI`.
+const KEPT_IN_URLS: [&str; 5] = ["-._~", "-._~/", "-._~!*'()", "-._*", "-._~!*'();/?:@&=+$,#"];
+
+/// Returns all spellings of a secret, with duplicates.
+pub(super) fn of(value: &str) -> Vec<String> {
+    let value = value.trim();
+    let lines = value.lines().map(str::trim).filter(|line| line.len() >= LINE_BYTES_MIN);
+    let passwords = passwords_in(value).into_iter().take(PASSWORDS_MAX);
+    let texts = passwords.chain([value.to_owned()]).filter(|text| text.len() >= VALUE_BYTES_MIN);
+    texts.flat_map(|text| encodings(&text)).chain(lines.map(str::to_owned)).collect()
+}
+
+fn is_password(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    PASSWORD_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// Returns the passwords inside a URL, a connection string or JSON.
+fn passwords_in(value: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut open = vec![(false, serde_json::from_str(value).unwrap_or_else(|_| Value::from(value)))];
+    while let Some((is_secret, value)) = open.pop() {
+        match value {
+            Value::Object(fields) => open.extend(fields.into_iter().map(|(name, value)| (is_password(&name), value))),
+            Value::Array(items) => open.extend(items.into_iter().map(|item| (is_secret, item))),
+            Value::String(text) => {
+                found.extend(passwords_in_text(&text));
+                found.extend(is_secret.then_some(text));
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+fn passwords_in_text(text: &str) -> Vec<String> {
+    let pairs = text.split(|c: char| ";&?".contains(c) || c.is_whitespace()).filter_map(|pair| pair.split_once('='));
+    let values = pairs.filter(|(name, _)| is_password(name)).map(|(_, value)| value.trim_matches(['"', '\'']));
+    let written = url_passwords(text).chain(values);
+    // Error messages show a URL without its query, and the path of a webhook is its password.
+    let shown =
+        Url::parse(text).ok().filter(|url| url.scheme().starts_with("http") && url.path().len() >= LINE_BYTES_MIN);
+    let shown = shown.into_iter().flat_map(|url| [url_text(&url), url.path().to_owned()]);
+    written.flat_map(|password| [password.to_owned(), percent_decoded(password)]).chain(shown).collect()
+}
+
+fn percent_decoded(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => bytes.extend([&[byte], &part.as_bytes()[2..]].concat()),
+            None => bytes.extend([b"%", part.as_bytes()].concat()),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn encodings(text: &str) -> Vec<String> {
+    let mut all = vec![text.to_owned()];
+    all.extend(in_json(text));
+    all.extend(in_urls(text));
+    all.extend(in_code(text));
+    all.extend(in_base64(text.as_bytes()));
+    let digits = text.bytes().flat_map(|byte| [byte >> 4, byte & 15]);
+    let hex: String = digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect();
+    all.extend([hex.to_ascii_uppercase(), hex]);
+    all
+}
+
+/// Writes each character for which `is_escaped` holds as `\uXXXX`.
+fn with_unicode_escapes(text: &str, is_escaped: impl Fn(char) -> bool) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_escaped(c) {
+            c.encode_utf16(&mut [0; 2]).iter().for_each(|unit| write!(escaped, "\\u{unit:04x}").unwrap_or_default());
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+/// As most libraries write it; as Python does; as PHP does; as Go does.
+fn in_json(text: &str) -> [String; 4] {
+    let quoted = Value::from(text).to_string();
+    let plain = &quoted[1..quoted.len() - 1];
+    let ascii = with_unicode_escapes(plain, |c| !c.is_ascii());
+    [plain.to_owned(), ascii.replace('/', "\\/"), ascii, with_unicode_escapes(plain, |c| "<>&".contains(c))]
+}
+
+fn in_urls(text: &str) -> impl Iterator<Item = String> {
+    KEPT_IN_URLS.into_iter().flat_map(|kept| {
+        let mut encoded = String::with_capacity(text.len());
+        for byte in text.bytes() {
+            if byte.is_ascii_alphanumeric() || kept.as_bytes().contains(&byte) {
+                encoded.push(char::from(byte));
+            } else {
+                write!(encoded, "%{byte:02X}").unwrap_or_default();
+            }
+        }
+        [encoded.replace("%20", "+"), encoded]
+    })
+}
+
+/// As shells trace and quote it, as Python's `repr` and SQL quote it, and in HTML or XML.
+fn in_code(text: &str) -> Vec<String> {
+    let slashed = text.replace('\\', "\\\\").replace('\n', "\\n").replace('\t', "\\t").replace('\r', "\\r");
+    let markup = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let mut all: Vec<String> = ["'\\''", "'\"'\"'", "''"].iter().map(|quote| text.replace('\'', quote)).collect();
+    all.extend([slashed.replace('\'', "\\'"), slashed, markup.replace('"', "&quot;").replace('\'', "&#x27;"), markup]);
+    // Without a UTF-8 locale, `bash -x` writes other bytes in octal.
+    if !text.is_ascii() {
+        let octal = |byte: u8| if byte.is_ascii() { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
+        all.push(text.replace('\\', "\\\\").replace('\'', "\\'").bytes().map(octal).collect());
+    }
+    all
+}
+
+fn in_base64(bytes: &[u8]) -> Vec<String> {
+    let mut all = Vec::new();
+    for engine in [STANDARD, URL_SAFE] {
+        // `echo` adds a line end.
+        all.extend([engine.encode(bytes), engine.encode([bytes, b"\n"].concat())]);
+        // In the base64 of a longer text, the value begins at any of three offsets.
+        let embedded = (0..3).map(|skipped| engine.encode(bytes[skipped..].as_chunks::<3>().0.as_flattened()));
+        all.extend(embedded.filter(|part| part.len() >= BASE64_BYTES_MIN));
+    }
+    all
+}
