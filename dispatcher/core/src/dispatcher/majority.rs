@@ -38,7 +38,8 @@ impl MajorityProof {
 
     /// Returns how much of a full lease may be granted now, in ms.
     pub(super) fn lease_ms(&self, now: Mono, full_ms: u64) -> u64 {
-        if is_planted("lease-without-majority") {
+        // The second bug has no effect while this rule holds, so the rule is disabled with it.
+        if is_planted("lease-without-majority") || is_planted("resignation-skipped") {
             return full_ms;
         }
         full_ms.saturating_sub(now.since(self.at).saturating_sub(FRESH_MS))

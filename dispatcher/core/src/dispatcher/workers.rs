@@ -143,7 +143,8 @@ impl DispatcherCore {
         }
         let lease_ms = self.proof.lease_ms(now.mono, self.config.lease_ms);
         let is_too_old = report.facts.as_ref().is_some_and(|facts| rules_of(&facts.version) < ledger.required_rules());
-        let may_renew = self.majority && !self.pause.is_active() && lease_ms > 0 && !is_too_old;
+        // A worker reports six times in each lease, so ever shorter ones would make it report without end.
+        let may_renew = self.majority && !self.pause.is_active() && lease_ms >= self.config.lease_ms / 2 && !is_too_old;
         let Some(row) = ledger.node(report.node).filter(|_| may_renew) else {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;

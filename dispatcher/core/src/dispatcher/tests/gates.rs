@@ -45,7 +45,7 @@ fn a_lease_counts_from_the_last_proof_of_a_majority() {
     fixture.lease_of_version(version);
     fixture.core.proof = MajorityProof::default();
     fixture.input(Input::MajorityHeard(Mono(fixture.ms)));
-    for (later, lease) in [(500, Some(3_000)), (1_000, Some(2_000)), (2_000, None)] {
+    for (later, lease) in [(500, Some(3_000)), (1_000, Some(2_000)), (600, None)] {
         fixture.ms += later;
         assert_eq!(fixture.lease_of_version(version), lease);
     }
