@@ -127,6 +127,24 @@ impl Cluster {
         cluster
     }
 
+    /// Starts three nodes in the middle of an upgrade: `n3` still runs the released `version`, and the others this one.
+    ///
+    /// # Panics
+    /// When it does not become whole in time.
+    #[must_use]
+    pub fn in_upgrade_from(version: &str, options: Options) -> Self {
+        let programs = [0, 2].map(|number| (number, program::released(version))).into();
+        let mut cluster = Self::first(Options { programs, ..options });
+        cluster.await_whole();
+        cluster.nodes[0].stop(COMPLETE_LIMIT);
+        cluster.nodes[0].program = None;
+        cluster.nodes[0].start();
+        cluster.await_whole();
+        (1..3).for_each(|number| cluster.add(number));
+        cluster.await_whole();
+        cluster
+    }
+
     /// Starts the first node and waits until others can join.
     fn first(options: Options) -> Self {
         let permit = TestPermit::shared();

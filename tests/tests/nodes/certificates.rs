@@ -273,8 +273,6 @@ fn certificates_become_short_once_all_nodes_can_renew_them() {
         cluster.nodes[node].start();
         cluster.await_whole();
     }
-    cluster.retry_until_accepted("POST", "/v1/cluster:finish-upgrade", &Value::Null);
-    await_certificates(&cluster, 0);
     // A node of the released version could not renew its certificate.
     let mut old = cluster.plan(3);
     old.program = Some(released);
@@ -284,4 +282,12 @@ fn certificates_become_short_once_all_nodes_can_renew_them() {
         Validity::of(&own.certificate.0).map(life_days)
     });
     assert!(life > 3_000, "{life} days");
+    cluster.nodes.push(old);
+    cluster.await_whole();
+    cluster.nodes[3].stop(STOP_LIMIT);
+    cluster.nodes[3].program = None;
+    cluster.nodes[3].start();
+    cluster.await_whole();
+    cluster.retry_until_accepted("POST", "/v1/cluster:finish-upgrade", &Value::Null);
+    await_certificates(&cluster, 0);
 }

@@ -1,7 +1,6 @@
 //! Copies of output: what a job wrote can be read when its node is gone.
 
 use nix::sys::signal::Signal;
-use relais_tests::cluster::program::released;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::process::Output;
@@ -145,7 +144,7 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
 #[test]
 #[ignore = "needs the released programs"]
 fn only_nodes_that_know_copies_get_them() {
-    let mut cluster = Cluster::start(3, Options { programs: vec![(2, released("0.1.0"))], ..Options::labelled(3, 8) });
+    let mut cluster = Cluster::in_upgrade_from("0.1.0", Options::labelled(3, 8));
     let jobs = cluster.submit_all(&(0..10).map(|_| script(&cluster, 0, "echo hello")).collect::<Vec<_>>());
     for job in &jobs {
         cluster.await_state(job, "succeeded");

@@ -156,8 +156,7 @@ fn data_opens(version: &str) {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_of_the_last_release_and_of_this_version_work_together() {
-    let programs = vec![(2, released("0.5.0"))];
-    let mut cluster = Cluster::start(3, Options { programs, ..Options::labelled(3, 4) });
+    let mut cluster = Cluster::in_upgrade_from("0.5.0", Options::labelled(3, 4));
     let mut ids = Vec::new();
     for leader in [0, 2] {
         hand_over(&cluster, leader);
@@ -187,7 +186,7 @@ fn hand_over(cluster: &Cluster, to: usize) {
 #[test]
 #[ignore = "long: replicas are compared once a minute; needs the released programs"]
 fn nodes_of_the_first_release_and_of_this_version_have_equal_ledgers() {
-    let cluster = Cluster::start(3, Options { programs: vec![(2, released("0.1.0"))], ..Options::default() });
+    let cluster = Cluster::in_upgrade_from("0.1.0", Options::default());
     let at = cluster.now().plus(3_000).to_string();
     let due = vec![json!({"kind": "noop", "payload": {}, "run_at": at}); 5_000];
     for leader in [0, 2] {
@@ -212,13 +211,22 @@ fn nodes_of_the_first_release_and_of_this_version_have_equal_ledgers() {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_are_removed_once_all_others_run_this_version() {
-    let mut cluster = Cluster::start(3, Options { programs: vec![(2, released("0.1.0"))], ..Options::default() });
+    let mut cluster = Cluster::in_upgrade_from("0.1.0", Options::default());
     let remove = |cluster: &Cluster, name: &str| {
         let output = cluster.nodes[0].relais(&["node", "remove", name, "--force"]);
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let (code, said) = remove(&cluster, "n2");
     assert!(code == Some(1) && said.contains("upgrade `n3` (0.1.0)"), "{said}");
+    let (code, said) = remove(&cluster, "n3");
+    assert!(code == Some(1) && said.contains("--finish"), "{said}");
+    assert!(cluster.nodes[2].stop(LIMIT).success());
+    cluster.until("an upgrade that is finished without the old node", |cluster| {
+        drop(cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", ""));
+        cluster.nodes[0].relais(&["node", "remove", "n3", "--dry-run"]).status.success().then_some(())
+    });
+    cluster.nodes[2].start();
+    cluster.await_whole();
     let (code, said) = remove(&cluster, "n3");
     assert!(code == Some(1) && said.contains("stop it first"), "{said}");
     assert!(cluster.nodes[2].stop(LIMIT).success());

@@ -17,93 +17,76 @@ const PLANTED_SEEDS: u64 = 1_000;
 const SEEDS_TELLING: u64 = 200;
 
 /// Every planted bug, its place (in one of the product's cores, or in the simulator's model of the rest), and the
-/// profile that finds it.
-const PLANTED: &[(&str, &str, Profile)] = &[
+/// profile and seed that find it. If the simulator changes, the search goes on from there and takes longer: then enter the
+/// seed that it reports.
+const PLANTED: &[(&str, &str, Profile, u64)] = &[
     // The journal and its disk.
-    ("sync-skipped", "model of the store", Profile::Any),
-    ("failed-sync-ignored", "model of the store", Profile::Journals),
-    ("damage-ignored", "model of the store: votes after damage", Profile::Any),
-    ("raft-id-reused", "model of the store", Profile::Any),
-    ("snapshot-without-keys", "model of the store", Profile::Any),
-    ("keys-not-kept", "ledger", Profile::Any),
-    ("one-copy", "model of the journal: acknowledged after one copy", Profile::Any),
-    ("old-term-committed", "model of the journal", Profile::Journals),
-    ("vote-forgotten", "model of the journal", Profile::Journals),
-    ("joint-set-skipped", "model of the journal", Profile::Journals),
-    ("stale-read", "model of the journal", Profile::Any),
+    ("sync-skipped", "model of the store", Profile::Any, 5),
+    ("failed-sync-ignored", "model of the store", Profile::Journals, 13),
+    ("damage-ignored", "model of the store: votes after damage", Profile::Any, 104),
+    ("raft-id-reused", "model of the store", Profile::Any, 58),
+    ("snapshot-without-keys", "model of the store", Profile::Any, 1),
+    ("keys-not-kept", "ledger", Profile::Any, 1),
+    ("one-copy", "model of the journal: acknowledged after one copy", Profile::Any, 2),
+    ("old-term-committed", "model of the journal", Profile::Journals, 34),
+    ("vote-forgotten", "model of the journal", Profile::Journals, 14),
+    ("joint-set-skipped", "model of the journal", Profile::Journals, 10),
+    ("stale-read", "model of the journal", Profile::Any, 200),
     // The election.
-    ("confirm-round-skipped", "election", Profile::Any),
-    ("resignation-skipped", "election", Profile::Leases),
+    ("confirm-round-skipped", "election", Profile::Any, 2),
+    ("resignation-skipped", "election", Profile::Leases, 2),
     // This bug has no effect with a single pending batch, so that rule is disabled with it.
-    ("rank-without-term", "election, and model of the journal's vote", Profile::Any),
+    ("rank-without-term", "election, and model of the journal's vote", Profile::Any, 54),
     // The dispatcher.
-    ("early-acknowledgement", "dispatcher's core", Profile::Any),
-    ("epoch-ignored", "ledger and dispatcher's core", Profile::Any),
-    ("epoch-not-raised", "ledger", Profile::Any),
-    ("lease-not-regranted", "dispatcher's core", Profile::Any),
-    ("lease-without-majority", "dispatcher's core", Profile::Leases),
-    ("lost-on-suspicion", "dispatcher's core", Profile::Any),
-    ("report-answered-early", "dispatcher's core", Profile::Any),
-    ("stamp-of-the-wall-clock", "dispatcher's core", Profile::Any),
+    ("early-acknowledgement", "dispatcher's core", Profile::Any, 1),
+    ("epoch-ignored", "ledger and dispatcher's core", Profile::Any, 8),
+    ("epoch-not-raised", "ledger", Profile::Any, 1),
+    ("lease-not-regranted", "dispatcher's core", Profile::Any, 70),
+    ("lease-without-majority", "dispatcher's core", Profile::Leases, 10),
+    ("lost-on-suspicion", "dispatcher's core", Profile::Any, 2),
+    ("report-answered-early", "dispatcher's core", Profile::Any, 2),
+    ("stamp-of-the-wall-clock", "dispatcher's core", Profile::Any, 32),
     // The ledger.
-    ("dedupe-skipped", "ledger", Profile::Any),
-    ("limit-in-memory", "ledger", Profile::Any),
-    ("memory-ignored", "ledger", Profile::Any),
-    ("cancel-not-kept", "ledger", Profile::Any),
-    ("late-report-accepted", "ledger", Profile::Any),
-    ("terminal-overwritten", "ledger", Profile::Any),
-    ("failure-counted-twice", "ledger", Profile::Any),
-    ("losses-not-counted", "ledger", Profile::Any),
-    ("restart-not-noticed", "ledger", Profile::Any),
-    ("cron-slot-in-memory", "ledger", Profile::Any),
-    ("notices-in-memory", "ledger", Profile::Any),
-    ("final-end-retried", "ledger", Profile::Any),
-    ("labels-ignored", "ledger", Profile::Any),
-    ("rate-in-memory", "ledger", Profile::Any),
-    ("unique-not-kept", "ledger", Profile::Any),
-    ("group-skips-a-member", "ledger's groups", Profile::Any),
-    ("every-node-unbound", "ledger's groups", Profile::Any),
-    ("every-node-unlabelled", "ledger's groups", Profile::Any),
-    ("forgets-what-runs", "ledger's retention", Profile::Any),
-    ("forgets-keyed", "ledger's retention", Profile::Any),
-    ("forgets-members", "ledger's retention", Profile::Any),
-    ("forgets-too-soon", "dispatcher's core", Profile::Any),
-    ("surplus-miscounted", "ledger's retention", Profile::Any),
+    ("dedupe-skipped", "ledger", Profile::Any, 17),
+    ("limit-in-memory", "ledger", Profile::Any, 1),
+    ("memory-ignored", "ledger", Profile::Any, 1),
+    ("cancel-not-kept", "ledger", Profile::Any, 8),
+    ("late-report-accepted", "ledger", Profile::Any, 8),
+    ("terminal-overwritten", "ledger", Profile::Any, 8),
+    ("failure-counted-twice", "ledger", Profile::Any, 1),
+    ("losses-not-counted", "ledger", Profile::Any, 87),
+    ("restart-not-noticed", "ledger", Profile::Any, 1),
+    ("cron-slot-in-memory", "ledger", Profile::Any, 4),
+    ("notices-in-memory", "ledger", Profile::Any, 13),
+    ("final-end-retried", "ledger", Profile::Any, 1),
+    ("labels-ignored", "ledger", Profile::Any, 1),
+    ("rate-in-memory", "ledger", Profile::Any, 20),
+    ("unique-not-kept", "ledger", Profile::Any, 1),
+    ("group-skips-a-member", "ledger's groups", Profile::Any, 3),
+    ("every-node-unbound", "ledger's groups", Profile::Any, 3),
+    ("every-node-unlabelled", "ledger's groups", Profile::Any, 3),
+    ("forgets-what-runs", "ledger's retention", Profile::Any, 66),
+    ("forgets-keyed", "ledger's retention", Profile::Any, 8),
+    ("forgets-members", "ledger's retention", Profile::Any, 43),
+    ("forgets-too-soon", "dispatcher's core", Profile::Any, 1),
+    ("surplus-miscounted", "ledger's retention", Profile::Any, 63),
     // The worker.
-    ("worker-ignores-epoch", "worker's core", Profile::Any),
-    ("order-without-incarnation", "worker's core", Profile::Any),
-    ("settled-forgotten", "worker's core", Profile::Any),
-    ("fenced-not-reported", "worker's core", Profile::Any),
-    ("lease-from-answer", "worker's core", Profile::Leases),
+    ("worker-ignores-epoch", "worker's core", Profile::Any, 114),
+    ("order-without-incarnation", "worker's core", Profile::Any, 56),
+    ("settled-forgotten", "worker's core", Profile::Any, 9),
+    ("fenced-not-reported", "worker's core", Profile::Any, 8),
+    ("lease-from-answer", "worker's core", Profile::Leases, 1),
     // Voters, removal and the replacement of the authority.
-    ("removal-ignores-majority", "voters' core", Profile::Removals),
-    ("removed-while-member", "removal's core", Profile::Removals),
-    ("removed-while-working", "removal's core", Profile::Removals),
-    ("rotation-skips-silent-nodes", "rotation's core", Profile::Rotations),
-    ("rotation-begun-twice", "rotation's core", Profile::Rotations),
+    ("removal-ignores-majority", "voters' core", Profile::Removals, 8),
+    ("removed-while-member", "removal's core", Profile::Removals, 15),
+    ("removed-while-working", "removal's core", Profile::Removals, 13),
+    ("rotation-skips-silent-nodes", "rotation's core", Profile::Rotations, 1),
+    ("rotation-begun-twice", "rotation's core", Profile::Rotations, 1),
     // The pair.
-    ("tail-dropped", "model of the journal's fork", Profile::Pair),
-    ("merge-drops-tombstones", "ledger's merge", Profile::Pair),
-    ("merge-drops-rows", "ledger's merge", Profile::Pair),
-    ("merge-drops-aliases", "ledger's merge", Profile::Pair),
-];
-
-/// The first seed of the search for rare bugs, in which each one was found. If the simulator changes, the search takes
-/// longer: then enter the seed that it reports.
-const SELDOM: [(&str, u64); 13] = [
-    ("damage-ignored", 57),
-    ("raft-id-reused", 57),
-    ("old-term-committed", 34),
-    ("stale-read", 230),
-    ("rank-without-term", 41),
-    ("lease-not-regranted", 70),
-    ("stamp-of-the-wall-clock", 77),
-    ("cancel-not-kept", 22),
-    ("terminal-overwritten", 99),
-    ("losses-not-counted", 62),
-    ("forgets-what-runs", 46),
-    ("forgets-members", 43),
-    ("surplus-miscounted", 63),
+    ("tail-dropped", "model of the journal's fork", Profile::Pair, 3),
+    ("merge-drops-tombstones", "ledger's merge", Profile::Pair, 4),
+    ("merge-drops-rows", "ledger's merge", Profile::Pair, 4),
+    ("merge-drops-aliases", "ledger's merge", Profile::Pair, 6),
 ];
 
 fn number(name: &str) -> Option<u64> {
@@ -225,9 +208,8 @@ fn search_here() {
 }
 
 /// Searches a planted bug, and reports the seed that found it.
-fn look_for(name: &str, place: &str, profile: Profile) -> bool {
+fn look_for(name: &str, place: &str, profile: Profile, first: u64) -> bool {
     let this = std::env::current_exe().expect("a test knows its own file");
-    let first = SELDOM.iter().find(|(seldom, _)| *seldom == name).map_or(1, |(_, seed)| *seed);
     let child = Command::new(&this)
         .args(["--exact", "world::planted_bugs_are_found", "--nocapture"])
         .env("RELAIS_PLANTED", name)
@@ -253,7 +235,7 @@ fn planted_bugs_are_found() {
     let asked_for: Vec<_> = PLANTED.iter().copied().filter(|(name, ..)| name.contains(&only)).collect();
     let missed: Vec<&str> = asked_for
         .iter()
-        .filter(|(name, place, profile)| !look_for(name, place, *profile))
+        .filter(|(name, place, profile, seed)| !look_for(name, place, *profile, *seed))
         .map(|(name, ..)| *name)
         .collect();
     println!("{} of {} planted bugs found", asked_for.len() - missed.len(), asked_for.len());
