@@ -222,8 +222,7 @@ fn nodes_are_removed_once_all_others_run_this_version() {
     assert!(code == Some(1) && said.contains("--finish"), "{said}");
     assert!(cluster.nodes[2].stop(LIMIT).success());
     cluster.until("an upgrade that is finished without the old node", |cluster| {
-        drop(cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", ""));
-        cluster.nodes[0].relais(&["node", "remove", "n3", "--dry-run"]).status.success().then_some(())
+        cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", "").filter(|answer| answer.status == 200)
     });
     cluster.nodes[2].start();
     cluster.await_whole();
