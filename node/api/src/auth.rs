@@ -9,10 +9,12 @@
 
 mod invalid_tokens;
 mod origin;
+mod peer;
 mod plain_http;
 
 pub(crate) use invalid_tokens::InvalidTokens;
 pub(crate) use origin::{allowed_host, allowed_origin};
+pub(crate) use peer::Peer;
 pub(crate) use plain_http::{PlainClients, check_plain_http};
 
 use crate::Api;
@@ -26,6 +28,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
 use tokio::time::Instant;
@@ -132,10 +135,13 @@ async fn token_status(api: &Api, hash: Option<[u8; 32]>) -> Result<TokenStatus, 
 }
 
 /// Finds out who sends a request. `token` is the value after `Bearer`. [`check_permission`] must follow.
-pub(crate) async fn identify(api: &Api, peer: IpAddr, token: Option<&str>, route: &Route) -> Result<Caller, Problem> {
+pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: &Route) -> Result<Caller, Problem> {
     let permission = route.permission();
-    let is_local = peer.to_canonical().is_loopback();
-    let unnamed = || Caller::unnamed(peer.to_canonical());
+    let is_local = peer.is_local();
+    let unnamed = || Caller::unnamed(peer.address);
+    if peer.is_proxy {
+        api.has_proxy.store(true, Ordering::Relaxed);
+    }
     if permission == Permission::None || (permission == Permission::Metrics && is_local) {
         return Ok(unnamed());
     }
@@ -146,12 +152,16 @@ pub(crate) async fn identify(api: &Api, peer: IpAddr, token: Option<&str>, route
     let token_status = token_status(api, token.map(hash_of)).await?;
     match (token, token_status.token) {
         (Some(_), Some((name, role))) => {
-            let details =
-                CallerDetails { address: Some(peer.to_canonical()), ..token_status.details.unwrap_or_default() };
+            let details = CallerDetails { address: Some(peer.address), ..token_status.details.unwrap_or_default() };
             Ok(Caller { name, role, details })
         }
-        (Some(_), None) if token_status.any_token || !is_local => Err(invalid_token(api, peer)),
+        (Some(_), None) if token_status.any_token || !is_local => Err(invalid_token(api, peer.address)),
         _ if !token_status.any_token && (is_local || api.config.insecure) => Ok(unnamed()),
+        _ if peer.is_proxy && !token_status.any_token => Err(Problem::new(
+            ProblemKind::Unauthorized,
+            "this request came through a proxy, so it needs an API token, and the cluster has none yet. Run `relais token \
+             create --role admin` on the machine of the node",
+        )),
         (None, _) if is_local && !token_status.any_admin && route.manages_tokens() => {
             tracing::warn!(
                 "a request managed tokens without a token: it came from this machine, and there is no valid admin token"
@@ -165,6 +175,17 @@ pub(crate) async fn identify(api: &Api, peer: IpAddr, token: Option<&str>, route
              with the folder of the node",
         )),
     }
+}
+
+/// The warning for the operator if there is a proxy in front of a cluster without tokens. `node` is the name of this node.
+pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
+    let has_no_token = || api.backend.ledger().tokens().all(|token| token.role == TokenRole::Join);
+    (api.has_proxy.load(Ordering::Relaxed) && has_no_token()).then(|| {
+        format!(
+            "node `{node}` gets requests through a proxy, but the cluster has no API token: a proxy that adds no header \
+             such as X-Forwarded-For lets its clients run commands. Run `relais token create --role admin`"
+        )
+    })
 }
 
 /// Returns whether this is the secret from the data directory.

@@ -69,6 +69,7 @@ use relais_protocol::definition::DefinitionKind;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::time::Instant;
 
 /// The configuration of the HTTP API.
@@ -104,6 +105,8 @@ pub struct Api {
     local_access: parking_lot::Mutex<Option<[u8; 32]>>,
     invalid_tokens: parking_lot::Mutex<auth::InvalidTokens>,
     plain_clients: parking_lot::Mutex<auth::PlainClients>,
+    /// Whether a request has come through a proxy.
+    has_proxy: AtomicBool,
     waiters: waiters::Waiters,
     events: events::EventFeed,
     request_metrics: metrics::RequestMetrics,
@@ -147,6 +150,7 @@ impl Api {
             local_access: parking_lot::Mutex::default(),
             invalid_tokens: parking_lot::Mutex::default(),
             plain_clients: parking_lot::Mutex::default(),
+            has_proxy: AtomicBool::new(false),
             waiters,
             request_metrics: metrics::RequestMetrics::default(),
             body_memory: http::body::BodyMemory::default(),
@@ -178,7 +182,8 @@ impl Api {
     /// Returns problems that only this node knows. They don't keep it from serving.
     fn warnings(&self) -> Vec<String> {
         let node = self.backend.response_metadata().node;
-        self.plain_clients.lock().warning(&node, Instant::now()).into_iter().collect()
+        let plain = self.plain_clients.lock().warning(&node, Instant::now());
+        plain.into_iter().chain(auth::proxy_warning(self, &node)).collect()
     }
 }
 

@@ -75,7 +75,8 @@ async fn handle(
     if let Route::Page(file) = &route {
         return page::serve(file, headers);
     }
-    let caller = auth::identify(api, peer, bearer_token(headers)?, &route).await?;
+    let (peer, token) = (auth::Peer::of(peer, headers), bearer_token(headers)?);
+    let caller = auth::identify(api, peer, token, &route).await?;
     if let Err(problem) = auth::check_permission(&caller, route.permission()) {
         let (action, query) =
             (openapi::action(http.method().as_str(), http.path()), Query::parse(http.query_string())?);

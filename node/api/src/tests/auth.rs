@@ -2,13 +2,17 @@
 
 use super::NOOP;
 use super::harness::{TestResponse, TestServer, config};
-use crate::auth::{check_plain_http, identify};
+use crate::auth::{Peer, check_plain_http, identify};
 use crate::http::route::Route;
 use crate::may_bind;
 use relais_protocol::record::Record;
 use std::net::IpAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+fn direct(address: IpAddr) -> Peer {
+    Peer::of(address, &actix_web::http::header::HeaderMap::new())
+}
 
 async fn token(server: &TestServer, body: &str) -> String {
     let response = server.post("/v1/tokens", body).await;
@@ -96,7 +100,7 @@ async fn without_a_valid_admin_token_only_local_requests_may_create_one() {
     // Expired tokens allow nothing but the creation of a new one.
     server.get("/v1/jobs").await.problem(401);
     let far = IpAddr::from([10, 0, 0, 9]);
-    assert!(identify(&server.api, far, None, &Route::TokenCreate).await.is_err());
+    assert!(identify(&server.api, direct(far), None, &Route::TokenCreate).await.is_err());
     let next = token(&server, r#"{"role":"admin"}"#).await;
     assert_eq!(with(&server, &next, "GET", "/v1/jobs", "").await.status, 200);
     server.post("/v1/tokens", r#"{"role":"admin"}"#).await.problem(401);
@@ -137,10 +141,30 @@ async fn without_tokens_only_local_requests_are_served() {
         (far, Route::Metrics, false),
         (far, Route::Live, true),
     ] {
-        assert_eq!(identify(&server.api, peer, None, &route).await.is_ok(), open, "{peer} {route:?}");
+        assert_eq!(identify(&server.api, direct(peer), None, &route).await.is_ok(), open, "{peer} {route:?}");
     }
     let made = token(&server, r#"{"role":"read"}"#).await;
-    assert!(identify(&server.api, far, Some(&made), &Route::Metrics).await.is_ok());
+    assert!(identify(&server.api, direct(far), Some(&made), &Route::Metrics).await.is_ok());
+}
+
+#[actix_web::test]
+async fn the_clients_of_a_proxy_are_not_local() {
+    let server = TestServer::with_slots(0);
+    let warnings = || async { server.get("/readyz?verbose").await.json()["warnings"].to_string() };
+    assert_eq!(warnings().await, "[]");
+    for header in ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip", "cf-connecting-ip"] {
+        for (method, path) in [("POST", "/v1/jobs"), ("POST", "/v1/tokens"), ("GET", "/metrics")] {
+            // What the header says does not count.
+            server.send(server.request(method, path).header(header, "127.0.0.1")).await.problem(401);
+        }
+        assert_eq!(server.send(server.request("GET", "/livez").header(header, "127.0.0.1")).await.status, 200);
+    }
+    assert!(warnings().await.contains("through a proxy, but the cluster has no API token"));
+    let read = token(&server, r#"{"role":"read"}"#).await;
+    assert_eq!(warnings().await, "[]");
+    let through_proxy = || server.request("GET", "/metrics").header("x-forwarded-for", "203.0.113.9");
+    server.send(through_proxy()).await.problem(401);
+    assert_eq!(server.send(through_proxy().bearer_auth(read)).await.status, 200);
 }
 
 #[actix_web::test]

@@ -2,6 +2,7 @@
 
 use reqwest::Url;
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 /// The base URL of a node's API, without a trailing slash. Users write `HOST:PORT`, or a URL with a path prefix.
@@ -17,6 +18,12 @@ impl Address {
     /// Returns the host, without the port.
     pub(crate) fn host(&self) -> String {
         Url::parse(&self.0).ok().and_then(|url| url.host_str().map(str::to_owned)).unwrap_or_default()
+    }
+
+    /// Returns whether only this machine can reach it.
+    pub(crate) fn is_loopback(&self) -> bool {
+        let host = self.host();
+        host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
     /// Returns whether requests to it are encrypted.

@@ -77,7 +77,11 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
     findings.extend(connections::check(&client, data_dir).await);
     // Only admins may list the tokens.
     if let Ok(response) = client.send(&Request::get("/v1/tokens")).await {
-        findings.push(check_tokens(&response.rows("tokens")?, response.date));
+        let tokens: Vec<types::Token> = response.rows("tokens")?;
+        findings.push(check_tokens(&tokens, response.date));
+        if tokens.iter().all(|token| token.kind.as_deref() == Some("join")) {
+            findings.extend(check_rows(&client, "/v1/nodes", "nodes", check_open_nodes).await);
+        }
     }
     Ok(findings)
 }
@@ -351,7 +355,11 @@ fn jobs_are(count: u64) -> String {
 fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
     let tokens: Vec<&types::Token> = tokens.iter().filter(|token| token.kind.as_deref() != Some("join")).collect();
     if tokens.is_empty() {
-        return Finding::good("tokens", "there is no API token: everyone on the nodes' machines may do everything");
+        return Finding::good(
+            "tokens",
+            "there is no API token: everyone on the nodes' machines may do everything; create one before you put a proxy \
+             in front of a node",
+        );
     }
     let valid: Vec<&types::Token> = tokens.into_iter().filter(|token| state(token, now) == "valid").collect();
     let ends_soon = |token: &&&types::Token| {
@@ -378,6 +386,22 @@ fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
         ending.join(", "),
         "create new ones with `relais token create --role ROLE`, and give them to the clients before that",
     )
+}
+
+/// Finds the nodes of a cluster without tokens that advertise an address for other machines.
+fn check_open_nodes(nodes: &[types::Node], _: Option<UnixMs>) -> Vec<Finding> {
+    let warning = |node: &types::Node| {
+        let address = node.http.as_deref()?.parse::<Address>().ok().filter(|address| !address.is_loopback())?;
+        Some(Finding::warning(
+            format!("node {}", node.name),
+            format!(
+                "advertises {address}, but the cluster has no API token: through a proxy or with --insecure-http, \
+                 everyone who reaches that address may be able to run commands"
+            ),
+            "create a token: `relais token create --role admin`",
+        ))
+    };
+    nodes.iter().filter_map(warning).collect()
 }
 
 /// Checks whether certificates expire soon, and whether a replacement of the certificate authority waits for a node.
@@ -520,6 +544,14 @@ mod tests {
         assert!(check(later, later, later, Value::Null)[0].next.contains("rotate-ca"));
         let stuck = check(later, later, years, json!({"step": "renew", "waiting_for": ["n2"]}));
         assert!(stuck[0].level == Level::Warning && stuck[0].detail.ends_with("waiting for n2"), "{stuck:?}");
+    }
+
+    #[test]
+    fn a_public_address_without_tokens_is_a_warning() {
+        let urls = ["http://127.0.0.1:7700", "http://[::1]:7700", "http://localhost:1", "https://jobs.example.org"];
+        let nodes: Vec<types::Node> = urls.map(|url| parse(json!({"name": "a", "http": url}))).into();
+        let found = check_open_nodes(&nodes, None);
+        assert!(found.len() == 1 && found[0].detail.starts_with("advertises https://jobs.example.org,"), "{found:?}");
     }
 
     #[test]
