@@ -4,8 +4,8 @@
 //! are refused unless the node runs with `--insecure-http`. Once there is a token, every request needs one, even after
 //! all tokens have expired.
 //!
-//! There are two exceptions, so that nobody is locked out permanently. While there is no valid admin token, requests from
-//! this machine may manage tokens. And so may always the owner of the node's data directory, with the secret in it.
+//! There is one exception, so that nobody is locked out permanently: the owner of the node's data directory may manage
+//! tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
 
 mod invalid_tokens;
 mod origin;
@@ -42,6 +42,14 @@ type LimitedToken = (Token, Vec<QueuePattern>);
 /// The API tokens that were last read from the ledger.
 #[derive(Default)]
 pub(crate) struct TokenCache(parking_lot::Mutex<Option<(Instant, Arc<[LimitedToken]>)>>);
+
+/// What allows the owner of the data directory to manage tokens.
+pub(crate) struct LocalAccess {
+    /// The hash of the secret.
+    pub(crate) hash: [u8; 32],
+    /// The absolute path of the directory that has the secret.
+    pub(crate) data_dir: String,
+}
 
 /// The status of a token, and whether there are others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,30 +158,30 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
         return Ok(unnamed());
     }
     let token_status = token_status(api, token.map(hash_of)).await?;
+    // Without an admin, `relais token` needs the secret of the data directory, and learns here where that is.
+    let names_data_dir = is_local && !token_status.any_admin && route.manages_tokens();
+    let refused = |problem: Problem| match api.local_access.lock().as_ref().filter(|_| names_data_dir) {
+        Some(access) => problem.data_dir(access.data_dir.clone()),
+        None => problem,
+    };
     match (token, token_status.token) {
         (Some(_), Some((name, role))) => {
             let details = CallerDetails { address: Some(peer.address), ..token_status.details.unwrap_or_default() };
             Ok(Caller { name, role, details })
         }
-        (Some(_), None) if token_status.any_token || !is_local => Err(invalid_token(api, peer.address)),
+        (Some(_), None) if token_status.any_token || !is_local => Err(refused(invalid_token(api, peer.address))),
         _ if !token_status.any_token && (is_local || api.config.insecure) => Ok(unnamed()),
         _ if peer.is_proxy && !token_status.any_token => Err(Problem::new(
             ProblemKind::Unauthorized,
             "this request came through a proxy, so it needs an API token, and the cluster has none yet. Run `relais token \
              create --role admin` on the machine of the node",
         )),
-        (None, _) if is_local && !token_status.any_admin && route.manages_tokens() => {
-            tracing::warn!(
-                "a request managed tokens without a token: it came from this machine, and there is no valid admin token"
-            );
-            Ok(unnamed())
-        }
-        _ => Err(Problem::new(
+        _ => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
             "this request needs an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token \
              create --role admin|submit|read` on the machine of the node; if all admin tokens are lost, add `--data-dir` \
-             with the folder of the node",
-        )),
+             with the folder of the node, as its user or as root",
+        ))),
     }
 }
 
@@ -190,7 +198,7 @@ pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
 
 /// Returns whether this is the secret from the data directory.
 fn is_local_access(api: &Api, token: &str) -> bool {
-    api.local_access.lock().is_some_and(|hash| hash.ct_eq(&hash_of(token)).into())
+    api.local_access.lock().as_ref().is_some_and(|access| access.hash.ct_eq(&hash_of(token)).into())
 }
 
 /// Checks the role of the caller.

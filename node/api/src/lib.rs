@@ -68,6 +68,7 @@ use actix_web::http::header::HeaderMap;
 use relais_protocol::definition::DefinitionKind;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::time::Instant;
@@ -101,8 +102,7 @@ pub struct Api {
     backend: Arc<dyn Backend>,
     config: HttpConfig,
     tokens: auth::TokenCache,
-    /// The hash of the secret that allows the owner of the data directory to manage tokens.
-    local_access: parking_lot::Mutex<Option<[u8; 32]>>,
+    local_access: parking_lot::Mutex<Option<auth::LocalAccess>>,
     invalid_tokens: parking_lot::Mutex<auth::InvalidTokens>,
     plain_clients: parking_lot::Mutex<auth::PlainClients>,
     /// Whether a request has come through a proxy.
@@ -162,9 +162,10 @@ impl Api {
     /// Returns a new secret with which requests may manage tokens, so that the loss of all admin tokens locks nobody
     /// out. Give it only to the owner of the node's data directory.
     #[must_use]
-    pub fn create_local_access(&self) -> String {
+    pub fn create_local_access(&self, data_dir: &Path) -> String {
         let secret = tokens::new_secret(&*self.backend);
-        *self.local_access.lock() = Some(auth::hash_of(&secret));
+        let data_dir = std::path::absolute(data_dir).as_deref().unwrap_or(data_dir).display().to_string();
+        *self.local_access.lock() = Some(auth::LocalAccess { hash: auth::hash_of(&secret), data_dir });
         secret
     }
 

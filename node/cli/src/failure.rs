@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use std::fmt;
 use std::io;
+use std::path::PathBuf;
 
 /// Exit code: the job timed out or expired.
 pub(crate) const EXIT_TIMED_OUT: u8 = 5;
@@ -39,6 +40,8 @@ pub(crate) struct Problem {
     errors: Option<Vec<FieldError>>,
     /// The ids that begin with the given prefix (409).
     candidates: Option<Vec<String>>,
+    /// The node's data directory, if only its owner can manage tokens now (401).
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 /// An invalid field of the request body.

@@ -1,17 +1,18 @@
 //! `relais token`: creates, lists and revokes join tokens and API tokens.
 
+mod access;
+
 use crate::args;
 use crate::args::ClientOptions;
-use crate::client::trust::Trust;
 use crate::client::{BearerToken, Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_host::data_dir::LocalAccess;
+use access::Access;
 use relais_protocol::time::{UnixMs, duration_text};
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long a join token is valid by default.
@@ -29,6 +30,10 @@ Examples:
 pub(crate) struct Token {
     #[command(subcommand)]
     command: Command,
+    /// Use the running node with this data directory, as the owner of the directory: no API token is needed [default: if
+    /// there is no valid admin token, the directory of the node, if that runs on this machine]
+    #[arg(long, value_name = "FOLDER", global = true)]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -58,10 +63,6 @@ Examples:
         /// How long the token is valid [default: 24h for a join token, without end for an API token]
         #[arg(long, value_name = "DURATION", value_parser = args::duration)]
         ttl: Option<Duration>,
-        /// Create the token at the running node with this data directory, as the owner of the directory: no API token
-        /// is needed
-        #[arg(long, value_name = "FOLDER")]
-        data_dir: Option<PathBuf>,
         /// Do not ask before the first API token is created
         #[arg(long)]
         yes: bool,
@@ -91,23 +92,19 @@ struct Wanted {
 impl Token {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
+        let access = &mut Access::new(&self.options, self.data_dir.as_deref())?;
         match self.command {
-            Command::Create { role, name, ttl, queue: queues, data_dir, yes } => {
-                let mut client = match data_dir {
-                    Some(dir) => owner_client(&dir, self.options.retry_for)?,
-                    None => self.options.client()?,
-                };
-                let warned = role.is_some() && printer.can_ask() && is_first(&client).await?;
+            Command::Create { role, name, ttl, queue: queues, yes } => {
+                let warned = role.is_some() && printer.can_ask() && is_first(access).await?;
                 if warned {
-                    prepare_first(printer, &mut client, role.as_deref(), yes).await?;
+                    prepare_first(printer, &mut access.client, role.as_deref(), yes).await?;
                 }
-                create(printer, &client, Wanted { role, name, ttl, queues }, warned).await?;
+                create(printer, access, Wanted { role, name, ttl, queues }, warned).await?;
             }
-            Command::Ls => list(printer, &self.options.client()?).await?,
+            Command::Ls => list(printer, access).await?,
             Command::Revoke { ids } => {
-                let client = self.options.client()?;
                 for id in &ids {
-                    revoke(printer, &client, id).await?;
+                    revoke(printer, access, id).await?;
                 }
             }
         }
@@ -115,26 +112,9 @@ impl Token {
     }
 }
 
-/// Returns a client of the node that runs with this data directory. It may manage tokens, and nothing else.
-fn owner_client(dir: &Path, retry_for: Duration) -> Result<Client, Failure> {
-    let access = LocalAccess::read(dir).map_err(|error| {
-        Failure::Usage(format!(
-            "{error}; give the --data-dir of a node that runs on this machine, and run this command as its user or as root"
-        ))
-    })?;
-    let mut schemes = vec!["http"];
-    if !access.http.ip().is_loopback() {
-        // The cluster may refuse plain HTTP here. The address belongs to this machine, so the secret does not leave it.
-        schemes.insert(0, "https");
-    }
-    let addresses = schemes.iter().map(|scheme| format!("{scheme}://{}", access.http).parse());
-    let addresses = addresses.collect::<Result<_, _>>().map_err(Failure::Local)?;
-    Client::new(addresses, BearerToken::new(&access.secret), &Trust::Anyone, retry_for)
-}
-
 /// Returns whether the cluster has no API token yet.
-async fn is_first(client: &Client) -> Result<bool, Failure> {
-    match client.send(&Request::get("/v1/tokens")).await {
+async fn is_first(access: &mut Access) -> Result<bool, Failure> {
+    match access.send(&Request::get("/v1/tokens")).await {
         Ok(response) => {
             Ok(response.rows::<types::Token>("tokens")?.iter().all(|token| token.kind.as_deref() == Some("join")))
         }
@@ -178,7 +158,7 @@ fn ttl_text(ttl: Duration) -> String {
 }
 
 /// Creates a token and prints it. `warned` means that the user knows the effect of the first API token.
-async fn create(printer: Printer, client: &Client, wanted: Wanted, warned: bool) -> Result<(), Failure> {
+async fn create(printer: Printer, access: &mut Access, wanted: Wanted, warned: bool) -> Result<(), Failure> {
     let body = match wanted.role {
         None => join_token_body(wanted.ttl.unwrap_or(JOIN_TTL)),
         Some(role) => {
@@ -193,7 +173,7 @@ async fn create(printer: Printer, client: &Client, wanted: Wanted, warned: bool)
             body.to_string()
         }
     };
-    let response = client.send(&Request::post("/v1/tokens", body)).await?;
+    let response = access.send(&Request::post("/v1/tokens", body)).await?;
     let token: types::Token = response.json()?;
     if let Some(warning) = token.warning.filter(|_| !warned) {
         eprintln!("relais: warning: {}", one_line(&warning));
@@ -223,8 +203,8 @@ async fn create(printer: Printer, client: &Client, wanted: Wanted, warned: bool)
     Ok(())
 }
 
-async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
-    let response = client.send(&Request::get("/v1/tokens")).await?;
+async fn list(printer: Printer, access: &mut Access) -> Result<(), Failure> {
+    let response = access.send(&Request::get("/v1/tokens")).await?;
     match printer.format {
         Format::Json => printer.json(&response),
         Format::Jsonl => printer.json_rows(&response, "tokens"),
@@ -265,8 +245,8 @@ pub(crate) fn state(token: &types::Token, now: Option<UnixMs>) -> &'static str {
     }
 }
 
-async fn revoke(printer: Printer, client: &Client, id: &str) -> Result<(), Failure> {
-    let response = client.send(&Request::delete(format!("/v1/tokens/{id}"))).await?;
+async fn revoke(printer: Printer, access: &mut Access, id: &str) -> Result<(), Failure> {
+    let response = access.send(&Request::delete(format!("/v1/tokens/{id}"))).await?;
     match printer.format {
         Format::Json | Format::Jsonl => printer.json(&response),
         Format::Quiet => printer.line(id),

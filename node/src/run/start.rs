@@ -407,7 +407,8 @@ fn start_http(
         relais_api::Api::new(http_config, Arc::new(ApiBackend(services.clone())))
     };
     let (server, addr) = api.serve().map_err(StartFailed::of)?;
-    let access = LocalAccess { http: addresses::on_this_machine(addr), secret: api.create_local_access() };
+    let secret = api.create_local_access(node.folders.path());
+    let access = LocalAccess { http: addresses::on_this_machine(addr), secret };
     if let Err(error) = access.write(&node.folders) {
         tracing::warn!(%error, "`relais token create --data-dir` will not work until the next start");
     }

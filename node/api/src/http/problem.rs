@@ -25,6 +25,7 @@ struct ProblemData {
     retry_after_s: Option<u64>,
     allow: Option<String>,
     authenticate: bool,
+    data_dir: Option<String>,
 }
 
 /// An error in one field of a request body.
@@ -47,6 +48,11 @@ pub(crate) struct ProblemDocument<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<&'a str>,
+    /// The node's data directory, whose owner may manage tokens. Only for such a request from the node's own machine,
+    /// while there is no valid admin token.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_dir: Option<&'a str>,
     #[schema(value_type = Vec<FieldError>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     errors: &'a [FieldError],
@@ -66,6 +72,7 @@ impl Problem {
             retry_after_s: retry_after_s(kind),
             allow: None,
             authenticate: kind == ProblemKind::Unauthorized,
+            data_dir: None,
         }))
     }
 
@@ -125,6 +132,12 @@ impl Problem {
         self
     }
 
+    /// Names the data directory of the node.
+    pub(crate) fn data_dir(mut self, path: String) -> Self {
+        self.0.data_dir = Some(path);
+        self
+    }
+
     /// Sets the `Allow` header.
     pub(crate) fn allow(mut self, methods: String) -> Self {
         self.0.allow = Some(methods);
@@ -162,6 +175,7 @@ impl Problem {
             status: kind.status(),
             detail: &self.0.detail,
             instance,
+            data_dir: self.0.data_dir.as_deref(),
             errors: &self.0.errors,
             candidates: &self.0.candidates,
         };

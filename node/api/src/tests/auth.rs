@@ -14,8 +14,9 @@ fn direct(address: IpAddr) -> Peer {
     Peer::of(address, &actix_web::http::header::HeaderMap::new())
 }
 
-async fn token(server: &TestServer, body: &str) -> String {
-    let response = server.post("/v1/tokens", body).await;
+/// Creates a token as the owner of the data directory.
+pub(super) async fn token(server: &TestServer, body: &str) -> String {
+    let response = with(server, &server.api.create_local_access("/data".as_ref()), "POST", "/v1/tokens", body).await;
     assert_eq!(response.status, 201, "{}", response.text);
     response.json()["token"].as_str().unwrap().to_owned()
 }
@@ -91,16 +92,20 @@ async fn only_invalid_tokens_are_rate_limited() {
 }
 
 #[actix_web::test]
-async fn without_a_valid_admin_token_only_local_requests_may_create_one() {
+async fn without_a_valid_admin_token_only_the_owner_of_the_data_directory_may_create_one() {
     let server = TestServer::with_slots(0);
     let short = token(&server, r#"{"role":"admin","ttl":"1h"}"#).await;
-    server.post("/v1/tokens", r#"{"role":"admin"}"#).await.problem(401);
+    assert!(server.post("/v1/tokens", r#"{"role":"admin"}"#).await.problem(401)["data_dir"].is_null());
     server.node.pass(3_600_000);
     with(&server, &short, "GET", "/v1/jobs", "").await.problem(401);
-    // Expired tokens allow nothing but the creation of a new one.
-    server.get("/v1/jobs").await.problem(401);
+    assert!(server.get("/v1/jobs").await.problem(401)["data_dir"].is_null());
+    // An `http` job could send these requests.
+    assert_eq!(server.post("/v1/tokens", r#"{"role":"admin"}"#).await.problem(401)["data_dir"], "/data");
+    assert_eq!(with(&server, &short, "GET", "/v1/tokens", "").await.problem(401)["data_dir"], "/data");
+    server.delete("/v1/tokens/0000000000000001").await.problem(401);
     let far = IpAddr::from([10, 0, 0, 9]);
-    assert!(identify(&server.api, direct(far), None, &Route::TokenCreate).await.is_err());
+    let refused = identify(&server.api, direct(far), None, &Route::TokenCreate).await.unwrap_err();
+    assert!(!refused.to_json(None).contains("/data"), "{refused:?}");
     let next = token(&server, r#"{"role":"admin"}"#).await;
     assert_eq!(with(&server, &next, "GET", "/v1/jobs", "").await.status, 200);
     server.post("/v1/tokens", r#"{"role":"admin"}"#).await.problem(401);
@@ -109,10 +114,10 @@ async fn without_a_valid_admin_token_only_local_requests_may_create_one() {
 #[actix_web::test]
 async fn the_owner_of_the_data_directory_may_manage_tokens_and_nothing_else() {
     let server = TestServer::with_slots(0);
-    let old = server.api.create_local_access();
-    let secret = server.api.create_local_access();
-    let lost = token(&server, r#"{"role":"admin"}"#).await;
-    assert_ne!(lost, secret);
+    let old = server.api.create_local_access("/data".as_ref());
+    let secret = server.api.create_local_access("/data".as_ref());
+    let lost = server.post("/v1/tokens", r#"{"role":"admin"}"#).await.json();
+    assert_ne!(lost["token"].as_str().unwrap(), secret);
     let made = with(&server, &secret, "POST", "/v1/tokens", r#"{"role":"admin"}"#).await;
     assert_eq!(made.status, 201, "{}", made.text);
     with(&server, &secret, "GET", "/v1/jobs", "").await.problem(401);
@@ -125,8 +130,9 @@ async fn only_the_first_api_token_comes_with_a_warning() {
     let first = server.post("/v1/tokens", r#"{"role":"read"}"#).await.json();
     let warning = first["warning"].as_str().unwrap();
     assert!(warning.contains("every request needs one") && warning.contains("--role admin"), "{warning}");
-    let second = server.post("/v1/tokens", r#"{"role":"admin"}"#).await.json();
-    assert!(second.get("warning").is_none(), "{second}");
+    let owner = server.api.create_local_access("/data".as_ref());
+    let second = with(&server, &owner, "POST", "/v1/tokens", r#"{"role":"admin"}"#).await.json();
+    assert!(second["token"].is_string() && second.get("warning").is_none(), "{second}");
 }
 
 #[actix_web::test]

@@ -34,7 +34,7 @@ async fn started(role: &str) -> Limited {
     assert_eq!(set.status, 201, "{}", set.text);
     server.post("/v1/tokens", r#"{"role":"admin"}"#).await;
     // Only the first token can be made without one.
-    let owner = server.api.create_local_access();
+    let owner = server.api.create_local_access("/data".as_ref());
     let wanted = json!({"role": role, "name": "etl", "queues": ["etl", "etl-*"]});
     let made = with(&server, &owner, "POST", "/v1/tokens", &wanted.to_string()).await;
     assert_eq!((made.status, &made.json()["queues"]), (201, &wanted["queues"]), "{}", made.text);

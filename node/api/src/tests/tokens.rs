@@ -13,10 +13,8 @@ async fn a_secret_is_shown_only_once() {
     assert!(secret.starts_with("rlt_") && secret.len() == 68, "{secret}");
     assert_eq!((&token["role"], &token["name"]), (&json!("submit"), &json!("ci")));
     assert_eq!(token["expires_at"], "2026-09-21T15:13:20.000Z");
-    let admin = server.post("/v1/tokens", r#"{"role":"admin"}"#).await.json();
-    let bearer = |method: &str, path: &str| {
-        server.send(server.request(method, path).bearer_auth(admin["token"].as_str().unwrap()))
-    };
+    let admin = super::auth::token(&server, r#"{"role":"admin"}"#).await;
+    let bearer = |method: &str, path: &str| server.send(server.request(method, path).bearer_auth(&admin));
     let list = bearer("GET", "/v1/tokens").await;
     assert!(!list.text.contains(secret) && !list.text.contains("rlt_") && !list.text.contains("hash"), "{}", list.text);
     assert_eq!(list.json()["tokens"][0]["id"], token["id"]);

@@ -26,6 +26,11 @@ impl Address {
         host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
+    /// Returns the port.
+    pub(crate) fn port(&self) -> Option<u16> {
+        Url::parse(&self.0).ok()?.port_or_known_default()
+    }
+
     /// Returns whether requests to it are encrypted.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.0.starts_with("https://")

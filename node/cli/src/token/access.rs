@@ -1,0 +1,59 @@
+//! The right to manage tokens: an admin token, or the secret in the data directory of a node on this machine.
+
+use crate::args::ClientOptions;
+use crate::client::trust::Trust;
+use crate::client::url::Address;
+use crate::client::{BearerToken, Client, Request, Response};
+use crate::failure::Failure;
+use relais_host::data_dir::LocalAccess;
+use std::path::Path;
+use std::time::Duration;
+
+/// A client for requests about tokens.
+pub(super) struct Access {
+    pub(super) client: Client,
+    addresses: Vec<Address>,
+}
+
+impl Access {
+    /// Uses the node that runs with `data_dir` if there is one, and otherwise the cluster of the options.
+    pub(super) fn new(options: &ClientOptions, data_dir: Option<&Path>) -> Result<Self, Failure> {
+        let Some(data_dir) = data_dir else {
+            return Ok(Self { client: options.client()?, addresses: options.addresses()? });
+        };
+        let access = LocalAccess::read(data_dir).map_err(|error| {
+            Failure::Usage(format!(
+                "{error}; give the --data-dir of a node that runs on this machine, and run this command as its user or \
+                 as root"
+            ))
+        })?;
+        Ok(Self { client: owner_client(&access, options.retry_for)?, addresses: Vec::new() })
+    }
+
+    /// Sends a request. If there is no valid admin token, the node names its data directory, and the request is sent again
+    /// with the secret from there.
+    pub(super) async fn send(&mut self, request: &Request) -> Result<Response, Failure> {
+        let result = self.client.send(request).await;
+        let Err(Failure::Refused(problem)) = &result else { return result };
+        let found = problem.data_dir.as_deref().and_then(|dir| LocalAccess::read(dir).ok());
+        // At the far end of a tunnel, the same path belongs to another node.
+        let is_asked = |access: &LocalAccess| {
+            self.addresses.iter().any(|address| address.is_loopback() && address.port() == Some(access.http.port()))
+        };
+        let Some(access) = found.filter(is_asked) else { return result };
+        self.client = owner_client(&access, self.client.retry_for())?;
+        self.client.send(request).await
+    }
+}
+
+/// Returns a client that may manage tokens, and nothing else.
+fn owner_client(access: &LocalAccess, retry_for: Duration) -> Result<Client, Failure> {
+    let mut schemes = vec!["http"];
+    if !access.http.ip().is_loopback() {
+        // The cluster may refuse plain HTTP here. The address belongs to this machine, so the secret does not leave it.
+        schemes.insert(0, "https");
+    }
+    let addresses = schemes.iter().map(|scheme| format!("{scheme}://{}", access.http).parse());
+    let addresses = addresses.collect::<Result<_, _>>().map_err(Failure::Local)?;
+    Client::new(addresses, BearerToken::new(&access.secret), &Trust::Anyone, retry_for)
+}
