@@ -8,6 +8,7 @@
 //! tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
 
 mod invalid_tokens;
+pub(crate) mod long_requests;
 mod origin;
 mod peer;
 mod plain_http;

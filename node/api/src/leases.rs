@@ -3,17 +3,18 @@
 //! A lease id consists of the job id and the fencing token. So any node can handle it, not only the one that returned
 //! it.
 
+use crate::auth::long_requests;
 use crate::commit::commit_all;
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::http::route::LeaseAction;
 use crate::jobs::spec::is_error_type;
 use crate::jobs::view::JobView;
 use crate::read::NodeNames;
 use crate::schema::{self, Id, Time};
-use crate::{Api, queue_access};
+use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use relais_protocol::ids::{Fence, Index, JobId};
 use relais_protocol::job::{ErrorKind, JobError};
@@ -53,9 +54,23 @@ pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
     let (mut ask, wait) = request::check(&request.body, api.backend.random())?;
     queue_access::limit_lease(&request.caller, &mut ask)?;
     request::check_kinds(api, &ask).await?;
-    let granted = api.backend.lease(ask, wait).await?;
+    let granted = long_requests::unless_ended(api, &request.caller, api.backend.lease(ask, wait)).await??;
     wait_until_applied(api, granted.index).await?;
-    show(api, &granted).await
+    let response = show(api, &request.caller, &granted).await;
+    if response.is_err() {
+        release(api, &granted).await;
+    }
+    response
+}
+
+/// Queues the jobs again whose leases the worker does not get. If the leases expired, their attempts would count as lost.
+async fn release(api: &Api, granted: &LeaseGrant) {
+    let end = |lease: &Lease| LeaseEnd { job: lease.job, fence: lease.fence, how: LeaseOutcome::Released };
+    let records: Vec<Record> = granted.leases.iter().map(|lease| Record::LeaseEnd(Box::new(end(lease)))).collect();
+    if !records.is_empty() {
+        // If this fails, they expire.
+        drop(commit_all(api, records).await);
+    }
 }
 
 /// Waits until this node has applied the new leases.
@@ -72,7 +87,8 @@ async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn show(api: &Api, granted: &LeaseGrant) -> HandlerResult {
+async fn show(api: &Api, caller: &Caller, granted: &LeaseGrant) -> HandlerResult {
+    long_requests::check(api, caller)?;
     let (jobs, names): (Vec<_>, NodeNames) = {
         let ledger = api.backend.ledger();
         let seen = |lease: &Lease| ledger.job(lease.job).map(|job| (*lease, job));
@@ -80,6 +96,11 @@ async fn show(api: &Api, granted: &LeaseGrant) -> HandlerResult {
     };
     let durability = api.backend.durability();
     let inputs = futures::future::join_all(jobs.iter().map(|(lease, job)| input::of(api, job, lease.fence))).await;
+    // The dispatcher has opened the secrets, and it may know of a revocation that this node has not applied yet.
+    if inputs.iter().flatten().any(|input| !input.secrets.is_empty()) {
+        read::refresh(api, false).await;
+    }
+    long_requests::check(api, caller)?;
     let views = jobs.iter().zip(&inputs).filter_map(|((lease, job), input)| {
         let job =
             JobView::of(job, &names, durability).checkpoint(&api.backend.ledger()).unredacted(job, input.as_ref()?);

@@ -207,12 +207,15 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
     let allowed = queue_access::check(api, &mut request).await;
     let (path, _) = request.target.split_once('?').unwrap_or((&request.target, ""));
     let action = || openapi::action(&request.method, path);
+    // The future is large. Pinned here, it is not copied into each future around it.
+    let handler = std::pin::pin!(handle(api, &request));
+    let handler = auth::long_requests::watch(api, &request, handler);
     let result = match allowed {
         Err(problem) => Err(problem),
         Ok(()) if request.route.is_audited(&request.method) => {
-            audit::record(api, &request.caller, action(), &request.query, handle(api, &request)).await
+            audit::record(api, &request.caller, action(), &request.query, handler).await
         }
-        Ok(()) => handle(api, &request).await,
+        Ok(()) => handler.await,
     };
     if result.as_ref().is_err_and(|problem| problem.status() == 403) {
         audit::refused(api, &request.caller, action(), &request.query).await;

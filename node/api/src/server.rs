@@ -83,8 +83,13 @@ async fn handle(
         audit::refused(api, &caller, action, &query).await;
         return Err(problem);
     }
+    let identified_at = Instant::now();
     let ndjson = body::is_ndjson(headers, &route)?;
     let (body, _permit) = body::read(headers, payload, route.body_bytes_max(), &api.body_memory).await?;
+    // A client can take minutes to send its body.
+    if identified_at.elapsed() > auth::long_requests::CHECK_INTERVAL {
+        auth::identify(api, peer, token, &route).await?;
+    }
     let request = Request {
         method: http.method().as_str().to_owned(),
         target: http.uri().path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string),

@@ -15,6 +15,7 @@ mod jobs;
 mod leases;
 mod lists;
 mod logs;
+mod long_requests;
 mod nodes;
 mod queue_access;
 mod queues;

@@ -46,6 +46,10 @@ pub(crate) struct TestNode {
     pub(crate) disk_full: AtomicBool,
     /// Whether each proposal is applied twice, as when the dispatcher dies between its commit and its answer.
     pub(crate) repeats_proposals: AtomicBool,
+    /// A request for leases waits while a test holds this lock.
+    pub(crate) lease_gate: Arc<tokio::sync::Mutex<()>>,
+    /// Records that are applied just after the next grant of leases.
+    pub(crate) after_grant: Mutex<Vec<Record>>,
     is_rotating: AtomicBool,
     events: broadcast::Sender<Arc<(Index, Vec<Event>)>>,
     pub(crate) outputs: Mutex<Outputs>,
@@ -67,6 +71,8 @@ impl TestNode {
             has_ledger: AtomicBool::new(true),
             disk_full: AtomicBool::new(false),
             repeats_proposals: AtomicBool::new(false),
+            lease_gate: Arc::default(),
+            after_grant: Mutex::default(),
             is_rotating: AtomicBool::new(false),
             events: broadcast::channel(64).0,
             outputs: Mutex::default(),
@@ -237,14 +243,15 @@ impl Backend for TestNode {
         let expires_at = self.now().plus(ask.lease_ms);
         let answer = self.no_dispatcher().map_or_else(
             || {
-                let committed = self.apply(vec![Record::Lease(Box::new(ask))]);
+                let after = std::mem::take(&mut *self.after_grant.lock());
+                let committed = self.apply([vec![Record::Lease(Box::new(ask))], after].concat());
                 let Some(Outcome::Leased(leases)) = committed.outcomes.each.first() else { panic!("{committed:?}") };
                 let leases = leases.iter().map(|(job, fence)| Lease { job: *job, fence: *fence, expires_at });
                 Ok(LeaseGrant { index: committed.index, leases: leases.collect() })
             },
             |why| Err(ProposeFailed::NoDispatcher(why)),
         );
-        async move { answer }.boxed()
+        self.lease_gate.clone().lock_owned().map(|_| answer).boxed()
     }
 
     fn heartbeat(&self, heartbeat: LeaseHeartbeat) -> BoxFuture<'static, Result<HeartbeatAnswer, ProposeFailed>> {
