@@ -120,7 +120,17 @@ impl Change {
     }
 
     /// Stores the new content. Returns the status of the response, and the definition.
-    async fn set(self, api: &Api, content: Definition) -> Result<(StatusCode, DefinitionView), Problem> {
+    ///
+    /// Queues and nodes that are left out stay as they are: a new password or address must not open it to everybody.
+    async fn set(
+        self,
+        api: &Api,
+        text: String,
+        queues: Option<Vec<QueuePattern>>,
+        nodes: Option<Labels>,
+    ) -> Result<(StatusCode, DefinitionView), Problem> {
+        let (old_queues, old_nodes) = self.before.clone().map(|old| (old.queues, old.nodes)).unwrap_or_default();
+        let content = Definition { text, queues: queues.unwrap_or(old_queues), nodes: nodes.unwrap_or(old_nodes) };
         if self.before.is_none() && api.backend.ledger().definitions(self.id.kind).count() >= DEFINITIONS_MAX {
             let detail = format!(
                 "the cluster has {DEFINITIONS_MAX} {}s, which is the limit; delete some",

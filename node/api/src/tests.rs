@@ -7,6 +7,7 @@ mod batch;
 mod batch_references;
 mod bulk;
 mod cluster;
+mod definitions;
 mod files;
 mod groups;
 pub(crate) mod harness;

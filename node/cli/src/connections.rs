@@ -36,7 +36,7 @@ enum Command {
     /// Show the settings of a connection
     #[command(after_help = "Example:\n  relais connections show share")]
     Show(Name),
-    /// Create or replace a connection
+    /// Create a connection, or replace its settings; it keeps its queues and nodes unless you give others
     #[command(after_help = "\
 Examples:
   relais connections set share file path=/srv/export bandwidth=20MiB/s
@@ -81,12 +81,15 @@ struct Set {
     /// A field whose value is a secret from `relais secrets`. Can be repeated
     #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
     secret: Vec<(String, String)>,
-    /// Only nodes with this label see the store. Can be repeated
+    /// Only nodes with this label see the store. Can be repeated [default: as before, or all]
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     node: Vec<(String, String)>,
-    /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated
+    /// Only for jobs of this queue, or of queues like `etl-*`. Can be repeated [default: as before, or all]
     #[arg(long)]
     queue: Vec<String>,
+    /// Drop the queues and labels to which the connection was limited
+    #[arg(long)]
+    reset_scope: bool,
 }
 
 fn setting(text: &str) -> Result<(String, Value), String> {
@@ -99,17 +102,28 @@ fn setting(text: &str) -> Result<(String, Value), String> {
 }
 
 impl Set {
-    fn body(&self) -> Value {
+    async fn body(&self, client: &Client) -> Result<Value, Failure> {
         let secrets = self.secret.iter().map(|(field, name)| (field.clone(), json!({ "secret": name })));
         let mut body: Value = self.settings.iter().cloned().chain(secrets).collect();
         body["type"] = json!(self.kind);
-        if !self.node.is_empty() {
+        if self.reset_scope || !self.node.is_empty() {
             body["nodes"] = self.node.iter().cloned().collect();
         }
-        if !self.queue.is_empty() {
+        if self.reset_scope || !self.queue.is_empty() {
             body["queues"] = json!(self.queue);
         }
-        body
+        // A node of version 0.5.0 would open the connection to all.
+        let before: Value = match client.send(&Request::get(format!("/v1/connections/{}", self.name.name))).await {
+            Ok(response) => response.json()?,
+            Err(Failure::Refused(problem)) if problem.status == 404 => return Ok(body),
+            Err(failure) => return Err(failure),
+        };
+        for field in ["queues", "nodes"] {
+            if body.get(field).is_none() {
+                body[field] = before[field].clone();
+            }
+        }
+        Ok(body)
     }
 }
 
@@ -119,7 +133,9 @@ impl Connections {
         match self.command.unwrap_or(Command::Ls) {
             Command::Ls => definitions::list(printer, &client, Connection).await?,
             Command::Show(Name { name }) => show(printer, &client, &name).await?,
-            Command::Set(set) => definitions::set(printer, &client, Connection, &set.name.name, &set.body()).await?,
+            Command::Set(set) => {
+                definitions::set(printer, &client, Connection, &set.name.name, &set.body(&client).await?).await?;
+            }
             Command::Rm { names } => definitions::delete(printer, &client, Connection, &names).await?,
             Command::Test { name, queue } => return test(printer, &client, &name.name, queue).await,
         }

@@ -64,11 +64,11 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     settings.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
     let queues: Option<Vec<String>> = serde_json::from_value(settings.remove("queues").unwrap_or_default())
         .map_err(|_| Problem::invalid_field("/queues", "must be an array of names of queues"))?;
-    let queues = parse_queues(queues.unwrap_or_default())?;
+    let queues = queues.map(parse_queues).transpose()?;
     let connection = Connection::parse(&settings.clone().into())
         .map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))?;
-    let nodes = check_nodes(connection.nodes().clone())?;
-    settings.remove("nodes");
+    let nodes = settings.remove("nodes").filter(|nodes| !nodes.is_null());
+    let nodes = nodes.map(|_| check_nodes(connection.nodes().clone())).transpose()?;
     let change = Change::begin(api, DefinitionKind::Connection.named(name)).await?;
     for (field, value) in &settings {
         let (ledger, secret) =
@@ -78,6 +78,6 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
         }
     }
     let text = Value::from(settings.clone()).to_string();
-    let (status, definition) = change.set(api, Definition { text, queues, nodes }).await?;
+    let (status, definition) = change.set(api, text, queues, nodes).await?;
     Response::json_with_status(status, &ConnectionView { definition, settings })
 }

@@ -7,8 +7,8 @@ use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
-use relais_protocol::definition::{Definition, DefinitionKind};
 use relais_protocol::feature::Feature;
+use relais_protocol::definition::DefinitionKind;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
 use relais_protocol::spec::Labels;
@@ -76,11 +76,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     let change = Change::begin(api, DefinitionKind::Secret.named(name)).await?;
     let seal = Call::Seal(SealedFor::Secret(name.to_owned(), change.version), vec![value]);
     let Reply::Sealed(sealed) = api.backend.ask_dispatcher(seal).await? else { return Err(unexpected_reply()) };
-    // A new password must not open a secret to everybody.
-    let (old_queues, old_nodes) = change.before.clone().map(|old| (old.queues, old.nodes)).unwrap_or_default();
-    let secret =
-        Definition { text: sealed.concat(), queues: queues.unwrap_or(old_queues), nodes: nodes.unwrap_or(old_nodes) };
-    let (status, view) = change.set(api, secret).await?;
+    let (status, view) = change.set(api, sealed.concat(), queues, nodes).await?;
     Response::json_with_status(status, &view)
 }
 

@@ -38,6 +38,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<Connection>()), "The connection."),
         operation("PUT", "/v1/connections/{name}", "setConnection", "Create or replace a connection")
+            .details("If `queues` or `nodes` is omitted, the connection keeps them. `[]` and `{}` open it to all.")
             .request_body(schema_of::<ConnectionSpec>())
             .response(201, Json(schema_of::<Connection>()), "The connection is created.")
             .response(200, Json(schema_of::<Connection>()), "The connection is replaced.")
