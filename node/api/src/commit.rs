@@ -1,10 +1,10 @@
 //! Committing journal records and waiting until this node has applied them.
 
 use crate::http::problem::{FieldError, Problem, ProblemKind};
-use crate::{Api, audit};
+use crate::{Api, audit, queue_access};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Index, JobId};
-use relais_protocol::record::{Committed, Outcome, Record};
+use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use std::time::Duration;
 
 /// How long a response waits until this node has applied the change.
@@ -24,7 +24,9 @@ pub(crate) async fn commit(api: &Api, record: Record) -> Result<(Outcome, Index)
 
 /// If a record was refused, returns the number of changes that the request has made in all its tries.
 pub(crate) async fn changes_despite_refusal(api: &Api, committed: &Committed) -> Option<u64> {
-    committed.outcomes.each.iter().find(|outcome| matches!(outcome, Outcome::Refused(_)))?;
+    // The ledger may have answered with the other queue's job, which the trail counts as a change.
+    let taken = Outcome::Refused(Refusal::UniqueHeld(queue_access::FOREIGN_JOB));
+    committed.outcomes.each.iter().find(|outcome| matches!(outcome, Outcome::Refused(_)) && **outcome != taken)?;
     drop(tokio::time::timeout(TRAIL_TIME_MAX, api.backend.wait_until_applied(committed.index)).await);
     audit::changes_made(api)
 }
@@ -51,6 +53,7 @@ pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Commit
             _ => {}
         }
     }
+    queue_access::hide_foreign_jobs(api, &mut committed.outcomes.each).await;
     Ok(committed)
 }
 

@@ -199,12 +199,24 @@ pub(crate) struct Counts {
 
 /// Calls `visit` for each matching job, newest first.
 pub(crate) async fn each_match(api: &Api, filter: &JobFilter, mut visit: impl FnMut(&Job)) -> Result<(), Problem> {
+    let is_last = |job: &Job| {
+        visit(job);
+        false
+    };
+    find_match(api, filter, is_last).await
+}
+
+/// Calls `is_last` for each matching job, newest first, until it returns `true`.
+pub(crate) async fn find_match(
+    api: &Api,
+    filter: &JobFilter,
+    mut is_last: impl FnMut(&Job) -> bool,
+) -> Result<(), Problem> {
     let mut before = None;
     loop {
         let (found, next) = read_on(api, filter, before, usize::MAX).await?;
-        found.iter().for_each(&mut visit);
         before = next;
-        if before.is_none() {
+        if found.iter().any(&mut is_last) || before.is_none() {
             return Ok(());
         }
     }

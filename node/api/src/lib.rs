@@ -209,7 +209,7 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
     let action = || openapi::action(&request.method, path);
     // The future is large. Pinned here, it is not copied into each future around it.
     let handler = std::pin::pin!(handle(api, &request));
-    let handler = auth::long_requests::watch(api, &request, handler);
+    let handler = auth::long_requests::watch(api, &request, queue_access::scope(&request.caller, handler));
     let result = match allowed {
         Err(problem) => Err(problem),
         Ok(()) if request.route.is_audited(&request.method) => {

@@ -7,11 +7,17 @@
 //!
 //! Each route says what such a token may do with it ([`QueueAccess`]). For routes about many jobs, the handler has to
 //! leave out those of other queues. A test sends a request to every route and finds those that show or change them.
+//! What a handler commits passes the guards of [`commits`].
+
+mod commits;
+
+pub(crate) use commits::{FOREIGN_JOB, foreign_files, hide_foreign_jobs, scope};
 
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::route::QueueAccess;
 use crate::{Api, read};
+use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::lease::LeaseRequest;
 use relais_protocol::queue::QueuePattern;
@@ -78,6 +84,13 @@ fn names(caller: &Caller) -> String {
     format!("the queue{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
 }
 
+/// Returns whether this is the id of a job or a group in a queue that the caller may not use.
+fn is_foreign(api: &Api, caller: &Caller, id: JobId) -> bool {
+    let ledger = api.backend.ledger();
+    let spec = ledger.job(id).map(|job| job.spec).or_else(|| Some(ledger.group_spec(GroupId::of(id))?.spec));
+    spec.is_some_and(|spec| !caller.may_use(spec.queue.as_str()))
+}
+
 /// Refuses a job that would run in another queue, or change or wait for a job there.
 pub(crate) fn check_spec(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
     if !caller.is_limited() {
@@ -97,8 +110,7 @@ pub(crate) fn check_spec(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(
             let detail = "is `replace`, which could cancel a job of another queue; the token is limited to some queues";
             return wrong(format!("{path}/unique/on_conflict"), detail.to_owned());
         }
-        let is_foreign = |id| api.backend.ledger().job(id).is_some_and(|job| !caller.may_use(job.spec.queue.as_str()));
-        if let Some(index) = options.depends_on.iter().position(|parent| is_foreign(parent.job)) {
+        if let Some(index) = options.depends_on.iter().position(|parent| is_foreign(api, caller, parent.job)) {
             let detail = format!("is a job of another queue; the token is limited to {}", names(caller));
             return wrong(format!("{path}/depends_on/{index}"), detail);
         }
@@ -119,19 +131,4 @@ pub(crate) fn limit_lease(caller: &Caller, ask: &mut LeaseRequest) -> Result<(),
         let error = FieldError { pointer: format!("/queues/{index}"), detail };
         Err(Problem::with_field_errors(ProblemKind::Forbidden, vec![error]))
     })
-}
-
-/// Refuses to show the job that a submit has returned in place of a new one, if it is in another queue. Idempotency keys
-/// and unique keys are the same for all queues.
-pub(crate) async fn check_existing(api: &Api, caller: &Caller, id: JobId) -> Result<(), Problem> {
-    if !caller.is_limited() {
-        return Ok(());
-    }
-    read::refresh(api, false).await;
-    let is_foreign = api.backend.ledger().job(id).is_some_and(|job| !caller.may_use(job.spec.queue.as_str()));
-    if !is_foreign {
-        return Ok(());
-    }
-    let detail = "a job of another queue already has this key, so no job was submitted; use another key";
-    Err(Problem::new(ProblemKind::Conflict, detail))
 }

@@ -7,6 +7,7 @@ mod kind;
 pub(crate) use kind::ProblemKind;
 
 use crate::backend::{DispatcherUnavailable, ProposeFailed, RemoveFailed};
+use crate::queue_access::FOREIGN_JOB;
 use actix_web::http::header::{ALLOW, HeaderName, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
 use relais_protocol::record::{RECORD_BYTES_MAX, Refusal};
 use serde::Serialize;
@@ -254,10 +255,17 @@ impl From<DispatcherUnavailable> for Problem {
     }
 }
 
+const KEY_IS_FOREIGN: &str = "a job of another queue already has this key, so no job was submitted; use another key";
+
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         let conflict = |detail: String| Self::new(ProblemKind::Conflict, detail);
         match refusal {
+            Refusal::UniqueHeld(FOREIGN_JOB) => conflict(KEY_IS_FOREIGN.to_owned()),
+            Refusal::KeyReused(FOREIGN_JOB) => Self::new(ProblemKind::KeyReused, KEY_IS_FOREIGN),
+            Refusal::JobNeeded(FOREIGN_JOB) => {
+                conflict("a job of another queue prevents this; use a token that is not limited to queues".to_owned())
+            }
             Refusal::NoSuchJob => Self::new(ProblemKind::NotFound, "there is no such job; GET /v1/jobs lists all jobs"),
             Refusal::NoSuchNode => {
                 Self::new(ProblemKind::NotFound, "there is no such node; GET /v1/nodes lists all nodes")

@@ -24,6 +24,26 @@ pub(crate) async fn commit_with_files(
 
 /// Like [`commit_with_files`], for records that are sealed already.
 pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
+    let foreign = crate::queue_access::foreign_files(api, files).await?;
+    if foreign.is_empty() {
+        return commit_allowed(api, records, files).await;
+    }
+    // The answer is the same as for a file that is not stored, so it does not tell what other queues have.
+    let needs_foreign = |spec: &JobSpec| spec.needed_files().keys().any(|hash| foreign.contains(hash));
+    let is_refused = |record: &Record| record.new_job().is_some_and(needs_foreign);
+    let refused: Vec<bool> = records.iter().map(is_refused).collect();
+    let allowed: Vec<Record> = records.into_iter().filter(|record| !is_refused(record)).collect();
+    let mut committed = match allowed.is_empty() {
+        true => Committed { index: api.backend.ledger().applied(), outcomes: Default::default() },
+        false => commit_allowed(api, allowed, files).await?,
+    };
+    let mut outcomes = std::mem::take(&mut committed.outcomes.each).into_iter();
+    let outcome = |is_refused| if is_refused { Some(Outcome::Refused(Refusal::FileMissing)) } else { outcomes.next() };
+    committed.outcomes.each = refused.into_iter().filter_map(outcome).collect();
+    Ok(committed)
+}
+
+async fn commit_allowed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
     if records.iter().filter_map(Record::new_job).any(JobSpec::names_user) {
         check_feature(api, Feature::JobLimits, "/payload/user")?;
     }

@@ -74,7 +74,6 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     let files = std::mem::take(&mut valid.files);
     let record = record(request.job_id(api), valid, &request.caller.name);
     let outcome = outcome(commit_with_files(api, vec![record], &files).await?)?;
-    queue_access::check_existing(api, &request.caller, outcome.id).await?;
     let response = match wait {
         Some(wait) => respond_at_end(api, &outcome, wait, warnings).await?,
         None => respond_now(api, &outcome, request.minimal, warnings).await?,

@@ -178,6 +178,62 @@ async fn jobs_can_not_reach_into_other_queues() {
 }
 
 #[actix_web::test]
+async fn no_route_answers_with_the_job_that_has_a_key_in_another_queue() {
+    let limited = started("submit").await;
+    let owner = super::auth::token(&limited.server, r#"{"role":"admin"}"#).await;
+    let keyed = json!({"kind": "noop", "payload": {}, "queue": "other", "idempotency_key": "taken"});
+    let keyed = with(&limited.server, &owner, "POST", "/v1/jobs", &keyed.to_string()).await.json();
+    let is_hidden = |text: &str| !text.contains(&limited.job) && !text.contains(keyed["id"].as_str().unwrap());
+    let job = |field: &str, value: Value| json!({"kind": "noop", "payload": {}, "queue": "etl", field: value});
+    for (job, status) in [
+        (job("unique", json!({"key": "hush-key"})), 409),
+        (job("unique", json!({"key": "hush-key", "on_conflict": "reject"})), 409),
+        (job("idempotency_key", json!("taken")), 422),
+    ] {
+        for (path, body) in [("/v1/jobs", job.clone()), ("/v1/jobs:batch?atomic=true", json!([job]))] {
+            assert!(is_hidden(&limited.ask("POST", path, &body).await.problem(status).to_string()), "{path} {job}");
+        }
+        let batch = limited.ask("POST", "/v1/jobs:batch", &json!([job])).await;
+        assert!(batch.json()["results"][0]["status"] == status && is_hidden(&batch.text), "{}", batch.text);
+    }
+    let plan = json!({"cron": "@daily", "job": job("unique", json!({"key": "hush-key"}))});
+    assert_eq!(limited.ask("PUT", "/v1/schedules/b", &plan).await.status, 201);
+    let triggered = limited.ask("POST", "/v1/schedules/b:trigger", &Value::Null).await;
+    assert!(triggered.status == 409 && is_hidden(&triggered.text), "{}", triggered.text);
+    // A key of its own queues still returns the job.
+    let own = limited.ask("POST", "/v1/jobs:batch", &json!([external("etl"), external("etl")])).await.json();
+    assert_eq!((&own["results"][1]["status"], &own["results"][1]["id"]), (&json!(200), &own["results"][0]["id"]));
+}
+
+#[actix_web::test]
+async fn a_hash_gives_only_the_files_of_own_queues() {
+    let limited = started("submit").await;
+    let owner = super::auth::token(&limited.server, r#"{"role":"admin"}"#).await;
+    let job = |queue: &str, files: &Value| json!({"kind": "exec", "payload": {"command": ["a"]}, "queue": queue, "files": files});
+    let content = json!([{"path": "a", "content": "salaries"}]);
+    let made = with(&limited.server, &owner, "POST", "/v1/jobs", &job("other", &content).to_string()).await.json();
+    let (by_hash, plain) = (job("etl", &made["files"]), json!({"kind": "noop", "payload": {}, "queue": "etl"}));
+    let with_field = |job: &Value, field: &str, value: Value| {
+        let mut job = job.clone();
+        job[field] = value;
+        job
+    };
+    for (method, path, body) in [
+        ("POST", "/v1/jobs", by_hash.clone()),
+        ("POST", "/v1/jobs", with_field(&by_hash, "array", json!({"count": 2}))),
+        ("POST", "/v1/jobs", with_field(&plain, "on_complete", by_hash.clone())),
+        ("PUT", "/v1/schedules/b", json!({"cron": "@daily", "job": by_hash})),
+    ] {
+        let problem = limited.ask(method, path, &body).await.problem(409);
+        assert!(problem["detail"].as_str().unwrap().contains("is not stored"), "{problem}");
+    }
+    let batch = limited.ask("POST", "/v1/jobs:batch", &json!([plain, by_hash, plain])).await.json();
+    assert_eq!([0, 1, 2].map(|at| batch["results"][at]["status"].as_u64().unwrap()), [201, 409, 201]);
+    assert_eq!(limited.ask("POST", "/v1/jobs", &job("etl-a", &content)).await.status, 201);
+    assert_eq!(limited.ask("POST", "/v1/jobs", &by_hash).await.status, 201);
+}
+
+#[actix_web::test]
 async fn other_nodes_keep_the_limits() {
     let limited = started("submit").await;
     let node = &limited.server.node;
