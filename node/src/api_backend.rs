@@ -21,7 +21,9 @@ use relais_protocol::ids::{Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
 use relais_protocol::message::{Call, DrillFault, JournalSummary, Reply};
 use relais_protocol::record::{Committed, Record};
+use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
+use relais_worker::executor::InputError;
 use relais_worker::output::{Chunk, Start, View};
 use std::collections::BTreeSet;
 use std::io;
@@ -133,6 +135,21 @@ impl Backend for ApiBackend {
             work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())).map_err(ProposeFailed::NoDispatcher)
         }
         .boxed()
+    }
+
+    fn open_sealed(&self, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
+        let (keys, is_voter) = (self.0.inputs.secrets.keys.clone(), self.0.node.election.view().is_voter);
+        let work = self.on_runtime(async move {
+            if !is_voter {
+                return None;
+            }
+            match keys.open(&SealedFor::Job, &sealed).await {
+                Ok(opened) => Some(Ok(opened)),
+                Err(InputError::Refused(why)) => Some(Err(why)),
+                Err(InputError::Unavailable(_)) => None,
+            }
+        });
+        work.map(Option::flatten).boxed()
     }
 
     fn durability(&self) -> &'static str {

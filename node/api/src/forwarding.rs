@@ -47,7 +47,7 @@ fn forwarded_request(api: &Api, request: &Request) -> ForwardedRequest {
         target: request.target.clone(),
         body: request.body.to_vec(),
         repeatable: request.route.is_idempotent(&request.method),
-        id: (request.route == Route::Submit).then(|| api.backend.new_job_id()),
+        id: matches!(request.route, Route::Submit | Route::JobClone(_)).then(|| api.backend.new_job_id()),
         key: request.key.clone(),
         trace: request.trace.as_ref().map(|t| (t.parent().to_owned(), t.state().map(str::to_owned))),
         minimal: request.minimal,

@@ -3,12 +3,15 @@
 pub(crate) mod advice;
 pub(crate) mod batch;
 pub(crate) mod bulk;
+pub(crate) mod clone;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod fields;
 pub(crate) mod files;
 pub(crate) mod groups;
+pub(crate) mod hidden;
 pub(crate) mod logs;
+pub(crate) mod members;
 pub(crate) mod progress;
 pub(crate) mod secrets;
 pub(crate) mod spec;

@@ -244,6 +244,7 @@ async fn handle(api: &Arc<Api>, request: &Request) -> HandlerResult {
         Route::JobsRetry => bulk::change(api, request, bulk::BulkAction::Retry).await,
         Route::JobCancel(id) => jobs::cancel(api, request, id).await,
         Route::JobRetry(id) => jobs::retry(api, request, id).await,
+        Route::JobClone(id) => jobs::clone::submit(api, request, id).await,
         Route::JobLogs(id) => logs::logs(api, request, id).await,
         Route::JobEvents(id) => jobs::events::list(api, request, id).await,
         Route::JobResult(id) => jobs::events::result(api, request, id).await,

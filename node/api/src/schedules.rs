@@ -9,13 +9,16 @@ use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
-use crate::jobs::job_response;
+use crate::jobs::hidden::{self, NotRestored, Reuse};
 use crate::jobs::secrets::Names;
+use crate::jobs::view::JobTemplateView;
+use crate::jobs::{job_response, members};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use bytes::Bytes;
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::redaction::{HIDDEN, replaced};
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 
@@ -86,13 +89,15 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 /// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     request.query.allow_only(&[])?;
-    let (mut set, files) = spec::check(&request.body, name, api.backend.now())?;
+    let body = match with_hidden_values(api, request, name).await {
+        Ok(body) => body,
+        Err(NotRestored::NoKeys) => return hidden::ask_dispatcher(api, request).await,
+        Err(NotRestored::Refused(problem)) => return Err(problem.with_pointer_prefix("/job")),
+    };
+    let (mut set, files) = spec::check(&body, name, api.backend.now())?;
     queue_access::check_spec(api, &request.caller, &set.schedule.job)
         .map_err(|problem| problem.with_pointer_prefix("/job"))?;
-    Names::of(api, &request.body)
-        .await
-        .check(&mut set.schedule.job)
-        .map_err(|problem| problem.with_pointer_prefix("/job"))?;
+    Names::of(api, &body).await.check(&mut set.schedule.job).map_err(|problem| problem.with_pointer_prefix("/job"))?;
     let name = set.schedule.name.clone();
     let is_known = api.backend.ledger().schedule(&name).is_some();
     let committed = commit_with_files(api, vec![Record::ScheduleSet(Box::new(set))], &files).await;
@@ -100,6 +105,20 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     wait_until_applied(api, index).await;
     let status = if is_known { StatusCode::OK } else { StatusCode::CREATED };
     result(api, &name, status).map(|response| response.with_header(LOCATION, &format!("/v1/schedules/{name}")))
+}
+
+/// Returns the body of a `PUT` with the stored values of the schedule in place of `(left out)`.
+async fn with_hidden_values(api: &Api, request: &Request, name: &str) -> Result<Bytes, NotRestored> {
+    let body = str::from_utf8(&request.body).ok().filter(|body| body.contains(HIDDEN));
+    let job = body.and_then(members::of).and_then(|body| members::find(&body, "job"));
+    let (Some(body), Some(job), Ok(name)) = (body, job, parse_name(name)) else { return Ok(request.body.clone()) };
+    read::refresh(api, false).await;
+    let stored = api.backend.ledger().schedule(&name).map(|(row, _)| row.schedule.job.clone());
+    let Some(stored) = stored else { return Ok(request.body.clone()) };
+    let shown = serde_json::to_string(&JobTemplateView::of(&stored)).unwrap_or_default();
+    // Who may change a schedule may also trigger it.
+    let restored = hidden::restore(api, job, &shown, &stored, Reuse::of(&request.caller, true)).await?;
+    Ok(replaced(body, [(job, restored)]).into())
 }
 
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.

@@ -6,6 +6,7 @@ mod availability;
 mod batch;
 mod batch_references;
 mod bulk;
+mod clone;
 mod cluster;
 mod definitions;
 mod files;

@@ -26,6 +26,7 @@ pub(crate) enum Route {
     JobDelete(String),
     JobCancel(String),
     JobRetry(String),
+    JobClone(String),
     JobLogs(String),
     JobExplain(String),
     JobEvents(String),
@@ -189,7 +190,7 @@ pub(crate) enum QueueAccess<'a> {
 }
 
 /// The number of routes; the size of tables with one row per route.
-pub(crate) const ROUTES: usize = 71;
+pub(crate) const ROUTES: usize = 72;
 
 impl Route {
     /// Finds the route of a request. `HEAD` counts as `GET`.
@@ -323,6 +324,7 @@ impl Route {
         match (name.rsplit_once(':'), rest) {
             (Some((id, "cancel")), []) => match_method(method, [("POST", Self::JobCancel(id.to_owned()))]),
             (Some((id, "retry")), []) => match_method(method, [("POST", Self::JobRetry(id.to_owned()))]),
+            (Some((id, "clone")), []) => match_method(method, [("POST", Self::JobClone(id.to_owned()))]),
             (None, []) => match_method(method, [("GET", Self::Job(id())), ("DELETE", Self::JobDelete(id()))]),
             (None, ["logs"]) => match_method(method, [("GET", Self::JobLogs(id()))]),
             (None, ["events"]) => match_method(method, [("GET", Self::JobEvents(id()))]),
@@ -351,7 +353,7 @@ impl Route {
                 Permission::Read
             }
             Self::Certificates => Permission::Read,
-            Self::JobsCancel | Self::JobsRetry | Self::GroupCancel(_) => Permission::Submit,
+            Self::JobsCancel | Self::JobsRetry | Self::JobClone(_) | Self::GroupCancel(_) => Permission::Submit,
             Self::Schedules | Self::SchedulePreview | Self::Schedule(_) | Self::ScheduleFirings(_) => Permission::Read,
             Self::SchedulePut(_) | Self::ScheduleDelete(_) | Self::ScheduleTrigger(_) => Permission::Submit,
             Self::SchedulePause(..) | Self::Lease | Self::LeaseAction(..) => Permission::Submit,
@@ -376,7 +378,7 @@ impl Route {
             Self::JobLogs(id) | Self::JobEvents(id) | Self::JobResult(id) | Self::JobExplain(id) => {
                 QueueAccess::Job(id)
             }
-            Self::LeaseAction(id, _) => QueueAccess::Job(id),
+            Self::JobClone(id) | Self::LeaseAction(id, _) => QueueAccess::Job(id),
             Self::Group(id) | Self::GroupCancel(id) => QueueAccess::Group(id),
             Self::Schedule(name) | Self::ScheduleDelete(name) | Self::ScheduleTrigger(name) => {
                 QueueAccess::Schedule(name)
@@ -409,7 +411,12 @@ impl Route {
         !["GET", "HEAD"].contains(&method)
             && !matches!(
                 self,
-                Self::Submit | Self::SubmitBatch | Self::Lease | Self::LeaseAction(..) | Self::SchedulePreview
+                Self::Submit
+                    | Self::SubmitBatch
+                    | Self::JobClone(_)
+                    | Self::Lease
+                    | Self::LeaseAction(..)
+                    | Self::SchedulePreview
             )
     }
 
@@ -432,6 +439,7 @@ impl Route {
             Self::JobDelete(_) => (10, "DELETE /v1/jobs/{id}"),
             Self::JobCancel(_) => (11, "/v1/jobs/{id}:cancel"),
             Self::JobRetry(_) => (12, "/v1/jobs/{id}:retry"),
+            Self::JobClone(_) => (71, "/v1/jobs/{id}:clone"),
             Self::JobLogs(_) => (13, "/v1/jobs/{id}/logs"),
             Self::JobEvents(_) => (43, "/v1/jobs/{id}/events"),
             Self::JobResult(_) => (44, "/v1/jobs/{id}/result"),
@@ -528,6 +536,7 @@ impl Route {
             || matches!(
                 self,
                 Self::Submit
+                    | Self::JobClone(_)
                     | Self::JobCancel(_)
                     | Self::JobsCancel
                     | Self::GroupCancel(_)
@@ -548,6 +557,8 @@ impl Route {
             // Files of 16 MiB in base64, a payload of 1 MiB, and the JSON around them.
             Self::Submit | Self::SchedulePut(_) => 24 << 20,
             Self::SubmitBatch => 16 << 20,
+            // A payload of 1 MiB, a list of files, and the JSON around them.
+            Self::JobClone(_) => 2 << 20,
             // A result of 64 KiB and the JSON around it.
             Self::LeaseAction(..) => 128 << 10,
             // A value of 64 KiB, with every character escaped.

@@ -61,10 +61,15 @@ pub(crate) fn record(id: JobId, valid: ValidSpec, submitted_by: &str) -> Record 
 /// `POST /v1/jobs`: responds at once, or with `wait` when the job has ended.
 pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     request.query.allow_only(&["wait"])?;
+    submit_spec(api, request, &request.body).await
+}
+
+/// Submits a spec in place of the request's body.
+pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8]) -> HandlerResult {
     let wait = request.query.wait()?;
-    let mut valid = spec::check_single(&request.body, request.key.clone())?;
+    let mut valid = spec::check_single(body, request.key.clone())?;
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
-    Names::of(api, &request.body).await.check(&mut valid.spec)?;
+    Names::of(api, body).await.check(&mut valid.spec)?;
     trace::store(&mut valid.spec, request.trace.as_ref());
     let mut warnings = std::mem::take(&mut valid.warnings);
     Reviewer::new(api, &request.caller).review(&valid.spec, &mut warnings);

@@ -44,6 +44,23 @@ fn submits() -> Vec<Operation> {
             .response(202, job(), "The waiting time ended before the job.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
+        operation("POST", "/v1/jobs/{id}:clone", "cloneJob", "Submit a copy of a job, with changes")
+            .details(
+                "The copy has all fields of the job except its start time, `expires_at`, `idempotency_key` and \
+                 `depends_on`. In `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs, only the \
+                 members that the body names change. `(left out)` keeps a hidden value. Only an admin can keep one and \
+                 change what the job does or where it runs.",
+            )
+            .query(&[WAIT])
+            .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
+            .optional_request_body(schema_of::<schema::JobChanges>())
+            .response(201, submitted(), "The copy is committed.")
+            .response_headers(&["Location"])
+            .response(200, submitted(), "A job with the same key already existed.")
+            .response_headers(&["Location"])
+            .response(202, job(), "The waiting time ended before the copy.")
+            .response_headers(&["Location"])
+            .problems(&[409, 422]),
         operation("POST", "/v1/jobs:batch", "submitBatch", "Submit many jobs")
             .details(
                 "The body is a JSON array or has one job per line: at most 10,000 jobs and 16 MiB. An invalid item \

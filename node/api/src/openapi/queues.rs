@@ -63,6 +63,10 @@ fn schedules() -> Vec<Operation> {
             "The schedule.",
         ),
         operation("PUT", "/v1/schedules/{name}", "setSchedule", "Create or replace a schedule")
+            .details(
+                "`(left out)` keeps a hidden value of the schedule. Only an admin can keep one and change what the job \
+                 does or where it runs.",
+            )
             .request_body(schema_of::<RawSchedule<'_>>())
             .response(201, schedule(), "The schedule is created.")
             .response_headers(&["Location"])

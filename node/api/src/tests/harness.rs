@@ -6,6 +6,8 @@ use crate::backend::{
     RemoveOptions, ResponseMetadata, RotationStatus,
 };
 use crate::{Api, CertificateFiles, HttpConfig};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
@@ -20,6 +22,7 @@ use relais_protocol::lease::{HeartbeatAnswer, Lease, LeaseGrant, LeaseHeartbeat,
 use relais_protocol::message::{Call, DrillFault, JournalSummary, LogPosition, NodeCertificates, Reply};
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::{BATCH_RECORDS_MAX, Batch, Committed, Finish, Outcome, Outcomes, Record};
+use relais_protocol::secret::{Plaintext, SEALED_PREFIX};
 use relais_protocol::time::UnixMs;
 use relais_worker::output::{Chunk, OutputLengths, Start, Stream, View};
 use serde_json::Value;
@@ -43,6 +46,7 @@ pub(crate) struct TestNode {
     count: AtomicU64,
     pub(crate) has_dispatcher: AtomicBool,
     pub(crate) has_ledger: AtomicBool,
+    pub(crate) has_keys: AtomicBool,
     pub(crate) disk_full: AtomicBool,
     /// Whether each proposal is applied twice, as when the dispatcher dies between its commit and its answer.
     pub(crate) repeats_proposals: AtomicBool,
@@ -69,6 +73,7 @@ impl TestNode {
             count: AtomicU64::new(0),
             has_dispatcher: AtomicBool::new(true),
             has_ledger: AtomicBool::new(true),
+            has_keys: AtomicBool::new(true),
             disk_full: AtomicBool::new(false),
             repeats_proposals: AtomicBool::new(false),
             lease_gate: Arc::default(),
@@ -153,6 +158,11 @@ impl TestNode {
     fn no_dispatcher(&self) -> Option<String> {
         (!self.has_dispatcher.load(Ordering::SeqCst)).then(|| "it was stopped by the test".to_owned())
     }
+}
+
+/// Opens what a [`TestNode`] has sealed.
+pub(crate) fn opened(sealed: &str) -> Plaintext {
+    Plaintext(String::from_utf8(STANDARD.decode(sealed.strip_prefix(SEALED_PREFIX).unwrap()).unwrap()).unwrap())
 }
 
 fn part_of(all: &[(Stream, u8)], view: View, start: Start, bytes_max: usize) -> Chunk {
@@ -364,15 +374,20 @@ impl Backend for TestNode {
     }
 
     fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>> {
-        // This node has no keys. The tests of secrets run on real clusters.
+        // This node only encodes values. The tests of keys run on real clusters.
         let reply = match call {
-            Call::Seal(_, values) => {
-                Ok(Reply::Sealed(vec![relais_protocol::secret::SEALED_PREFIX.to_owned(); values.len()]))
-            }
+            Call::Seal(_, values) => Ok(Reply::Sealed(
+                values.iter().map(|value| SEALED_PREFIX.to_owned() + &STANDARD.encode(&value.0)).collect(),
+            )),
             Call::RotateKey => Ok(Reply::KeyRotated(0)),
             _ => Err(ProposeFailed::NoDispatcher("this node has no inputs of jobs".to_owned())),
         };
         async move { reply }.boxed()
+    }
+
+    fn open_sealed(&self, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
+        let opened = self.has_keys.load(Ordering::SeqCst).then(|| Ok(opened(&sealed)));
+        async move { opened }.boxed()
     }
 
     fn rotate_ca(&self) -> BoxFuture<'static, Result<(), String>> {

@@ -141,7 +141,8 @@ fn retry(raw: &RawRetry<'_>, errors: &mut FieldErrors) -> RetryPolicy {
         interval(raw.initial_interval.as_ref(), "/retry/initial_interval", defaults.initial_interval_ms, errors);
     let maximum_interval_ms =
         interval(raw.maximum_interval.as_ref(), "/retry/maximum_interval", defaults.maximum_interval_ms, errors);
-    if raw.maximum_interval.is_some() && maximum_interval_ms < initial_interval_ms {
+    // Responses show the default also where it is shorter, and they can be sent back.
+    if maximum_interval_ms != defaults.maximum_interval_ms && maximum_interval_ms < initial_interval_ms {
         push(errors, "/retry/maximum_interval", "is shorter than initial_interval");
     }
     let coefficient = raw.backoff_coefficient.unwrap_or(2.0);
@@ -339,6 +340,9 @@ fn url_error(url: &str) -> Option<String> {
 fn secret_error(secret: &str) -> Option<String> {
     if secret.is_empty() || secret.chars().count() > SECRET_CHARS_MAX {
         return Some(format!("must have 1 to {SECRET_CHARS_MAX} characters; to send unsigned messages, omit it"));
+    }
+    if secret == relais_protocol::redaction::HIDDEN {
+        return Some("is a redacted value from an API response; replace it with the real value".to_owned());
     }
     SigningKey::of(secret).err().map(|error| error.to_string())
 }

@@ -2,6 +2,7 @@
 
 use crate::jobs::view::{FileView, non_empty, payload_and_files, stored_json};
 use crate::schema::{self, Duration};
+use relais_protocol::redaction::HIDDEN;
 use relais_protocol::size::bytes_text;
 use relais_protocol::spec::{
     Concurrency, Jitter, JobOptions, JobSpec, Labels, OnConflict, OnDisconnect, OnLost, Placement, Requires, StartTime,
@@ -10,6 +11,7 @@ use relais_protocol::spec::{
 use relais_protocol::webhook::Webhook;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use std::borrow::Cow;
 use utoipa::ToSchema;
 
@@ -184,7 +186,7 @@ impl<'a> JobTemplateView<'a> {
     }
 }
 
-/// The webhook of a job template. Its secret is not shown, so it must be added when the template is sent back.
+/// The webhook of a job template.
 #[derive(Serialize, ToSchema)]
 #[schema(as = NotifyShown)]
 pub(crate) struct NotifyTemplateView<'a> {
@@ -196,10 +198,16 @@ pub(crate) struct NotifyTemplateView<'a> {
 struct WebhookTemplateView<'a> {
     #[schema(value_type = crate::schema::TextOrSecret)]
     url: super::WebhookUrl<'a>,
+    /// Only for a signed webhook: its named secret, or `(left out)`.
+    #[schema(nullable = false, value_type = Option<crate::schema::TextOrSecret>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret: Option<Value>,
 }
 
 impl<'a> NotifyTemplateView<'a> {
     pub(crate) fn of(webhook: &'a Webhook) -> Self {
-        Self { webhook: WebhookTemplateView { url: super::WebhookUrl::of(webhook) } }
+        let named = webhook.secret_name().map(|name| json!({ "secret": name }));
+        let secret = named.or_else(|| webhook.secret.as_ref().map(|_| HIDDEN.into()));
+        Self { webhook: WebhookTemplateView { url: super::WebhookUrl::of(webhook), secret } }
     }
 }

@@ -1,0 +1,78 @@
+//! `POST /v1/jobs/{id}:clone`: submits a job like another one, with some changes.
+//!
+//! ```text
+//!   the job as the API shows it ─► the changes ─► its hidden values ─► the checks of every submit
+//! ```
+
+use crate::http::json;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::HandlerResult;
+use crate::jobs::hidden::{self, NotRestored, Reuse};
+use crate::jobs::members::{self, is_same};
+use crate::jobs::submit::submit_spec;
+use crate::jobs::view::JobTemplateView;
+use crate::{Api, read};
+use relais_copy_spec::Payload;
+use relais_protocol::spec::{COPY, JobSpec, Origin};
+use relais_protocol::state::StateName;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+
+/// The objects of which a request changes only the members that it names. All other values are replaced as a whole.
+const MERGED: [&str; 5] = ["/payload", "/retry", "/requires", "/notify", "/notify/webhook"];
+/// The kinds whose payload is among them. That of others is the user's JSON, in which `null` is a value.
+const MERGED_KINDS: [&str; 2] = ["exec", "http"];
+
+/// Answers like `POST /v1/jobs`.
+pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerResult {
+    request.query.allow_only(&["wait"])?;
+    json::read_optional::<BTreeMap<String, IgnoredAny>>(&request.body)?;
+    let changes = if request.body.is_empty() { "{}".into() } else { String::from_utf8_lossy(&request.body) };
+    let freshness = read::refresh(api, false).await;
+    let (job, _) = read::find_job(api, text, freshness)?;
+    let shown = template(&job.spec)?;
+    let kind = members::of(&changes).and_then(|changes| changes.get("kind").copied());
+    let merges_payload = MERGED_KINDS.contains(&job.spec.kind.as_str())
+        && kind.is_none_or(|kind| is_same(kind, &format!("\"{}\"", job.spec.kind)));
+    let changed = merged(&shown, &changes, "", merges_payload);
+    // A job that has not succeeded can be retried.
+    let may_repeat = job.state.name() != StateName::Succeeded || job.submitted_by == request.caller.name;
+    match hidden::restore(api, &changed, &shown, &job.spec, Reuse::of(&request.caller, may_repeat)).await {
+        Ok(spec) => submit_spec(api, request, spec.as_bytes()).await,
+        Err(NotRestored::NoKeys) => hidden::ask_dispatcher(api, request).await,
+        Err(NotRestored::Refused(problem)) => Err(problem),
+    }
+}
+
+/// Returns a spec for the same job that starts at once. The member of an array keeps its index and its input.
+fn template(spec: &JobSpec) -> Result<String, Problem> {
+    let shown = serde_json::to_string(&JobTemplateView::of(spec))
+        .map_err(|error| Problem::new(ProblemKind::Internal, format!("can't serialize the job: {error}")))?;
+    let has_shards =
+        spec.kind == COPY && matches!(Payload::parse(&spec.payload), Ok(Payload::Copy(copy)) if copy.shards() > 1);
+    let array = match &spec.options().origin {
+        // The payload or the placement makes the group again.
+        _ if has_shards || spec.options().requires.node.is_some() => "null".to_owned(),
+        Some(Origin::Member { index, input: Some(input) }) => format!(r#"{{"first":{index},"inputs":[{input}]}}"#),
+        Some(Origin::Member { index, input: None }) => format!(r#"{{"first":{index},"count":1}}"#),
+        _ => "null".to_owned(),
+    };
+    Ok(merged(&shown, &format!(r#"{{"delay":null,"array":{array}}}"#), "", false))
+}
+
+/// Applies changes to the object at `pointer`. `null` removes a member.
+fn merged(before: &str, changes: &str, pointer: &str, merges_payload: bool) -> String {
+    let Some((before, changed)) = members::of(before).zip(members::of(changes)) else { return changes.to_owned() };
+    let mut all: BTreeMap<String, String> = before.into_iter().map(|(name, json)| (name, json.to_owned())).collect();
+    for (name, json) in changed {
+        let (pointer, before) = (format!("{pointer}/{}", json::escaped(&name)), all.remove(&name));
+        let is_merged = MERGED.contains(&pointer.as_str()) && (merges_payload || pointer != "/payload");
+        match before {
+            _ if json == "null" => {}
+            Some(before) if is_merged => drop(all.insert(name, merged(&before, json, &pointer, merges_payload))),
+            _ => drop(all.insert(name, json.to_owned())),
+        }
+    }
+    members::write(&all)
+}

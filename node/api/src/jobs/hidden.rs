@@ -1,0 +1,189 @@
+//! Puts the hidden values of a stored job back where a new spec says `(left out)`: for a clone, and for a changed schedule.
+//!
+//! Whoever decides what a job does, or where, can make it print its values. So only an admin, who can download all keys
+//! anyway, may change that and keep them.
+
+use crate::http::problem::{FieldError, Problem, ProblemKind};
+use crate::http::request::{Caller, Request};
+use crate::http::response::HandlerResult;
+use crate::jobs::members::{self, Members, find, is_same};
+use crate::{Api, audit, forwarding};
+use relais_protocol::json_text::{self, Token};
+use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, placeholder_in, replaced, without_passwords};
+use relais_protocol::secret::{Plaintext, SEALED_PREFIX, sealed_in, with_opened};
+use relais_protocol::spec::JobSpec;
+use relais_protocol::token::TokenRole;
+use serde_json::Value;
+use std::collections::{HashMap, VecDeque};
+
+/// The fields that decide what a job does and where, with their defaults.
+const WORK: [(&str, &str); 7] = [
+    ("kind", "null"),
+    ("payload", "null"),
+    ("files", "[]"),
+    ("array", "null"),
+    ("queue", "\"default\""),
+    ("requires/labels", "{}"),
+    ("placement", "\"spread\""),
+];
+const WEBHOOK_URL: &str = "notify/webhook/url";
+const WEBHOOK_SECRET: &str = "notify/webhook/secret";
+
+/// For which jobs a caller may use the hidden values of another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    Any,
+    /// For the same work at the same place.
+    SameWork,
+    None,
+}
+
+impl Reuse {
+    /// `may_repeat` says whether the caller could run the stored job again as it is.
+    pub(crate) fn of(caller: &Caller, may_repeat: bool) -> Self {
+        match caller.role {
+            TokenRole::Admin => Self::Any,
+            _ if may_repeat => Self::SameWork,
+            _ => Self::None,
+        }
+    }
+
+    /// Checks that the value at `path` may be used. Only texts without hidden values are compared, so that the answer
+    /// can't confirm a guess.
+    fn check(self, path: &str, new: &Members<'_>, shown: &Members<'_>) -> Result<(), Problem> {
+        let url = (path == WEBHOOK_SECRET).then_some((WEBHOOK_URL, "null"));
+        let differs = |(field, default): &(&str, &str)| {
+            !is_same(find(new, field).unwrap_or(default), find(shown, field).unwrap_or(default))
+        };
+        let why = match self {
+            Self::Any => return Ok(()),
+            Self::None => "another token has submitted the job, and it has succeeded".to_owned(),
+            Self::SameWork => match WORK.into_iter().chain(url).find(differs) {
+                Some((field, _)) => format!("`{field}` is changed"),
+                None => return Ok(()),
+            },
+        };
+        let detail = format!("has a hidden value that only an admin may keep, because {why}; send the real value");
+        Err(Problem::with_field_errors(
+            ProblemKind::Forbidden,
+            vec![FieldError { pointer: format!("/{path}"), detail }],
+        ))
+    }
+}
+
+/// Why the hidden values were not put back.
+pub(crate) enum NotRestored {
+    Refused(Problem),
+    /// This node can't open them. See [`ask_dispatcher`].
+    NoKeys,
+}
+
+/// Returns `new` with the hidden values of `stored`, which the API shows as `shown`. A placeholder without such a value
+/// stays, and the checks of the spec refuse it.
+pub(crate) async fn restore(
+    api: &Api,
+    new: &str,
+    shown: &str,
+    stored: &JobSpec,
+    reuse: Reuse,
+) -> Result<String, NotRestored> {
+    let (mut parts, mut pointer) = (Vec::new(), String::new());
+    let mut next = Some((new, shown, stored));
+    while let Some((new, shown, stored)) = next {
+        let Some((new, shown)) = members::of(new).zip(members::of(shown)) else { break };
+        for path in ["payload", WEBHOOK_URL, WEBHOOK_SECRET] {
+            let Some((given, before)) = find(&new, path).zip(find(&shown, path)) else { continue };
+            if !has_placeholder(before) || !has_placeholder(given) {
+                continue;
+            }
+            let refused = |problem: Problem| NotRestored::Refused(problem.with_pointer_prefix(&pointer));
+            reuse.check(path, &new, &shown).map_err(refused)?;
+            let real = real_value(api, stored, path).await?;
+            parts.push((given, if is_same(given, before) { real } else { with_values_of(given, &real) }));
+        }
+        let follows = find(&new, "on_complete").zip(find(&shown, "on_complete"));
+        next = follows.zip(stored.options().on_complete.as_deref()).map(|((new, shown), stored)| (new, shown, stored));
+        pointer.push_str("/on_complete");
+    }
+    Ok(with_parts(new, parts))
+}
+
+/// Lets the dispatcher answer a request for which this node lacks the keys.
+pub(crate) async fn ask_dispatcher(api: &Api, request: &Request) -> HandlerResult {
+    // A forwarded request has tried the dispatcher already.
+    if request.caller.details.entry.is_some() {
+        let detail = "no node that has the keys of the hidden values answers; try again in a moment";
+        return Err(Problem::new(ProblemKind::NoDispatcher, detail));
+    }
+    audit::nothing_changed();
+    forwarding::forward(api, request).await
+}
+
+fn has_placeholder(json: &str) -> bool {
+    match json.contains(HIDDEN).then(|| members::value(json)).flatten() {
+        Some(Value::String(text)) => text == HIDDEN || has_hidden_password(&text),
+        Some(payload) => placeholder_in(&payload).is_some() || PRIVATE.iter().any(|field| payload[*field] == HIDDEN),
+        None => false,
+    }
+}
+
+/// Returns the JSON text at a path of the job, as it was submitted.
+async fn real_value(api: &Api, stored: &JobSpec, path: &str) -> Result<String, NotRestored> {
+    let Some(webhook) = stored.options().notify.as_ref().filter(|_| path != "payload") else {
+        let payload = stored.split_payload().map_or_else(|| stored.payload.clone(), |(_, payload)| payload);
+        let Some(sealed) = sealed_in(&payload) else { return Ok(payload) };
+        return with_opened(&payload, &open(api, sealed).await?).ok_or_else(|| unreadable("they don't fit the job"));
+    };
+    let text = match &webhook.secret {
+        _ if path == WEBHOOK_URL => webhook.url.clone(),
+        Some(sealed) if sealed.starts_with(SEALED_PREFIX) => open(api, sealed).await?.0,
+        secret => secret.clone().unwrap_or_default(),
+    };
+    Ok(Value::from(text).to_string())
+}
+
+async fn open(api: &Api, sealed: &str) -> Result<Plaintext, NotRestored> {
+    api.backend.open_sealed(sealed.to_owned()).await.ok_or(NotRestored::NoKeys)?.map_err(|why| unreadable(&why))
+}
+
+fn unreadable(why: &str) -> NotRestored {
+    let detail = format!("the hidden values can't be opened: {why}. Send the real values in place of `{HIDDEN}`");
+    NotRestored::Refused(Problem::new(ProblemKind::Conflict, detail))
+}
+
+/// Fills the placeholders of a changed payload: variables and headers by their names, and the passwords of URLs by the
+/// text around them. So each value comes to a place where it is hidden again.
+fn with_values_of(given: &str, real: &str) -> String {
+    let is_hidden = |json: &str| serde_json::from_str::<String>(json).is_ok_and(|text| text == HIDDEN);
+    let (new, old) = (members::of(given).unwrap_or_default(), members::of(real).unwrap_or_default());
+    let mut parts = Vec::new();
+    for (new, old) in PRIVATE.iter().filter_map(|field| find(&new, field).zip(find(&old, field))) {
+        if is_hidden(new) {
+            parts.push((new, old.to_owned()));
+        }
+        let old = members::of(old).unwrap_or_default();
+        let hidden = members::of(new).into_iter().flatten().filter(|(_, json)| is_hidden(json));
+        parts.extend(hidden.filter_map(|(name, json)| Some((json, (*old.get(&name)?).to_owned()))));
+    }
+    let mut urls: HashMap<String, VecDeque<String>> = HashMap::new();
+    json_text::replace(real, |token| {
+        if let Token::Text(text) = token
+            && without_passwords(text) != text
+        {
+            urls.entry(without_passwords(text).into_owned()).or_default().push_back(text.to_owned());
+        }
+        None
+    });
+    let filled = with_parts(given, parts);
+    let real_url = |token: Token<'_>| match token {
+        Token::Text(text) => Some(urls.get_mut(text)?.pop_front()?.into()),
+        _ => None,
+    };
+    json_text::replace(&filled, real_url).unwrap_or(filled)
+}
+
+/// Replaces slices of a text, which may be in any order.
+fn with_parts<'a>(text: &'a str, mut parts: Vec<(&'a str, String)>) -> String {
+    parts.sort_by_key(|(old, _)| old.as_ptr());
+    replaced(text, parts)
+}
