@@ -5,6 +5,8 @@ mod fake_node;
 
 #[path = "cli/errors.rs"]
 mod errors;
+#[path = "cli/escapes.rs"]
+mod escapes;
 #[path = "cli/journal.rs"]
 mod journal;
 #[path = "cli/last.rs"]

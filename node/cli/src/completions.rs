@@ -53,7 +53,7 @@ impl Man {
         };
         std::fs::create_dir_all(dir).map_err(failed)?;
         let count = write_pages(dir).map_err(failed)?;
-        eprintln!("relais: wrote {count} man pages to {}", dir.display());
+        tell!("relais: wrote {count} man pages to {}", dir.display());
         Ok(0)
     }
 }

@@ -141,9 +141,7 @@ impl CopyData {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let is_plain = |end: &Value| end["connection"].is_null() && end["url"].is_null();
         if self.require.is_empty() && (is_plain(&self.source) || is_plain(&self.target)) {
-            eprintln!(
-                "relais: a plain path is on whichever node runs the job; --require or a connection chooses the node"
-            );
+            tell!("relais: a plain path is on whichever node runs the job; --require or a connection chooses the node");
         }
         if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {
             return self.set_schedule(printer, &client, cron, name).await.map(|()| 0);

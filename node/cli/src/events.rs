@@ -110,5 +110,5 @@ fn format_event(event: &Event, printer: Printer) -> Result<String, Failure> {
     for (name, value) in data.as_object().into_iter().flatten().filter(|(name, _)| *name != "at" && *name != "state") {
         fields.push(format!("{name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
     }
-    Ok(format!("{time}  {:<22} {}", event.name, fields.join(" ")))
+    Ok(format!("{time}  {:<22} {}", event.name, crate::failure::one_line(&fields.join(" "))))
 }

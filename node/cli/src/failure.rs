@@ -122,7 +122,7 @@ impl Failure {
     /// Prints the message to standard error, on one line.
     pub(crate) fn print(&self) {
         if !matches!(self, Self::OutputClosed) {
-            eprintln!("relais: {self}");
+            tell!("relais: {self}");
         }
     }
 

@@ -51,7 +51,7 @@ impl Leave {
         if !self.yes && printer.can_ask() {
             let data = if self.purge { "Its data is deleted." } else { "Its data is kept." };
             if !printer.confirm(&format!("Take {name} out of the cluster for good? {data}"))? {
-                eprintln!("relais: nothing was changed");
+                tell!("relais: nothing was changed");
                 return Ok(1);
             }
         }

@@ -9,6 +9,11 @@
 //! Each command has a module with its options and its code. [`client`] sends requests to the API, [`output`] prints the
 //! results, and [`failure`] has the error messages and exit codes.
 
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+#[macro_use]
+mod terminal;
+
 mod args;
 mod client;
 mod definitions;

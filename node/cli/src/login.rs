@@ -163,11 +163,9 @@ fn confirm(printer: Printer, address: &Address, authority: &Authority) -> Result
             fingerprints.join(" or ")
         )));
     }
-    eprintln!("This machine does not know the certificate authority of {address}. Its SHA-256 fingerprint is");
-    fingerprints.iter().for_each(|fingerprint| eprintln!("  {fingerprint}"));
-    eprintln!(
-        "`relais cluster ca` on a node must print the same one. If it differs, someone may read this connection."
-    );
+    tell!("This machine does not know the certificate authority of {address}. Its SHA-256 fingerprint is");
+    fingerprints.iter().for_each(|fingerprint| tell!("  {fingerprint}"));
+    tell!("`relais cluster ca` on a node must print the same one. If it differs, someone may read this connection.");
     if printer.confirm("Trust it?")? { Ok(()) } else { Err(Failure::Usage("nothing was stored".to_owned())) }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod table;
 
 use crate::client::Response;
 use crate::failure::{Failure, one_line};
+use crate::terminal::{escaped, write_error};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use serde_json::value::RawValue;
 use std::io::{self, IsTerminal, Write};
@@ -51,8 +52,14 @@ impl Printer {
         }
     }
 
-    /// Writes a line to standard output.
+    /// Writes a line to standard output. Its control characters are escaped, unless it is JSON for a program.
     pub(crate) fn line(&self, text: &str) -> Result<(), Failure> {
+        let is_for_program = !self.terminal && matches!(self.format, Format::Json | Format::Jsonl);
+        if is_for_program { self.styled_line(text) } else { self.styled_line(&escaped(text)) }
+    }
+
+    /// Writes a line with colours of this program. It must have no unchecked text of users.
+    pub(crate) fn styled_line(&self, text: &str) -> Result<(), Failure> {
         self.bytes(format!("{text}\n").as_bytes())
     }
 
@@ -71,7 +78,7 @@ impl Printer {
     /// Prints a hint to standard error, but only if that is a terminal.
     pub(crate) fn note(&self, text: &str) {
         if self.error_terminal {
-            eprintln!("{}", one_line(text));
+            tell!("{}", one_line(text));
         }
     }
 
@@ -88,7 +95,7 @@ impl Printer {
         if !self.can_ask() {
             return Ok(false);
         }
-        eprint!("{} [y/N] ", one_line(question));
+        write_error(&format!("{} [y/N] ", one_line(question)));
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
         Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
@@ -104,14 +111,14 @@ impl Printer {
             stdin.read_line(&mut answer)?;
             return Ok(answer);
         }
-        eprint!("{} ", one_line(question));
+        write_error(&format!("{} ", one_line(question)));
         let shown = tcgetattr(&stdin).map_err(io::Error::from)?;
         let mut hidden = shown.clone();
         hidden.local_flags.remove(LocalFlags::ECHO);
         tcsetattr(&stdin, SetArg::TCSANOW, &hidden).map_err(io::Error::from)?;
         let read = stdin.read_line(&mut answer);
         tcsetattr(&stdin, SetArg::TCSANOW, &shown).map_err(io::Error::from)?;
-        eprintln!();
+        write_error("\n");
         read?;
         Ok(answer)
     }

@@ -98,7 +98,7 @@ impl Submit {
             }
         };
         if let Some(time) = self.work.start_time().filter(|_| printer.format == Format::Table) {
-            eprintln!("relais: {time}");
+            tell!("relais: {time}");
         }
         let client = self.options.client()?;
         let response =
@@ -153,7 +153,7 @@ impl Submit {
     fn hint_at_unread_input(&self) -> bool {
         let is_unread = !self.work.reads_stdin() && piped_input::has_data();
         if is_unread {
-            eprintln!("relais: the data piped into this command is not sent; add `--stdin -` to pass it to the job");
+            tell!("relais: the data piped into this command is not sent; add `--stdin -` to pass it to the job");
         }
         is_unread
     }
@@ -238,7 +238,7 @@ fn files_unknown(failure: Failure) -> Failure {
 /// Tells the user the id of a job that was accepted although waiting for it failed.
 fn print_job_accepted(failure: &Failure, id: &str) {
     if !matches!(failure, Failure::OutputClosed) {
-        eprintln!("relais: job {id} was accepted, but waiting for it failed; try again with `relais wait {id}`");
+        tell!("relais: job {id} was accepted, but waiting for it failed; try again with `relais wait {id}`");
     }
 }
 

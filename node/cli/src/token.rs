@@ -129,7 +129,7 @@ async fn is_first(access: &mut Access) -> Result<bool, Failure> {
 async fn prepare_first(printer: Printer, client: &mut Client, role: Option<&str>, yes: bool) -> Result<(), Failure> {
     let needs_admin = role != Some("admin");
     let more = if needs_admin { " An admin token is created as well, for you." } else { "" };
-    eprintln!(
+    tell!(
         "This is the cluster's first API token. From now on, every request needs one, also from this machine: clients \
          without a token get 401.{more}"
     );
@@ -140,9 +140,9 @@ async fn prepare_first(printer: Printer, client: &mut Client, role: Option<&str>
         let body = json!({ "role": "admin", "name": "first-admin" }).to_string();
         let token: types::Token = client.send(&Request::post("/v1/tokens", body)).await?.json()?;
         let secret = token.token.unwrap_or_default();
-        eprintln!("admin token, for RELAIS_TOKEN; store it now, it is not shown again:\n{}", one_line(&secret));
+        tell!("admin token, for RELAIS_TOKEN; store it now, it is not shown again:\n{}", one_line(&secret));
         let token = BearerToken::new(&secret);
-        eprintln!("token with the role {}:", role.unwrap_or_default());
+        tell!("token with the role {}:", role.unwrap_or_default());
         client.set_token(token.ok_or_else(|| Failure::Local("the node sent no valid token; see its log".to_owned()))?);
     }
     Ok(())
@@ -176,7 +176,7 @@ async fn create(printer: Printer, access: &mut Access, wanted: Wanted, warned: b
     let response = access.send(&Request::post("/v1/tokens", body)).await?;
     let token: types::Token = response.json()?;
     if let Some(warning) = token.warning.filter(|_| !warned) {
-        eprintln!("relais: warning: {}", one_line(&warning));
+        tell!("relais: warning: {}", one_line(&warning));
     }
     match printer.format {
         Format::Json | Format::Jsonl => return printer.json(&response),

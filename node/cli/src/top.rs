@@ -70,7 +70,7 @@ impl Top {
         let client = self.options.client()?;
         if self.once || !printer.terminal {
             for line in fetch(&client, printer).await? {
-                printer.line(&line)?;
+                printer.styled_line(&line)?;
             }
             return Ok(0);
         }

@@ -110,7 +110,7 @@ pub(super) fn confirmed(question: &str) -> Result<bool, Failure> {
             "can't ask for confirmation without a terminal; check the plan, then repeat with --yes".to_owned(),
         ));
     }
-    eprint!("{question} [y/N] ");
+    crate::terminal::write_error(&format!("{question} [y/N] "));
     io::stderr().flush()?;
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;

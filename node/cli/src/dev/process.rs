@@ -112,7 +112,7 @@ fn print_lines(
         let mut line = Vec::new();
         while let Ok(true) = next_line(&mut out, &mut line).await {
             let text = String::from_utf8_lossy(&line).into_owned();
-            eprintln!("{prefix}{text}");
+            crate::terminal::write_error_after(&prefix, &format!("{text}\n"));
             let mut last = last.lock();
             if last.len() == KEPT_LINES {
                 last.pop_front();

@@ -168,7 +168,7 @@ impl Supervisor {
         for index in 0..self.nodes.len() {
             if self.nodes[index].restart_at.is_some_and(|at| at <= Instant::now()) {
                 self.start(index)?;
-                eprintln!("dev: restarted {}", self.plan.nodes[index].name);
+                tell!("dev: restarted {}", self.plan.nodes[index].name);
             }
         }
         Ok(())
@@ -190,17 +190,17 @@ impl Supervisor {
             )));
         }
         if code == Some(0) {
-            eprintln!("dev: {description}; it was told to stop, so it is not restarted");
+            tell!("dev: {description}; it was told to stop, so it is not restarted");
         } else if code == Some(i32::from(EXIT_REMOVED)) {
-            eprintln!("dev: {description}; it was removed from the cluster, so it is not restarted");
+            tell!("dev: {description}; it was removed from the cluster, so it is not restarted");
         } else if node.immediate_failures >= MAX_IMMEDIATE_FAILURES {
-            eprintln!(
+            tell!(
                 "dev: {description}; it failed {MAX_IMMEDIATE_FAILURES} times in a row, so it is not restarted; its \
                  last lines:"
             );
             print_last_lines(exit);
         } else {
-            eprintln!("dev: {description}; it is restarted in {} s; its last lines:", RESTART_DELAY.as_secs());
+            tell!("dev: {description}; it is restarted in {} s; its last lines:", RESTART_DELAY.as_secs());
             print_last_lines(exit);
             node.restart_at = Some(Instant::now() + RESTART_DELAY);
         }
@@ -225,7 +225,7 @@ impl Supervisor {
         }
         for (node, plan) in self.nodes.iter().zip(&self.plan.nodes) {
             if let Some(process) = &node.process {
-                eprintln!("dev: {} (pid {}) did not stop in time; killing it", plan.name, process.pid);
+                tell!("dev: {} (pid {}) did not stop in time; killing it", plan.name, process.pid);
                 process.signal(Signal::SIGKILL);
             }
         }
@@ -248,7 +248,7 @@ impl Supervisor {
 
 fn print_last_lines(exit: &Exit) {
     for line in &exit.last_lines {
-        eprintln!("dev:   {line}");
+        tell!("dev:   {line}");
     }
 }
 

@@ -201,7 +201,7 @@ impl BulkSelection {
             let result: BulkResult = self.send(&client, action, "{}".to_owned(), true).await?.json()?;
             let question = format!("{action} {} jobs?", result.matched);
             if result.matched > 0 && !printer.confirm(&question)? {
-                eprintln!("relais: nothing was changed");
+                tell!("relais: nothing was changed");
                 return Ok(1);
             }
         }

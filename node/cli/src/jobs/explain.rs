@@ -2,7 +2,7 @@
 
 use crate::args::ClientOptions;
 use crate::client::{Request, Response};
-use crate::failure::Failure;
+use crate::failure::{Failure, one_line};
 use crate::jobs::job_ref::JobRef;
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
@@ -30,10 +30,11 @@ impl Explain {
         let response = client.send(&Request::get(format!("/v1/jobs/{id}/explain"))).await?;
         match printer.format {
             Format::Json | Format::Jsonl => printer.json(&response)?,
-            Format::Quiet => printer.line(text(&response.json()?, "why"))?,
+            Format::Quiet => printer.line(&one_line(text(&response.json()?, "why")))?,
             Format::Table => {
                 let job: Value = response.json()?;
-                printer.line(&format!("{} is {}: {}", text(&job, "id"), text(&job, "state"), text(&job, "why")))?;
+                let why = one_line(text(&job, "why"));
+                printer.line(&format!("{} is {}: {why}", text(&job, "id"), text(&job, "state")))?;
                 let events = client.send(&Request::get(format!("/v1/jobs/{id}/events"))).await?;
                 print_events(printer, &events)?;
             }

@@ -80,7 +80,7 @@ pub(crate) fn is_group_id(text: &str) -> bool {
 /// If a node refuses the request, or no node responds for a minute.
 pub(crate) async fn wait(client: &Client, printer: Printer, id: &str, progress: bool) -> Result<u8, Failure> {
     let Some(result) = unless_interrupted(until_ended(client, printer, id, progress)).await else {
-        eprintln!(
+        tell!(
             "\nrelais: group {id} continues; wait for it with `relais wait {id}`, or stop it with `relais cancel {id}`"
         );
         return Ok(EXIT_INTERRUPTED);
@@ -90,7 +90,7 @@ pub(crate) async fn wait(client: &Client, printer: Printer, id: &str, progress: 
         Format::Json | Format::Jsonl => printer.json(&response)?,
         Format::Table if printer.terminal => printer.line(&one_line(&group.summary()))?,
         Format::Table | Format::Quiet if group.state != "succeeded" => {
-            eprintln!("relais: {}", one_line(&group.summary()));
+            tell!("relais: {}", one_line(&group.summary()));
         }
         Format::Table | Format::Quiet => {}
     }

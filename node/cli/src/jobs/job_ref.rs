@@ -109,7 +109,7 @@ fn announce(job: &types::Job, group: Option<&str>) {
         Some(group) => format!("last is group {group} ({})", job.title()),
         None => format!("last is job {} ({})", job.id, job.title()),
     };
-    eprintln!("relais: {}", one_line(&text));
+    tell!("relais: {}", one_line(&text));
 }
 
 impl FromStr for JobRef {

@@ -137,7 +137,7 @@ pub(crate) fn print_error(job: &types::Job) {
     }
     let reason = job.error.as_ref().map_or_else(String::new, |error| format!(" ({error})"));
     let text = format!("job {} {}{reason}; see its output with `relais logs {}`", job.id, job.state, job.id);
-    eprintln!("relais: {}", one_line(&text));
+    tell!("relais: {}", one_line(&text));
 }
 
 /// Returns the exit code for an ended job, as in `docs/jobs.md#exit-codes`.
@@ -175,8 +175,6 @@ fn signal_number(signal: &Value) -> Option<u8> {
 
 /// Tells the user, who pressed Ctrl-C, that the job still runs. Returns the exit code.
 pub(crate) fn interrupted(id: &str) -> u8 {
-    eprintln!(
-        "\nrelais: job {id} continues; wait for it with `relais wait {id}`, or stop it with `relais cancel {id}`"
-    );
+    tell!("\nrelais: job {id} continues; wait for it with `relais wait {id}`, or stop it with `relais cancel {id}`");
     EXIT_INTERRUPTED
 }

@@ -69,7 +69,7 @@ pub(super) async fn remove(
              is lost to the cluster."
         );
         if !printer.confirm(&question)? {
-            eprintln!("relais: nothing was changed");
+            tell!("relais: nothing was changed");
             return Ok(1);
         }
     }

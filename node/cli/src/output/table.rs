@@ -75,7 +75,7 @@ impl Table {
 
     /// Prints the table.
     pub(crate) fn print(self) -> Result<(), Failure> {
-        self.printer.line(&self.lines().join("\n"))
+        self.printer.styled_line(&self.lines().join("\n"))
     }
 
     /// Returns the lines that [`Table::print`] prints.

@@ -105,7 +105,7 @@ impl Batch {
 
     fn print_partial_result(&self, results: &Results) {
         if !results.rows.is_empty() {
-            eprintln!(
+            tell!(
                 "relais: {} of {} jobs were processed before this error; to submit the rest without duplicates, submit \
                  the same file again with `--key {}`",
                 results.rows.len(),
@@ -124,7 +124,7 @@ impl Batch {
         let mut code = 0;
         loop {
             let Some(next) = unless_interrupted(ended_jobs.next()).await else {
-                eprintln!("\nrelais: {} jobs continue; list them with `relais jobs`", ids.len() - ended);
+                tell!("\nrelais: {} jobs continue; list them with `relais jobs`", ids.len() - ended);
                 return Ok(EXIT_INTERRUPTED);
             };
             let Some(result) = next else { break };
@@ -165,7 +165,7 @@ impl Results {
                     self.refused += 1;
                     let problem = result.problem.unwrap_or(Value::Null).to_string();
                     let cause = Problem::parse(result.status, problem.as_bytes()).cause();
-                    eprintln!("relais: job {} (from 0) was refused: {cause}", first + index);
+                    tell!("relais: job {} (from 0) was refused: {cause}", first + index);
                 }
             }
             self.rows.push(row.get().to_owned());
@@ -189,7 +189,7 @@ impl Results {
             }
         }
         if self.refused > 0 {
-            eprintln!(
+            tell!(
                 "relais: {} of {} jobs were refused, the others are submitted; correct the refused jobs and submit \
                  only those",
                 self.refused,

@@ -30,7 +30,7 @@ impl Warnings {
         for Warning { pointer, detail } in &self.warnings {
             let pointer = pointer.trim_start_matches('#');
             let separator = if pointer.is_empty() { "" } else { ": " };
-            eprintln!("relais: warning: {}", one_line(&format!("{job}{pointer}{separator}{detail}")));
+            tell!("relais: warning: {}", one_line(&format!("{job}{pointer}{separator}{detail}")));
         }
     }
 }

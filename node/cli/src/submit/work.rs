@@ -72,7 +72,7 @@ impl Work {
             {
                 let corrected = line_of(before, &["sh", "-c", line]);
                 let text = format!("this is the name of one program, because no shell reads it; write {corrected}");
-                eprintln!("relais: warning: {}", one_line(&text));
+                tell!("relais: warning: {}", one_line(&text));
             }
         } else {
             command[0] = script(Path::new(program), &mut files, before, &self.command)?;
