@@ -23,6 +23,32 @@ const tests = {
       assert.deepEqual(build(like({ ...rest, kind, payload, exact: { payload: JSON.stringify(payload) } })), { spec: { kind, payload }, errors: {} });
     }
   },
+  async aCopyHasWhatTheFormDoesNotShow() {
+    const { buildClone, readOriginal } = await server.ssrLoadModule("/src/views/submit/clone.ts");
+    const { write } = await server.ssrLoadModule("/src/json.ts");
+    const kept = {
+      kind: "exec", queue: "etl", priority: 50, labels: { note: "a, b" }, files: [{ path: "x.sh", mode: "0755", size: 2, sha256: "ab" }],
+      payload: { command: ["./x.sh"], user: "nobody", env: { A: "(left out)" }, stdin: "two\nlines" },
+      retry: { max_attempts: 3, on_lost: "fail" }, requires: { slots: 1, cpu: null, memory: null, labels: { zone: "dmz" } }, concurrency: { key: "db", limit: 1 },
+    };
+    const url = { secret: "chat" };
+    const read = (job) => readOriginal(JSON.stringify({ id: "1", name: null, timeout: null, state: "failed", notify: { webhook: { url, signed: true } }, ...job }));
+    const sent = (original, changes) => {
+      const { spec, errors } = buildClone(original, { ...original.form, ...changes });
+      assert.deepEqual(errors, {});
+      return JSON.parse(write(spec));
+    };
+    const same = { ...kept, notify: { webhook: { url } } };
+    assert.deepEqual(sent(read(kept), {}), same);
+    assert.deepEqual(sent(read(kept), { command: "ls", env: "", attempts: "", queue: "", slots: "2" }), {
+      ...same, queue: null, payload: { ...kept.payload, command: ["ls"], env: null }, retry: { max_attempts: null, on_lost: "fail" }, requires: { ...kept.requires, slots: 2 },
+    });
+    const other = sent(read(kept), { kind: "noop" });
+    assert.deepEqual([other.payload, other.files], [{}, null]);
+    const http = read({ ...kept, kind: "http", files: [], payload: { url, body: { a: 1 } } });
+    assert.deepEqual(sent(http, { url: '{"secret": "other"}', body: '{"a": 2}' }).payload, { url: { secret: "other" }, body: { a: 2 } });
+    assert.deepEqual(Object.keys(buildClone(http, { ...http.form, priority: "101" }).errors), ["priority"]);
+  },
   async json() {
     const { members, pretty, Raw, write } = await server.ssrLoadModule("/src/json.ts");
     const text = '{"b": {"9":1, "1": [899999999999999990, 1.10, -0, 1e400], "a\\"}": "},{\\\\"}, "a": [ ], "__proto__": {}, "b2":null, "n": 12345678901234567890}';

@@ -9,7 +9,7 @@ import { readJob } from "../api/job";
 import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, RETRIABLE, type Story } from "../api/types";
 import { curl, relais } from "../commands";
 import { count, instant, many, moment, span } from "../format";
-import { pretty, Raw } from "../json";
+import { pretty } from "../json";
 import { acknowledge, isOpen } from "../live/acknowledged";
 import { listen } from "../live/link";
 import { useResource } from "../live/resource";
@@ -279,7 +279,6 @@ function Json({ text, label }: { text: string; label: string }) {
 
 function Commands({ job }: { job: ExactJob }) {
   const hasToken = token.value !== null;
-  const spec = { kind: job.kind, ...(job.name === null ? {} : { name: job.name }), ...(job.queue === "default" ? {} : { queue: job.queue }), payload: new Raw(job.exact.payload) };
   return (
     <>
       <Command label="curl, to show it" text={curl({ method: "GET", url: url(pathOf(job.id)), hasToken })} />
@@ -289,7 +288,7 @@ function Commands({ job }: { job: ExactJob }) {
       {RETRIABLE.has(job.state) && <Command label="relais, to run it again" text={relais("retry", job.id)} />}
       {!ENDED.has(job.state) && <Command label="curl, to cancel it" text={curl({ method: "POST", url: url(pathOf(job.id, ":cancel")), hasToken, body: { reason: "" } })} />}
       {!ENDED.has(job.state) && <Command label="relais, to cancel it" text={relais("cancel", job.id)} />}
-      <Command label="curl, to submit a copy" text={curl({ method: "POST", url: url("v1/jobs"), hasToken, body: spec })} />
+      <Command label="curl, to submit a copy" text={curl({ method: "POST", url: url(pathOf(job.id, ":clone")), hasToken, body: {} })} />
     </>
   );
 }

@@ -4,7 +4,6 @@ import { useComputed, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { ask, askText, Failed, token, url, words } from "../api/client";
-import { readJob } from "../api/job";
 import type { Job } from "../api/types";
 import { curl } from "../commands";
 import { queues } from "../live/data";
@@ -12,7 +11,8 @@ import { Panel } from "../parts/bits";
 import { Command } from "../parts/copy";
 import { say } from "../parts/dialogs";
 import { go, hrefOfJob, where } from "../router";
-import { BLANK, build, type Errors, type Form, like, placeOf } from "./submit/spec";
+import { buildClone, type Original, readOriginal } from "./submit/clone";
+import { BLANK, build, type Errors, type Form, placeOf } from "./submit/spec";
 
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
@@ -22,15 +22,25 @@ export function Submit() {
   const refused = useSignal<Errors>({});
   const trouble = useSignal<string[]>([]);
   const busy = useSignal(false);
-  const built = useComputed(() => build(form.value));
+  const original = useSignal<Original | null>(null);
+  const built = useComputed(() => (original.value === null ? build(form.value) : buildClone(original.value, form.value)));
   const model = where.value.query.get("like");
   useEffect(() => {
+    if (original.peek() !== null) form.value = BLANK;
+    original.value = null;
     if (model === null) return;
+    let isWanted = true;
     askText(`v1/jobs/${encodeURIComponent(model)}`).then(
-      (text) => (form.value = like(readJob(text))),
+      (text) => {
+        if (!isWanted) return;
+        original.value = readOriginal(text);
+        form.value = original.value.form;
+      },
       (error: unknown) => (trouble.value = [words(error)]),
     );
+    return () => void (isWanted = false);
   }, [model]);
+  const path = original.value === null ? "v1/jobs" : `v1/jobs/${original.value.id}:clone`;
 
   const now = form.value;
   const change = (name: keyof Form, value: string | boolean) => {
@@ -53,9 +63,9 @@ export function Submit() {
     busy.value = true;
     trouble.value = [];
     try {
-      const job = await ask<Job>("v1/jobs", { method: "POST", body: built.value.spec });
-      say("The job is submitted.");
-      go(hrefOfJob(job.id));
+      const job = await ask<Job & { first_id?: string; deduplicated?: boolean }>(path, { method: "POST", body: built.value.spec });
+      say(job.deduplicated ? "This job has the same key, so no new one is submitted." : "The job is submitted.");
+      go(hrefOfJob(job.first_id ?? job.id));
     } catch (error) {
       take(error);
     }
@@ -79,12 +89,20 @@ export function Submit() {
   return (
     <form class="submit" onSubmit={submit} noValidate>
       <div>
-        <Panel title="Job" id="what"><What {...parts} /></Panel>
+        <Panel title={original.value === null ? "Job" : "Copy of a job"} id="what">
+          {original.value !== null && (
+            <p class="note">
+              The copy has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't change here, such as its user, files and
+              webhook. “(left out)” keeps a hidden value; only an admin can keep one and change what the job does.
+            </p>
+          )}
+          <What {...parts} />
+        </Panel>
         <Panel title="Options" id="how"><How {...parts} /></Panel>
       </div>
       <div class="submit-side">
         <Panel title="The same as a command" id="same">
-          <Command label="curl" text={curl({ method: "POST", url: url("v1/jobs"), body: built.value.spec, hasToken: token.value !== null })} />
+          <Command label="curl" text={curl({ method: "POST", url: url(path), body: built.value.spec, hasToken: token.value !== null })} />
           {trouble.value.map((one) => <p class="field-error" role="alert" key={one}>{one}</p>)}
           <div class="buttons"><button class="primary" disabled={busy.value}>{busy.value ? "Submitting …" : "Submit the job"}</button></div>
         </Panel>

@@ -141,7 +141,7 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
           <Panel title="Job" id="what">
             <label for="schedule-job">Job (JSON)</label>
             <textarea id="schedule-job" rows={16} spellcheck={false} value={now.json} onInput={(event) => set({ json: event.currentTarget.value })} />
-            {now.json.includes('"(left out)"') && <p class="warning">Secret values are not shown. Replace each “(left out)” with the real value.</p>}
+            {now.json.includes("(left out)") && <p class="note">“(left out)” keeps a hidden value. Only an admin can keep one and change what the job does.</p>}
           </Panel>
         )}
       </div>

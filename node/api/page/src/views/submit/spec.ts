@@ -3,7 +3,7 @@
 import type { ExactJob } from "../../api/types";
 import { type CopyEnd, type CopyPayload, endText, parseEnd } from "../../copy_job";
 import { isDuration } from "../../format";
-import { pretty, Raw } from "../../json";
+import { members, pretty, Raw } from "../../json";
 
 export interface Form {
   kind: string;
@@ -17,6 +17,8 @@ export interface Form {
   url: string;
   headers: string;
   body: string;
+  /** Whether the job that the form was filled from has JSON as its body, and not a text. */
+  isJsonBody: boolean;
   from: string;
   to: string;
   mode: string;
@@ -44,7 +46,7 @@ export interface Form {
 
 export const BLANK: Form = {
   kind: "exec", otherKind: "", shell: true, command: "", env: "", cwd: "", stdin: "",
-  method: "GET", url: "", headers: "", body: "", sleep: "", failTimes: "", payload: "{}",
+  method: "GET", url: "", headers: "", body: "", isJsonBody: false, sleep: "", failTimes: "", payload: "{}",
   from: "", to: "", mode: "copy", include: "", dryRun: false, copyModel: "{}",
   name: "", queue: "", priority: "", start: "now", delay: "", at: "", timeout: "", attempts: "", labels: "",
   slots: "", cpu: "", memory: "", key: "",
@@ -70,7 +72,7 @@ const PLACES: readonly [RegExp, keyof Form][] = [
 
 export function placeOf(pointer: string, form: Form): keyof Form | null {
   const found = PLACES.find(([pattern]) => pattern.test(pointer))?.[1] ?? null;
-  if (found === "payload" && form.kind === "copy") return null;
+  if (found === "payload" && !["other", "external"].includes(form.kind)) return null;
   return found === "otherKind" && form.kind !== "other" ? null : found;
 }
 
@@ -120,6 +122,15 @@ function textOrSecret(text: string): unknown {
     return isSecret ? value : text;
   } catch {
     return text;
+  }
+}
+
+function isJson(text: string): boolean {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
   }
 }
 
@@ -185,19 +196,20 @@ function copyOf(form: Form, errors: Errors): Record<string, unknown> {
   };
   const { delete: guard, ...model } = JSON.parse(form.copyModel) as CopyPayload;
   const { connection: _connection, path: _path, url: _url, include: _include, ...filters } = model.from ?? {};
+  const { connection: _toConnection, path: _toPath, url: _toUrl, ...target } = model.to ?? {};
   const include = form.include.split("\n").map((line) => line.trim()).filter((line) => line !== "");
   const from = { ...end("from"), ...filters, ...(include.length > 0 && { include }) };
-  return { ...model, ...(form.mode === "sync" && guard && { delete: guard }), from, to: end("to"), mode: form.mode, dry_run: form.dryRun };
+  return { ...model, ...(form.mode === "sync" && guard && { delete: guard }), from, to: { ...end("to"), ...target }, mode: form.mode, dry_run: form.dryRun };
 }
 
 function httpOf(form: Form, errors: Errors): Record<string, unknown> {
-  const payload: Record<string, unknown> = { url: form.url };
-  if (!/^https?:\/\/[^/\s]+/.test(form.url)) errors.url = "must be an http or https URL";
+  const payload: Record<string, unknown> = { url: textOrSecret(form.url) };
+  if (typeof payload["url"] === "string" && !/^https?:\/\/[^/\s]+/.test(form.url)) errors.url = 'must be an http or https URL, or {"secret": "name"}';
   if (form.method !== "GET") payload["method"] = form.method;
   const headers = pairs(form.headers, ":");
   if (headers.wrong !== null) errors.headers = `“${headers.wrong}” is not Name: value`;
   else if (form.headers.trim() !== "") payload["headers"] = withSecrets(headers.made);
-  if (form.body !== "") payload["body"] = form.body;
+  if (form.body !== "") payload["body"] = form.isJsonBody && isJson(form.body) ? new Raw(form.body.trim()) : form.body;
   return payload;
 }
 
@@ -279,7 +291,8 @@ export function like(job: Pick<ExactJob, "kind" | "name" | "queue" | "priority" 
     form.method = text(payload["method"]) || "GET";
     form.url = text(payload["url"]);
     form.headers = lines(payload["headers"], ": ");
-    form.body = text(payload["body"]);
+    form.isJsonBody = typeof (payload["body"] ?? "") !== "string";
+    form.body = form.isJsonBody ? (members(job.exact.payload).get("body") ?? "") : text(payload["body"]);
   }
   form.sleep = text(payload["sleep"]);
   form.failTimes = text(payload["fail_times"]);
