@@ -18,6 +18,7 @@ mod pair;
 mod planted;
 mod released;
 mod removal;
+mod rights;
 mod service_manager;
 mod slow;
 mod spare;
