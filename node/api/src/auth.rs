@@ -174,8 +174,8 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
         _ if !token_status.any_token && (is_local || api.config.insecure) => Ok(unnamed()),
         _ if peer.is_proxy && !token_status.any_token => Err(Problem::new(
             ProblemKind::Unauthorized,
-            "this request came through a proxy, so it needs an API token, and the cluster has none yet. Run `relais token \
-             create --role admin` on the machine of the node",
+            "this request came through a proxy, so it needs an API token, and the cluster has none yet. Run \
+             `relais token create --role admin` on the machine of the node",
         )),
         _ => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
@@ -186,13 +186,14 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
     }
 }
 
-/// The warning for the operator if there is a proxy in front of a cluster without tokens. `node` is the name of this node.
+/// The warning for the operator if there is a proxy in front of a cluster without tokens. `node` is the name of this
+/// node.
 pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
     let has_no_token = || api.backend.ledger().tokens().all(|token| token.role == TokenRole::Join);
     (api.has_proxy.load(Ordering::Relaxed) && has_no_token()).then(|| {
         format!(
-            "node `{node}` gets requests through a proxy, but the cluster has no API token: a proxy that adds no header \
-             such as X-Forwarded-For lets its clients run commands. Run `relais token create --role admin`"
+            "node `{node}` gets requests through a proxy, but the cluster has no API token: a proxy that adds no \
+             header such as X-Forwarded-For lets its clients run commands. Run `relais token create --role admin`"
         )
     })
 }

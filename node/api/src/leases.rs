@@ -63,7 +63,8 @@ pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
     response
 }
 
-/// Queues the jobs again whose leases the worker does not get. If the leases expired, their attempts would count as lost.
+/// Queues the jobs again whose leases the worker does not get. If the leases expired, their attempts would count as
+/// lost.
 async fn release(api: &Api, granted: &LeaseGrant) {
     let end = |lease: &Lease| LeaseEnd { job: lease.job, fence: lease.fence, how: LeaseOutcome::Released };
     let records: Vec<Record> = granted.leases.iter().map(|lease| Record::LeaseEnd(Box::new(end(lease)))).collect();

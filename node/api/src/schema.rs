@@ -211,7 +211,7 @@ schemas! {
             "fail_times": {"type": ["integer", "null"], "minimum": 0, "maximum": 65535,
                 "description": "The number of attempts that fail before one succeeds."}}});
     JobChanges = json!({"type": "object", "example": {"priority": 80, "payload": {"command": ["echo", "again"]}},
-        "description": "The fields of a `JobSpec` that differ from the original, at most 2 MiB. `null` removes a field."});
+        "description": "The fields of a `JobSpec` that change, at most 2 MiB. `null` removes a field."});
     JobSpecs = json!({"type": "array", "maxItems": 10_000, "items": {"$ref": "#/components/schemas/JobSpec"},
         "description": "The jobs to submit, at most 16 MiB in total."});
     BatchResults = json!({"type": "object", "required": ["results", "durability"],

@@ -30,8 +30,8 @@ Examples:
 pub(crate) struct Token {
     #[command(subcommand)]
     command: Command,
-    /// Use the running node with this data directory, as the owner of the directory: no API token is needed [default: if
-    /// there is no valid admin token, the directory of the node, if that runs on this machine]
+    /// Use the running node with this data directory, as the owner of the directory: no API token is needed [default:
+    /// if there is no valid admin token, the directory of the node, if that runs on this machine]
     #[arg(long, value_name = "FOLDER", global = true)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]

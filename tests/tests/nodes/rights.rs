@@ -1,5 +1,5 @@
-//! Rights that need the files and keys of real nodes: the data directory in place of an admin token, and sealed values in
-//! the clone of a job.
+//! Rights that need the files and keys of real nodes: the data directory in place of an admin token, and sealed values
+//! in the clone of a job.
 
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
@@ -31,7 +31,8 @@ fn a_clone_keeps_sealed_values_also_at_a_node_without_keys() {
         let nodes = cluster.nodes[1].read("/v1/nodes")?;
         (nodes["nodes"].as_array()?.iter().filter(|row| row["voter"] == true).count() == 1).then_some(())
     });
-    let job = json!({"kind": "exec", "delay": "1h", "files": [{"path": "x.sh", "content": "test \"$A $B\" = 'old new'"}],
+    let job = json!({"kind": "exec", "delay": "1h",
+        "files": [{"path": "x.sh", "content": "test \"$A $B\" = 'old new'"}],
         "payload": {"command": ["sh", "x.sh"], "env": {"A": "old", "B": "old"}}});
     let job = cluster.retry_until_accepted("POST", "/v1/jobs", &job);
     let target = format!("/v1/jobs/{}:clone", job["id"].as_str().expect("an id"));

@@ -48,8 +48,8 @@ fn has_access(api: &Api, caller: &Caller) -> bool {
     }
 }
 
-/// Like [`check`], at the beginning of a request. The node that has forwarded it may know a token that this one does not
-/// know yet.
+/// Like [`check`], at the beginning of a request. The node that has forwarded it may know a token that this one does
+/// not know yet.
 async fn first_check(api: &Api, caller: &Caller) -> Result<(), Problem> {
     if has_access(api, caller) {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Puts the hidden values of a stored job back where a new spec says `(left out)`: for a clone, and for a changed schedule.
+//! Puts the hidden values of a stored job back where a new spec says `(left out)`: for a clone, and for a changed
+//! schedule.
 //!
 //! Whoever decides what a job does, or where, can make it print its values. So only an admin, who can download all keys
 //! anyway, may change that and keep them.

@@ -47,9 +47,9 @@ fn submits() -> Vec<Operation> {
         operation("POST", "/v1/jobs/{id}:clone", "cloneJob", "Submit a copy of a job, with changes")
             .details(
                 "The copy has all fields of the job except its start time, `expires_at`, `idempotency_key` and \
-                 `depends_on`. In `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs, only the \
-                 members that the body names change. `(left out)` keeps a hidden value. Only an admin can keep one and \
-                 change what the job does or where it runs.",
+                 `depends_on`. In `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs, only \
+                 the members that the body names change. `(left out)` keeps a hidden value. Only an admin can keep \
+                 one and change what the job does or where it runs.",
             )
             .query(&[WAIT])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])

@@ -1,7 +1,8 @@
 //! The guards on what the request of a limited token commits. Keys and files are the same for all queues, so a record
 //! about one queue can reach the jobs of another.
 //!
-//! The functions that commit call these guards, and the guards find the caller by themselves. So no route can forget them.
+//! The functions that commit call these guards, and the guards find the caller by themselves. So no route can forget
+//! them.
 
 use super::is_foreign;
 use crate::http::problem::Problem;
@@ -68,7 +69,8 @@ pub(crate) async fn hide_foreign_jobs(api: &Api, outcomes: &mut [Outcome]) {
     }
 }
 
-/// Returns the files that a request names only by their hash, although no job or schedule of the caller's queues has them.
+/// Returns the files that a request names only by their hash, although no job or schedule of the caller's queues has
+/// them.
 /// A hash is no secret, so it must not be enough to get the content.
 pub(crate) async fn foreign_files(api: &Api, files: &[NewFile]) -> Result<BTreeSet<FileHash>, Problem> {
     let Some(caller) = limited_caller() else { return Ok(BTreeSet::new()) };

@@ -12,7 +12,8 @@ use std::sync::atomic::Ordering;
 
 fn original() -> Value {
     json!({"kind": "exec", "queue": "etl", "delay": "1h", "labels": {"team": "data"},
-        "payload": {"command": ["./x.sh", "pg://ops:hush-1@db/a"], "user": "nobody", "env": {"A": "hush-2", "B": "hush-3"}},
+        "payload": {"command": ["./x.sh", "pg://ops:hush-1@db/a"], "user": "nobody",
+            "env": {"A": "hush-2", "B": "hush-3"}},
         "files": [{"path": "x.sh", "content": "id", "mode": "0755"}], "requires": {"labels": {"zone": "dmz"}},
         "concurrency": {"key": "db", "limit": 1}, "retry": {"on_lost": "fail", "initial_interval": "1h"},
         "notify": {"webhook": {"url": "https://ops:hush-4@example.org/a", "secret": "hush-5"}},

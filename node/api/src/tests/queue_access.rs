@@ -209,7 +209,10 @@ async fn no_route_answers_with_the_job_that_has_a_key_in_another_queue() {
 async fn a_hash_gives_only_the_files_of_own_queues() {
     let limited = started("submit").await;
     let owner = super::auth::token(&limited.server, r#"{"role":"admin"}"#).await;
-    let job = |queue: &str, files: &Value| json!({"kind": "exec", "payload": {"command": ["a"]}, "queue": queue, "files": files});
+    let job = |queue: &str, files: &Value| {
+        json!({"kind": "exec", "payload": {"command": ["a"]}, "queue": queue,
+            "files": files})
+    };
     let content = json!([{"path": "a", "content": "salaries"}]);
     let made = with(&limited.server, &owner, "POST", "/v1/jobs", &job("other", &content).to_string()).await.json();
     let (by_hash, plain) = (job("etl", &made["files"]), json!({"kind": "noop", "payload": {}, "queue": "etl"}));

@@ -357,8 +357,8 @@ fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
     if tokens.is_empty() {
         return Finding::good(
             "tokens",
-            "there is no API token: everyone on the nodes' machines may do everything; create one before you put a proxy \
-             in front of a node",
+            "there is no API token: everyone on the nodes' machines may do everything; create one before you put a \
+             proxy in front of a node",
         );
     }
     let valid: Vec<&types::Token> = tokens.into_iter().filter(|token| state(token, now) == "valid").collect();

@@ -30,8 +30,8 @@ impl Access {
         Ok(Self { client: owner_client(&access, options.retry_for)?, addresses: Vec::new() })
     }
 
-    /// Sends a request. If there is no valid admin token, the node names its data directory, and the request is sent again
-    /// with the secret from there.
+    /// Sends a request. If there is no valid admin token, the node names its data directory, and the request is sent
+    /// again with the secret from there.
     pub(super) async fn send(&mut self, request: &Request) -> Result<Response, Failure> {
         let result = self.client.send(request).await;
         let Err(Failure::Refused(problem)) = &result else { return result };
