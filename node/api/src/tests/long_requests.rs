@@ -19,7 +19,6 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Returns a server, an admin token, and a token for one hour with its id.
 async fn started() -> (TestServer, String, String, u64) {
     let server = TestServer::with_slots(0);
-    server.node.set_version("0.5.0");
     let admin = token(&server, r#"{"role":"admin"}"#).await;
     let guest = token(&server, r#"{"role":"submit","name":"guest","ttl":"1h"}"#).await;
     let id = server.node.ledger().tokens().find(|token| token.name == "guest").unwrap().id;
