@@ -90,13 +90,15 @@ export function Submit() {
     <form class="submit" onSubmit={submit} noValidate>
       <div>
         <Panel title={original.value === null ? "Job" : "Copy of a job"} id="what">
-          {original.value !== null && (
-            <p class="note">
-              The copy has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't change here, such as its user, files and
-              webhook. “(left out)” keeps a hidden value; only an admin can keep one and change what the job does.
-            </p>
-          )}
-          <What {...parts} />
+          <div class="stack">
+            {original.value !== null && (
+              <p class="note">
+                The copy has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't change here, such as its user, files and
+                webhook. “(left out)” keeps a hidden value; only an admin can keep one and change what the job does.
+              </p>
+            )}
+            <What {...parts} />
+          </div>
         </Panel>
         <Panel title="Options" id="how"><How {...parts} /></Panel>
       </div>
