@@ -116,7 +116,7 @@ impl Set {
         };
         let value = value.map_err(|why| Failure::Usage(format!("can't read the value: {why}")))?;
         if (1..VALUE_BYTES_MIN).contains(&value.trim().len()) {
-            eprintln!("relais: warning: a value of under {VALUE_BYTES_MIN} bytes is not masked in the output of jobs");
+            tell!("relais: warning: a value of under {VALUE_BYTES_MIN} bytes is not masked in the output of jobs");
         }
         let mut body = json!({ "value": value });
         if self.reset_scope || !self.queue.is_empty() {
