@@ -57,13 +57,17 @@ pub(crate) struct ValidSpec {
 /// # Errors
 /// A problem with the pointers of all invalid fields.
 pub(crate) fn check(text: &[u8], key: Option<String>) -> Result<ValidSpec, Problem> {
+    check_raw(read_raw(text)?, key)
+}
+
+/// Reads the fields of a spec. Its `on_complete` job stays text.
+fn read_raw(text: &[u8]) -> Result<RawSpec<'_>, Problem> {
     // Serde would also read the spec from an array of its fields.
     if text.trim_ascii_start().first() == Some(&b'[') {
         return Err(Problem::invalid_field("", "must be an object; submit an array of jobs with POST /v1/jobs:batch"));
     }
     check_length(text)?;
-    let raw: RawSpec<'_> = serde_json::from_slice(text).map_err(|_| first_error(text))?;
-    check_raw(raw, key)
+    serde_json::from_slice(text).map_err(|_| first_error(text))
 }
 
 /// The fields of a spec that may be long.

@@ -3,7 +3,7 @@
 use crate::http::fields::{FieldErrors, bounded, push};
 use crate::http::problem::FieldError;
 use crate::jobs::spec::raw::{RawArray, RawSpec};
-use crate::jobs::spec::{ValidSpec, check};
+use crate::jobs::spec::{ValidSpec, check_raw, read_raw};
 use relais_copy_spec::Payload;
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
 use relais_protocol::spec::{COPY, JobSpec, StartTime};
@@ -129,7 +129,14 @@ fn lines(inputs: &[&str], errors: &mut FieldErrors) -> Option<String> {
 pub(crate) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     let text = raw.on_complete?.get();
     let under = |error: FieldError| FieldError { pointer: format!("/on_complete{}", error.pointer), ..error };
-    let follows = match check(text.as_bytes(), None) {
+    let checked = read_raw(text.as_bytes()).and_then(|mut follows| {
+        // A further job is taken out unread, so the recursion ends here, however long the chain is.
+        if follows.on_complete.take().is_some() {
+            push(errors, "/on_complete/on_complete", "can't be nested; for a chain, use a batch with `depends_on`");
+        }
+        check_raw(follows, None)
+    });
+    let follows = match checked {
         Ok(checked) => checked,
         Err(problem) => {
             errors.extend(problem.into_errors().into_iter().map(under));
@@ -139,7 +146,6 @@ pub(crate) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option
     let ValidSpec { spec, references, array, .. } = &follows;
     let options = spec.options();
     let refused = [
-        (options.on_complete.is_some(), "/on_complete", "can't be nested"),
         (array.is_some(), "/array", "is not supported; the follow-up must be a single job"),
         (
             options.idempotency_key.is_some(),

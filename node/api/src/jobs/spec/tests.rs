@@ -404,3 +404,20 @@ fn the_hash_does_not_depend_on_the_format_or_the_key() {
     assert_ne!(one, hash(r#"{"kind":"noop","payload":{"fail_times":1}}"#, "a"));
     assert_ne!(one, hash(r#"{"kind":"noop","payload":{},"labels":{"a":"b"}}"#, "a"));
 }
+
+#[test]
+fn a_chain_of_follow_up_jobs_is_refused_at_its_second_link() {
+    for links in [2, 3, 600, 20_000] {
+        let open = r#"{"kind":"noop","payload":{},"on_complete":"#.repeat(links);
+        let chain = format!(r#"{open}{{"kind":"noop","payload":{{}}}}{}"#, "}".repeat(links));
+        assert_eq!(wrong(&chain), ["/on_complete/on_complete"], "{links}");
+    }
+}
+
+#[test]
+fn the_depth_of_a_payload_counts_from_the_payload() {
+    let deep = format!("{}1{}", r#"{"a":"#.repeat(127), "}".repeat(127));
+    let fields = format!(r#""kind":"external","payload":{deep},"metadata":{deep}"#);
+    let job = format!(r#"{{{fields},"on_complete":{{{fields}}}}}"#);
+    assert_eq!(check(job.as_bytes(), None).expect("a valid job").spec.payload, deep);
+}
