@@ -218,6 +218,8 @@ schemas! {
         "description": "The outcome of each item of a batch, in order.",
         "properties": {
             "results": {"type": "array", "items": {"$ref": "#/components/schemas/BatchResult"}},
+            "omitted_warnings": {"type": "integer", "minimum": 1,
+                "description": "The number of further warnings that the results do not list, if there are any."},
             "durability": {"$ref": "#/components/schemas/Durability"}}});
     BatchResult = json!({"type": "object", "required": ["status"],
         "description": "The status that the item would have had in a request of its own, and its job id or problem.",

@@ -13,6 +13,7 @@ mod files;
 mod groups;
 pub(crate) mod harness;
 mod job_events;
+mod large_input;
 mod jobs;
 mod leases;
 mod lists;

@@ -2,9 +2,10 @@
 
 use crate::http::problem::{Problem, ProblemKind};
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{MapAccess, Visitor};
+use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::error::Category;
+use serde_json::value::RawValue;
 use serde_path_to_error::{Path, Segment};
 use std::fmt;
 use std::marker::PhantomData;
@@ -37,6 +38,36 @@ pub(crate) fn read<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem>
 /// As [`read`].
 pub(crate) fn read_optional<'a, T: Deserialize<'a> + Default>(text: &'a [u8]) -> Result<T, Problem> {
     if text.is_empty() { Ok(T::default()) } else { read(text) }
+}
+
+/// Returns the first `count` items of a JSON array, as text. The others take no memory, but must be valid JSON.
+///
+/// # Errors
+/// If the text is not a JSON array.
+pub(crate) fn first_items(text: &[u8], count: usize) -> serde_json::Result<Vec<&RawValue>> {
+    struct First(usize);
+
+    impl<'de> Visitor<'de> for First {
+        type Value = Vec<&'de RawValue>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an array")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+            let mut first = Vec::new();
+            while first.len() < self.0 {
+                let Some(item) = items.next_element()? else { return Ok(first) };
+                first.push(item);
+            }
+            while items.next_element::<IgnoredAny>()?.is_some() {}
+            Ok(first)
+        }
+    }
+
+    let mut reader = serde_json::Deserializer::from_slice(text);
+    let items = reader.deserialize_seq(First(count))?;
+    reader.end().map(|()| items)
 }
 
 fn of_json(text: &[u8], path: &Path, error: &serde_json::Error) -> Problem {

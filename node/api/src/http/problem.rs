@@ -1,6 +1,9 @@
 //! Errors as problem documents (RFC 9457).
 //!
 //! Clients may compare the `type`: it never changes. The text of `detail` is for people and may change.
+//!
+//! A problem has a bounded size, whatever the request was: long texts lose their middle, and errors beyond a limit are
+//! only counted.
 
 mod kind;
 
@@ -13,6 +16,13 @@ use relais_protocol::record::{RECORD_BYTES_MAX, Refusal};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+/// The most errors that a problem lists.
+const ERRORS_MAX: usize = 100;
+/// The longest text of a problem, in bytes. Texts can repeat what the request has.
+const TEXT_BYTES_MAX: usize = 2_000;
+/// The same for pointers, and for the texts of a [brief](Problem::make_brief) problem.
+const SHORT_TEXT_BYTES_MAX: usize = 400;
+
 /// An error response. Boxed, because many `Result`s carry it and errors are rare.
 #[derive(Debug, Clone)]
 pub(crate) struct Problem(Box<ProblemData>);
@@ -22,6 +32,8 @@ struct ProblemData {
     kind: ProblemKind,
     detail: String,
     errors: Vec<FieldError>,
+    /// The number of errors that were removed from `errors`.
+    omitted_errors: usize,
     candidates: Vec<String>,
     retry_after_s: Option<u64>,
     allow: Option<String>,
@@ -57,6 +69,10 @@ pub(crate) struct ProblemDocument<'a> {
     #[schema(value_type = Vec<FieldError>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     errors: &'a [FieldError],
+    /// The number of further errors that `errors` does not list, if there are any.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omitted_errors: Option<usize>,
     #[schema(value_type = Vec<String>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     candidates: &'a [String],
@@ -67,8 +83,9 @@ impl Problem {
     pub(crate) fn new(kind: ProblemKind, detail: impl Into<String>) -> Self {
         Self(Box::new(ProblemData {
             kind,
-            detail: detail.into(),
+            detail: shortened(detail.into(), TEXT_BYTES_MAX),
             errors: Vec::new(),
+            omitted_errors: 0,
             candidates: Vec::new(),
             retry_after_s: retry_after_s(kind),
             allow: None,
@@ -83,7 +100,8 @@ impl Problem {
     }
 
     /// A problem of the given kind with field errors.
-    pub(crate) fn with_field_errors(kind: ProblemKind, errors: Vec<FieldError>) -> Self {
+    pub(crate) fn with_field_errors(kind: ProblemKind, mut errors: Vec<FieldError>) -> Self {
+        errors.iter_mut().for_each(|error| error.shorten(TEXT_BYTES_MAX));
         let detail = match errors.as_slice() {
             [one] => format!("{}: {}", pointer_text(&one.pointer), one.detail),
             many => format!("{} fields are invalid; see `errors`", many.len()),
@@ -119,6 +137,25 @@ impl Problem {
             return vec![FieldError { pointer: String::new(), detail: self.0.detail }];
         }
         self.0.errors
+    }
+
+    /// Forgets the errors that the document would not list. Returns the number of the others.
+    pub(crate) fn keep_listed_errors(&mut self) -> usize {
+        self.keep_errors(ERRORS_MAX);
+        self.0.errors.len()
+    }
+
+    /// Keeps only the first error and short texts, for a response with many problems.
+    pub(crate) fn make_brief(&mut self) {
+        self.keep_errors(1);
+        self.0.errors.iter_mut().for_each(|error| error.shorten(SHORT_TEXT_BYTES_MAX));
+        self.0.detail = shortened(std::mem::take(&mut self.0.detail), SHORT_TEXT_BYTES_MAX);
+    }
+
+    fn keep_errors(&mut self, count: usize) {
+        self.0.omitted_errors += self.0.errors.len().saturating_sub(count);
+        self.0.errors.truncate(count);
+        self.0.errors.shrink_to_fit();
     }
 
     /// Sets the `Retry-After` header, in seconds.
@@ -170,14 +207,17 @@ impl Problem {
     /// The problem document as JSON text.
     pub(crate) fn to_json(&self, instance: Option<&str>) -> String {
         let kind = self.0.kind;
+        let (errors, omitted) = self.0.errors.split_at(self.0.errors.len().min(ERRORS_MAX));
+        let instance = instance.map(|path| shortened(path.to_owned(), TEXT_BYTES_MAX));
         let document = ProblemDocument {
             kind: format!("urn:relais:problem:{}", kind.slug()),
             title: kind.title(),
             status: kind.status(),
             detail: &self.0.detail,
-            instance,
+            instance: instance.as_deref(),
             data_dir: self.0.data_dir.as_deref(),
-            errors: &self.0.errors,
+            errors,
+            omitted_errors: Some(self.0.omitted_errors + omitted.len()).filter(|count| *count > 0),
             candidates: &self.0.candidates,
         };
         serde_json::to_string(&document).unwrap_or_else(|_| "{}".to_owned())
@@ -192,6 +232,22 @@ impl Problem {
         headers.extend(self.0.authenticate.then(|| (WWW_AUTHENTICATE, "Bearer realm=\"relais\"".to_owned())));
         headers
     }
+}
+
+impl FieldError {
+    fn shorten(&mut self, detail_bytes_max: usize) {
+        self.pointer = shortened(std::mem::take(&mut self.pointer), SHORT_TEXT_BYTES_MAX);
+        self.detail = shortened(std::mem::take(&mut self.detail), detail_bytes_max);
+    }
+}
+
+/// Removes the middle of a long text. Its end usually says what to do.
+fn shortened(text: String, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text;
+    }
+    let half = (bytes_max - '…'.len_utf8()) / 2;
+    format!("{}…{}", &text[..text.floor_char_boundary(half)], &text[text.ceil_char_boundary(text.len() - half)..])
 }
 
 /// The default `Retry-After`: short if the cluster recovers by itself, longer if an operator has to act.

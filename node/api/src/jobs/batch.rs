@@ -2,6 +2,7 @@
 //!
 //! Items are parsed one by one directly into journal records, to save memory.
 
+mod notes;
 mod references;
 
 use crate::http::json;
@@ -17,11 +18,11 @@ use crate::jobs::submit::record;
 use crate::jobs::trace;
 use crate::{Api, queue_access};
 use actix_web::http::StatusCode;
+use notes::Notes;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
-use serde_json::value::RawValue;
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
@@ -40,13 +41,10 @@ pub(crate) struct Batch {
     pub(crate) items: Vec<Result<usize, Problem>>,
     /// The items that use names of this batch (`ref`), with these names.
     pub(crate) references: Vec<(usize, BatchReferences)>,
-    /// The warnings about items that have any.
-    warnings: Warnings,
+    notes: Notes,
     /// The files of all jobs.
     pub(crate) files: Vec<NewFile>,
 }
-
-type Warnings = HashMap<usize, Vec<Warning>>;
 
 /// `POST /v1/jobs:batch`: responds when all jobs are committed.
 pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
@@ -78,7 +76,7 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     } else {
         references::propose(api, batch.records, &batch.files).await?
     };
-    Ok(response(api, &batch.items, &batch.warnings, outcomes))
+    Ok(response(api, &batch.items, &batch.notes, outcomes))
 }
 
 pub(crate) async fn propose(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Vec<Outcome>, Problem> {
@@ -135,7 +133,7 @@ fn items(body: &[u8], ndjson: bool, jobs_max: usize) -> Result<Vec<&[u8]>, Probl
 }
 
 fn array(body: &[u8], jobs_max: usize) -> Result<Vec<&[u8]>, Problem> {
-    let items: Vec<&RawValue> = serde_json::from_slice(body).map_err(|error| {
+    let items = json::first_items(body, jobs_max + 1).map_err(|error| {
         Problem::new(
             ProblemKind::Malformed,
             format!("the request body is not a valid JSON array: {}", json::why(body, &error)),
@@ -175,9 +173,7 @@ impl Batch {
                 self.items.push(Err(Problem::invalid_field(pointer, detail)));
             }
             Ok(mut valid) => {
-                if !valid.warnings.is_empty() {
-                    self.warnings.insert(self.items.len(), std::mem::take(&mut valid.warnings));
-                }
+                self.notes.warn(self.items.len(), &mut valid.warnings);
                 let references = std::mem::take(&mut valid.references);
                 if !references.is_empty() {
                     self.references.push((self.items.len(), references));
@@ -187,7 +183,7 @@ impl Batch {
                 self.items.push(Ok(self.records.len()));
                 self.records.push(record(api.backend.new_job_id(), valid, &request.caller.name));
             }
-            Err(problem) => self.items.push(Err(problem)),
+            Err(problem) => self.items.push(Err(self.notes.bounded(problem))),
         }
     }
 
@@ -199,9 +195,7 @@ impl Batch {
             let Ok(record) = item else { continue };
             let Some(Record::Submit(submit)) = self.records.get(*record) else { continue };
             reviewer.review(&submit.spec, &mut found);
-            if !found.is_empty() {
-                self.warnings.entry(index).or_default().append(&mut found);
-            }
+            self.notes.warn(index, &mut found);
         }
     }
 }
@@ -229,7 +223,7 @@ async fn submit_atomic(api: &Api, batch: Batch) -> HandlerResult {
         cancel_submitted(api, &outcomes).await?;
         return Err(batch_problem(index, &refusal.into()));
     }
-    Ok(response(api, &batch.items, &batch.warnings, outcomes))
+    Ok(response(api, &batch.items, &batch.notes, outcomes))
 }
 
 fn first_problem(items: &[Result<usize, Problem>]) -> Option<(usize, &Problem)> {
@@ -271,7 +265,7 @@ async fn cancel_submitted(api: &Api, outcomes: &[Outcome]) -> Result<(), Problem
 }
 
 /// The response. Its body is written directly as text, because it may have 10,000 items.
-fn response(api: &Api, items: &[Result<usize, Problem>], warnings: &Warnings, outcomes: Vec<Outcome>) -> Response {
+fn response(api: &Api, items: &[Result<usize, Problem>], notes: &Notes, outcomes: Vec<Outcome>) -> Response {
     let mut text = String::with_capacity(16 + items.len() * 72);
     let mut outcomes: Vec<Option<Outcome>> = outcomes.into_iter().map(Some).collect();
     text.push_str("{\"results\":[");
@@ -282,13 +276,17 @@ fn response(api: &Api, items: &[Result<usize, Problem>], warnings: &Warnings, ou
         match item {
             Err(problem) => write_problem(&mut text, problem),
             Ok(record) => {
-                let warnings = warnings.get(&index).map_or(&[][..], Vec::as_slice);
+                let warnings = notes.warnings_of(index);
                 write_result(&mut text, outcomes.get_mut(*record).and_then(Option::take), warnings);
             }
         }
     }
     // Writing to a `String` never fails.
-    let _ = write!(text, "],\"durability\":\"{}\"}}", api.backend.durability());
+    let _ = write!(text, "],\"durability\":\"{}\"", api.backend.durability());
+    if notes.omitted_warnings > 0 {
+        let _ = write!(text, ",\"omitted_warnings\":{}", notes.omitted_warnings);
+    }
+    text.push('}');
     Response::json_bytes(StatusCode::OK, text)
 }
 

@@ -59,7 +59,10 @@ fn parents(
         for (name, on, index) in &own.parents {
             match names.get(name.as_str()) {
                 Some(parent) => parents.entry(*item).or_default().push((*parent, *on, *index)),
-                None => refuse(&mut items[*item], &ref_pointer(*index), "no job of this batch has this `ref`"),
+                None => {
+                    refuse(&mut items[*item], &ref_pointer(*index), "no job of this batch has this `ref`");
+                    break;
+                }
             }
         }
     }

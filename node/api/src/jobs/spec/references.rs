@@ -4,6 +4,7 @@
 use crate::http::fields::{FieldErrors, one_of, push};
 use crate::http::json::Object;
 use crate::jobs::spec::raw::{RawDependency, Text};
+use crate::http::problem::FieldError;
 use relais_protocol::ids::JobId;
 use relais_protocol::spec::{Condition, DEPENDENCIES_MAX, Dependency};
 use serde::Serialize;
@@ -32,10 +33,10 @@ pub(crate) fn ref_pointer(index: usize) -> String {
     format!("/depends_on/{index}/ref")
 }
 
-fn reference(text: &Text<'_>, pointer: &str, errors: &mut FieldErrors) -> String {
+fn reference(text: &Text<'_>, pointer: impl FnOnce() -> String, errors: &mut FieldErrors) -> String {
     let fits = !text.0.is_empty() && text.0.chars().count() <= REF_CHARS_MAX && !text.0.chars().any(char::is_control);
     if !fits {
-        push(errors, pointer, "must have 1 to 100 characters and no control characters");
+        push(errors, &pointer(), "must have 1 to 100 characters and no control characters");
     }
     text.0.to_string()
 }
@@ -46,27 +47,30 @@ pub(crate) fn read(
     depends_on: Option<&[Object<RawDependency<'_>>]>,
     errors: &mut FieldErrors,
 ) -> (Vec<Dependency>, BatchReferences) {
-    let mut local = BatchReferences { name: own.map(|own| reference(own, "/ref", errors)), parents: Vec::new() };
+    let mut local = BatchReferences { name: own.map(|own| reference(own, || "/ref".to_owned(), errors)), parents: Vec::new() };
     let mut known = Vec::new();
     let depends_on = depends_on.unwrap_or_default();
     if depends_on.len() > DEPENDENCIES_MAX {
         push(errors, "/depends_on", "has more than 1000 jobs; add an intermediate job that depends on some of them");
         return (known, local);
     }
+    // A batch can have a million dependencies, so a pointer is made only for an error.
     for (index, Object(one)) in depends_on.iter().enumerate() {
-        let pointer = format!("/depends_on/{index}");
         let conditions =
             [("succeeded", Condition::Succeeded), ("finished", Condition::Finished), ("failed", Condition::Failed)];
-        let on = one_of(one.on.as_deref(), &format!("{pointer}/on"), &conditions, errors);
+        let before = errors.len();
+        let on = one_of(one.on.as_deref(), "", &conditions, errors);
+        errors[before..].iter_mut().for_each(|error| error.pointer = format!("/depends_on/{index}/on"));
         match (&one.id, &one.reference) {
             (Some(id), None) => match id.0.parse::<JobId>() {
                 Ok(job) => known.push(Dependency { job, on }),
-                Err(_) => push(errors, &format!("{pointer}/id"), "is not a job id"),
+                Err(_) => push(errors, &format!("/depends_on/{index}/id"), "is not a job id"),
             },
-            (None, Some(name)) => {
-                local.parents.push((reference(name, &ref_pointer(index), errors), on, index));
+            (None, Some(name)) => local.parents.push((reference(name, || ref_pointer(index), errors), on, index)),
+            _ => {
+                let detail = "must have either `id` or `ref`".to_owned();
+                errors.push(FieldError { pointer: format!("/depends_on/{index}"), detail });
             }
-            _ => push(errors, &pointer, "must have either `id` or `ref`"),
         }
     }
     (known, local)
