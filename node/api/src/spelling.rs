@@ -20,6 +20,8 @@ pub(crate) fn is_misspelt(name: &str, known: &str) -> bool {
 
 /// Returns the most similar name, if more than half of it is the same.
 pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    // The comparison takes the product of both lengths, and each letter more or less is an edit.
+    let known = known.filter(|known| name.len() < 2 * known.len() && known.len() < 2 * name.len());
     let similar = known.map(|known| (osa_distance(name, known), known));
     similar.filter(|(edits, known)| edits * 2 < known.len().min(name.len())).min().map(|(_, known)| known)
 }

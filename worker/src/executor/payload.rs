@@ -125,6 +125,22 @@ pub fn check_array_input(kind: &str, input: &str) -> Result<(), String> {
     fits(origin::input_text(input).len(), room, "a variable")
 }
 
+/// Parses the URL of a request.
+///
+/// # Errors
+/// Says why it is no URL.
+pub fn parse_url(text: &str) -> Result<Url, String> {
+    // No name server knows a longer part, and the time to convert one to or from Punycode is the square of its length.
+    const PART_CHARS_MAX: usize = 63;
+    let rest = text.split_once(':').unwrap_or_default().1.trim_start_matches(['/', '\\', '\t', '\n', '\r']);
+    let authority = rest.split(['/', '\\', '?', '#']).next().unwrap_or_default();
+    let host = authority.rsplit('@').next().unwrap_or_default().trim_end();
+    if host.split(['.', ':', '\u{3002}']).any(|part| part.chars().count() > PART_CHARS_MAX) {
+        return Err(format!("a part of its host name has more than {PART_CHARS_MAX} characters"));
+    }
+    Url::parse(text).map_err(|error| error.to_string())
+}
+
 fn fits(bytes: usize, room: usize, what: &str) -> Result<(), String> {
     match bytes > room {
         true => Err(format!(
@@ -312,7 +328,7 @@ impl HttpPayload {
     }
 
     fn url(text: &str) -> Result<Url, PayloadError> {
-        match Url::parse(text) {
+        match parse_url(text) {
             Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => Ok(url),
             Ok(_) => invalid("/payload/url", "must be an http or https URL"),
             Err(error) => invalid("/payload/url", format!("must be an http or https URL: {error}")),

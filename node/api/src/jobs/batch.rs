@@ -28,6 +28,8 @@ use std::fmt::Write as _;
 
 /// The maximum number of jobs in a batch.
 const JOBS_MAX: usize = 10_000;
+/// The maximum number of files that the jobs of a batch have together. Even a tiny file costs as much as a job.
+const FILES_MAX: usize = 50_000;
 /// The maximum number of jobs in an atomic batch.
 const ATOMIC_JOBS_MAX: usize = 1_000;
 /// The maximum size of the body of an atomic batch.
@@ -102,6 +104,10 @@ fn parse(api: &Api, request: &Request, names: &Names<'_>, jobs_max: usize) -> Re
         let valid = valid.and_then(|valid| queue_access::check_spec(api, &request.caller, &valid.spec).map(|()| valid));
         let valid = valid.and_then(|mut valid| names.check(&mut valid.spec).map(|()| valid));
         batch.push(api, request, valid);
+        if batch.files.len() > FILES_MAX {
+            let detail = format!("the jobs have more than {FILES_MAX} files together; split them into several batches");
+            return Err(Problem::new(ProblemKind::TooLarge, detail));
+        }
     }
     Ok(batch)
 }

@@ -7,7 +7,7 @@ use crate::read::{self, Freshness};
 use crate::{Api, definitions};
 use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload};
 use relais_core::ledger::Ledger;
-use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
+use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind, check_name};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::message::{Call, Reply};
@@ -16,6 +16,10 @@ use relais_protocol::secret::{SealedFor, may_have_references, references};
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_protocol::webhook::Webhook;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// How many unknown names of a request are compared with the known ones.
+const UNKNOWN_NAMES_MAX: usize = 10;
 
 /// Returns whether a request body may name a secret or a connection. This is cheap.
 pub(crate) fn may_name_any(body: &[u8]) -> bool {
@@ -26,12 +30,14 @@ pub(crate) fn may_name_any(body: &[u8]) -> bool {
 pub(crate) struct Names<'a> {
     api: &'a Api,
     freshness: Option<Freshness>,
+    unknown_names: AtomicUsize,
 }
 
 impl<'a> Names<'a> {
     /// Waits until the ledger is current, if the jobs in this body need it.
     pub(crate) async fn of(api: &'a Api, body: &[u8]) -> Self {
-        Self { api, freshness: if may_name_any(body) { Some(read::refresh(api, false).await) } else { None } }
+        let freshness = if may_name_any(body) { Some(read::refresh(api, false).await) } else { None };
+        Self { api, freshness, unknown_names: AtomicUsize::new(0) }
     }
 
     /// Refuses a job that may not use what it names. Limits the job to the nodes that may.
@@ -111,15 +117,23 @@ impl<'a> Names<'a> {
         Ok(connection)
     }
 
+    /// Returns the labels and the settings of a definition, if the job may use it.
     fn find(&self, spec: &JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
         check_feature(self.api, Feature::Definitions, pointer)?;
         let ledger = self.api.backend.ledger();
         let Some((_, definition)) = ledger.definition(id) else {
-            let problem = Problem::invalid_field(pointer, definitions::missing(&ledger, id));
+            let problem = Problem::invalid_field(pointer, self.missing(&ledger, id));
             return Err(self.freshness.into_iter().fold(problem, |problem, freshness| freshness.not_found(problem)));
         };
         definition.check_queue(id, &spec.queue).map_err(|why| forbidden(pointer, why))?;
-        Ok(definition.clone())
+        // Nothing here reads the sealed value of a secret. It can be long, and a batch can name it very often.
+        let text = if id.kind == DefinitionKind::Secret { String::new() } else { definition.text.clone() };
+        Ok(Definition { text, queues: Vec::new(), nodes: definition.nodes.clone() })
+    }
+
+    fn missing(&self, ledger: &Ledger, id: &DefinitionId) -> String {
+        let is_late = self.unknown_names.fetch_add(1, Ordering::Relaxed) >= UNKNOWN_NAMES_MAX;
+        if is_late && check_name(&id.name).is_ok() { format!("there is no {id}") } else { definitions::missing(ledger, id) }
     }
 
     /// Like [`Names::find`], and adds the labels of the definition to those that the job requires.

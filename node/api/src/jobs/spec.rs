@@ -135,7 +135,7 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, Problem
     let payload = check_payload(&raw, &mut errors);
     let (depends_on, references) = references::read(raw.reference.as_ref(), raw.depends_on.as_deref(), &mut errors);
     let mut warnings = advice::of(&raw);
-    let (array, on_complete) = (group::read(&raw, &mut errors), group::on_complete(&raw, &mut errors));
+    let (array, on_complete) = (group::read(&raw, payload.as_deref(), &mut errors), group::on_complete(&raw, &mut errors));
     let mut files = files::read(&raw, &mut errors);
     let payload = payload.map(|payload| files::store_list(payload, &files, array.is_some(), &mut errors));
     let spec = rules::apply(raw, depends_on, &mut errors);
@@ -209,13 +209,16 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         push(errors, &wrong.pointer, &wrong.message);
         return None;
     }
+    let placeholder = relais_protocol::redaction::placeholder_in(&value);
+    // It can take a hundred times the memory of its text, and a copy is parsed once more.
+    drop(value);
     if kind == relais_protocol::spec::COPY
         && let Err(wrong) = relais_copy_spec::Payload::parse(text)
     {
         push(errors, &format!("/payload{}", wrong.pointer), &wrong.detail);
         return None;
     }
-    if let Some(pointer) = relais_protocol::redaction::placeholder_in(&value) {
+    if let Some(pointer) = placeholder {
         push(errors, &pointer, "is a redacted value from an API response; replace it with the real value");
         return None;
     }

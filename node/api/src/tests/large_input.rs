@@ -59,3 +59,13 @@ async fn long_values_are_not_repeated_in_full() {
     let problem = server.get(&format!("/v1/{}", "x".repeat(50_000))).await.problem(404);
     assert!(problem.to_string().len() < 5_000);
 }
+
+#[actix_web::test]
+async fn the_files_of_a_batch_have_a_limit() {
+    let server = TestServer::with_slots(0);
+    let files: Vec<Value> = (0..1_000).map(|n| json!({"path": n.to_string(), "content": ""})).collect();
+    let job = json!({"kind": "exec", "payload": {"command": ["true"]}, "files": files}).to_string();
+    let problem = server.post("/v1/jobs:batch", &vec![job; 51].join("\n")).await.problem(413);
+    assert!(problem["detail"].as_str().unwrap().contains("more than 50000 files"), "{problem}");
+    assert_eq!(server.node.jobs(), 0);
+}

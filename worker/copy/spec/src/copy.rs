@@ -189,6 +189,13 @@ impl CopySpec {
     /// # Errors
     /// If a field is unknown, missing or wrong, or fields contradict each other.
     pub fn parse(value: &Value) -> Result<Self, Invalid> {
+        let spec = Self::read(value)?;
+        spec.filter.compile(&Field::root(value).get("from"))?;
+        Ok(spec)
+    }
+
+    /// Like [`CopySpec::parse`], but checks only the syntax of the patterns, which is much cheaper.
+    pub(crate) fn read(value: &Value) -> Result<Self, Invalid> {
         let root = Field::root(value);
         root.only(&[
             "from", "to", "mode", "existing", "verify", "layout", "skip", "delete", "limits", "shards", "dry_run",

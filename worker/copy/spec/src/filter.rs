@@ -1,8 +1,10 @@
 //! Which files a copy takes: patterns for their names, and a window for their times.
 
+mod patterns;
+
 use crate::json::{Field, Parsed};
 use crate::task::CopyTask;
-use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
+use patterns::Patterns;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use std::ops::Range;
 
@@ -12,8 +14,8 @@ const CLOCK_MARGIN_MS: u64 = 60_000;
 /// The fields `include`, `exclude` and `modified` of a source.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    include: GlobSet,
-    exclude: GlobSet,
+    include: Patterns,
+    exclude: Patterns,
     /// The copy takes files that were modified at or after this moment.
     pub since: Option<Moment>,
     /// The copy takes files that were modified before this moment.
@@ -56,8 +58,17 @@ impl Filter {
         if is_wrong {
             return Err(modified.get("until").invalid("the window can't end here; give a time or age after `since`"));
         }
-        let set = |name| from.optional(name, patterns).map(Option::unwrap_or_default);
+        let set = |name| from.optional(name, Patterns::parse).map(Option::unwrap_or_default);
         Ok(Self { include: set("include")?, exclude: set("exclude")?, since, until })
+    }
+
+    /// Compiles the patterns. `from` is the field that they were read from.
+    pub(crate) fn compile(&self, from: &Field) -> Parsed<()> {
+        let lists = [("include", &self.include), ("exclude", &self.exclude)];
+        match lists.into_iter().find(|(_, patterns)| patterns.compiled().is_none()) {
+            Some((name, _)) => Err(from.get(name).invalid("the patterns are too complex; use fewer or shorter ones")),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether the patterns take the file with this path below the source's folder.
@@ -69,7 +80,7 @@ impl Filter {
     /// Returns whether the patterns exclude a folder with all that is in it.
     #[must_use]
     pub fn excludes_folder(&self, name: &str) -> bool {
-        self.exclude.is_match(format!("{name}/"))
+        self.exclude.is_match(&format!("{name}/"))
     }
 }
 
@@ -79,24 +90,4 @@ fn moment(text: &str) -> Result<Moment, String> {
     }
     let moment = parse_duration_ms(text).map(Moment::Ago).or_else(|_| UnixMs::parse_rfc3339(text).map(Moment::At));
     moment.map_err(|problem| format!("{problem}; an age such as 24h and last_success work, too"))
-}
-
-/// As in `.gitignore`, a pattern without an inner slash matches at any depth, and a folder stands for its content.
-fn patterns(field: &Field) -> Parsed<GlobSet> {
-    let globs = |text: &str| {
-        let core = text.trim_matches('/');
-        if core.is_empty() || text.len() > 1_000 || text.matches('{').count() > 20 {
-            return Err("the pattern is empty or too long; write it like **/*.csv".to_owned());
-        }
-        let start = if text.trim_end_matches('/').contains('/') { "" } else { "**/" };
-        let ends: &[&str] = if text.ends_with('/') { &["/**"] } else { &["", "/**"] };
-        let glob = |end| GlobBuilder::new(&format!("{start}{core}{end}")).literal_separator(true).build();
-        let globs: Result<Vec<_>, _> = ends.iter().map(glob).collect();
-        globs.map_err(|error| format!("{text:?} is not a pattern ({}); write it like **/*.csv", error.kind()))
-    };
-    let mut set = GlobSetBuilder::new();
-    for glob in field.list(|f| f.parsed(globs))?.into_iter().flatten() {
-        set.add(glob);
-    }
-    set.build().map_err(|_| field.invalid("the patterns are too complex; use fewer or shorter ones"))
 }

@@ -17,11 +17,11 @@ impl Payload {
     /// Reads the JSON text of a payload.
     ///
     /// # Errors
-    /// See [`CopySpec::parse`].
+    /// See [`CopySpec::parse`]. Only that finds patterns that are too complex.
     pub fn parse(json: &str) -> Result<Self, Invalid> {
         let value: Value = serde_json::from_str(json).unwrap_or_default();
         if value.get("test").is_none() {
-            return CopySpec::parse(&value).map(Self::Copy);
+            return CopySpec::read(&value).map(Self::Copy);
         }
         let root = Field::root(&value);
         root.only(&["test"])?;

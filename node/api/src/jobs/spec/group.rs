@@ -35,10 +35,11 @@ impl Array {
     }
 }
 
-/// The group that the spec creates, if any. Fields that a group can't have are errors.
-pub(crate) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Array> {
+/// The group that the spec creates, if any. Fields that a group can't have are errors. `payload` is `None` if it
+/// is invalid.
+pub(crate) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldErrors) -> Option<Array> {
     let every = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every");
-    let shards = shards(raw);
+    let shards = payload.and_then(|payload| shards(raw, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
         push(errors, "/payload/shards", "already creates an array; remove it, or `array` and `placement: every`");
     }
@@ -72,9 +73,9 @@ pub(crate) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Array>
 }
 
 /// Returns the number of shards, if the job is a copy with several.
-fn shards(raw: &RawSpec<'_>) -> Option<u32> {
+fn shards(raw: &RawSpec<'_>, payload: &str) -> Option<u32> {
     raw.kind.as_ref().filter(|kind| kind.0 == COPY)?;
-    match Payload::parse(raw.payload?.get()) {
+    match Payload::parse(payload) {
         Ok(Payload::Copy(copy)) if copy.shards() > 1 => Some(copy.shards()),
         _ => None,
     }

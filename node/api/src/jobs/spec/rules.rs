@@ -16,7 +16,7 @@ use relais_protocol::spec::{
 };
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
-use reqwest::Url;
+use relais_worker::executor::payload::parse_url;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -330,7 +330,7 @@ fn url_error(url: &str) -> Option<String> {
     if relais_protocol::redaction::has_hidden_password(url) {
         return Some("has a redacted password from an API response; replace it with the real one".to_owned());
     }
-    match Url::parse(url) {
+    match parse_url(url) {
         Err(error) => Some(format!("is not a valid URL: {error}")),
         Ok(url) if !matches!(url.scheme(), "http" | "https") => Some("must begin with http:// or https://".to_owned()),
         Ok(_) => None,
