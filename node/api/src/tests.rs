@@ -19,6 +19,7 @@ mod leases;
 mod lists;
 mod logs;
 mod long_requests;
+mod memory_limits;
 mod nodes;
 mod queue_access;
 mod queues;

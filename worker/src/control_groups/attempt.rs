@@ -3,7 +3,7 @@
 use super::{GroupSpec, create, enable};
 use serde::{Deserialize, Serialize};
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// The length of the period in which a group may use its share of CPU, in µs.
@@ -70,7 +70,9 @@ impl AttemptGroup {
         fs::write(self.folder.join("memory.max"), self.memory_bytes.to_string())?;
         // Swap would only delay the end. Without one process, the others of a job are rarely of use.
         for (file, value) in [("memory.swap.max", "0"), ("memory.oom.group", "1")] {
-            match fs::write(self.folder.join(file), value) {
+            // Not every kernel has these files. It answers a wish to create one with "permission denied".
+            let opened = fs::OpenOptions::new().write(true).open(self.folder.join(file));
+            match opened.and_then(|mut opened| opened.write_all(value.as_bytes())) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -147,6 +149,7 @@ fn value(file: &Path, name: &str) -> Option<u64> {
 mod tests {
     use super::*;
     use relais_protocol::limits::Limits;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn shares_of_cpu_have_a_period_that_linux_accepts() {
@@ -167,6 +170,11 @@ mod tests {
         let folder = place.path().join("job-1");
         let limits = Limits { cpu_millis: 1_500, memory_bytes: 64 << 20 };
         let group = AttemptGroup::create(&GroupSpec { folder: folder.clone(), limits }).unwrap();
+        // The kernel creates them with the folder.
+        for file in ["memory.swap.max", "memory.oom.group"] {
+            fs::write(folder.join(file), "").unwrap();
+        }
+        group.limit_memory().unwrap();
         let read = |name: &str| fs::read_to_string(folder.join(name)).unwrap();
         let written = ["memory.max", "memory.swap.max", "memory.oom.group", "cpu.max"].map(read);
         assert_eq!(written, ["67108864", "0", "1", "150000 100000"]);
@@ -179,5 +187,19 @@ mod tests {
         assert_eq!(shortage("oom 1\noom_kill 3\n"), Some(MemoryShortage::OfJob { limit }));
         fs::write(folder.join("memory.peak"), "4096\n").unwrap();
         assert_eq!(shortage("oom 0\noom_kill 1\n"), Some(MemoryShortage::OfNode { used: Some(4_096), limit }));
+    }
+
+    /// Nobody can create a file in a control group. Root can in this folder, so the test also looks for the file.
+    #[test]
+    fn memory_is_limited_on_a_kernel_that_does_not_count_swap() {
+        let place = tempfile::tempdir().unwrap();
+        let (folder, files) = (place.path(), ["memory.max", "memory.oom.group"]);
+        files.iter().for_each(|file| fs::write(folder.join(file), "").unwrap());
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o555)).unwrap();
+        let limited = AttemptGroup { folder: folder.to_owned(), memory_bytes: 4_096 }.limit_memory();
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o700)).unwrap();
+        limited.unwrap();
+        assert!(!folder.join("memory.swap.max").exists());
+        assert_eq!(files.map(|file| fs::read_to_string(folder.join(file)).unwrap()), ["4096", "1"]);
     }
 }

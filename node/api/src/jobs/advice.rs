@@ -1,5 +1,5 @@
 //! Warnings about valid jobs that depend on the time and on the cluster: times that are far away, queues with a
-//! misspelt name, and requirements that no node meets.
+//! misspelt name, requirements that no node meets, and limits that no node enforces.
 
 use crate::Api;
 use crate::http::request::Caller;
@@ -8,7 +8,9 @@ use crate::spelling::{is_misspelt, nearest};
 use parking_lot::RwLockReadGuard;
 use relais_core::ledger::Ledger;
 use relais_protocol::lease::EXTERNAL;
-use relais_protocol::spec::{JobOptions, JobSpec, QueueName, Requires, StartTime};
+use relais_protocol::limits;
+use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::spec::{COPY, JobOptions, JobSpec, QueueName, Requires, StartTime};
 use relais_protocol::time::{UnixMs, duration_text};
 
 /// A time that is so much further away is probably a mistake.
@@ -51,8 +53,24 @@ impl<'a> Reviewer<'a> {
             warnings.push(Warning::new("/timeout", detail));
         }
         if options.requires != Requires::default() && options.requires.kind.as_deref() != Some(EXTERNAL) {
-            warnings.extend(self.unmet_requirements(&options.requires));
+            let unmet = self.unmet_requirements(&options.requires);
+            warnings.extend(unmet.or_else(|| self.unenforced_memory(spec)));
         }
+    }
+
+    /// Jobs of other kinds than these have no process of their own, so they only reserve their memory on any node.
+    fn unenforced_memory(&mut self, spec: &JobSpec) -> Option<Warning> {
+        let requires = &spec.options().requires;
+        if requires.memory_bytes == 0 || !["exec", COPY].contains(&spec.kind.as_str()) {
+            return None;
+        }
+        let could_run =
+            |row: &&NodeRow| !row.facts.witness && row.node_state != NodeState::Left && row.has_labels(&requires.labels);
+        let enforces =
+            |row: &NodeRow| row.label(limits::LABEL).is_some_and(|limited| limited.split(',').any(|r| r == "memory"));
+        let detail = "is reserved, but no node that can run this job enforces it, so the job can use more; see `relais \
+                      doctor`";
+        (!self.ledger()?.nodes().filter(could_run).any(enforces)).then(|| Warning::new("/requires/memory", detail))
     }
 
     /// The ledger, if this node has one.
