@@ -154,6 +154,18 @@ async fn a_job_has_the_rights_of_its_user_and_no_others() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn a_job_of_another_user_can_rename_files_onto_its_own_but_not_replace_their_folder() {
+    let node = as_root(&["daemon"]);
+    let script = "set -e; echo 7 > new; mv new $RELAIS_CHECKPOINT_FILE; echo 5 > new; mv new $RELAIS_PROGRESS_FILE; \
+        echo 3 > $RELAIS_RESULT_FILE.new; mv $RELAIS_RESULT_FILE.new $RELAIS_RESULT_FILE; \
+        test ! -w $(dirname $RELAIS_RESULT_FILE)/..";
+    let ended = node.run(node.shell(script)).await;
+    assert_eq!(ended.outcome, Outcome::Succeeded, "{}", text(&ended));
+    assert_eq!((ended.result.as_deref(), ended.progress.as_deref()), (Some("3"), Some("5")));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn only_allowed_users_can_be_named() {
     let node = as_root(&["daemon", "nobody"]);
     let run = async |user: Value| {

@@ -13,18 +13,26 @@
 //!
 //! ```text
 //!   <work>/<job>-<fence>                    link to the next one, so that it is removed after a crash
-//!   $TMPDIR/relais-<job>-<fence>/folder/    private folder, owned by the user of the job
-//!                               /progress, /result, /checkpoint
+//!   $TMPDIR/relais-<job>-<fence>.<random>/  owned by the node, so that the job can't put a link in place of `job`
+//!       job/                                owned by the user of the job, who can rename files in it
+//!           folder/                         private folder
+//!           progress, result, checkpoint
 //! ```
 //!
+//! The random part keeps two nodes of one machine apart, which both work on a copy, and nobody can take the name first.
+//!
 //! The files of a job are not trusted: links are not followed, pipes don't block, and sizes are limited.
+
+mod removal;
 
 use super::users::JobUser;
 use crate::spawner::RunAs;
 use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
+use removal::remove_tree;
+use ring::rand::{SystemRandom, generate};
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 /// The longest result, in bytes.
@@ -33,6 +41,8 @@ const RESULT_BYTES_MAX: usize = 64 * 1024;
 const PROGRESS_BYTES_MAX: usize = 1024;
 /// How the names of folders outside of the work folder begin.
 const OUTSIDE_PREFIX: &str = "relais-";
+/// The folder of the job's user, inside of such a folder.
+const USER_FOLDER: &str = "job";
 /// A folder whose files are in memory.
 pub(super) const MEMORY_FOLDER: &str = "/dev/shm";
 
@@ -43,7 +53,7 @@ pub(super) enum ResultFileError {
     TooLong,
     #[error("it is not valid JSON: {0}; write a JSON value, for example a text in quotes")]
     InvalidJson(serde_json::Error),
-    #[error("it can't be read: {0}; it must be a regular file that the node's user can read")]
+    #[error("it can't be read: {0}; it must be a regular file of the job's user")]
     ReadFailed(io::Error),
 }
 
@@ -98,22 +108,22 @@ impl AttemptFiles {
     /// Like [`AttemptFiles::make`], for a job that runs as another user. Nothing belongs to that user yet.
     ///
     /// # Errors
-    /// See [`AttemptFiles::make`]. Also if somebody else has created a folder of this name.
+    /// See [`AttemptFiles::make`].
     pub(super) fn make_outside(work: &Path, name: &str, private: bool, user: JobUser) -> io::Result<Self> {
-        let (folder, link) = (std::env::temp_dir().join(format!("{OUTSIDE_PREFIX}{name}")), work.join(name));
         DirBuilder::new().recursive(true).mode(0o700).create(work)?;
-        DirBuilder::new().mode(0o700).create(&folder)?;
+        let (folder, link) = (make_outside_folder(&std::env::temp_dir(), name)?, work.join(name));
+        let of_user = folder.join(USER_FOLDER);
         let files = Self {
-            progress: folder.join("progress"),
-            result: folder.join("result"),
-            checkpoint: folder.join("checkpoint"),
+            progress: of_user.join("progress"),
+            result: of_user.join("result"),
+            checkpoint: of_user.join("checkpoint"),
             secrets: Vec::new(),
-            folder: private.then(|| folder.join("folder")),
+            folder: private.then(|| of_user.join("folder")),
             outside: Some(Outside { user, folder: folder.clone(), link: link.clone() }),
         };
         let made = symlink(&folder, &link)
             .and_then(|()| fs::set_permissions(&folder, Permissions::from_mode(0o711)))
-            .and_then(|()| files.folder.as_ref().map_or(Ok(()), |private| make_folder(private)));
+            .and_then(|()| make_folder(files.folder.as_ref().unwrap_or(&of_user)));
         made.inspect_err(|_| drop(files.remove()))?;
         Ok(files)
     }
@@ -128,17 +138,14 @@ impl AttemptFiles {
     /// # Errors
     /// If a file can't be created or given away.
     pub(super) fn give_to_user(&self) -> io::Result<()> {
-        let Some(JobUser { run_as, .. }) = self.user() else { return Ok(()) };
-        for file in [&self.progress, &self.result, &self.checkpoint] {
-            OpenOptions::new().append(true).create(true).mode(0o600).open(file)?;
-            give(file, run_as)?;
-        }
-        self.folder.iter().chain(self.secrets.first()).try_for_each(|folder| give(folder, run_as))
+        let Some(Outside { user, folder, .. }) = &self.outside else { return Ok(()) };
+        give(&folder.join(USER_FOLDER), &user.run_as)?;
+        self.secrets.first().map_or(Ok(()), |folder| give(folder, &user.run_as))
     }
 
     /// Returns the trimmed content of the progress file. Returns `None` if it is empty, missing, or not a regular file.
     pub(super) fn progress(&self) -> Option<String> {
-        let bytes = read_plain(&self.progress, PROGRESS_BYTES_MAX).ok()??;
+        let bytes = self.read_plain(&self.progress, PROGRESS_BYTES_MAX).ok()??;
         let text = String::from_utf8_lossy(&bytes).trim().to_owned();
         (!text.is_empty()).then_some(text)
     }
@@ -148,7 +155,7 @@ impl AttemptFiles {
     /// # Errors
     /// Says why the content can't be used.
     pub(super) fn checkpoint(&self) -> Result<Option<String>, String> {
-        let bytes = read_plain(&self.checkpoint, CHECKPOINT_BYTES_MAX + 1)
+        let bytes = self.read_plain(&self.checkpoint, CHECKPOINT_BYTES_MAX + 1)
             .map_err(|error| format!("it can't be read: {error}"))?;
         let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
         if bytes.len() > CHECKPOINT_BYTES_MAX {
@@ -165,8 +172,7 @@ impl AttemptFiles {
     /// Moves values into files in memory, and replaces each of them by the path of its file.
     pub(super) fn write_secrets(&mut self, work: &Path, name: &str, values: Vec<&mut String>) -> io::Result<()> {
         let name = format!("{name}.secrets");
-        let (folder, link) = (Path::new(MEMORY_FOLDER).join(format!("{OUTSIDE_PREFIX}{name}")), work.join(name));
-        DirBuilder::new().mode(0o700).create(&folder)?;
+        let (folder, link) = (make_outside_folder(Path::new(MEMORY_FOLDER), &name)?, work.join(name));
         self.secrets = vec![folder.clone(), link.clone()];
         symlink(&folder, link)?;
         for (number, value) in values.into_iter().enumerate() {
@@ -182,7 +188,7 @@ impl AttemptFiles {
     /// # Errors
     /// If the file exists but can't be used.
     pub(super) fn result(&self) -> Result<Option<String>, ResultFileError> {
-        let bytes = read_plain(&self.result, RESULT_BYTES_MAX + 1).map_err(ResultFileError::ReadFailed)?;
+        let bytes = self.read_plain(&self.result, RESULT_BYTES_MAX + 1).map_err(ResultFileError::ReadFailed)?;
         let Some(bytes) = bytes.filter(|bytes| !bytes.trim_ascii().is_empty()) else { return Ok(None) };
         if bytes.len() > RESULT_BYTES_MAX {
             return Err(ResultFileError::TooLong);
@@ -190,6 +196,28 @@ impl AttemptFiles {
         let json: &serde_json::value::RawValue =
             serde_json::from_slice(&bytes).map_err(ResultFileError::InvalidJson)?;
         Ok(Some(json.get().to_owned()))
+    }
+
+    /// Reads the first bytes of a regular file. Returns `None` if it is missing or something else.
+    fn read_plain(&self, path: &Path, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+        // A link could lead out of the folder, and opening a pipe could block.
+        let flags = nix::fcntl::OFlag::O_NOFOLLOW | nix::fcntl::OFlag::O_NONBLOCK;
+        let file = match OpenOptions::new().read(true).custom_flags(flags.bits()).open(path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let metadata = file.metadata()?;
+        if !metadata.is_file() {
+            return Ok(None);
+        }
+        // A job can move or hard-link a file here that it may not read. Root must not read it for the job.
+        if self.user().is_some_and(|user| user.run_as.uid != metadata.uid()) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it does not belong to the user of the job"));
+        }
+        let mut bytes = Vec::new();
+        file.take(bytes_max as u64).read_to_end(&mut bytes)?;
+        Ok(Some(bytes))
     }
 
     /// Removes all files of the attempt.
@@ -208,7 +236,8 @@ impl AttemptFiles {
     }
 }
 
-/// Gives a file, or a folder with all that is in it, to a user.
+/// Gives a file, or a folder with all that is in it, to a user. A folder comes after its content, so the user can't
+/// change it meanwhile.
 fn give(path: &Path, user: &RunAs) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in fs::read_dir(path)? {
@@ -235,13 +264,27 @@ pub fn clear_work_folder(work: &Path) -> io::Result<usize> {
         let outside = fs::read_link(entry.path()).ok().filter(|target| {
             // Jobs can create links here, too.
             let own = format!("{OUTSIDE_PREFIX}{}", entry.file_name().display());
-            target.file_name() == Some(own.as_ref())
+            // Earlier versions added no random part.
+            [target.file_stem(), target.file_name()].contains(&Some(own.as_ref()))
         });
         outside.map_or(Ok(()), |folder| remove_tree(&folder))?;
         remove_tree(&entry.path())?;
         count += 1;
     }
     Ok(count)
+}
+
+/// Creates a folder in a place that all users share. Only its owner can enter it.
+fn make_outside_folder(place: &Path, name: &str) -> io::Result<PathBuf> {
+    let folder = place.join(format!("{OUTSIDE_PREFIX}{name}.{}", random_name()?));
+    DirBuilder::new().mode(0o700).create(&folder)?;
+    Ok(folder)
+}
+
+/// Returns a name for a file that nobody can guess.
+fn random_name() -> io::Result<String> {
+    let random = generate(&SystemRandom::new()).map_err(|_| io::Error::other("the system has no random numbers"))?;
+    Ok(format!("{:016x}", u64::from_le_bytes(random.expose())))
 }
 
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
@@ -254,60 +297,6 @@ fn make_folder(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => make(true),
         made => made,
     }
-}
-
-/// Reads the first bytes of a regular file. Returns `None` if it is missing or something else.
-fn read_plain(path: &Path, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
-    // A link could lead out of the folder, and opening a pipe could block.
-    let flags = nix::fcntl::OFlag::O_NOFOLLOW | nix::fcntl::OFlag::O_NONBLOCK;
-    let file = match OpenOptions::new().read(true).custom_flags(flags.bits()).open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    if !file.metadata()?.is_file() {
-        return Ok(None);
-    }
-    let mut bytes = Vec::new();
-    file.take(bytes_max as u64).read_to_end(&mut bytes)?;
-    Ok(Some(bytes))
-}
-
-/// Removes a file, a link or a folder, even if it contains read-only folders. Links are not followed.
-fn remove_tree(path: &Path) -> io::Result<()> {
-    // Fast path: most private folders are empty.
-    match fs::remove_dir(path) {
-        Ok(()) => return Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotADirectory => return fs::remove_file(path),
-        Err(_) => {}
-    }
-    if fs::remove_dir_all(path).is_ok() {
-        return Ok(());
-    }
-    // Root needs no permissions. And another process of the job's user could replace a folder with a link meanwhile.
-    if !nix::unistd::geteuid().is_root() {
-        make_writable(path)?;
-    }
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Makes all folders of a tree writable. No process of the attempt is left that could replace a folder with a link.
-fn make_writable(folder: &Path) -> io::Result<()> {
-    if !fs::symlink_metadata(folder)?.is_dir() {
-        return Ok(());
-    }
-    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            make_writable(&entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -330,9 +319,6 @@ mod tests {
         fs::write(folder.join("a/b/file"), "x").unwrap();
         std::os::unix::fs::symlink(&outside, folder.join("a/link")).unwrap();
         fs::set_permissions(folder.join("a/b"), Permissions::from_mode(0o500)).unwrap();
-        fs::set_permissions(folder.join("a"), Permissions::from_mode(0o000)).unwrap();
-        make_writable(&folder).unwrap();
-        assert_eq!(fs::metadata(folder.join("a/b")).unwrap().permissions().mode() & 0o777, 0o700);
         fs::set_permissions(folder.join("a"), Permissions::from_mode(0o000)).unwrap();
         files.remove().unwrap();
         assert!(!folder.exists());
@@ -366,5 +352,36 @@ mod tests {
         assert_eq!(files.progress(), None);
         files.remove().unwrap();
         assert_eq!(fs::read_to_string(secret).unwrap(), "1");
+    }
+
+    fn as_user(work: &Path, uid: u32) -> AttemptFiles {
+        let run_as = RunAs { name: "other".to_owned(), uid, gid: 0 };
+        AttemptFiles::make_outside(work, "job-1", true, JobUser { run_as, home: "/".to_owned() }).unwrap()
+    }
+
+    #[test]
+    fn two_nodes_of_a_machine_have_their_own_folders_for_one_attempt() {
+        let places = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let folders = places.each_ref().map(|work| {
+            let mut files = as_user(work.path(), 1);
+            files.write_secrets(work.path(), "job-1", Vec::new()).unwrap();
+            [files.folder.unwrap(), files.secrets.remove(0)]
+        });
+        for (work, folders) in places.iter().zip(&folders) {
+            assert!(folders.iter().all(|folder| folder.exists()));
+            assert_eq!(clear_work_folder(work.path()).unwrap(), 2);
+            assert!(!folders.iter().any(|folder| folder.exists()));
+        }
+    }
+
+    #[test]
+    fn files_of_another_user_than_that_of_the_job_are_not_read() {
+        let (place, own) = (tempfile::tempdir().unwrap(), nix::unistd::geteuid().as_raw());
+        for (uid, is_read) in [(own, true), (own + 1, false)] {
+            let files = as_user(place.path(), uid);
+            files.write_checkpoint("7").unwrap();
+            assert_eq!(files.checkpoint().is_ok(), is_read);
+            files.remove().unwrap();
+        }
     }
 }
