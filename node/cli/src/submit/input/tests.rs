@@ -167,10 +167,37 @@ fn anchors_and_merge_keys_repeat_values() {
     for n in 1..20 {
         bomb += &format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(", "));
     }
-    assert!(Input::parse(&bomb, "yaml").unwrap_err().contains("longer than 64 MiB"));
+    assert!(Input::parse(&bomb, "yaml").unwrap_err().contains("repeat more than 256 MiB at line 4"));
+    let one_job: String = bomb.split_inclusive('\n').take(3).collect();
+    assert!(Input::parse(&one_job, "yaml").unwrap_err().contains("longer than 64 MiB"));
     let mut deep = "a0: &a0 [x]\n".to_owned();
     for n in 1..200 {
         deep += &format!("a{n}: &a{n} [*a{}]\n", n - 1);
     }
     assert!(Input::parse(&deep, "yaml").unwrap_err().contains("nested deeper than 127 levels at line 127"));
+}
+
+#[test]
+fn files_that_grow_without_end_are_refused_before_they_do() {
+    let mut merged_lists = "a0: &a0 {x: 1}\n".to_owned();
+    for n in 1..14 {
+        merged_lists += &format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(", "));
+    }
+    merged_lists += "z: {<<: *a13}\n";
+    let many_jobs = format!("- &job {{payload: {}}}\n{}", "x".repeat(100_000), "- *job\n".repeat(5_000));
+    for text in [merged_lists, many_jobs] {
+        assert!(Input::parse(&text, "yaml").unwrap_err().contains("repeat more than 256 MiB"));
+    }
+    let dotted = format!("{} = {{", ["a"; 70].join("."));
+    for (text, extension) in [("- ".repeat(100_000), "yaml"), (dotted.repeat(3) + "}}}", "toml")] {
+        assert!(Input::parse(&text, extension).unwrap_err().contains("nested deeper than 127 levels"), "{extension}");
+    }
+}
+
+/// A search through the earlier keys for each key would take minutes.
+#[test]
+fn a_wide_map_is_read_and_merged() {
+    let keys: String = (0..40_000).map(|n| format!("  key{n}: 1\n")).collect();
+    let job = job(&format!("metadata: &wide\n{keys}payload: {{key7: 2, <<: *wide}}\n"), "yaml");
+    assert_eq!((job["payload"].as_object().unwrap().len(), &job["payload"]["key7"]), (40_000, &json!(2)));
 }

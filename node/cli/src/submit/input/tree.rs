@@ -133,7 +133,9 @@ impl Writer {
             path.iter().all(|key| keys.next().is_some_and(|pattern| pattern == "*" || pattern == *key))
                 && keys.next().is_none()
         };
-        (self.payload_has_text || path.first() != Some(&"payload")) && TEXT_FIELDS.iter().any(|field| matches(field))
+        let first = path.first().copied().unwrap_or_default();
+        (self.payload_has_text || first != "payload")
+            && TEXT_FIELDS.iter().any(|field| field.starts_with(first) && matches(field))
     }
 }
 

@@ -1,12 +1,19 @@
 //! Reads YAML 1.2 files: documents, anchors, aliases and merge keys (`<<`).
+//!
+//! A few aliases can stand for more values than any machine holds. So each value knows the size that it has with its
+//! aliases written out, and the reader adds up what they repeat before it does any work for them.
 
 use super::tree::{MAX_DEPTH, Node};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 /// The key that copies the entries of other maps into a map.
 const MERGE_KEY: &str = "<<";
+/// What a value or a key counts besides its text, in bytes. It stands for the work that even an empty one takes.
+const VALUE_BYTES: usize = 32;
+/// How much the aliases and merge keys of a file may repeat, in bytes.
+const REPEATED_BYTES_MAX: usize = 256 << 20;
 
 /// A list or map that is not complete yet.
 struct Open {
@@ -14,12 +21,14 @@ struct Open {
     line: usize,
     /// The levels of lists and maps inside.
     depth: usize,
+    /// The size of the values inside.
+    bytes: usize,
     content: Content,
 }
 
 enum Content {
     List(Vec<Rc<Node>>),
-    Map { entries: Vec<(String, Rc<Node>)>, key: Option<Key>, merged: Vec<Rc<Node>> },
+    Map { entries: Vec<(String, Rc<Node>)>, names: HashSet<String>, key: Option<Key>, merged: Vec<Rc<Node>> },
 }
 
 enum Key {
@@ -27,14 +36,22 @@ enum Key {
     Merge,
 }
 
-/// A complete value, and the levels of lists and maps in it.
-type Value = (Rc<Node>, usize);
+/// A complete value.
+#[derive(Clone)]
+struct Value {
+    node: Rc<Node>,
+    /// The levels of lists and maps in it.
+    depth: usize,
+    /// Its size with all aliases written out.
+    bytes: usize,
+}
 
 #[derive(Default)]
 struct Reader {
     open: Vec<Open>,
     anchors: HashMap<usize, Value>,
     documents: Vec<Rc<Node>>,
+    repeated_bytes: usize,
 }
 
 /// Returns the values of all documents. Empty documents are left out.
@@ -63,19 +80,20 @@ impl Reader {
                 if is_plain && text == MERGE_KEY && self.set_merge_key() {
                     return Ok(());
                 }
-                let text = text.into_owned();
+                let (bytes, text) = (VALUE_BYTES + text.len(), text.into_owned());
                 let node = if is_plain { Node::Plain { json: json(&text), written: text } } else { Node::Text(text) };
-                self.complete(anchor, (Rc::new(node), 0))
+                self.complete(anchor, Value { node: Rc::new(node), depth: 0, bytes })
             }
             Event::SequenceStart(anchor, tag) => self.start(anchor, line, tag.as_deref(), Content::List(Vec::new())),
             Event::MappingStart(anchor, tag) => {
-                let content = Content::Map { entries: Vec::new(), key: None, merged: Vec::new() };
+                let content = Content::Map { entries: Vec::new(), names: HashSet::new(), key: None, merged: Vec::new() };
                 self.start(anchor, line, tag.as_deref(), content)
             }
             Event::SequenceEnd | Event::MappingEnd => self.end(),
             Event::Alias(anchor) => {
-                let value = self.anchors.get(&anchor).cloned();
-                self.complete(0, value.ok_or("an alias refers to a value that contains it")?)
+                let value = self.anchors.get(&anchor).cloned().ok_or("an alias refers to a value that contains it")?;
+                self.repeat(value.bytes)?;
+                self.complete(0, value)
             }
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentStart(_) | Event::DocumentEnd => {
                 Ok(())
@@ -87,21 +105,40 @@ impl Reader {
         if let Some(tag) = tag.filter(|tag| !tag.is_yaml_core_schema() || !["seq", "map"].contains(&&*tag.suffix)) {
             return Err(unknown_tag(tag));
         }
-        self.open.push(Open { anchor, line, depth: 0, content });
+        self.check_depth(1)?;
+        self.open.push(Open { anchor, line, depth: 0, bytes: 0, content });
+        Ok(())
+    }
+
+    /// Refuses a value with this many levels at the current place.
+    fn check_depth(&self, depth: usize) -> Result<(), String> {
+        if depth + self.open.len() > MAX_DEPTH {
+            return Err(format!("lists and maps are nested deeper than {MAX_DEPTH} levels"));
+        }
+        Ok(())
+    }
+
+    fn repeat(&mut self, bytes: usize) -> Result<(), String> {
+        self.repeated_bytes += bytes;
+        if self.repeated_bytes > REPEATED_BYTES_MAX {
+            return Err(format!("aliases and `<<` repeat more than {} MiB", REPEATED_BYTES_MAX >> 20));
+        }
         Ok(())
     }
 
     fn end(&mut self) -> Result<(), String> {
-        let Some(Open { anchor, line, depth, content }) = self.open.pop() else { return Ok(()) };
+        let Some(Open { anchor, line, depth, bytes, content }) = self.open.pop() else { return Ok(()) };
         let node = match content {
             Content::List(items) => Node::List(items),
-            Content::Map { mut entries, merged, .. } => {
-                merge(&mut entries, &merged)
+            Content::Map { mut entries, mut names, merged, .. } => {
+                let own = entries.len();
+                merge(&mut entries, &mut names, &merged)
                     .map_err(|reason| format!("{reason} in the map that begins at line {line}"))?;
+                self.repeat(entries[own..].iter().map(|(name, _)| VALUE_BYTES + name.len()).sum())?;
                 Node::Map(entries)
             }
         };
-        self.complete(anchor, (Rc::new(node), depth + 1))
+        self.complete(anchor, Value { node: Rc::new(node), depth: depth + 1, bytes: VALUE_BYTES + bytes })
     }
 
     /// Adds a complete value to the list or map around it.
@@ -109,18 +146,17 @@ impl Reader {
         if anchor > 0 {
             self.anchors.insert(anchor, value.clone());
         }
-        let (node, depth) = value;
-        if depth + self.open.len() > MAX_DEPTH {
-            return Err(format!("lists and maps are nested deeper than {MAX_DEPTH} levels"));
-        }
+        let Value { node, depth, bytes } = value;
+        self.check_depth(depth)?;
         let Some(around) = self.open.last_mut() else {
             self.documents.push(node);
             return Ok(());
         };
         around.depth = around.depth.max(depth);
+        around.bytes += bytes;
         match &mut around.content {
             Content::List(items) => items.push(node),
-            Content::Map { entries, key, merged } => match key.take() {
+            Content::Map { entries, names, key, merged } => match key.take() {
                 Some(Key::Merge) => merged.push(node),
                 Some(Key::Name(name)) => entries.push((name, node)),
                 None if matches!(*node, Node::List(_) | Node::Map(_)) => {
@@ -128,7 +164,7 @@ impl Reader {
                 }
                 None => {
                     let name = node.as_text().to_owned();
-                    if entries.iter().any(|(other, _)| *other == name) {
+                    if !names.insert(name.clone()) {
                         return Err(format!("the key `{name}` is there twice"));
                     }
                     *key = Some(Key::Name(name));
@@ -151,13 +187,13 @@ impl Reader {
 }
 
 /// Copies the entries of the merged maps whose keys are not there yet.
-fn merge(entries: &mut Vec<(String, Rc<Node>)>, merged: &[Rc<Node>]) -> Result<(), &'static str> {
+fn merge(entries: &mut Vec<(String, Rc<Node>)>, names: &mut HashSet<String>, merged: &[Rc<Node>]) -> Result<(), &'static str> {
     for node in merged {
         match &**node {
-            Node::List(maps) => merge(entries, maps)?,
+            Node::List(maps) => merge(entries, names, maps)?,
             Node::Map(others) => {
                 for (name, value) in others {
-                    if !entries.iter().any(|(known, _)| known == name) {
+                    if names.insert(name.clone()) {
                         entries.push((name.clone(), Rc::clone(value)));
                     }
                 }
