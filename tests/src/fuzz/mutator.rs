@@ -7,6 +7,8 @@ use rand::{Rng, SeedableRng};
 const CHANGES_MAX: u32 = 6;
 /// The size limit of an input.
 const BYTES_MAX: usize = 64 << 10;
+/// One input in this many is made deep, instead of being changed in small ways.
+const DEEP_ONE_IN: u32 = 8;
 /// Numbers at which readers often fail.
 const EDGE_VALUES: [u64; 9] = [0, 1, 0x7f, 0xff, 0xffff, 0x7fff_ffff, 0xffff_ffff, 1 << 40, u64::MAX];
 
@@ -23,11 +25,35 @@ impl Mutator {
     /// Returns a mutation of a random input of `corpus`.
     pub fn next(&mut self, corpus: &[Vec<u8>]) -> Vec<u8> {
         let mut bytes = corpus.get(self.below(corpus.len())).cloned().unwrap_or_default();
+        if self.0.random_ratio(1, DEEP_ONE_IN) {
+            return self.deepen(&bytes);
+        }
         for _ in 0..self.0.random_range(1..=CHANGES_MAX) {
             self.change(&mut bytes, corpus);
         }
         bytes.truncate(BYTES_MAX);
         bytes
+    }
+
+    /// Puts a value in place of one inside it, again and again up to the size limit: `{"a":[]}` becomes
+    /// `{"a":{"a":…[]…}}`. Without brackets, it repeats any two parts.
+    fn deepen(&mut self, bytes: &[u8]) -> Vec<u8> {
+        let values = bracketed(bytes);
+        let cuts = match values.get(self.below(values.len())) {
+            Some(outer) => {
+                let inside: Vec<_> = values.iter().filter(|value| value.0 > outer.0 && value.1 < outer.1).collect();
+                let inner = inside.get(self.below(inside.len())).map_or((outer.0 + 1, outer.1 - 1), |inner| **inner);
+                [outer.0, inner.0, inner.1, outer.1]
+            }
+            None => {
+                let mut cuts = [(); 4].map(|()| self.below(bytes.len() + 1));
+                cuts.sort_unstable();
+                cuts
+            }
+        };
+        let (opening, closing) = (&bytes[cuts[0]..cuts[1]], &bytes[cuts[2]..cuts[3]]);
+        let more = BYTES_MAX.saturating_sub(bytes.len()) / (opening.len() + closing.len()).max(1);
+        [&bytes[..cuts[1]], &opening.repeat(more), &bytes[cuts[1]..cuts[2]], &closing.repeat(more), &bytes[cuts[2]..]].concat()
     }
 
     fn below(&mut self, end: usize) -> usize {
@@ -69,5 +95,30 @@ impl Mutator {
         if let Some(place) = bytes.get_mut(at..at + width) {
             place.copy_from_slice(text);
         }
+    }
+}
+
+/// Returns the start and the end of each part in brackets.
+fn bracketed(bytes: &[u8]) -> Vec<(usize, usize)> {
+    let (mut open, mut found) = (Vec::new(), Vec::new());
+    for (at, byte) in bytes.iter().enumerate() {
+        match byte {
+            b'{' | b'[' => open.push(at),
+            b'}' | b']' => found.extend(open.pop().map(|start| (start, at + 1))),
+            _ => {}
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_inputs_are_long_chains_of_a_value_in_itself() {
+        let (corpus, mut mutator) = ([br#"{"next":{}}"#.to_vec()], Mutator::new(1));
+        let chain = [r#"{"next":"#.repeat(7_281), "{}".to_owned(), "}".repeat(7_281)].concat();
+        assert!((0..200).any(|_| mutator.next(&corpus) == chain.as_bytes()));
     }
 }

@@ -246,6 +246,7 @@ pub(crate) fn jobs() -> Seeds {
     let noop = br#"{"kind":"noop","payload":{}}"#;
     let array = [b"[", &noop[..], b",", noop, b",7]"].concat();
     let lines = [&noop[..], b"\n\n", noop, b"\n{\"kind\":\n"].concat();
+    let chain = [r#"{"on_complete":"#.repeat(1_000), "}".repeat(1_000)].join("{}");
     let deep = [&b"{\"kind\":\"noop\",\"payload\":"[..], &[b'['; 200], &[b']'; 200], b"}"].concat();
     vec![
         ("full", behind(0, full)),
@@ -256,6 +257,8 @@ pub(crate) fn jobs() -> Seeds {
             behind(0, br#"{"kind":"exec","priority":900,"payload":{"command":[]},"retry":{"max_attempts":-1},"x":1}"#),
         ),
         ("deep", behind(0, &deep)),
+        ("follow-up", behind(0, br#"{"kind":"noop","payload":null,"on_complete":{"kind":"noop","payload":{}}}"#)),
+        ("chain", behind(0, chain.as_bytes())),
         ("array", behind(1, &array)),
         ("lines", behind(2, &lines)),
     ]
@@ -279,6 +282,7 @@ failure_domain = "rack-1"
 "#;
     vec![
         ("full", full.to_vec()),
+        ("deep", [format!("{}={{", ["a"; 79].join(".")).repeat(79), "}".repeat(79)].concat().replacen('a', "labels", 1).into()),
         ("witness", b"witness = true\nname = \"w\"\n".to_vec()),
         ("empty", Vec::new()),
         ("unknown-key", b"nmae = \"n1\"\n".to_vec()),

@@ -95,7 +95,7 @@ fn give(target: &Target, name: &str, bytes: &[u8]) -> Outcome {
     }
     let _told = FailureReport(target.name, name, bytes);
     LARGEST.store(0, Ordering::Relaxed);
-    let came = (target.take)(bytes);
+    let came = target.run(bytes);
     let largest = LARGEST.load(Ordering::Relaxed);
     assert!(largest <= target.allocation_max, "{largest} bytes were allocated at once for {} bytes", bytes.len());
     came
