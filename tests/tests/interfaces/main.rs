@@ -10,6 +10,7 @@ mod events;
 mod followers;
 mod hostile;
 mod https;
+mod large_input;
 mod log_format;
 mod metrics;
 mod output;
