@@ -53,7 +53,8 @@ impl Mutator {
         };
         let (opening, closing) = (&bytes[cuts[0]..cuts[1]], &bytes[cuts[2]..cuts[3]]);
         let more = BYTES_MAX.saturating_sub(bytes.len()) / (opening.len() + closing.len()).max(1);
-        [&bytes[..cuts[1]], &opening.repeat(more), &bytes[cuts[1]..cuts[2]], &closing.repeat(more), &bytes[cuts[2]..]].concat()
+        [&bytes[..cuts[1]], &opening.repeat(more), &bytes[cuts[1]..cuts[2]], &closing.repeat(more), &bytes[cuts[2]..]]
+            .concat()
     }
 
     fn below(&mut self, end: usize) -> usize {

@@ -282,7 +282,13 @@ failure_domain = "rack-1"
 "#;
     vec![
         ("full", full.to_vec()),
-        ("deep", [format!("{}={{", ["a"; 79].join(".")).repeat(79), "}".repeat(79)].concat().replacen('a', "labels", 1).into()),
+        (
+            "deep",
+            [format!("{}={{", ["a"; 79].join(".")).repeat(79), "}".repeat(79)]
+                .concat()
+                .replacen('a', "labels", 1)
+                .into(),
+        ),
         ("witness", b"witness = true\nname = \"w\"\n".to_vec()),
         ("empty", Vec::new()),
         ("unknown-key", b"nmae = \"n1\"\n".to_vec()),

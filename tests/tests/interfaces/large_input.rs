@@ -79,9 +79,10 @@ impl SmallNode {
     /// Returns a path in which the handler gets as far as the body.
     fn target_of(&self, path: &str, job: &str) -> String {
         if path.starts_with("/v1/leases/") {
-            self.0.nodes[0].submit(&json!({"kind": "external", "queue": "leased", "payload": {}}));
-            let leases = self.0.retry_until_accepted("POST", "/v1/leases", &json!({"queues": ["leased"], "wait": "20s"}));
-            return path.replace("{id}", leases["leases"][0]["lease_id"].as_str().expect("a lease"));
+            let _job = self.0.nodes[0].submit(&json!({"kind": "external", "queue": "leased", "payload": {}}));
+            let leases =
+                self.0.retry_until_accepted("POST", "/v1/leases", &json!({"queues": ["leased"], "wait": "20s"}));
+            return path.replace("{id}", leases[0]["lease_id"].as_str().expect("a lease"));
         }
         let is_patch_of_node = path == "/v1/nodes/{name}";
         path.replace("{id}", job).replace("{name}", if is_patch_of_node { "n1" } else { "other" })
@@ -164,7 +165,7 @@ fn every_route_answers_deep_wide_and_long_input() {
         }
     }
     assert!(with_body >= 30, "only {with_body} routes have a body");
-    node.0.nodes[0].submit(&noop());
+    assert_eq!(node.send("POST", "/v1/jobs", &noop().to_string()).status, 201);
 }
 
 #[test]

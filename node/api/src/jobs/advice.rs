@@ -64,8 +64,9 @@ impl<'a> Reviewer<'a> {
         if requires.memory_bytes == 0 || !["exec", COPY].contains(&spec.kind.as_str()) {
             return None;
         }
-        let could_run =
-            |row: &&NodeRow| !row.facts.witness && row.node_state != NodeState::Left && row.has_labels(&requires.labels);
+        let could_run = |row: &&NodeRow| {
+            !row.facts.witness && row.node_state != NodeState::Left && row.has_labels(&requires.labels)
+        };
         let enforces =
             |row: &NodeRow| row.label(limits::LABEL).is_some_and(|limited| limited.split(',').any(|r| r == "memory"));
         let detail = "is reserved, but no node that can run this job enforces it, so the job can use more; see `relais \

@@ -133,7 +133,11 @@ impl<'a> Names<'a> {
 
     fn missing(&self, ledger: &Ledger, id: &DefinitionId) -> String {
         let is_late = self.unknown_names.fetch_add(1, Ordering::Relaxed) >= UNKNOWN_NAMES_MAX;
-        if is_late && check_name(&id.name).is_ok() { format!("there is no {id}") } else { definitions::missing(ledger, id) }
+        if is_late && check_name(&id.name).is_ok() {
+            format!("there is no {id}")
+        } else {
+            definitions::missing(ledger, id)
+        }
     }
 
     /// Like [`Names::find`], and adds the labels of the definition to those that the job requires.

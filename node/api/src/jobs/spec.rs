@@ -135,7 +135,8 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, Problem
     let payload = check_payload(&raw, &mut errors);
     let (depends_on, references) = references::read(raw.reference.as_ref(), raw.depends_on.as_deref(), &mut errors);
     let mut warnings = advice::of(&raw);
-    let (array, on_complete) = (group::read(&raw, payload.as_deref(), &mut errors), group::on_complete(&raw, &mut errors));
+    let (array, on_complete) =
+        (group::read(&raw, payload.as_deref(), &mut errors), group::on_complete(&raw, &mut errors));
     let mut files = files::read(&raw, &mut errors);
     let payload = payload.map(|payload| files::store_list(payload, &files, array.is_some(), &mut errors));
     let spec = rules::apply(raw, depends_on, &mut errors);

@@ -40,10 +40,9 @@ pub(super) fn batch_of(job: &str, bytes: usize) -> String {
 
 /// Returns batches of up to this size whose jobs take much work for their length, each with the status of its last job.
 pub(super) fn costly_batches(bytes: usize) -> impl Iterator<Item = (u16, String)> {
-    let parents = |parent: Value, count: usize| json!({"kind": "noop", "payload": {}, "depends_on": vec![parent; count]});
-    let copy = |patterns: Value| {
-        json!({"kind": "copy", "payload": {"from": {"path": "/from", "include": patterns}, "to": {"path": "/to"}}})
-    };
+    let parents =
+        |parent: Value, count: usize| json!({"kind": "noop", "payload": {}, "depends_on": vec![parent; count]});
+    let copy = |patterns: Value| json!({"kind": "copy", "payload": {"from": {"path": "/from", "include": patterns}, "to": {"path": "/to"}}});
     let call = |host: String| json!({"kind": "http", "payload": {"url": format!("http://{host}.invalid/")}});
     let files: Vec<Value> = (0..5).map(|number| json!({"path": number.to_string(), "content": "x"})).collect();
     let jobs = [

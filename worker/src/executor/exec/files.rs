@@ -155,7 +155,8 @@ impl AttemptFiles {
     /// # Errors
     /// Says why the content can't be used.
     pub(super) fn checkpoint(&self) -> Result<Option<String>, String> {
-        let bytes = self.read_plain(&self.checkpoint, CHECKPOINT_BYTES_MAX + 1)
+        let bytes = self
+            .read_plain(&self.checkpoint, CHECKPOINT_BYTES_MAX + 1)
             .map_err(|error| format!("it can't be read: {error}"))?;
         let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
         if bytes.len() > CHECKPOINT_BYTES_MAX {

@@ -3,8 +3,8 @@
 
 use crate::http::fields::{FieldErrors, one_of, push};
 use crate::http::json::Object;
-use crate::jobs::spec::raw::{RawDependency, Text};
 use crate::http::problem::FieldError;
+use crate::jobs::spec::raw::{RawDependency, Text};
 use relais_protocol::ids::JobId;
 use relais_protocol::spec::{Condition, DEPENDENCIES_MAX, Dependency};
 use serde::Serialize;
@@ -47,7 +47,8 @@ pub(crate) fn read(
     depends_on: Option<&[Object<RawDependency<'_>>]>,
     errors: &mut FieldErrors,
 ) -> (Vec<Dependency>, BatchReferences) {
-    let mut local = BatchReferences { name: own.map(|own| reference(own, || "/ref".to_owned(), errors)), parents: Vec::new() };
+    let mut local =
+        BatchReferences { name: own.map(|own| reference(own, || "/ref".to_owned(), errors)), parents: Vec::new() };
     let mut known = Vec::new();
     let depends_on = depends_on.unwrap_or_default();
     if depends_on.len() > DEPENDENCIES_MAX {

@@ -86,7 +86,8 @@ impl Reader {
             }
             Event::SequenceStart(anchor, tag) => self.start(anchor, line, tag.as_deref(), Content::List(Vec::new())),
             Event::MappingStart(anchor, tag) => {
-                let content = Content::Map { entries: Vec::new(), names: HashSet::new(), key: None, merged: Vec::new() };
+                let content =
+                    Content::Map { entries: Vec::new(), names: HashSet::new(), key: None, merged: Vec::new() };
                 self.start(anchor, line, tag.as_deref(), content)
             }
             Event::SequenceEnd | Event::MappingEnd => self.end(),
@@ -187,7 +188,11 @@ impl Reader {
 }
 
 /// Copies the entries of the merged maps whose keys are not there yet.
-fn merge(entries: &mut Vec<(String, Rc<Node>)>, names: &mut HashSet<String>, merged: &[Rc<Node>]) -> Result<(), &'static str> {
+fn merge(
+    entries: &mut Vec<(String, Rc<Node>)>,
+    names: &mut HashSet<String>,
+    merged: &[Rc<Node>],
+) -> Result<(), &'static str> {
     for node in merged {
         match &**node {
             Node::List(maps) => merge(entries, names, maps)?,
