@@ -5,7 +5,11 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
+
+/// No setting needs more than one level. The parser allows thousands, by dotted keys in inline tables.
+const DEPTH_MAX: usize = 16;
 
 /// The reason why a config file can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -74,11 +78,19 @@ pub(super) fn read(path: &Path) -> Result<Layer, FileError> {
 /// # Errors
 /// If the text is invalid.
 pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
-    let keys: Keys = toml::from_str(text).map_err(|error| FileError::Malformed {
+    let malformed = |start: usize, reason: String| FileError::Malformed {
         path: path.to_owned(),
-        line: line_of(text, error.span().map_or(0, |span| span.start)),
-        reason: error.message().replace('\n', " "),
-    })?;
+        line: line_of(text, start),
+        reason,
+    };
+    let of_parser = |error: toml::de::Error| {
+        malformed(error.span().map_or(0, |span| span.start), error.message().replace('\n', " "))
+    };
+    let table = DeTable::parse(text).map_err(of_parser)?;
+    if let Some((key, _)) = table.get_ref().iter().find(|(_, value)| is_deeper(value.get_ref(), DEPTH_MAX)) {
+        return Err(malformed(key.span().start, format!("the value is nested deeper than {DEPTH_MAX} levels")));
+    }
+    let keys: Keys = toml::from_str(text).map_err(of_parser)?;
     let given = |value: String, start: usize| RawSetting {
         text: value,
         origin: Origin::Line(path.to_owned(), line_of(text, start)),
@@ -132,6 +144,15 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
         log_format: string(keys.log_format),
         exit_with_stdin: None,
     })
+}
+
+fn is_deeper(value: &DeValue<'_>, levels: usize) -> bool {
+    let is_too_deep = |inner: &Spanned<DeValue<'_>>| levels == 0 || is_deeper(inner.get_ref(), levels - 1);
+    match value {
+        DeValue::Array(items) => items.iter().any(is_too_deep),
+        DeValue::Table(entries) => entries.values().any(is_too_deep),
+        _ => false,
+    }
 }
 
 /// Returns the number of the line, from 1, that contains the byte at `offset`.

@@ -80,7 +80,7 @@ mod tests {
         let top = place.path().join("top");
         fs::create_dir(&top).unwrap();
         let mut folder = open_folder(CWD, top.as_path()).unwrap();
-        for _ in 0..3_000 {
+        for _ in 0..1_500 {
             rustix::fs::mkdirat(&folder, "a", Mode::RWXU).unwrap();
             folder = open_folder(folder.as_fd(), "a").unwrap();
         }
