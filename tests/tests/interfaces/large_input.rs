@@ -1,7 +1,7 @@
 //! Deep, wide and long input for each route of the API description, sent to a node that has 1 GiB of memory.
 //!
-//! The node must answer each request, and a refusal must be short. The long run fills the requests up to their limits, and
-//! allows the node 2 s of CPU time for each.
+//! The node must answer each request, and a refusal must be short. The long run fills the requests up to their limits,
+//! and allows the node 2 s of CPU time for each.
 
 mod values;
 

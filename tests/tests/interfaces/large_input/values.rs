@@ -42,7 +42,10 @@ pub(super) fn batch_of(job: &str, bytes: usize) -> String {
 pub(super) fn costly_batches(bytes: usize) -> impl Iterator<Item = (u16, String)> {
     let parents =
         |parent: Value, count: usize| json!({"kind": "noop", "payload": {}, "depends_on": vec![parent; count]});
-    let copy = |patterns: Value| json!({"kind": "copy", "payload": {"from": {"path": "/from", "include": patterns}, "to": {"path": "/to"}}});
+    let copy = |patterns: Value| {
+        let from = json!({"path": "/from", "include": patterns});
+        json!({"kind": "copy", "payload": {"from": from, "to": {"path": "/to"}}})
+    };
     let call = |host: String| json!({"kind": "http", "payload": {"url": format!("http://{host}.invalid/")}});
     let files: Vec<Value> = (0..5).map(|number| json!({"path": number.to_string(), "content": "x"})).collect();
     let jobs = [

@@ -1,5 +1,5 @@
-//! The errors and warnings of a batch. A mistake of a generator is in each of its jobs, so only the first ones are listed
-//! in full, and the others are counted.
+//! The errors and warnings of a batch. A mistake of a generator is in each of its jobs, so only the first ones are
+//! listed in full, and the others are counted.
 
 use crate::http::problem::Problem;
 use crate::http::warning::Warning;

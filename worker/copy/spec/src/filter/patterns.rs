@@ -1,7 +1,7 @@
 //! Lists of patterns for the names of files.
 //!
-//! Compiling them takes from a fraction of a millisecond to seconds. A node reads the payloads of thousands of jobs in one
-//! request, so it checks only their syntax. The engine compiles them, in its own process.
+//! Compiling them takes from a fraction of a millisecond to seconds. A node reads the payloads of thousands of jobs in
+//! one request, so it checks only their syntax. The engine compiles them, in its own process.
 
 use crate::json::{Field, Parsed};
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
