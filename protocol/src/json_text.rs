@@ -70,3 +70,33 @@ pub fn replace(json: &str, mut change: impl FnMut(Token<'_>) -> Option<Replaceme
     }
     (copied > 0).then(|| changed + &json[copied..])
 }
+
+/// Returns valid JSON text in which the objects and arrays below `depth_max` others are strings of their text; `None` if
+/// there are none.
+#[must_use]
+pub fn flattened(json: &str, depth_max: usize) -> Option<String> {
+    let (bytes, mut changed, mut copied, mut at) = (json.as_bytes(), String::new(), 0, 0);
+    let (mut depth, mut start) = (0_usize, 0);
+    while at < bytes.len() {
+        match bytes[at] {
+            b'"' => at += string_len(&bytes[at..]) - 1,
+            b'{' | b'[' => {
+                if depth == depth_max {
+                    start = at;
+                }
+                depth += 1;
+            }
+            b'}' | b']' => {
+                depth = depth.checked_sub(1)?;
+                if depth == depth_max {
+                    changed.push_str(&json[copied..start]);
+                    changed.push_str(&Value::from(&json[start..=at]).to_string());
+                    copied = at + 1;
+                }
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    (copied > 0).then(|| changed + &json[copied..])
+}

@@ -38,4 +38,5 @@ pub mod text;
 pub mod time;
 pub mod token;
 pub mod trace;
+mod url_password;
 pub mod webhook;

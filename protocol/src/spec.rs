@@ -125,6 +125,7 @@ pub struct JobOptions {
     /// The webhook to call when the job ends.
     pub notify: Option<Webhook>,
     /// A job to submit when this one has ended.
+    #[serde(deserialize_with = "follow_up")]
     pub on_complete: Option<Box<JobSpec>>,
     /// The group, job or other source that the job was created from, if it was not submitted directly.
     pub origin: Option<Origin>,
@@ -376,6 +377,23 @@ impl JobSpec {
     }
 }
 
+/// Reads an `on_complete` job. The API allows one level; bytes that claim thousands would overflow the stack.
+fn follow_up<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<Box<JobSpec>>, D::Error> {
+    const DEPTH_MAX: u8 = 8;
+    thread_local! {
+        // serde passes no context to the members of a struct.
+        static DEPTH: std::cell::Cell<u8> = const { std::cell::Cell::new(0) };
+    }
+    let depth = DEPTH.get();
+    if depth == DEPTH_MAX {
+        return Err(serde::de::Error::custom("`on_complete` jobs are nested too deeply"));
+    }
+    DEPTH.set(depth + 1);
+    let read = Option::deserialize(input);
+    DEPTH.set(depth);
+    read
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -427,5 +445,19 @@ mod tests {
         };
         assert_eq!(spec.clone().with_options(JobOptions::default()), spec);
         assert_eq!(spec.options().retry.max_attempts, 1);
+    }
+
+    #[test]
+    fn a_long_chain_of_follow_up_jobs_is_not_decoded() {
+        use crate::codec::{FORMAT, decode, encode};
+        let (kind, name, payload) = ("noop".into(), String::new(), "{}".into());
+        let job = JobSpec { kind, queue: QueueName::default(), priority: 50, name, payload, options: None };
+        let link = |next, _| {
+            job.clone().with_options(JobOptions { on_complete: Some(Box::new(next)), ..JobOptions::default() })
+        };
+        for (links, is_read) in [(20, false), (1, true)] {
+            let bytes = encode(FORMAT, &(0..links).fold(job.clone(), link));
+            assert_eq!(decode::<JobSpec>(FORMAT, &bytes, 1 << 20).is_ok(), is_read);
+        }
     }
 }

@@ -31,7 +31,7 @@ impl fmt::Debug for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secret = self.secret.as_ref().map(|_| "secret");
         f.debug_struct("Webhook")
-            .field("url", &crate::redaction::without_passwords(&self.url))
+            .field("url", &crate::url_password::without_passwords(&self.url))
             .field("secret", &secret)
             .finish()
     }

@@ -18,6 +18,7 @@ pub(crate) mod url;
 
 use crate::failure::{Failure, Problem};
 use bytes::Bytes;
+use relais_protocol::json_text;
 use relais_protocol::time::UnixMs;
 use relais_worker::http_client::certificate_error;
 use reqwest::Method;
@@ -210,9 +211,15 @@ impl Request {
 }
 
 impl Response {
-    /// Parses the body.
+    /// Parses the body. A job's result can be nested more deeply than the parser reads; the deep parts are then strings.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        serde_json::from_slice(&self.body).map_err(|error| Failure::unexpected_response(&error))
+        const DEPTH_MAX: usize = 100;
+        serde_json::from_slice(&self.body)
+            .or_else(|error| {
+                let flat = str::from_utf8(&self.body).ok().and_then(|body| json_text::flattened(body, DEPTH_MAX));
+                flat.map_or(Err(error), |flat| serde_json::from_str(&flat))
+            })
+            .map_err(|error| Failure::unexpected_response(&error))
     }
 
     /// Parses the array under `key`, or a body that is an array itself.
@@ -483,6 +490,15 @@ fn parse_http_date(text: &str) -> Option<UnixMs> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deeply_nested_result_does_not_spoil_a_list() {
+        let deep = "[".repeat(30_000) + r#""]""# + &"]".repeat(30_000);
+        let body = format!(r#"{{"jobs":[{{"id":1,"result":{deep}}},{{"id":2,"result":[[]]}}]}}"#);
+        let jobs: Vec<Value> = Response { status: 200, body: body.into(), date: None }.rows("jobs").unwrap();
+        assert_eq!((&jobs[0]["id"], &jobs[1]), (&1.into(), &serde_json::json!({"id": 2, "result": [[]]})));
+        assert!(jobs[0]["result"].to_string().contains(r#"[\"]\"]"#));
+    }
 
     #[test]
     fn date_headers_are_parsed() {

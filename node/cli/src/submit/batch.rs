@@ -19,6 +19,7 @@ use std::ops::Range;
 
 const MAX_BATCH_JOBS: usize = 10_000;
 const MAX_BATCH_BYTES: usize = 16 << 20;
+const MAX_BATCH_FILES: usize = 50_000;
 /// The number of jobs that are polled at the same time.
 const CONCURRENT_WAITS: usize = 16;
 
@@ -200,12 +201,20 @@ impl Results {
     }
 }
 
-/// Splits the jobs into batches of at most 10,000 jobs and 16 MiB, as a JSON array.
+/// Counts the files of a job and of its `on_complete` job. The node says what is wrong with a job that can't be read.
+fn file_count(job: &str) -> usize {
+    let job: Value = serde_json::from_str(job).unwrap_or_default();
+    let count = |files: &Value| files.as_array().map(Vec::len).or(files.as_object().map(|files| files.len()));
+    [&job, &job["on_complete"]].into_iter().filter_map(|job| count(&job["files"])).sum()
+}
+
+/// Splits the jobs into batches of at most 10,000 jobs, 50,000 files and 16 MiB, as a JSON array.
 fn split(jobs: &[String]) -> Result<Vec<Range<usize>>, Failure> {
     let mut batches = Vec::new();
     let mut start = 0;
     // The brackets of the array.
     let mut bytes = 2;
+    let mut files = 0;
     for (index, job) in jobs.iter().enumerate() {
         let job_bytes = job.len() + 1;
         if job_bytes + 2 > MAX_BATCH_BYTES {
@@ -214,12 +223,15 @@ fn split(jobs: &[String]) -> Result<Vec<Range<usize>>, Failure> {
                  submit it alone; nothing was submitted"
             )));
         }
-        if index - start == MAX_BATCH_JOBS || bytes + job_bytes > MAX_BATCH_BYTES {
+        let job_files = if job.contains("\"files\"") { file_count(job) } else { 0 };
+        let is_full = bytes + job_bytes > MAX_BATCH_BYTES || files + job_files > MAX_BATCH_FILES;
+        if index > start && (index - start == MAX_BATCH_JOBS || is_full) {
             batches.push(start..index);
             start = index;
-            bytes = 2;
+            (bytes, files) = (2, 0);
         }
         bytes += job_bytes;
+        files += job_files;
     }
     batches.push(start..jobs.len());
     Ok(batches)
@@ -230,9 +242,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_respect_both_limits_and_contain_all_jobs() {
+    fn batches_respect_the_limits_and_contain_all_jobs() {
         let small = vec!["{}".to_owned(); 25_000];
         assert_eq!(split(&small).unwrap(), [0..10_000, 10_000..20_000, 20_000..25_000]);
+        let with_files = vec![serde_json::json!({"files": vec![0; 50]}).to_string(); 2_500];
+        assert_eq!(split(&with_files).unwrap(), [0..1_000, 1_000..2_000, 2_000..2_500]);
         let big = vec!["x".repeat(5 << 20); 7];
         let batches = split(&big).unwrap();
         assert_eq!(batches, [0..3, 3..6, 6..7]);
