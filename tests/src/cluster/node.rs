@@ -143,6 +143,17 @@ impl Node {
         self.child.as_ref().unwrap_or_else(|| panic!("{} does not run", self.name)).id()
     }
 
+    /// Returns the CPU time that its process has used, without that of its jobs. It has steps of 10 ms.
+    ///
+    /// # Panics
+    /// When it does not run.
+    #[must_use]
+    pub fn cpu_time(&self) -> Duration {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("a process");
+        let ticks = stat.rsplit_once(')').expect("a name").1.split_whitespace().skip(11).take(2);
+        Duration::from_millis(ticks.map(|ticks| 10 * ticks.parse::<u64>().expect("a number")).sum())
+    }
+
     /// Sends a signal to its process.
     ///
     /// # Panics

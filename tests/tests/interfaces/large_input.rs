@@ -51,19 +51,13 @@ impl SmallNode {
         Self(Cluster::start(1, Options { slots: 0, places, ..Options::default() }))
     }
 
-    fn cpu_time(&self) -> Duration {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.0.nodes[0].pid())).expect("a process");
-        let ticks = stat.rsplit_once(')').expect("a name").1.split_whitespace().skip(11).take(2);
-        Duration::from_millis(ticks.map(|ticks| 10 * ticks.parse::<u64>().expect("a number")).sum())
-    }
-
     fn send(&self, method: &str, target: &str, body: &str) -> Answer {
         let what = format!("{method} {target:.100} {body:.200} ({} bytes)", body.len());
-        let before = self.cpu_time();
+        let before = self.0.nodes[0].cpu_time();
         let mut client = Http::new(self.0.nodes[0].http, Duration::from_secs(120));
         let answer = client.send(method, target, &[("Content-Type", "application/json")], body.as_bytes());
         let answer = answer.unwrap_or_else(|error| panic!("no answer to {what}: {error}"));
-        tier::assert_within(&what, self.cpu_time() - before, CPU_LIMIT);
+        tier::assert_within(&what, self.0.nodes[0].cpu_time() - before, CPU_LIMIT);
         let text = answer.text();
         // With 401, or with a body over the limit, the request would not have reached its handler.
         assert!(![401, 500].contains(&answer.status) && !text.contains("limit of this route"), "{what}: {text:.500}");

@@ -11,6 +11,7 @@ mod groups;
 mod handlers;
 mod keys;
 mod large;
+mod large_secret;
 mod leases;
 mod limits;
 mod main_job;
