@@ -1,6 +1,6 @@
 //! Committing journal records and waiting until this node has applied them.
 
-use crate::http::problem::{FieldError, Problem, ProblemKind};
+use crate::http::problem::{FOREIGN_JOB, FieldError, Problem, ProblemKind};
 use crate::{Api, audit, queue_access};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Index, JobId};
@@ -25,7 +25,7 @@ pub(crate) async fn commit(api: &Api, record: Record) -> Result<(Outcome, Index)
 /// If a record was refused, returns the number of changes that the request has made in all its tries.
 pub(crate) async fn changes_despite_refusal(api: &Api, committed: &Committed) -> Option<u64> {
     // The ledger may have answered with the other queue's job, which the trail counts as a change.
-    let taken = Outcome::Refused(Refusal::UniqueHeld(queue_access::FOREIGN_JOB));
+    let taken = Outcome::Refused(Refusal::UniqueHeld(FOREIGN_JOB));
     committed.outcomes.each.iter().find(|outcome| matches!(outcome, Outcome::Refused(_)) && **outcome != taken)?;
     drop(tokio::time::timeout(TRAIL_TIME_MAX, api.backend.wait_until_applied(committed.index)).await);
     audit::changes_made(api)

@@ -8,6 +8,7 @@ pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod fields;
 pub(crate) mod files;
+mod foreign_files;
 pub(crate) mod groups;
 pub(crate) mod hidden;
 pub(crate) mod logs;

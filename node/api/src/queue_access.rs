@@ -11,7 +11,7 @@
 
 mod commits;
 
-pub(crate) use commits::{FOREIGN_JOB, foreign_files, hide_foreign_jobs, scope};
+pub(crate) use commits::{hide_foreign_jobs, limited_caller, scope};
 
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::{Caller, Request};

@@ -10,8 +10,8 @@ mod kind;
 pub(crate) use kind::ProblemKind;
 
 use crate::backend::{DispatcherUnavailable, ProposeFailed, RemoveFailed};
-use crate::queue_access::FOREIGN_JOB;
 use actix_web::http::header::{ALLOW, HeaderName, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
+use relais_protocol::ids::JobId;
 use relais_protocol::record::{RECORD_BYTES_MAX, Refusal};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -311,6 +311,8 @@ impl From<DispatcherUnavailable> for Problem {
     }
 }
 
+/// Stands in a refusal for a job that the caller may not see. No job has this id.
+pub(crate) const FOREIGN_JOB: JobId = JobId(0);
 const KEY_IS_FOREIGN: &str = "a job of another queue already has this key, so no job was submitted; use another key";
 
 impl From<Refusal> for Problem {

@@ -1,6 +1,7 @@
 //! Submits jobs with files: first the files that are not stored yet, then the jobs. Refuses jobs that not every node of
 //! the cluster can run.
 
+use super::foreign_files::foreign_files;
 use crate::Api;
 use crate::commit::{check_feature, commit_all};
 use crate::http::problem::Problem;
@@ -24,7 +25,7 @@ pub(crate) async fn commit_with_files(
 
 /// Like [`commit_with_files`], for records that are sealed already.
 pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
-    let foreign = crate::queue_access::foreign_files(api, files).await?;
+    let foreign = foreign_files(api, files).await?;
     if foreign.is_empty() {
         return commit_allowed(api, records, files).await;
     }
