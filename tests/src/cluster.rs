@@ -153,6 +153,12 @@ impl Cluster {
         let clock = Clock::new();
         let mut cluster = Self { nodes: Vec::new(), proxy, options, clock, folder, permit };
         cluster.add(0);
+        if !cluster.options.programs.is_empty() {
+            // A released node serves before it has stored its version. Replaced until then, it would begin no upgrade.
+            cluster.until("the first node's version", |cluster| {
+                cluster.nodes[0].read("/v1/nodes").filter(|list| list["nodes"][0]["status"] == "online")
+            });
+        }
         cluster
     }
 
