@@ -76,6 +76,9 @@ fn a_full_node_refuses_jobs_but_ends_and_deletes_them() {
     cluster.retry_until_accepted("DELETE", &format!("/v1/jobs/{ended}"), &Value::Null);
     refuses(&cluster, "POST", "/v1/jobs", &late);
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"retention": "1s"}));
+    // A new dispatcher looks for old jobs at once, this one only after a minute.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
     cluster.until("the retention", |cluster| {
         (status(cluster, "GET", &format!("/v1/jobs/{running}"), &Value::Null) == 404).then_some(())
     });
