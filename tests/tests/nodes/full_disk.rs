@@ -80,7 +80,7 @@ fn a_full_node_refuses_jobs_but_ends_and_deletes_them() {
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
     cluster.until("the retention", |cluster| {
-        (status(cluster, "GET", &format!("/v1/jobs/{running}"), &Value::Null) == 404).then_some(())
+        cluster.nodes[0].ask("GET", &format!("/v1/jobs/{running}"), "").filter(|answer| answer.status == 404)
     });
     // With hardly any space left, the node writes nothing.
     disk.fill(8 << 20);
