@@ -308,6 +308,8 @@ impl WorkerActor {
                 self.running.remove(&(finish.job, finish.fence));
             }
         }
+        // This clock is read first, so a pause anywhere below makes the spawner's lease no longer than the core's.
+        let boot_ms = crate::spawner::boot_ms();
         let now = self.parts.context.now();
         let may_change_lease = matches!(input, Input::Answered(..) | Input::Alone(_));
         let effects = self.parts.core.handle(now, input);
@@ -316,7 +318,7 @@ impl WorkerActor {
         let kills = effects.iter().any(|effect| matches!(effect, Effect::Stop { kill: true, .. }));
         if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| may_change_lease && left > 0 && !kills) {
             // The remaining time, not the full lease: the lease counts from when the report was sent.
-            spawner.lease(left);
+            spawner.lease_until(boot_ms.saturating_add(left));
         }
         for effect in effects {
             self.perform(effect, ctx);

@@ -20,6 +20,7 @@
 //! [`crate::output`] stores the output. The spawner process has a single thread.
 
 mod client;
+mod clock;
 mod launcher;
 mod messages;
 mod node_socket;
@@ -28,6 +29,7 @@ mod processes;
 mod supervisor;
 
 pub use client::{Process, ProcessSpec, SpawnError, Spawner};
+pub use clock::boot_ms;
 pub use messages::{Exit, LeftRunning, RunAs};
 pub use processes::KEEP_VARIABLE;
 

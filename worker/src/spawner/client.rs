@@ -143,8 +143,13 @@ impl Spawner {
     /// If the lease expires while the machine is asleep, the processes are first suspended for a few seconds. They
     /// continue if a new lease arrives in that time.
     pub fn lease(&self, ms: u64) {
+        self.lease_until(super::boot_ms().saturating_add(ms));
+    }
+
+    /// Like [`Spawner::lease`], with the end by [`boot_ms`](super::boot_ms). An end in the past gives no lease.
+    pub fn lease_until(&self, until_ms: u64) {
         // The channel is closed only when the runtime shuts down. Then the spawner ends, too.
-        self.queue.send(QueuedRequest::Lease(ms)).ok();
+        self.queue.send(QueuedRequest::Lease(until_ms)).ok();
     }
 
     /// From now on SIGTERM and SIGINT do not end this process. They only set a flag, see [`Spawner::is_stopping`]. Jobs
@@ -344,7 +349,7 @@ fn into_request(request: QueuedRequest, descriptors: &mut Vec<OwnedFd>) -> Reque
             })
         }
         QueuedRequest::Signal(token, signal) => Request::Signal { token, signal },
-        QueuedRequest::Lease(ms) => Request::Lease { ms },
+        QueuedRequest::Lease(until_ms) => Request::Lease { until_ms },
     }
 }
 

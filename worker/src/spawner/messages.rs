@@ -24,11 +24,11 @@ pub(super) enum Request {
         /// The signal number.
         signal: i32,
     },
-    /// Kills every `leased` process unless another lease arrives within `ms`. If the lease expires while the machine is
+    /// Kills every `leased` process unless another lease arrives in time. If the lease expires while the machine is
     /// asleep, the processes are suspended first. They are killed if no new lease follows soon.
     Lease {
-        /// The time from the arrival of the request, in ms. 0 kills the processes at once.
-        ms: u64,
+        /// The end by [`boot_ms`](super::boot_ms). A duration would grow by the time that the request waits.
+        until_ms: u64,
     },
 }
 

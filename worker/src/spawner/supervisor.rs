@@ -4,6 +4,7 @@
 //! An end is reported when no process of the job is left: its process group and the orphans known to belong to it are
 //! killed and have been waited for. Most jobs leave nothing behind; then this costs four short system calls.
 
+use super::clock::boot_ms;
 use super::launcher::{Launch, LaunchError};
 use super::messages::{Event, Exit, LeftRunning, Request, StartRequest};
 use super::node_socket::NodeSocket;
@@ -12,7 +13,7 @@ use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
 use crate::control_groups::{self, AttemptGroup};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Signal, WaitStatus};
-use rustix::time::{ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -145,12 +146,6 @@ fn close_inherited() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the milliseconds since the machine started, including the time asleep.
-fn boot_ms() -> u64 {
-    let now = rustix::time::clock_gettime(ClockId::Boottime);
-    now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
-}
-
 /// Reads all bytes from the wake-up socket.
 fn drain(wakeups: &mut UnixStream) {
     let mut bytes = [0; 256];
@@ -218,13 +213,7 @@ impl Supervisor {
                         processes::signal_group(running.pid, signal);
                     }
                 }
-                Request::Lease { ms } => {
-                    self.fenced = false;
-                    if std::mem::take(&mut self.suspended) {
-                        self.suspend(Signal::CONT);
-                    }
-                    self.arm_lease(ms)?;
-                }
+                Request::Lease { until_ms } => self.on_lease(until_ms)?,
             }
         }
         Ok(())
@@ -241,7 +230,7 @@ impl Supervisor {
             return self.failed(token, Some(nix::errno::Errno::EMFILE as i32), "too many open files");
         }
         // The node was paused after it had decided to start this process. The job may run elsewhere by now.
-        if command.leased && self.fenced {
+        if command.leased && (self.fenced || self.suspended) {
             return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the lease of its node has expired");
         }
         let variables = || command.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
@@ -306,10 +295,22 @@ impl Supervisor {
         self.events.push(Event::SpawnFailed { token, errno, message: message.to_owned() });
     }
 
-    fn arm_lease(&mut self, ms: u64) -> io::Result<()> {
+    fn on_lease(&mut self, until_ms: u64) -> io::Result<()> {
+        // The request has waited in a paused node. Its jobs may run elsewhere by now.
+        if until_ms <= boot_ms() && (self.fenced || self.suspended) {
+            return Ok(());
+        }
+        self.fenced = false;
+        if std::mem::take(&mut self.suspended) {
+            self.suspend(Signal::CONT);
+        }
+        self.arm_lease(until_ms)
+    }
+
+    fn arm_lease(&mut self, until_ms: u64) -> io::Result<()> {
+        self.lease_until_ms = until_ms;
         // 0 would disable the timer instead of expiring it at once.
-        let ms = ms.clamp(1, LEASE_MS_MAX);
-        self.lease_until_ms = boot_ms() + ms;
+        let ms = until_ms.saturating_sub(boot_ms()).clamp(1, LEASE_MS_MAX);
         let value = Timespec { tv_sec: (ms / 1000) as i64, tv_nsec: (ms % 1000 * 1_000_000) as i64 };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
         rustix::time::timerfd_settime(&self.lease, TimerfdTimerFlags::empty(), &once)?;
@@ -326,7 +327,7 @@ impl Supervisor {
         if slept && !self.suspended {
             self.suspended = true;
             self.suspend(Signal::STOP);
-            return self.arm_lease(SUSPENDED_MS);
+            return self.arm_lease(boot_ms() + SUSPENDED_MS);
         }
         (self.suspended, self.fenced) = (false, true);
         for running in self.running.values_mut().filter(|running| running.leased) {

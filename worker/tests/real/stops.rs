@@ -101,6 +101,10 @@ async fn the_spawner_enforces_the_lease_itself() {
     };
     assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
     assert!(!mark.exists(), "no process starts after the end of the lease");
+    // A node that was paused sends what it had queued before.
+    node.spawner.lease_until(relais_worker::spawner::boot_ms());
+    assert_ne!(node.run(late()).await.outcome, Outcome::Succeeded);
+    assert!(!mark.exists(), "a lease that ended on its way starts no process");
     node.spawner.lease(600_000);
     assert_eq!(node.run(late()).await.outcome, Outcome::Succeeded);
     stop_other.send_replace(Some(StopReason::Fenced));
