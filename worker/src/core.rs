@@ -413,7 +413,8 @@ impl Worker {
                 }
                 self.accept_term(dispatcher_term, effects);
                 let from = if is_planted("lease-from-answer") { now } else { sent.sent_at };
-                self.lease_until = self.lease_until.max(Some(from.plus(lease_ms)));
+                // This can shorten it: a pair has longer leases, and the next dispatcher of three won't wait for those.
+                self.lease_until = Some(from.plus(lease_ms));
                 self.config.heartbeat_ms = lease_ms / HEARTBEATS_PER_LEASE;
                 for key in settled {
                     self.settle(key);

@@ -66,6 +66,18 @@ fn answer_of(effects: &[Effect]) -> OrdersAnswer {
 }
 
 #[test]
+fn the_latest_lease_counts_even_if_it_is_shorter() {
+    let mut worker = leased();
+    for (now, lease_ms) in [(Mono(1_000), 6_000), (Mono(2_100), 3_000)] {
+        let effects = worker.handle(now, Input::Tick);
+        let [Effect::Report(_, number, _)] = effects[..] else { panic!("{effects:?}") };
+        let (dispatcher_term, settled, stop) = (dispatcher_term(5), vec![], vec![]);
+        worker.handle(now, Input::Answered(number, ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }));
+        assert_eq!(worker.lease_left_ms(now), lease_ms);
+    }
+}
+
+#[test]
 fn orders_of_a_lower_term_are_refused_and_counted() {
     let mut worker = leased();
     let effects = worker.handle(Mono(20), orders(4, vec![start(1, 4, OnDisconnect::Stop)]));
