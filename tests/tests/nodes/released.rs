@@ -226,6 +226,10 @@ fn nodes_are_removed_once_all_others_run_this_version() {
     });
     cluster.nodes[2].start();
     cluster.await_whole();
+    // Until its first report, the ledger has it as a node that has left.
+    cluster.until("the return of the old node", |cluster| {
+        cluster.nodes[0].read("/v1/nodes/n3").filter(|node| node["status"] == "online")
+    });
     let (code, said) = remove(&cluster, "n3");
     assert!(code == Some(1) && said.contains("stop it first"), "{said}");
     assert!(cluster.nodes[2].stop(LIMIT).success());
