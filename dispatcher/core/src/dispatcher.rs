@@ -13,6 +13,7 @@ mod batches;
 mod clock;
 mod external_workers;
 mod failover_recorder;
+mod longer_lease;
 mod majority;
 mod pause;
 mod promotion;
@@ -28,6 +29,7 @@ use batches::Batches;
 use clock::{ClockTrust, Timestamps};
 use external_workers::ExternalWorkers;
 use failover_recorder::FailoverRecorder;
+use longer_lease::LongerLease;
 use majority::MajorityProof;
 use pause::Pause;
 use relais_protocol::history::Takeover;
@@ -187,6 +189,7 @@ pub struct DispatcherCore {
     majority: bool,
     proof: MajorityProof,
     voters: usize,
+    longer_lease: LongerLease,
     batches: Batches,
     workers: Workers,
     external_workers: ExternalWorkers,
@@ -224,6 +227,7 @@ impl DispatcherCore {
             majority: false,
             proof: MajorityProof::default(),
             voters: 0,
+            longer_lease: LongerLease::default(),
             batches: Batches::default(),
             workers: Workers::default(),
             external_workers: ExternalWorkers::default(),
@@ -266,6 +270,7 @@ impl DispatcherCore {
     pub fn handle(&mut self, now: Now, ledger: &Ledger, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.config.lease_ms = ledger.settings().lease_of_ms(self.voters);
+        self.longer_lease.follow(now.mono, self.config.lease_ms);
         // Workers report six times per lease, so this is three missed reports.
         self.config.suspect_after_ms = self.config.lease_ms / 2;
         match input {
@@ -380,7 +385,7 @@ impl DispatcherCore {
                     self.dispatches_since = now.mono;
                     self.reset_timestamps();
                     self.audit_at = now.mono.plus(self.config.audit_every_ms);
-                    self.workers.begin(now.mono, self.config.lease_ms, ledger);
+                    self.workers.begin(now.mono, self.longer_lease.longest_ms(now.mono), ledger);
                     self.external_workers.begin(now.mono, ledger);
                     self.begin_retention(now.mono);
                     self.schedules.begin(ledger);

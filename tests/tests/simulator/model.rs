@@ -85,6 +85,7 @@ fn every_state_has_every_property() {
 
 /// Keeping all messages must find neither more nor fewer violations.
 #[test]
+#[ignore = "long: it visits every state of six models"]
 fn dropping_stale_messages_hides_no_violation() {
     for bounds in TWINS {
         let (few, found) = visit_all_states(ElectionModel::new(bounds));

@@ -234,6 +234,28 @@ fn a_dispatcher_resigns_first_after_a_pause() {
 }
 
 #[test]
+fn heartbeats_that_waited_behind_a_prevote_request_prove_no_majority() {
+    let mut world = World::new();
+    world.run(1_000);
+    let (now, last_log) = (Mono(world.now + 500), world.log(NodeId(1)));
+    let dispatcher = world.nodes.get_mut(&NodeId(3)).unwrap();
+    let heartbeat = Heartbeat {
+        from: NodeId(1),
+        incarnation: Incarnation(1),
+        dispatcher_term: dispatcher.dispatcher_term(),
+        dispatcher: false,
+        goodbye: false,
+        voter: true,
+        ready: true,
+        last_log,
+        hears: Some(NodeId(3)),
+    };
+    let inputs = [Input::Asked(asked_by(1, last_log)), Input::Heartbeat(heartbeat), Input::Tick];
+    let effects: Vec<Effect> = inputs.into_iter().flat_map(|input| dispatcher.handle(now, input)).collect();
+    assert!(dispatcher.leads() && !effects.contains(&Effect::MajorityHeard(now)), "{effects:?}");
+}
+
+#[test]
 fn a_late_request_to_take_the_role_starts_no_second_election() {
     let mut world = World::new();
     world.run(1_000);

@@ -129,3 +129,26 @@ fn without_a_majority_no_node_gets_a_lease() {
     fixture.report(6, vec![], vec![]);
     assert_eq!(leased(&fixture), 1);
 }
+
+/// Returns how long the successor of a dispatcher waits for a silent node, if it takes over so long after a pair has grown.
+fn wait_of_a_successor_ms(after_ms: u64) -> u64 {
+    let mut fixture = Fixture::new();
+    fixture.submit(1);
+    let over = fixture.core.dispatcher_term().unwrap();
+    for input in [Input::Deposed(over), Input::Voters(2), Input::Tick, Input::Voters(3), Input::Tick] {
+        fixture.input(input);
+    }
+    fixture.ms += after_ms;
+    fixture.input(Input::Promote(NodeId(1), Incarnation(1)));
+    let began = fixture.ms;
+    while fixture.ledger.job(JobId(1)).unwrap().state.name() == StateName::Running && fixture.ms < began + 60_000 {
+        fixture.ms += 100;
+        fixture.input(Input::Tick);
+    }
+    fixture.ms - began
+}
+
+#[test]
+fn a_successor_waits_for_the_longer_lease_that_a_worker_may_still_hold() {
+    assert_eq!([500, 6_000].map(wait_of_a_successor_ms), [7_000, 4_000]);
+}
