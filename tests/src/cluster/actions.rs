@@ -22,7 +22,9 @@ impl Gate {
     /// Returns the payload of an `exec` job that waits for the gate and then runs a shell script.
     #[must_use]
     pub fn payload(&self, then: &str) -> Value {
-        let script = format!(": > '{0}.reached'; while [ ! -e '{0}' ]; do sleep 0.02; done; {then}", self.0.display());
+        // Each look starts a process, and the kernel gives each job as much CPU as all nodes together. With a shorter pause,
+        // two dozen waiting jobs starve their cluster.
+        let script = format!(": > '{0}.reached'; while [ ! -e '{0}' ]; do sleep 0.25; done; {then}", self.0.display());
         json!({"command": ["sh", "-c", script]})
     }
 

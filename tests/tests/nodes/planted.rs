@@ -59,11 +59,20 @@ fn a_skipped_sync_is_found() {
 
 /// Returns whether an isolated dispatcher acknowledges a job.
 fn acknowledged_alone(cluster: &Cluster) -> bool {
-    let (dispatcher, _) = cluster.dispatcher();
-    cluster.proxy.as_ref().expect("a network proxy").set_all_of_node(dispatcher, Rule::cut());
+    let proxy = cluster.proxy.as_ref().expect("a network proxy");
+    // Just after a start, the dispatcher can be replaced before it is cut off.
+    let dispatcher = cluster.until("an isolated dispatcher", |cluster| {
+        let (dispatcher, _) = cluster.dispatcher();
+        proxy.set_all_of_node(dispatcher, Rule::cut());
+        let leads = cluster.view(dispatcher).is_some_and(|view| view.dispatcher == Some(dispatcher));
+        if !leads {
+            proxy.set_all_of_node(dispatcher, Rule::pass());
+        }
+        leads.then_some(dispatcher)
+    });
     let spec = json!({"kind": "noop", "payload": {}}).to_string();
     let answer = cluster.nodes[dispatcher].ask("POST", "/v1/jobs", &spec).expect("an answer");
-    cluster.proxy.as_ref().expect("a network proxy").set_all_of_node(dispatcher, Rule::pass());
+    proxy.set_all_of_node(dispatcher, Rule::pass());
     answer.status == 201
 }
 

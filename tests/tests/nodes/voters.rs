@@ -82,6 +82,8 @@ fn five_voters_survive_the_loss_of_two() {
     assert!(survives.contains("the one machine that all nodes share: no"), "{survives}");
     assert!(survives.contains("any two together: yes") && survives.contains("any three together: no"), "{survives}");
 
+    // The survivors must keep their leases through a slow election. The report is complete after 12 s at most.
+    cluster.nodes[0].set(&json!({"lease": "7s"}));
     let (dispatcher, epoch) = cluster.dispatcher();
     let gate = cluster.gate("told");
     let spec = json!({"kind": "exec", "payload": gate.payload("exit 0")});
