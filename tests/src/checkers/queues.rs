@@ -40,13 +40,43 @@ pub fn limits_hold(history: &History) -> Vec<String> {
     seen
 }
 
+/// The time that has passed in a history, also across a correction of a clock that was ahead.
+#[derive(Default)]
+struct PassedTime {
+    index: u64,
+    /// The latest timestamp since the last correction.
+    stamp: UnixMs,
+    ms: u64,
+}
+
+impl PassedTime {
+    /// A timestamp that is earlier by more than this follows a correction, in ms.
+    const CORRECTION_MS: u64 = 60_000;
+
+    /// Goes on to an entry, and returns the time until then, in ms.
+    fn until(&mut self, history: &History, end: Index) -> u64 {
+        for index in self.index + 1..=end.0 {
+            let stamp = history.stamp_at(Index(index));
+            self.ms += stamp.since(self.stamp);
+            if stamp > self.stamp || self.stamp.since(stamp) > Self::CORRECTION_MS {
+                self.stamp = stamp;
+            }
+        }
+        self.index = self.index.max(end.0);
+        self.ms
+    }
+}
+
 /// Returns jobs that were accepted while another job held their unique key for a fixed time.
 fn within_their_time(history: &History) -> Vec<String> {
     let mut last: BTreeMap<JobId, StateName> = BTreeMap::new();
     let mut seen = Vec::new();
     // The latest time so far. A clock that was ahead has expired keys, and they stay expired.
     let mut latest = UnixMs(0);
+    let (mut passed, mut accepted_ms) = (PassedTime::default(), BTreeMap::new());
     for step in &history.steps {
+        let now_ms = passed.until(history, step.index);
+        accepted_ms.entry(step.job).or_insert(now_ms);
         let before = latest;
         latest = latest.max(history.stamp_at(step.index));
         let facts = history.facts.get(&step.job);
@@ -57,7 +87,9 @@ fn within_their_time(history: &History) -> Vec<String> {
         let holds = |other: &&JobId| {
             let given_up = matches!(last.get(*other), Some(StateName::Cancelled | StateName::Expired));
             let own = history.facts.get(*other).and_then(|other| Some((other.created_at, other.unique_for.as_ref()?)));
-            own.is_some_and(|(at, (name, ms))| name == key && at.plus(*ms) > facts.created_at.max(before) && !given_up)
+            let is_open =
+                |at: UnixMs, ms| at.plus(ms) > facts.created_at.max(before) && now_ms - accepted_ms[*other] < ms;
+            own.is_some_and(|(at, (name, ms))| name == key && is_open(at, *ms) && !given_up)
         };
         let holder = last.keys().filter(|other| **other != step.job).find(holds);
         if let Some(holder) = holder.filter(|_| is_new) {

@@ -48,8 +48,10 @@ fn newer_journal(node: &Node) -> u32 {
 fn newer_node_file(node: &Node) -> u32 {
     let file = node.data_dir.join("node.json");
     let text = std::fs::read_to_string(&file).expect("node.json");
-    std::fs::write(&file, text.replacen("\"format\": 1", "\"format\": 2", 1)).expect("node.json");
-    2
+    let mut content: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    content["format"] = 99.into();
+    std::fs::write(&file, content.to_string()).expect("node.json");
+    99
 }
 
 /// A node must refuse files of a newer version, say so and change nothing. With the original files it must start.

@@ -26,6 +26,8 @@ pub(crate) async fn reconcile_voters(simulation: Arc<JournalSimulation>) {
         if last_run.replace((process.id, process.run)) != Some((process.id, process.run)) {
             simulation.reconciler.lock().not_dispatcher();
         }
+        // The hosts share one reconciler. A real node has its own, which never releases the node itself.
+        simulation.reconciler.lock().end_release(process.id.node());
         let next = simulation.reconciler.lock().next(&facts(&simulation, &process));
         if let Some(next) = next {
             change(&simulation, &process, next).await;
