@@ -23,8 +23,7 @@ use tokio::time::Instant;
 /// The task that the command line asks for.
 enum Task {
     Measure { scale: &'static Scale, rows: Vec<Row> },
-    Medians(Vec<PathBuf>),
-}
+    Medians(Vec<PathBuf>), fields: Default::default() }
 
 fn main() -> ExitCode {
     let done = match task(std::env::args().skip(1)) {

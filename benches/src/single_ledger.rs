@@ -86,6 +86,7 @@ impl SingleLedger {
             name: String::new(),
             payload: "{}".into(),
             options: None,
+            fields: Default::default(),
         };
         let spec = spec.with_options(JobOptions { requires: self.requires.clone(), ..JobOptions::default() });
         let submit = Submit { id: JobId(self.next_job), spec, body_hash: 7, submitted_by: "bench".into() };

@@ -97,6 +97,7 @@ fn submit(id: u128, kind: &str) -> Record {
         name: String::new(),
         payload: "{}".into(),
         options: None,
+        fields: Default::default(),
     };
     let spec = spec.with_options(JobOptions::default());
     Record::Submit(Box::new(Submit { id: JobId(id), spec, body_hash: 0, submitted_by: String::new() }))

@@ -15,6 +15,7 @@ use relais_protocol::codec;
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::message::{Call, ProposeCall, Reply};
 use relais_protocol::record::{Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal, split};
+use relais_protocol::spec::JobSpec;
 use relais_transport::Purpose;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -83,7 +84,10 @@ fn is_stale(outcomes: &Outcomes) -> bool {
 
 impl DispatcherClient {
     /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
-    pub(crate) async fn propose(self: Arc<Self>, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
+    pub(crate) async fn propose(self: Arc<Self>, mut records: Vec<Record>) -> Result<Committed, ProposeFailed> {
+        if !self.node.all_read_fields() {
+            records.iter_mut().filter_map(Record::new_job_mut).for_each(JobSpec::use_old_form);
+        }
         let parts = split(records);
         // Only a part with a single record, and perhaps its entry in the audit trail, can be too long.
         let short = parts.iter().filter(|part| part.len() <= 2);

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use relais_copy_spec::Task as EngineTask;
 use relais_protocol::message::{Call, Reply};
 use relais_worker::executor::{AttemptResult, ErrorType, Exec, Executor, Outcome, StopReason, StopSignal, Task};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::convert::Infallible;
 use std::fs::Permissions;
 use std::future::pending;
@@ -42,8 +42,8 @@ impl CopyExecutor {
     async fn attempt(&self, mut task: Task, stop: StopSignal) -> AttemptResult {
         task.extra_env.extend(copy_tasks::engine_env(&self.node));
         let shares = self.write_shares(shares_file(&mut task));
-        let copy = match copy_tasks::task_in(&task.payload) {
-            Some(EngineTask::Copy(copy)) => Some(copy),
+        let copy = match serde_json::from_str(&task.payload) {
+            Ok(EngineTask::Copy(copy)) => Some(copy),
             _ => None,
         };
         let far = copy.as_ref().and_then(|copy| copy.far.clone());
@@ -57,15 +57,16 @@ impl CopyExecutor {
             };
             pending::<Infallible>().await
         };
+        let engine = copy_tasks::engine(std::mem::take(&mut task.payload));
         let (to_engine, engine_stop) = watch::channel(None);
         let mut ended = tokio::select! {
             biased;
             never = pass_on(stop.clone(), to_engine) => match never {},
-            ended = self.exec.clone().run(task, engine_stop) => ended,
+            ended = self.exec.run_process(engine, task, engine_stop) => ended,
             never = shares => match never {},
             never = tunnel => match never {},
         };
-        ended.error = engine_error(&ended).or(ended.error);
+        take_engine_error(&mut ended);
         match (ended.outcome, failure) {
             (Outcome::Succeeded, _) => {
                 ended.result.iter().for_each(|result| self.count(result));
@@ -113,17 +114,16 @@ impl CopyExecutor {
     }
 }
 
-/// Returns the error of an engine that has ended with a message. Its lines about files are JSON.
-fn engine_error(ended: &AttemptResult) -> Option<(ErrorType, String)> {
-    let kind = match (ended.outcome, ended.exit_code) {
-        (Outcome::Failed, Some(1)) => ErrorType::Worker,
-        (Outcome::Failed, Some(2)) => ErrorType::WorkerFinal,
-        _ => return None,
-    };
-    let tail = String::from_utf8_lossy(&ended.output.tail);
-    let message =
-        tail.lines().rfind(|line| !line.ends_with('}') && !line.starts_with("relais: ") && !line.is_empty())?;
-    Some((kind, message.to_owned()))
+/// Moves the message of an engine that has failed from its result to the error of the attempt.
+fn take_engine_error(ended: &mut AttemptResult) {
+    let Some(Ok(mut result)) = ended.result.as_deref().map(serde_json::from_str::<Map<String, Value>>) else { return };
+    let Some(Value::String(message)) = result.remove(relais_copy::RESULT_ERROR) else { return };
+    ended.result = (!result.is_empty()).then(|| Value::from(result).to_string());
+    match (ended.outcome, ended.exit_code) {
+        (Outcome::Failed, Some(1)) => ended.error = Some((ErrorType::Worker, message)),
+        (Outcome::Failed, Some(2)) => ended.error = Some((ErrorType::WorkerFinal, message)),
+        _ => {}
+    }
 }
 
 impl Executor for CopyExecutor {

@@ -7,6 +7,7 @@ use relais_api::labels_for;
 use relais_copy_spec::{Connection, CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::definition::DefinitionKind;
+use relais_protocol::fields::{Field, Fields};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
 use relais_protocol::limits::Limits;
@@ -15,7 +16,8 @@ use relais_protocol::secret::Plaintext;
 use relais_protocol::spec::{COPY, Origin};
 use relais_protocol::time::UnixMs;
 use relais_worker::executor::InputError;
-use serde_json::{Value, json};
+use relais_worker::executor::payload::{Background, ExecPayload};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 
@@ -43,9 +45,10 @@ pub(crate) fn engine_env(node: &Node) -> impl Iterator<Item = (String, String)> 
     inherited.chain(journal.map(|journal| (JOURNAL_DEVICE_VARIABLE.to_owned(), journal.dev().to_string())))
 }
 
-/// Returns the task in a payload that [`input`] has made.
-pub(crate) fn task_in(payload: &str) -> Option<Task> {
-    serde_json::from_str(serde_json::from_str::<Value>(payload).ok()?["stdin"].as_str()?).ok()
+/// Returns the process that runs a task that [`input`] has made.
+pub(crate) fn engine(task: String) -> ExecPayload {
+    let command = ["/proc/self/exe", ENGINE_COMMAND].map(str::to_owned).into();
+    ExecPayload { command, env: Vec::new(), cwd: None, stdin: Some(task), background: Background::Kill, user: None }
 }
 
 /// Returns the end of a copy that a node does not see, if it sees the other one.
@@ -63,7 +66,7 @@ fn refused(error: impl ToString) -> InputError {
     InputError::Refused(error.to_string())
 }
 
-/// Returns the input of an attempt. Its payload is that of an `exec` job which runs the engine.
+/// Returns the input of an attempt. Its payload is the task of the engine.
 pub(crate) async fn input(
     node: &Node,
     access: &mut Access<'_>,
@@ -130,9 +133,8 @@ pub(crate) async fn input(
             if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
         }
     };
-    let exec =
-        json!({"command": ["/proc/self/exe", ENGINE_COMMAND], "stdin": serde_json::to_string(&task).map_err(refused)?});
-    Ok(AttemptInput { payload: Some(Plaintext(limits.add_to_payload(&exec.to_string()))), ..input })
+    let payload = Some(Plaintext(serde_json::to_string(&task).map_err(refused)?));
+    Ok(AttemptInput { payload, fields: Fields::from_iter([Field::Limits(limits)]), ..input })
 }
 
 /// Returns how many running jobs use each connection.

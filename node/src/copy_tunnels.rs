@@ -20,7 +20,7 @@ use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::spec::COPY;
 use relais_transport::Tunnel;
-use relais_worker::executor::{Exec, Executor, InputError, InputSource, ProgressSink, StopReason, Task};
+use relais_worker::executor::{Exec, InputError, InputSource, ProgressSink, StopReason, Task};
 use relais_worker::output::Output;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -192,12 +192,13 @@ impl CopyTunnels {
     async fn serve(&self, request: &Request, tunnel: &mut Tunnel) -> Result<(), Failure> {
         let Request { job, fence, from, .. } = *request;
         let (exec, folder) = self.exec.get().ok_or_else(|| Failure::Lost("it runs no jobs".to_owned()))?;
-        let payload = match self.inputs.input(job, fence, true).await {
-            Ok(input) => input.payload.map(|payload| payload.0).unwrap_or_default(),
+        let input = match self.inputs.input(job, fence, true).await {
+            Ok(input) => input.in_new_form(COPY),
             Err(InputError::Refused(why)) => return Err(Failure::Refused(why)),
             Err(InputError::Unavailable(why)) => return Err(Failure::Lost(why)),
         };
-        if !matches!(copy_tasks::task_in(&payload), Some(EngineTask::Serve { node, .. }) if node == from) {
+        let engine_task = input.payload.unwrap_or_default().0;
+        if !matches!(serde_json::from_str(&engine_task), Ok(EngineTask::Serve { node, .. }) if node == from) {
             return Err(Failure::Refused("the attempt runs on another node".to_owned()));
         }
         let socket = EngineSocket::new()?;
@@ -206,7 +207,8 @@ impl CopyTunnels {
             fence,
             attempt: fence.number(),
             kind: COPY.to_owned(),
-            payload,
+            payload: String::new(),
+            fields: input.fields,
             timeout_ms: None,
             node_name: self.node.name.clone(),
             extra_env: copy_tasks::engine_env(&self.node).chain([socket.variable()]).collect(),
@@ -219,7 +221,7 @@ impl CopyTunnels {
             input: Default::default(),
         };
         let (stop, stopped) = watch::channel(None);
-        let mut running = exec.clone().run(task, stopped);
+        let mut running = Box::pin(exec.run_process(copy_tasks::engine(engine_task), task, stopped));
         let engine = tokio::select! {
             engine = socket.accept() => engine?,
             ended = &mut running => return Err(Failure::Refused(ended.error.map(|(_, why)| why).unwrap_or_default())),

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::message::{AttemptInput, Call, Reply};
+use relais_protocol::message::{AttemptInput, Call, Reply, StartOrder};
 use relais_protocol::record::Record;
-use relais_protocol::secret::{Plaintext, SealedFor, needs_opening};
+use relais_protocol::secret::{Plaintext, SealedFor, references};
 use relais_protocol::spec::COPY;
 use relais_worker::executor::{InputError, InputSource, NewCheckpoint};
 use std::collections::BTreeMap;
@@ -137,16 +137,18 @@ impl JobInputs {
         if job.spec.kind == COPY && from != node {
             let mut access = self.secrets.access(&job, Some(from));
             let input = copy_tasks::input(&self.node, &mut access, fence, node, Side::Far).await?;
-            return self.node.commit_here(access.records()).await.map(|()| input).map_err(InputError::Unavailable);
+            self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
+            return Ok(self.for_all(input, &order));
         }
         let mut access = self.secrets.access(&job, Some(node));
         let input = if job.spec.kind == COPY {
             copy_tasks::input(&self.node, &mut access, fence, node, Side::Near).await?
-        } else if needs_opening(&order.kind, &order.payload) {
-            access.open(order.payload).await?
+        } else if job.spec.fields.sealed().is_some() || !references(&job.spec.kind, &job.spec.payload).is_empty() {
+            access.open().await?
         } else {
             AttemptInput::default()
         };
+        let input = self.for_all(input, &order);
         self.seal_checkpoints().await;
         let records = [access.records(), self.checkpoints.resume(id, fence)].concat();
         self.node.commit_here(records).await.map_err(InputError::Unavailable)?;
@@ -156,6 +158,11 @@ impl JobInputs {
             None => row.text,
         };
         Ok(AttemptInput { checkpoint, ..input })
+    }
+
+    /// Returns an input in the form that every node reads.
+    fn for_all(&self, input: AttemptInput, order: &StartOrder) -> AttemptInput {
+        if self.node.all_read_fields() { input } else { input.in_old_form(order) }
     }
 
     /// Seals the checkpoints that wait for it, and passes them on. If that fails, they wait for the next call.

@@ -11,7 +11,7 @@ use relais_protocol::job::Job;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::record::Record;
 use relais_protocol::redaction::replaced;
-use relais_protocol::secret::{Plaintext, SEALED_PREFIX, SealedFor, references, sealed_in, with_opened};
+use relais_protocol::secret::{Plaintext, SealedFor, references, with_opened};
 use relais_protocol::time::Mono;
 use relais_protocol::webhook::Webhook;
 use relais_worker::executor::InputError;
@@ -63,12 +63,10 @@ impl Secrets {
         if let Some(name) = webhook.fields.url_secret() {
             opened.url = access.secret(name).await?.0.trim().to_owned();
         }
-        match (webhook.secret_name(), &webhook.secret) {
-            (Some(name), _) => opened.secret = Some(access.secret(name).await?.0),
-            (None, Some(sealed)) if sealed.starts_with(SEALED_PREFIX) => {
-                opened.secret = Some(self.keys.open(&SealedFor::Job, sealed).await?.0);
-            }
-            (None, _) => {}
+        if let Some(name) = webhook.fields.secret_name() {
+            opened.secret = Some(access.secret(name).await?.0);
+        } else if let Some(sealed) = webhook.fields.sealed() {
+            opened.secret = Some(self.keys.open(&SealedFor::Job, sealed).await?.0);
         }
         self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
         Ok(opened)
@@ -135,9 +133,10 @@ impl Access<'_> {
         self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
     }
 
-    /// Opens all values of a payload.
-    pub(crate) async fn open(&mut self, mut payload: String) -> Result<AttemptInput, InputError> {
-        if let Some(sealed) = sealed_in(&payload) {
+    /// Opens all values of the job's payload.
+    pub(crate) async fn open(&mut self) -> Result<AttemptInput, InputError> {
+        let mut payload = self.job.spec.payload.clone();
+        if let Some(sealed) = self.job.spec.fields.sealed() {
             let values = self.secrets.keys.open(&SealedFor::Job, sealed).await?;
             let damaged = || InputError::Refused("the sealed values don't fit the job; submit it again".to_owned());
             payload = with_opened(&payload, &values).ok_or_else(damaged)?;

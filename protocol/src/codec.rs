@@ -8,7 +8,8 @@
 //! is set, and the uncompressed length and one LZ4 block follow. This pays off because most bytes of fixed-width
 //! numbers are zero.
 //!
-//! Another bit says that the value has [added fields](crate::fields). Without it, those take no bytes at all.
+//! Three more bits have the value's *layout*: it says which structs in it have their [added fields](crate::fields). In
+//! layout 0, those take no bytes at all.
 
 use crate::feature::Feature;
 use bincode::Options;
@@ -21,8 +22,10 @@ pub const FORMAT: u8 = 1;
 
 /// The bit of the version byte that marks compressed values.
 const PACKED: u8 = 0x80;
-/// The bit of the version byte that marks values with added fields.
-const WITH_FIELDS: u8 = 0x40;
+/// The bits of the version byte that have the layout, with its lowest bit first.
+const LAYOUT_BITS: u8 = 0x70;
+/// The newest layout that this version reads.
+const LAYOUT_MAX: u8 = 2;
 /// The number of bytes after the version byte that hold the uncompressed length.
 const PACKED_LENGTH: usize = 4;
 /// Shorter values are not compressed.
@@ -61,33 +64,54 @@ fn options(cap: usize) -> impl Options {
 
 thread_local! {
     // serde passes no context to the members of a struct, so the thread keeps it during one call of this module.
-    static HAS_FIELDS: Cell<bool> = const { Cell::new(false) };
-    static NEWEST: Cell<Option<Feature>> = const { Cell::new(None) };
+    static LAYOUT: Cell<u8> = const { Cell::new(0) };
+    static NEEDED: Cell<Needs> = const { Cell::new(Needs::NOTHING) };
 }
 
-/// Returns whether the value that this thread encodes or decodes has added fields.
-pub(crate) fn has_added_fields() -> bool {
-    HAS_FIELDS.get()
+/// The newest feature and the newest layout of the added fields in a value.
+#[derive(Clone, Copy)]
+struct Needs {
+    feature: Option<Feature>,
+    layout: u8,
 }
 
-/// Notes that the value that this thread encodes has a field of this feature.
-pub(crate) fn note_feature(feature: Feature) {
-    NEWEST.set(Feature::newer(NEWEST.get(), Some(feature)));
+impl Needs {
+    const NOTHING: Self = Self { feature: None, layout: 0 };
 }
 
-/// Runs one pass of serde, with or without added fields. Also returns the newest feature of the fields that it has met.
-fn pass<R>(has_fields: bool, run: impl FnOnce() -> R) -> (R, Option<Feature>) {
+/// Returns the layout of the value that this thread encodes or decodes.
+pub(crate) fn layout() -> u8 {
+    LAYOUT.get()
+}
+
+/// Notes that the value that this thread encodes has a field of this feature, in a struct that has one from this layout on.
+pub(crate) fn note_field(feature: Feature, layout: u8) {
+    let known = NEEDED.get();
+    NEEDED.set(Needs { feature: Feature::newer(known.feature, Some(feature)), layout: known.layout.max(layout) });
+}
+
+/// Runs one pass of serde in a layout. Also returns the needs of the fields that it has met.
+fn pass<R>(layout: u8, run: impl FnOnce() -> R) -> (R, Needs) {
     /// Ends the pass, also after a panic.
     struct End;
     impl Drop for End {
         fn drop(&mut self) {
-            HAS_FIELDS.set(false);
+            LAYOUT.set(0);
         }
     }
     let _end = End;
-    HAS_FIELDS.set(has_fields);
-    NEWEST.set(None);
-    (run(), NEWEST.get())
+    LAYOUT.set(layout);
+    NEEDED.set(Needs::NOTHING);
+    (run(), NEEDED.get())
+}
+
+fn layout_in(version_byte: u8) -> u8 {
+    ((version_byte & LAYOUT_BITS) << 1).reverse_bits()
+}
+
+/// Returns whether the byte of a value that is not compressed has this version, and a known layout.
+fn is_readable(version_byte: u8, version: u8) -> bool {
+    version_byte & !LAYOUT_BITS == version && layout_in(version_byte) <= LAYOUT_MAX
 }
 
 fn write<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
@@ -109,9 +133,9 @@ fn size<T: Serialize + ?Sized>(value: &T) -> usize {
 /// Encodes `value`, preceded by `version`.
 #[must_use]
 pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    match pass(false, || write(version, value)) {
-        (bytes, None) => bytes,
-        _ => pass(true, || write(version | WITH_FIELDS, value)).0,
+    match pass(0, || write(version, value)) {
+        (bytes, Needs { layout: 0, .. }) => bytes,
+        (_, Needs { layout, .. }) => pass(layout, || write(version | layout.reverse_bits() >> 1, value)).0,
     }
 }
 
@@ -119,27 +143,27 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
 /// not know them.
 #[must_use]
 pub fn encode_without_fields<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    pass(false, || write(version, value)).0
+    pass(0, || write(version, value)).0
 }
 
 /// Returns the length of the result of [`encode`] without encoding the value.
 #[must_use]
 pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> usize {
-    match pass(false, || size(value)) {
-        (bytes, None) => bytes,
-        _ => pass(true, || size(value)).0,
+    match pass(0, || size(value)) {
+        (bytes, Needs { layout: 0, .. }) => bytes,
+        (_, Needs { layout, .. }) => pass(layout, || size(value)).0,
     }
 }
 
 /// Returns the newest feature that an added field of the value needs, however deep in it the field is.
 #[must_use]
 pub fn feature_of<T: Serialize + ?Sized>(value: &T) -> Option<Feature> {
-    pass(false, || size(value)).1
+    pass(0, || size(value)).1.feature
 }
 
 /// Decodes the bytes after the version byte `found`.
 fn read<T: DeserializeOwned>(found: u8, bytes: &[u8], cap: usize) -> Result<T, CodecError> {
-    let (value, _) = pass(found & WITH_FIELDS != 0, || options(cap).deserialize(bytes));
+    let (value, _) = pass(layout_in(found), || options(cap).deserialize(bytes));
     value.map_err(|error| CodecError::Malformed(error.to_string()))
 }
 
@@ -193,7 +217,7 @@ pub fn encode_packed<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
 /// # Errors
 /// See [`CodecError`]. At most `cap` bytes are allocated for the uncompressed data, and as many again for the value.
 pub fn decode_packed<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize) -> Result<T, CodecError> {
-    let is_packed = |(head, _): &(&[u8], &[u8])| head[0] & !WITH_FIELDS == version | PACKED;
+    let is_packed = |(head, _): &(&[u8], &[u8])| is_readable(head[0] ^ PACKED, version);
     let Some((head, block)) = bytes.split_at_checked(1 + PACKED_LENGTH).filter(is_packed) else {
         return decode(version, bytes, cap);
     };
@@ -216,7 +240,7 @@ pub fn decode_packed<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize)
 /// See [`CodecError`]. At most `cap` bytes are allocated.
 pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], cap: usize) -> Result<T, CodecError> {
     let (found, rest) = bytes.split_first().ok_or(CodecError::Empty)?;
-    if *found & !WITH_FIELDS != version {
+    if !is_readable(*found, version) {
         return Err(CodecError::Version { found: *found, known: version });
     }
     if rest.len() > cap {

@@ -2,12 +2,14 @@
 //!
 //! bincode writes the fields of a struct by position, so a plain new field would make all stored values unreadable. A
 //! struct grows by a member of the type [`Fields`] instead. A value in which no such field is set has the same bytes as
-//! before, so old data opens unchanged, and nodes of the last release can read it. Any other value has a flag in its
+//! before, so old data opens unchanged, and nodes of the last release can read it. Any other value names its layout in its
 //! version byte: see [`crate::codec`].
 
 use crate::codec;
 use crate::feature::Feature;
+use crate::file::JobFile;
 use crate::history::Stamp;
+use crate::limits::Limits;
 use crate::time::UnixMs;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -22,14 +24,24 @@ macro_rules! fields {
         }
 
         impl Field {
-            fn feature(&self) -> Feature {
+            /// Returns the feature that a node must know to read it.
+            #[must_use]
+            pub fn feature(&self) -> Feature {
                 match self {
                     $(Self::$variant(_) => Feature::$feature,)*
                 }
             }
+
+            /// Returns its name, which is also its name in the API if it has one there.
+            #[must_use]
+            pub fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$variant(_) => stringify!($getter),)*
+                }
+            }
         }
 
-        impl Fields {
+        impl<const LAYOUT: u8> Fields<LAYOUT> {
             $(
                 $(#[$doc])*
                 #[must_use]
@@ -54,59 +66,88 @@ fields! {
     UrlSecret(String), read by url_secret, since SecretUrls;
     /// Of a checkpoint: its true text, sealed. The text beside it is masked.
     SealedText(String), read by sealed_text, since SealedCheckpoints;
+    /// Of a job or an order: the files that travel with it.
+    Files(Vec<JobFile>), read by files, since AddedFields;
+    /// Of a job or an order: the private values of its payload, sealed. Of a webhook: its secret, sealed.
+    Sealed(String), read by sealed, since AddedFields;
+    /// Of a webhook: the name of the secret that signs it.
+    SecretName(String), read by secret_name, since AddedFields;
+    /// Of an order or the input of an attempt: the resources that its processes may use.
+    Limits(Limits), read by limits, since AddedFields;
+    /// Of a job or an order: it is written in the [old form](crate::old_form). This field itself is never written.
+    OldForm(()), read by old_form, since AddedFields;
 }
 
 /// The optional fields of a struct, in the order of their tags. Declare the member with
 /// `#[serde(default, skip_serializing_if = "Fields::is_left_out")]`.
+///
+/// `LAYOUT` is the first layout in which the struct has this member. A struct that gets one needs a layout that no stored
+/// value has yet: values of earlier layouts have no bytes for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fields(Vec<Field>);
+pub struct Fields<const LAYOUT: u8 = 1>(Vec<Field>);
 
-impl Fields {
+impl<const LAYOUT: u8> Fields<LAYOUT> {
     /// Sets a field, in place of an earlier value.
     pub fn set(&mut self, field: Field) {
-        self.0.retain(|other| std::mem::discriminant(other) != std::mem::discriminant(&field));
+        self.retain(|other| std::mem::discriminant(other) != std::mem::discriminant(&field));
         self.0.push(field);
         self.0.sort();
+    }
+
+    /// Removes the fields for which `keep` returns false.
+    pub fn retain(&mut self, keep: impl FnMut(&Field) -> bool) {
+        self.0.retain(keep);
+    }
+
+    /// Returns the fields that are set.
+    pub fn iter(&self) -> impl Iterator<Item = &Field> {
+        self.0.iter()
     }
 
     /// Returns whether nothing is written for it.
     #[must_use]
     pub fn is_left_out(&self) -> bool {
-        self.0.is_empty() && !codec::has_added_fields()
+        self.0.is_empty() && codec::layout() < LAYOUT
     }
 }
 
-impl FromIterator<Field> for Fields {
+impl<const LAYOUT: u8> Extend<Field> for Fields<LAYOUT> {
+    fn extend<I: IntoIterator<Item = Field>>(&mut self, fields: I) {
+        fields.into_iter().for_each(|field| self.set(field));
+    }
+}
+
+impl<const LAYOUT: u8> FromIterator<Field> for Fields<LAYOUT> {
     fn from_iter<I: IntoIterator<Item = Field>>(fields: I) -> Self {
         let mut all = Self::default();
-        fields.into_iter().for_each(|field| all.set(field));
+        all.extend(fields);
         all
     }
 }
 
-impl Serialize for Fields {
+impl<const LAYOUT: u8> Serialize for Fields<LAYOUT> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.iter().for_each(|field| codec::note_feature(field.feature()));
-        write_added(&self.0, serializer)
+        self.0.iter().for_each(|field| codec::note_field(field.feature(), LAYOUT));
+        write_added(&self.0, LAYOUT, serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Fields {
+impl<'de, const LAYOUT: u8> Deserialize<'de> for Fields<LAYOUT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        read_added(deserializer).map(Self)
+        read_added(LAYOUT, deserializer).map(Self)
     }
 }
 
-fn write_added<S: Serializer>(value: &impl Serialize, serializer: S) -> Result<S::Ok, S::Error> {
-    match serializer.is_human_readable() || codec::has_added_fields() {
+fn write_added<S: Serializer>(value: &impl Serialize, layout: u8, serializer: S) -> Result<S::Ok, S::Error> {
+    match serializer.is_human_readable() || codec::layout() >= layout {
         true => value.serialize(serializer),
         false => serializer.serialize_unit(),
     }
 }
 
-fn read_added<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
-    match deserializer.is_human_readable() || codec::has_added_fields() {
-        true => T::deserialize(deserializer),
+fn read_added<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(layout: u8, from: D) -> Result<T, D::Error> {
+    match from.is_human_readable() || codec::layout() >= layout {
+        true => T::deserialize(from),
         false => Ok(T::default()),
     }
 }
@@ -121,15 +162,15 @@ pub(crate) mod untagged {
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         if *value != T::default() {
-            codec::note_feature(Feature::AddedFields);
+            codec::note_field(Feature::AddedFields, 1);
         }
-        super::write_added(value, serializer)
+        super::write_added(value, 1, serializer)
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
         deserializer: D,
     ) -> Result<T, D::Error> {
-        super::read_added(deserializer)
+        super::read_added(1, deserializer)
     }
 }
 
@@ -173,6 +214,24 @@ mod tests {
         assert_eq!(codec::feature_of(&rows).map(Feature::rules), Some(6));
         assert_eq!(serde_json::from_value::<Row>(serde_json::to_value(&rows[7]).unwrap()).unwrap(), rows[7]);
         assert_eq!(codec::encode_without_fields(FORMAT, &rows[7]), encode(FORMAT, &row([])));
+    }
+
+    #[test]
+    fn a_struct_can_get_fields_beside_stored_values_that_have_some() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Grown<const LAYOUT: u8> {
+            #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+            fields: Fields<LAYOUT>,
+            row: Row,
+        }
+        let inner = || row([Field::SetAt(UnixMs(5))]);
+        let (stored, grown) = (encode(FORMAT, &inner()), Grown::<2> { fields: Fields::default(), row: inner() });
+        assert_eq!((stored[0], &encode(FORMAT, &grown)), (0x41, &stored));
+        assert_eq!(decode(FORMAT, &stored, 99), Ok(grown));
+        let filled = Grown::<2> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
+        assert_eq!(decode(FORMAT, &encode(FORMAT, &filled), 99), Ok(filled));
+        let later = Grown::<3> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
+        assert!(matches!(decode::<Grown<3>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
     }
 
     #[test]

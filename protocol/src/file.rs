@@ -1,14 +1,12 @@
 //! Files that travel with a job of kind `exec`.
 //!
-//! The ledger keeps the content of each file once, in pieces, however many jobs need it. The stored payload of a job
-//! begins with the list of its files: `{"files":[…],"command":…}`. So whatever copies the payload of a job, such as a
-//! group or a schedule, copies the list.
+//! The ledger keeps the content of each file once, in pieces, however many jobs need it. The job itself has only
+//! the list of its files.
 
 use crate::spec::JobSpec;
 use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -23,10 +21,6 @@ pub const LIST_BYTES_MAX: usize = 256 << 10;
 pub const PIECE_BYTES: usize = 512 << 10;
 /// The permissions of a file for which the client gives none.
 pub const DEFAULT_MODE: u32 = 0o644;
-/// The only kind of job that can have files.
-const KIND: &str = "exec";
-/// How a payload with files begins. Clients can't submit such a payload themselves: `exec` has no field of this name.
-const BEGINNING: &str = "{\"files\":";
 
 /// The SHA-256 of a file's content. Its text has 64 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,7 +71,7 @@ impl<'de> Deserialize<'de> for FileHash {
 }
 
 /// A file of a job, without its content.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobFile {
     /// The path in the job's private folder.
     pub path: String,
@@ -137,45 +131,30 @@ pub fn cut(sha256: FileHash, content: &Bytes) -> impl Iterator<Item = FilePiece>
     })
 }
 
-/// Returns the payload as it is stored: with the list of files in front. `payload` is a JSON object with a field.
-///
-/// # Panics
-/// Never: the list has a JSON form.
+/// Returns the length of a list of files as JSON text, in bytes.
 #[must_use]
-pub fn add_to_payload(payload: &str, files: &[JobFile]) -> String {
-    let fields = payload.trim_start().trim_start_matches('{');
-    format!("{BEGINNING}{},{fields}", serde_json::to_string(files).expect("files have a JSON form"))
+pub fn list_bytes(files: &[JobFile]) -> usize {
+    serde_json::to_vec(files).map_or(0, |json| json.len())
 }
 
 impl JobSpec {
-    /// Returns whether files travel with this job. This is cheap.
+    /// Returns the files that travel with this job.
     #[must_use]
-    pub fn has_files(&self) -> bool {
-        self.kind == KIND && self.payload.starts_with(BEGINNING)
+    pub fn files(&self) -> &[JobFile] {
+        self.fields.files().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the list of files, and the payload as the client submitted it. Returns `None` if there are no files.
-    #[must_use]
-    pub fn split_payload(&self) -> Option<(Vec<JobFile>, String)> {
-        let rest = self.payload.strip_prefix(BEGINNING).filter(|_| self.kind == KIND)?;
-        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
-        let files = serde_json::from_str(values.next()?.ok()?.get()).ok()?;
-        Some((files, format!("{{{}", rest[values.byte_offset()..].strip_prefix(',')?)))
-    }
-
-    /// Returns whether this job or its `on_complete` job has files. This is cheap.
+    /// Returns whether this job or its `on_complete` job has files.
     #[must_use]
     pub fn needs_files(&self) -> bool {
-        self.has_files() || self.options().on_complete.as_ref().is_some_and(|follows| follows.has_files())
+        self.with_follow_up().any(|spec| !spec.files().is_empty())
     }
 
     /// Returns the lengths of all files that this job and its `on_complete` job need, by hash. Empty files are left
     /// out: they have no content to keep.
     #[must_use]
     pub fn needed_files(&self) -> BTreeMap<FileHash, u64> {
-        let follows = self.options().on_complete.as_deref();
-        let lists = [Some(self), follows].into_iter().flatten().filter_map(Self::split_payload);
-        let files = lists.flat_map(|(files, _)| files).filter(|file| file.size > 0);
+        let files = self.with_follow_up().flat_map(Self::files).filter(|file| file.size > 0);
         files.map(|file| (file.sha256, file.size)).collect()
     }
 }
@@ -184,6 +163,7 @@ impl JobSpec {
 mod tests {
     use super::*;
     use crate::codec;
+    use crate::fields::Field;
     use crate::record::Record;
     use crate::spec::{JobOptions, QueueName};
 
@@ -191,36 +171,18 @@ mod tests {
         JobFile { path: path.to_owned(), mode: 0o755, size, sha256: FileHash([0xab; 32]) }
     }
 
-    fn spec(kind: &str, payload: String) -> JobSpec {
-        let (queue, name) = (QueueName::default(), String::new());
-        JobSpec { kind: kind.to_owned(), queue, priority: 50, name, payload, options: None }
+    fn spec(fields: Option<Field>) -> JobSpec {
+        let (kind, queue, name, payload) = ("exec".into(), QueueName::default(), String::new(), "{}".into());
+        JobSpec { kind, queue, priority: 50, name, payload, options: None, fields: fields.into_iter().collect() }
     }
 
     #[test]
-    fn the_list_of_files_can_be_taken_out_of_the_payload() {
-        let files = [file("a ],\"b\"", 3), file("c/d", 0)];
-        for payload in [r#"{"command":["a"], "env":{}}"#, " {\n \"command\" : [\"]}\"] }\n"] {
-            let stored = spec("exec", add_to_payload(payload, &files));
-            assert!(stored.has_files() && stored.needs_files());
-            let (found, rest) = stored.split_payload().unwrap();
-            assert_eq!((found.as_slice(), rest.as_str()), (files.as_slice(), payload.trim_start()));
-            assert_eq!(stored.needed_files().into_iter().collect::<Vec<_>>(), [(files[0].sha256, 3)]);
-            let value: serde_json::Value = serde_json::from_str(&stored.payload).unwrap();
-            assert_eq!((&value["files"][0]["mode"], &value["files"][1]["path"]), (&"0755".into(), &"c/d".into()));
-        }
-    }
-
-    #[test]
-    fn other_payloads_have_no_files() {
-        let plain = spec("exec", r#"{"command":["a"]}"#.to_owned());
-        let own = spec("own-kind", add_to_payload(r#"{"a":1}"#, &[file("a", 1)]));
-        for spec in [&plain, &own] {
-            assert!(!spec.has_files() && spec.split_payload().is_none() && spec.needed_files().is_empty());
-        }
-        let follows = spec("exec", add_to_payload(r#"{"command":["a"]}"#, &[file("a", 1)]));
-        let options = JobOptions { on_complete: Some(Box::new(follows)), ..JobOptions::default() };
-        let before = plain.with_options(options);
-        assert!(!before.has_files() && before.needs_files() && before.needed_files().len() == 1);
+    fn a_job_needs_the_files_of_its_follow_up_job_unless_they_are_empty() {
+        let (plain, follows) = (spec(None), spec(Some(Field::Files(vec![file("a", 3), file("c/d", 0)]))));
+        assert!(!plain.needs_files() && plain.needed_files().is_empty());
+        let before = plain.with_options(JobOptions { on_complete: Some(Box::new(follows)), ..JobOptions::default() });
+        assert!(before.files().is_empty() && before.needs_files());
+        assert_eq!(before.needed_files(), [(FileHash([0xab; 32]), 3)].into());
     }
 
     #[test]

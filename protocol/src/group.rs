@@ -99,7 +99,7 @@ pub fn completion_of(ended: JobId) -> JobId {
 #[must_use]
 pub fn window_of(spec: &JobSpec) -> u32 {
     let options = spec.options();
-    let bytes = MEMBER_BYTES + spec.payload.len() + options.metadata.len() + options.depends_on.len() * 20;
+    let bytes = MEMBER_BYTES + spec.input_bytes() + options.metadata.len() + options.depends_on.len() * 20;
     (WINDOW_BYTES / bytes).min(WINDOW_MAX as usize) as u32
 }
 

@@ -104,7 +104,7 @@ impl Job {
     #[must_use]
     pub fn weight(&self) -> usize {
         let result = self.result.as_ref().map_or(0, String::len);
-        1 + (self.spec.payload.len() + self.spec.options().metadata.len() + result) / PLAIN_BYTES
+        1 + (self.spec.input_bytes() + self.spec.options().metadata.len() + result) / PLAIN_BYTES
     }
 
     /// Returns the current ending, if the job has ended.

@@ -25,6 +25,7 @@ pub mod limits;
 pub mod merge;
 pub mod message;
 pub mod node;
+pub mod old_form;
 pub mod queue;
 pub mod record;
 pub mod redaction;

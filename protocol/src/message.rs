@@ -2,6 +2,7 @@
 //! enum. Each message carries the dispatcher term that it belongs to.
 
 use crate::cluster::ClusterMetadata;
+use crate::fields::Fields;
 use crate::file::FileHash;
 use crate::history::Lineage;
 use crate::ids::{DispatcherTerm, Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
@@ -218,6 +219,8 @@ pub enum Order {
 
 /// The data that a worker needs to run one attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// `old_form` implements the two traits around the derived functions.
+#[serde(remote = "Self")]
 pub struct StartOrder {
     /// The job.
     pub job: JobId,
@@ -237,6 +240,9 @@ pub struct StartOrder {
     pub origin: Option<Origin>,
     /// The job's metadata as JSON text, if it may contain a trace context.
     pub traced: Option<String>,
+    /// The optional fields of the job, and its limits.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<2>,
 }
 
 /// A worker's reply to [`Orders`].
@@ -498,7 +504,7 @@ pub enum Reply {
 /// The parts of an attempt that its order does not have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptInput {
-    /// The payload with all values in clear; `None` if the stored one has them.
+    /// The payload with all values in clear; `None` if the stored one has them. For a copy, the task of its engine.
     pub payload: Option<Plaintext>,
     /// The values of the named secrets in it.
     pub secrets: Vec<Plaintext>,
@@ -506,6 +512,9 @@ pub struct AttemptInput {
     pub file_variables: Vec<String>,
     /// The checkpoint with which the attempt begins.
     pub checkpoint: Option<String>,
+    /// Fields that replace those of the order.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<2>,
 }
 
 /// The state of a node's certificates. Certificate authorities (CAs) are identified by the SHA-256 hash of their

@@ -71,10 +71,6 @@ pub(crate) fn fields_of(json: &str) -> Option<Vec<(String, &str)>> {
 /// private.
 pub(crate) fn private_values(payload: &str) -> Vec<&str> {
     let mut found = Vec::new();
-    // Field names can contain escapes.
-    if !PRIVATE.iter().any(|name| payload.contains(name)) && !payload.contains("\\u") {
-        return found;
-    }
     let is_private = |(name, value): &(String, &str)| !is_harmless(name) && SecretRef::parse(value).is_none();
     for (_, field) in fields_of(payload).into_iter().flatten().filter(|(name, _)| PRIVATE.contains(&name.as_str())) {
         match fields_of(field) {

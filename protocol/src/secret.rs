@@ -2,14 +2,15 @@
 //!
 //! ```text
 //! submitted   "env": {"A": "one", "B": "two", "C": {"secret": "db"}}
-//! stored      "env": {"A": "relais-sealed:…", "B": 0, "C": {"secret": "db"}}
+//! stored      "env": {"A": 0, "B": 0, "C": {"secret": "db"}}, and the field `sealed` of the job
 //! opened      "env": {"A": "one", "B": "two", "C": "the value of db"}
 //! ```
 //!
-//! All private values of a payload are sealed together, as a JSON array in the place of the first one. The rest of the
-//! text does not change. This module has no keys: `relais_host::keyring` seals and opens.
+//! All private values of a payload are sealed together, as a JSON array. The rest of the text does not change.
+//! This module has no keys: `relais_host::keyring` seals and opens.
 
 use crate::definition::SecretRef;
+use crate::fields::Field;
 use crate::redaction::{PRIVATE, fields_of, private_values, replaced};
 use crate::spec::JobSpec;
 use crate::webhook::Webhook;
@@ -21,8 +22,6 @@ use std::fmt;
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 /// How sealed text begins.
 pub const SEALED_PREFIX: &str = "relais-sealed:";
-/// How the stored secret of a webhook begins if it is a named secret. The name follows.
-pub const NAMED_PREFIX: &str = "relais-secret:";
 /// The name of the setting with the [`CurrentKey`]. Users can't see or change it.
 pub const KEY_SETTING: &str = "secret_key";
 
@@ -91,20 +90,10 @@ impl PlacedRef<'_> {
     }
 }
 
-/// Returns whether JSON text may have a reference. This is cheap. The name of a field can contain escapes.
-#[must_use]
-pub fn may_have_references(json: &str) -> bool {
-    json.contains("\"secret\"") || json.contains("\\u00")
-}
-
-/// Returns the references of a payload, in order: in `env`, `headers` and `stdin`, and in the `url` of an `http` job. This is
-/// cheap if there are none.
+/// Returns the references of a payload, in order: in `env`, `headers` and `stdin`, and in the `url` of an `http` job.
 #[must_use]
 pub fn references<'a>(kind: &str, payload: &'a str) -> Vec<PlacedRef<'a>> {
     let mut found = Vec::new();
-    if !may_have_references(payload) {
-        return found;
-    }
     for (field, value) in fields_of(payload).unwrap_or_default() {
         let mut add = |key, json| {
             found.extend(SecretRef::parse(json).map(|reference| PlacedRef {
@@ -123,29 +112,8 @@ pub fn references<'a>(kind: &str, payload: &'a str) -> Vec<PlacedRef<'a>> {
     found
 }
 
-/// Returns the text that is sealed for a payload; `None` if it has no private values.
-#[must_use]
-pub fn text_to_seal(payload: &str) -> Option<Plaintext> {
-    let values = private_values(payload);
-    (!values.is_empty()).then(|| Plaintext(format!("[{}]", values.join(","))))
-}
-
-/// Returns the payload with `sealed` in place of its private values.
-#[must_use]
-pub fn with_sealed(payload: &str, sealed: &str) -> String {
-    let first = format!("\"{sealed}\"");
-    replaced(
-        payload,
-        private_values(payload).into_iter().zip([first.as_str()].into_iter().chain(std::iter::repeat("0"))),
-    )
-}
-
-/// Returns the sealed text in a stored payload. This is cheap if there is none.
-#[must_use]
-pub fn sealed_in(payload: &str) -> Option<&str> {
-    let first = *payload.contains(SEALED_PREFIX).then(|| private_values(payload))?.first()?;
-    Some(first.trim_matches('"')).filter(|text| text.starts_with(SEALED_PREFIX))
-}
+/// Stands for a sealed value in a stored payload.
+pub(crate) const SEALED_VALUE: &str = "0";
 
 /// Returns the payload as it was submitted; `None` if `opened` does not belong to it.
 #[must_use]
@@ -155,17 +123,11 @@ pub fn with_opened(payload: &str, opened: &Plaintext) -> Option<String> {
         .then(|| replaced(payload, places.into_iter().zip(values.into_iter().map(RawValue::get))))
 }
 
-/// Returns whether a worker can't use this stored payload before the dispatcher has opened it.
-#[must_use]
-pub fn needs_opening(kind: &str, payload: &str) -> bool {
-    sealed_in(payload).is_some() || !references(kind, payload).is_empty()
-}
-
 impl Webhook {
-    /// Returns the name of its secret, if that is a named one.
+    /// Returns whether it has a secret, in any form.
     #[must_use]
-    pub fn secret_name(&self) -> Option<&str> {
-        self.secret.as_deref()?.strip_prefix(NAMED_PREFIX)
+    pub fn is_signed(&self) -> bool {
+        self.secret.is_some() || self.fields.sealed().is_some() || self.fields.secret_name().is_some()
     }
 }
 
@@ -173,14 +135,19 @@ impl JobSpec {
     /// Calls `seal` for each private text of this job and of its `on_complete` job. If it returns a sealed text, that
     /// takes the place of the private one.
     pub fn seal(&mut self, seal: &mut impl FnMut(Plaintext) -> Option<String>) {
-        if let Some(sealed) = text_to_seal(&self.payload).and_then(&mut *seal) {
-            self.payload = with_sealed(&self.payload, &sealed);
+        let values = private_values(&self.payload);
+        if !values.is_empty()
+            && let Some(sealed) = seal(Plaintext(format!("[{}]", values.join(","))))
+        {
+            self.payload = replaced(&self.payload, values.into_iter().map(|value| (value, SEALED_VALUE)));
+            self.fields.set(Field::Sealed(sealed));
         }
         let Some(options) = &mut self.options else { return };
-        if let Some(webhook) = options.notify.as_mut().filter(|webhook| webhook.secret_name().is_none())
+        if let Some(webhook) = &mut options.notify
             && let Some(sealed) = webhook.secret.clone().map(Plaintext).and_then(&mut *seal)
         {
-            webhook.secret = Some(sealed);
+            webhook.secret = None;
+            webhook.fields.set(Field::Sealed(sealed));
         }
         if let Some(follows) = &mut options.on_complete {
             follows.seal(seal);
@@ -193,6 +160,18 @@ mod tests {
     use super::*;
     use crate::redaction::redacted;
 
+    /// Returns a job with this payload after it was sealed, and the text that was sealed.
+    fn sealed(payload: &str) -> (JobSpec, Option<Plaintext>) {
+        let (kind, queue, name, fields) = ("exec".into(), Default::default(), String::new(), Default::default());
+        let mut spec = JobSpec { kind, queue, priority: 50, name, payload: payload.into(), options: None, fields };
+        let mut text = None;
+        spec.seal(&mut |private| {
+            text = Some(private);
+            Some("relais-sealed:x".to_owned())
+        });
+        (spec, text)
+    }
+
     #[test]
     fn an_opened_payload_is_the_submitted_one_byte_for_byte() {
         for payload in [
@@ -201,14 +180,13 @@ mod tests {
             r#"{"env": {"A": "relais-sealed:hush"}}"#,
             r#"{"env": {"secret": "hush"}}"#,
         ] {
-            let text = text_to_seal(payload).unwrap();
-            let stored = with_sealed(payload, "relais-sealed:x");
-            assert!(!stored.contains("hush"), "{stored}");
-            assert_eq!(sealed_in(&stored), Some("relais-sealed:x"));
-            assert_eq!(redacted(&stored), redacted(payload));
-            assert_eq!(with_opened(&stored, &text).as_deref(), Some(payload));
+            let (stored, text) = sealed(payload);
+            assert!(!stored.payload.contains("hush"), "{stored:?}");
+            assert_eq!(stored.fields.sealed().unwrap(), "relais-sealed:x");
+            assert_eq!(redacted(&stored.payload), redacted(payload));
+            assert_eq!(with_opened(&stored.payload, &text.unwrap()).as_deref(), Some(payload));
         }
-        assert_eq!(text_to_seal(r#"{"env": {"TZ": "UTC", "R": {"secret": "db"}}}"#), None);
+        assert_eq!(sealed(r#"{"env": {"TZ": "UTC", "R": {"secret": "db"}}}"#).1, None);
     }
 
     #[test]

@@ -78,6 +78,8 @@ impl fmt::Display for QueueName {
 
 /// A job as a client submitted it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// `old_form` implements the two traits around the derived functions.
+#[serde(remote = "Self")]
 pub struct JobSpec {
     /// The kind of job: selects the executor.
     pub kind: String,
@@ -87,10 +89,13 @@ pub struct JobSpec {
     pub priority: u8,
     /// A display name, possibly empty. It is not in the options, since many jobs have only a name.
     pub name: String,
-    /// The input of the executor: JSON text, validated for the kind.
+    /// The input of the executor: the client's JSON text, validated for the kind, less its [sealed](crate::secret) values.
     pub payload: String,
     /// The options; `None` if all have their defaults, which takes one byte.
     pub options: Option<Box<JobOptions>>,
+    /// Its optional fields. Each order to run the job has them, too.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<2>,
 }
 
 /// The parts of a spec that most jobs leave at their defaults.
@@ -343,12 +348,6 @@ impl Default for Requires {
     }
 }
 
-/// The part of an `exec` payload with the user.
-#[derive(Deserialize)]
-struct UserField {
-    user: Option<serde::de::IgnoredAny>,
-}
-
 static DEFAULT_OPTIONS: std::sync::LazyLock<JobOptions> = std::sync::LazyLock::new(JobOptions::default);
 
 impl JobSpec {
@@ -358,14 +357,17 @@ impl JobSpec {
         self.options.as_deref().unwrap_or(&DEFAULT_OPTIONS)
     }
 
-    /// Returns whether this job or its `on_complete` job names the user that it runs as. This is cheap for jobs that
-    /// don't.
+    /// Returns this job and its `on_complete` job.
+    pub fn with_follow_up(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.options().on_complete.as_deref())
+    }
+
+    /// Returns whether this job or its `on_complete` job names the user that it runs as.
     #[must_use]
     pub fn names_user(&self) -> bool {
-        let is_named = self.kind == "exec"
-            && self.payload.contains("\"user\"")
-            && matches!(serde_json::from_str(&self.payload), Ok(UserField { user: Some(_) }));
-        is_named || self.options().on_complete.as_ref().is_some_and(|follows| follows.names_user())
+        let is_user = |(name, value): &(String, &str)| name == "user" && *value != "null";
+        let mut commands = self.with_follow_up().filter(|spec| spec.kind == "exec");
+        commands.any(|spec| crate::redaction::fields_of(&spec.payload).is_some_and(|all| all.iter().any(is_user)))
     }
 
     /// Sets the options. They are only stored if they differ from the defaults.
@@ -425,6 +427,7 @@ mod tests {
             name: String::new(),
             payload: payload.into(),
             options: None,
+            fields: Default::default(),
         };
         let named = spec("exec", r#"{"command":["a"],"user":"backup"}"#);
         let plain = spec("exec", r#"{"command":["user"],"env":{"user":"a"},"user":null}"#);
@@ -442,6 +445,7 @@ mod tests {
             name: String::new(),
             payload: "{}".into(),
             options: None,
+            fields: Default::default(),
         };
         assert_eq!(spec.clone().with_options(JobOptions::default()), spec);
         assert_eq!(spec.options().retry.max_attempts, 1);
@@ -451,7 +455,15 @@ mod tests {
     fn a_long_chain_of_follow_up_jobs_is_not_decoded() {
         use crate::codec::{FORMAT, decode, encode};
         let (kind, name, payload) = ("noop".into(), String::new(), "{}".into());
-        let job = JobSpec { kind, queue: QueueName::default(), priority: 50, name, payload, options: None };
+        let job = JobSpec {
+            kind,
+            queue: QueueName::default(),
+            priority: 50,
+            name,
+            payload,
+            options: None,
+            fields: Default::default(),
+        };
         let link = |next, _| {
             job.clone().with_options(JobOptions { on_complete: Some(Box::new(next)), ..JobOptions::default() })
         };

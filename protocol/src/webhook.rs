@@ -20,7 +20,7 @@ pub const DELIVERY_FENCE: Fence = Fence(0);
 pub struct Webhook {
     /// The URL: `http` or `https`. It is empty if [`Fields::url_secret`] has it.
     pub url: String,
-    /// The key that signs the request; `None` for unsigned requests.
+    /// The key that signs the request, in clear. A stored webhook has [`Fields::sealed`] or [`Fields::secret_name`] instead.
     pub secret: Option<String>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
@@ -29,7 +29,7 @@ pub struct Webhook {
 
 impl fmt::Debug for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let secret = self.secret.as_ref().map(|_| "secret");
+        let secret = self.is_signed().then_some("secret");
         f.debug_struct("Webhook")
             .field("url", &crate::url_password::without_passwords(&self.url))
             .field("secret", &secret)

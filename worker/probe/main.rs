@@ -117,5 +117,6 @@ fn task(number: u64, output: &Output, work_dir: PathBuf) -> Task {
         input: Default::default(),
         output: output.capture(job, 1),
         progress: None,
+        fields: Default::default(),
     }
 }

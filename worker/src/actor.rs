@@ -365,6 +365,7 @@ impl WorkerActor {
             attempt: order.fence.number(),
             kind: order.kind,
             payload: order.payload,
+            fields: order.fields,
             timeout_ms: order.timeout_ms,
             node_name: self.parts.name.clone(),
             extra_env: origin::env_vars(order.job, order.origin.as_ref(), order.traced.as_deref()),

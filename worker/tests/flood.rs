@@ -41,6 +41,7 @@ fn task(folder: &Path, output: &Output) -> Task {
         input: Default::default(),
         output: output.capture(JOB, 1),
         progress: None,
+        fields: Default::default(),
     }
 }
 

@@ -34,6 +34,7 @@ use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
 use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
@@ -93,6 +94,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         jobs.extend(found.into_iter().map(|mut job| {
             if !has_payload {
                 job.spec.payload = String::new();
+                job.spec.fields.retain(|field| !matches!(field, Field::Files(_) | Field::Sealed(_)));
             }
             job
         }));

@@ -34,6 +34,7 @@ async fn write_journal(dir: &DataDir) {
         name: String::new(),
         payload,
         options: None,
+        fields: Default::default(),
     };
     let submit = Submit { id: JOB, spec, body_hash: 1, submitted_by: "ada".into() };
     let token = Token {

@@ -87,6 +87,7 @@ fn spec() -> JobSpec {
         name: "a job".to_owned(),
         payload: r#"{"command":["true"]}"#.to_owned(),
         options: Some(Box::new(options)),
+        fields: Default::default(),
     }
 }
 
@@ -199,6 +200,7 @@ pub(crate) fn records() -> Seeds {
         slots: 1,
         origin: Some(Origin::Member { index: 3, input: Some("[1]".to_owned()) }),
         traced: Some("{}".to_owned()),
+        fields: Default::default(),
     };
     let list = vec![Order::Start(Box::new(start)), Order::Stop { job, fence, report: true }];
     let report = Report {

@@ -86,6 +86,7 @@ fn spec(rng: &mut Rng, key: Option<String>) -> JobSpec {
         name: String::new(),
         payload,
         options: None,
+        fields: Default::default(),
     };
     spec.with_options(options)
 }

@@ -22,18 +22,27 @@ mod transfer;
 
 use error::{Error, Kind, Result};
 use relais_copy_spec::Task;
+use serde_json::{Map, Value};
 use std::process::ExitCode;
 
+/// The member of an engine's result that says why it has failed.
+pub const RESULT_ERROR: &str = "error";
+const ERROR_BYTES_MAX: usize = 4 << 10;
 const NICE: i32 = 10;
 
 /// Runs the [`Task`] on standard input. Call it outside of any async runtime.
 ///
-/// After a failure, the last line of standard error is the message. The exit code is then 1 if a retry can help, and 2
-/// if not.
+/// After a failure, the result has the message in its member [`RESULT_ERROR`], and it is the last line of standard error. The
+/// exit code is then 1 if a retry can help, and 2 if not.
 #[must_use]
 pub fn main() -> ExitCode {
     let Err(error) = run() else { return ExitCode::SUCCESS };
-    eprintln!("{}", report::printable(&error.message));
+    let message = report::printable(&error.message);
+    eprintln!("{message}");
+    let mut result: Map<String, Value> = host::read(host::RESULT).unwrap_or_default();
+    result.insert(RESULT_ERROR.to_owned(), message[..message.floor_char_boundary(ERROR_BYTES_MAX)].into());
+    // If this fails, the job's error has the exit code, and its output has the message.
+    drop(host::write(host::RESULT, &result));
     ExitCode::from(if error.kind.retry_can_help() { 1 } else { 2 })
 }
 

@@ -68,6 +68,7 @@ fn orders(epoch: u64) -> Orders {
         slots: 1,
         origin: None,
         traced: None,
+        fields: Default::default(),
     };
     Orders {
         dispatcher_term: dispatcher_term(epoch),

@@ -22,6 +22,7 @@ fn start(job: u128, epoch: u64, on_disconnect: OnDisconnect) -> Order {
         slots: 1,
         origin: None,
         traced: None,
+        fields: Default::default(),
     }))
 }
 

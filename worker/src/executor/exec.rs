@@ -147,19 +147,23 @@ impl Exec {
         Err(failed)
     }
 
-    async fn attempt(&self, task: &Task, stop: StopSignal) -> AttemptStatus {
-        let (list, limits, payload) = job_files::split_payload(task.payload_value());
-        let payload = match ExecPayload::parse(&payload) {
-            Ok(payload) => payload,
-            Err(error) => return AttemptStatus::failed(ErrorType::Spawn, error.to_string()),
-        };
+    /// Runs an attempt of another kind as this process.
+    pub async fn run_process(&self, process: ExecPayload, task: Task, stop: StopSignal) -> AttemptResult {
+        let started_at = (self.clock)();
+        let status = self.attempt(process, &task, stop).await;
+        status.with(task.output, started_at, (self.clock)())
+    }
+
+    async fn attempt(&self, payload: ExecPayload, task: &Task, stop: StopSignal) -> AttemptStatus {
+        let list = task.fields.files().map_or(&[][..], Vec::as_slice);
+        let limits = task.fields.limits().copied().unwrap_or_default();
         let background = payload.background;
         let context = Arc::new(AttemptContext::of(task, &self.users, payload.user.as_deref()));
         let group = self.groups.as_ref().and_then(|groups| groups.group(context.name(), limits));
         let placed = if list.is_empty() {
             None
         } else {
-            match self.place_files(task, stop.clone(), &list, &context).await {
+            match self.place_files(task, stop.clone(), list, &context).await {
                 Ok(files) => Some(files),
                 Err(status) => return status,
             }
@@ -285,9 +289,13 @@ impl Exec {
 impl Executor for Exec {
     fn run(self: Arc<Self>, task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
         async move {
-            let started_at = (self.clock)();
-            let status = self.attempt(&task, stop).await;
-            status.with(task.output, started_at, (self.clock)())
+            match ExecPayload::parse(&task.payload_value()) {
+                Ok(payload) => self.run_process(payload, task, stop).await,
+                Err(error) => {
+                    let now = (self.clock)();
+                    AttemptStatus::failed(ErrorType::Spawn, error.to_string()).with(task.output, now, now)
+                }
+            }
         }
         .boxed()
     }

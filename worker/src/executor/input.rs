@@ -9,7 +9,7 @@ use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::lease::PROGRESS_BYTES_MAX;
 use relais_protocol::message::AttemptInput;
-use relais_protocol::secret::{Plaintext, needs_opening};
+use relais_protocol::secret::{Plaintext, references};
 use relais_protocol::spec::COPY;
 use std::sync::Arc;
 
@@ -64,7 +64,8 @@ pub trait InputSource: Send + Sync {
 }
 
 async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> Result<AttemptInput, AttemptStatus> {
-    let is_sealed = task.kind == COPY || needs_opening(&task.kind, &task.payload);
+    let is_sealed =
+        task.kind == COPY || task.fields.sealed().is_some() || !references(&task.kind, &task.payload).is_empty();
     let may_resume = task.attempt > 1 && !matches!(task.kind.as_str(), "noop" | "http");
     if !is_sealed && !may_resume {
         return Ok(AttemptInput::default());
@@ -93,9 +94,9 @@ pub(super) async fn run(
     mut task: Task,
     stop: StopSignal,
 ) -> AttemptResult {
-    let AttemptInput { payload, secrets, file_variables, checkpoint } =
+    let AttemptInput { payload, secrets, file_variables, checkpoint, fields } =
         match fetch(&**source, &task, stop.clone()).await {
-            Ok(input) => input,
+            Ok(input) => input.in_new_form(&task.kind),
             Err(status) => return status.with(task.output, clock(), clock()),
         };
     let mask = masks.of(&secrets).await;
@@ -116,6 +117,7 @@ pub(super) async fn run(
         task.progress = Some(Arc::new(move |text| sink(masked_progress(&mask, &text))));
     }
     task.payload = payload.map_or(task.payload, |opened| opened.0);
+    task.fields.extend(fields.iter().cloned());
     if let Some(mask) = &mask {
         task.output.mask(mask.clone());
     }

@@ -4,6 +4,7 @@ use super::node::{Node, clock, until};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use relais_protocol::fields::Field;
 use relais_protocol::file::FileHash;
 use relais_worker::executor::{AttemptResult, ErrorType, Exec, FileStore, Outcome, clear_work_folder};
 use relais_worker::output::{Position, Start, Stream, View};
@@ -290,7 +291,9 @@ async fn files_of_a_job_are_in_its_folder() {
     let task = |sha256: &str| {
         let files = json!([{"path": "a/b", "mode": "0640", "size": 3, "sha256": sha256},
             {"path": "empty", "mode": "0644", "size": 0, "sha256": "0".repeat(64)}]);
-        node.task("exec", json!({"files": files, "command": ["sh", "-c", "cat a/b empty; stat -c %a a/b"]}))
+        let mut task = node.shell("cat a/b empty; stat -c %a a/b");
+        task.fields.set(Field::Files(serde_json::from_value(files).unwrap()));
+        task
     };
     let ended = node.run(task(known)).await;
     assert_eq!((ended.outcome, stdout(&ended).as_str()), (Outcome::Succeeded, "abc640\n"));

@@ -1,8 +1,10 @@
 //! Tests of limits and users: a job can't use more than it has reserved, and has the rights of the user that it names.
 
 use super::node::{Node, clock, is_alive, pids, until};
+use relais_protocol::fields::Field;
+use relais_protocol::limits::Limits;
 use relais_worker::control_groups::ControlGroups;
-use relais_worker::executor::{AttemptResult, ErrorType, Exec, JobUsers, Outcome, clear_work_folder};
+use relais_worker::executor::{AttemptResult, ErrorType, Exec, JobUsers, Outcome, Task, clear_work_folder};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -19,10 +21,11 @@ fn limiting() -> Node {
     node
 }
 
-/// Returns the payload of an order for a shell script with limits.
-fn within(memory_mib: u64, cpu_millis: u32, script: &str) -> Value {
-    let limits = json!({"memory_bytes": memory_mib << 20, "cpu_millis": cpu_millis});
-    json!({"limits": limits, "command": ["sh", "-c", script]})
+/// Returns the task of a shell script with limits.
+fn within(node: &Node, memory_mib: u64, cpu_millis: u32, script: &str) -> Task {
+    let mut task = node.shell(script);
+    task.fields.set(Field::Limits(Limits { memory_bytes: memory_mib << 20, cpu_millis }));
+    task
 }
 
 fn text(ended: &AttemptResult) -> String {
@@ -34,10 +37,10 @@ fn text(ended: &AttemptResult) -> String {
 async fn a_job_that_takes_more_memory_is_stopped_and_its_neighbours_go_on() {
     let node = limiting();
     let wait = format!("while [ ! -e {} ]; do sleep 0.02; done", node.path("go").display());
-    let neighbours = [node.begin(node.task("exec", within(64, 0, &wait))), node.begin(node.shell(&wait))];
+    let neighbours = [node.begin(within(&node, 64, 0, &wait)), node.begin(node.shell(&wait))];
     // `tail` keeps a line in memory until it ends.
     let greedy = "head -c 500M /dev/zero | tail -n 1 | wc -c";
-    let ended = node.run(node.task("exec", within(64, 0, greedy))).await;
+    let ended = node.run(within(&node, 64, 0, greedy)).await;
     let (error_type, message) = ended.error.clone().expect("an error");
     assert_eq!((ended.outcome, error_type, ended.signal), (Outcome::Failed, ErrorType::Signal, Some(9)), "{ended:?}");
     assert!(message.starts_with("out of memory: used 64 MiB of 64 MiB; "), "{message}");
@@ -45,7 +48,7 @@ async fn a_job_that_takes_more_memory_is_stopped_and_its_neighbours_go_on() {
     for (ended, _stop) in neighbours {
         assert_eq!(ended.await.unwrap().outcome, Outcome::Succeeded);
     }
-    let enough = node.run(node.task("exec", within(64, 0, "head -c 5M /dev/zero | tail -n 1 | wc -c"))).await;
+    let enough = node.run(within(&node, 64, 0, "head -c 5M /dev/zero | tail -n 1 | wc -c")).await;
     assert_eq!((enough.outcome, text(&enough).trim()), (Outcome::Succeeded, "5242880"));
 }
 
@@ -57,7 +60,7 @@ async fn a_job_gets_no_more_cpu_than_it_has_reserved() {
     // Two processes calculate for a while. Then the shell prints the time that they have used, and the time that has passed.
     let script = "read from _ < /proc/uptime; busy() { timeout 2 sh -c 'while :; do :; done'; }; busy & busy; wait; \
         read to _ < /proc/uptime; times; echo $from $to";
-    let ended = node.run(node.task("exec", within(0, 200, script))).await;
+    let ended = node.run(within(&node, 0, 200, script)).await;
     assert_eq!(ended.outcome, Outcome::Succeeded, "{ended:?}");
     let said = text(&ended);
     // `times` prints `0m0.200000s 0m0.010000s`, for the shell and for its children.
@@ -79,13 +82,12 @@ async fn nothing_is_left_of_a_limited_job_unless_it_says_so() {
         "env -i setsid sh -c 'echo $$ >> {0}; exec sleep 600' & until [ -s {0} ]; do sleep 0.02; done",
         seen.display()
     );
-    let ended = node.run(node.task("exec", within(64, 500, &leave))).await;
+    let ended = node.run(within(&node, 64, 500, &leave)).await;
     assert_eq!(ended.outcome, Outcome::Succeeded, "{ended:?}");
     until("the process is killed", || !is_alive(pids(&seen)[0])).await;
     std::fs::remove_file(&seen).unwrap();
-    let mut payload = within(64, 500, &leave.replace("env -i ", ""));
-    payload["background"] = json!("keep");
-    let ended = node.run(node.task("exec", payload)).await;
+    let payload = json!({"command": ["sh", "-c", leave.replace("env -i ", "")], "background": "keep"});
+    let ended = node.run(Task { payload: payload.to_string(), ..within(&node, 64, 500, "") }).await;
     assert_eq!(ended.outcome, Outcome::Succeeded, "{ended:?}");
     let kept = pids(&seen)[0];
     assert!(is_alive(kept));
@@ -106,13 +108,11 @@ async fn a_limited_command_that_cannot_run_is_explained() {
     let script = node.path("script");
     std::fs::write(&script, "echo no first line").unwrap();
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
-    let mut payload = within(64, 0, "");
-    payload["command"] = json!([script]);
-    let (error_type, message) = node.run(node.task("exec", payload)).await.error.expect("an error");
+    let task = Task { payload: json!({"command": [script]}).to_string(), ..within(&node, 64, 0, "") };
+    let (error_type, message) = node.run(task).await.error.expect("an error");
     assert!(error_type == ErrorType::Spawn && message.contains("#!/bin/sh"), "{message}");
-    let ended = node
-        .run(node.task("exec", within(64, 0, "grep -E '^Sig(Blk|Ign)' /proc/$$/status | cut -f2; ls /proc/$$/fd")))
-        .await;
+    let ended =
+        node.run(within(&node, 64, 0, "grep -E '^Sig(Blk|Ign)' /proc/$$/status | cut -f2; ls /proc/$$/fd")).await;
     let said = text(&ended);
     let (masks, files) = said.split_at(said.match_indices('\n').nth(1).unwrap().0 + 1);
     let is_default = |mask: &str| u64::from_str_radix(mask, 16).unwrap() & 0x7fff_ffff == 0;

@@ -76,6 +76,7 @@ impl Node {
             input: Default::default(),
             output: self.output.capture(job, 1),
             progress: None,
+            fields: Default::default(),
         }
     }
 

@@ -113,6 +113,7 @@ impl Fixture {
             name: String::new(),
             payload: "{}".into(),
             options: None,
+            fields: Default::default(),
         };
         let submit =
             Submit { id: JobId(id), spec: spec.with_options(options), body_hash: 0, submitted_by: String::new() };

@@ -70,7 +70,7 @@ impl JobTable {
     pub(super) fn put(&mut self, job: Job) {
         if self.changed.insert(job.id) {
             let options = job.spec.options();
-            let texts = job.spec.payload.len() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
+            let texts = job.spec.input_bytes() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
             self.changed_bytes += (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on);
         }
         self.note_creation(&job);

@@ -5,6 +5,7 @@ use relais_protocol::authority::{CA_SETTING, CaRotation};
 use relais_protocol::backup::{BACKUP_STATE_KEY, BackupState};
 use relais_protocol::failover::{Failover, FailoverReport};
 use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Epoch, Fence, JobId, NodeId};
 use relais_protocol::job::Job;
@@ -208,17 +209,22 @@ impl Ledger {
         let options = job.spec.options();
         let knows_limits = |node| self.node(node).is_some_and(|row| Feature::JobLimits.is_known_by(&row.facts.version));
         let limits = Limits::of(&options.requires).filter(|_| job.spec.kind == "exec" && knows_limits(node));
-        Some(StartOrder {
+        let mut order = StartOrder {
             job: id,
             fence,
             timeout_ms: options.timeout_ms,
             on_disconnect: options.on_disconnect,
             slots: options.requires.slots,
             kind: job.spec.kind.clone(),
-            payload: limits.map_or_else(|| job.spec.payload.clone(), |limits| limits.add_to_payload(&job.spec.payload)),
+            payload: job.spec.payload.clone(),
             origin: options.origin.clone(),
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),
-        })
+            fields: job.spec.fields.iter().cloned().chain(limits.map(Field::Limits)).collect(),
+        };
+        if order.fields.iter().next().is_some() && !Feature::AddedFields.is_in(self.rules()) {
+            order.use_old_form();
+        }
+        Some(order)
     }
 
     /// Returns a job and its node, if this attempt of it runs. This reads nothing from the disk.

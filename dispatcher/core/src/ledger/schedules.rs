@@ -74,7 +74,7 @@ impl Schedules {
 
     pub(super) fn changed_bytes(&self) -> usize {
         let specs = self.changed_rows.iter().filter_map(|name| self.entries.get(name));
-        specs.map(|entry| LOG_BYTES + entry.row.schedule.job.payload.len()).sum::<usize>()
+        specs.map(|entry| LOG_BYTES + entry.row.schedule.job.input_bytes()).sum::<usize>()
             + self.changed_logs.len() * LOG_BYTES
     }
 

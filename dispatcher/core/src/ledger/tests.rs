@@ -53,6 +53,7 @@ fn spec(options: JobOptions) -> JobSpec {
         name: String::new(),
         payload: "{}".into(),
         options: None,
+        fields: Default::default(),
     };
     spec.with_options(options)
 }

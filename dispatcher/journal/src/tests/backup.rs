@@ -17,7 +17,7 @@ const NEW: ClusterId = ClusterId(8);
 fn submit(id: u128) -> Record {
     let payload = format!(r#"{{"text":"{}"}}"#, "x".repeat(id as usize % 9 * 900));
     let (queue, name, kind) = (QueueName::default(), String::new(), "noop".to_owned());
-    let spec = JobSpec { kind, queue, priority: 50, name, payload, options: None };
+    let spec = JobSpec { kind, queue, priority: 50, name, payload, options: None, fields: Default::default() };
     Record::Submit(Box::new(Submit { id: JobId(id), spec, body_hash: 1, submitted_by: String::new() }))
 }
 

@@ -86,6 +86,7 @@ async fn make(dir: &Path) {
         name: String::new(),
         payload: "{}".into(),
         options: None,
+        fields: Default::default(),
     };
     let submit = |number: u128| {
         let options = JobOptions { idempotency_key: Some(format!("golden-{number}")), ..JobOptions::default() };

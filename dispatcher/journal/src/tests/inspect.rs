@@ -35,6 +35,7 @@ async fn stopped(dir: &Path) -> PathBuf {
             name: String::new(),
             payload,
             options: None,
+            fields: Default::default(),
         };
         Record::Submit(Box::new(Submit { id: JobId(n), spec, body_hash: 1, submitted_by: String::new() }))
     };

@@ -9,6 +9,7 @@ use crate::jobs::secrets;
 use crate::jobs::spec::NewFile;
 use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, cut};
+use relais_protocol::old_form;
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
 use std::collections::BTreeMap;
@@ -47,6 +48,10 @@ pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewF
 async fn commit_allowed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
     if records.iter().filter_map(Record::new_job).any(JobSpec::names_user) {
         check_feature(api, Feature::JobLimits, "/payload/user")?;
+    }
+    let jobs = records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up);
+    for field in jobs.flat_map(|spec| spec.fields.iter()).filter(|field| !old_form::holds(field)) {
+        check_feature(api, field.feature(), &format!("/{}", field.name()))?;
     }
     if files.is_empty() {
         return commit_all(api, records).await;

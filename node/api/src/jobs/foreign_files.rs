@@ -23,9 +23,8 @@ pub(super) async fn foreign_files(api: &Api, files: &[NewFile]) -> Result<BTreeS
         return Ok(foreign);
     }
     let mut has_found_all = |spec: &JobSpec| {
-        let specs = [Some(spec), spec.options().on_complete.as_deref()].into_iter().flatten();
-        let own = specs.filter(|spec| caller.may_use(spec.queue.as_str())).filter_map(JobSpec::split_payload);
-        for file in own.flat_map(|(files, _)| files).filter(|file| file.size > 0) {
+        let own = spec.with_follow_up().filter(|spec| caller.may_use(spec.queue.as_str()));
+        for file in own.flat_map(JobSpec::files).filter(|file| file.size > 0) {
             foreign.remove(&file.sha256);
         }
         foreign.is_empty()

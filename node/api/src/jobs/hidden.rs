@@ -11,7 +11,7 @@ use crate::jobs::members::{self, Members, find, is_same};
 use crate::{Api, audit, forwarding};
 use relais_protocol::json_text::{self, Token};
 use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, placeholder_in, replaced, without_passwords};
-use relais_protocol::secret::{Plaintext, SEALED_PREFIX, sealed_in, with_opened};
+use relais_protocol::secret::{Plaintext, with_opened};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::token::TokenRole;
 use serde_json::Value;
@@ -131,14 +131,17 @@ fn has_placeholder(json: &str) -> bool {
 /// Returns the JSON text at a path of the job, as it was submitted.
 async fn real_value(api: &Api, stored: &JobSpec, path: &str) -> Result<String, NotRestored> {
     let Some(webhook) = stored.options().notify.as_ref().filter(|_| path != "payload") else {
-        let payload = stored.split_payload().map_or_else(|| stored.payload.clone(), |(_, payload)| payload);
-        let Some(sealed) = sealed_in(&payload) else { return Ok(payload) };
-        return with_opened(&payload, &open(api, sealed).await?).ok_or_else(|| unreadable("they don't fit the job"));
+        let Some(sealed) = stored.fields.sealed() else { return Ok(stored.payload.clone()) };
+        let opened = with_opened(&stored.payload, &open(api, sealed).await?);
+        return opened.ok_or_else(|| unreadable("they don't fit the job"));
     };
-    let text = match &webhook.secret {
+    if let Some(name) = webhook.fields.secret_name().filter(|_| path != WEBHOOK_URL) {
+        return Ok(serde_json::json!({ "secret": name }).to_string());
+    }
+    let text = match webhook.fields.sealed() {
         _ if path == WEBHOOK_URL => webhook.url.clone(),
-        Some(sealed) if sealed.starts_with(SEALED_PREFIX) => open(api, sealed).await?.0,
-        secret => secret.clone().unwrap_or_default(),
+        Some(sealed) => open(api, sealed).await?.0,
+        None => webhook.secret.clone().unwrap_or_default(),
     };
     Ok(Value::from(text).to_string())
 }

@@ -12,18 +12,17 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::Record;
-use relais_protocol::secret::{SealedFor, may_have_references, references};
+use relais_protocol::secret::{SealedFor, references};
 use relais_protocol::spec::{COPY, JobSpec};
-use relais_protocol::webhook::Webhook;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many unknown names of a request are compared with the known ones.
 const UNKNOWN_NAMES_MAX: usize = 10;
 
-/// Returns whether a request body may name a secret or a connection. This is cheap.
+/// Returns whether a request body may name a secret or a connection, perhaps with escapes. This is cheap.
 pub(crate) fn may_name_any(body: &[u8]) -> bool {
-    str::from_utf8(body).is_ok_and(|text| may_have_references(text) || text.contains("\"copy\""))
+    str::from_utf8(body).is_ok_and(|text| ["\"secret\"", "\"copy\"", "\\u00"].iter().any(|word| text.contains(word)))
 }
 
 /// Checks the secrets and connections that the jobs of a request name.
@@ -56,7 +55,7 @@ impl<'a> Names<'a> {
         if spec.kind == COPY {
             self.check_copy(spec)?;
         }
-        if let Some(name) = spec.options().notify.as_ref().and_then(Webhook::secret_name) {
+        if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
             self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/secret")?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.url_secret()) {

@@ -138,7 +138,7 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, Problem
     let (array, on_complete) =
         (group::read(&raw, payload.as_deref(), &mut errors), group::on_complete(&raw, &mut errors));
     let mut files = files::read(&raw, &mut errors);
-    let payload = payload.map(|payload| files::store_list(payload, &files, array.is_some(), &mut errors));
+    let list = payload.as_ref().and_then(|payload| files::list(payload, &files, array.is_some(), &mut errors));
     let spec = rules::apply(raw, depends_on, &mut errors);
     match (spec, payload) {
         (Some(mut spec), Some(payload)) if errors.is_empty() => {
@@ -147,7 +147,8 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, Problem
                 files.extend(follows.files);
                 warnings.extend(follows.warnings.into_iter().map(|warning| warning.under("/on_complete")));
             }
-            let spec = JobSpec { payload, ..spec };
+            spec.payload = payload;
+            spec.fields.extend(list);
             Ok(with_key(ValidSpec { spec, body_hash: 0, references, array, warnings, files }, key))
         }
         _ => Err(refused(errors)),
@@ -164,7 +165,10 @@ pub(crate) fn check_key(key: &str) -> Result<(), &'static str> {
 fn with_key(valid: ValidSpec, key: Option<String>) -> ValidSpec {
     let Some(key) = key else { return valid };
     let ValidSpec { mut spec, references, array, warnings, files, .. } = valid;
-    let mut body = codec::encode(codec::FORMAT, &spec);
+    // A request that is repeated after an upgrade must have the same hash.
+    let mut hashed = spec.clone();
+    hashed.use_old_form();
+    let mut body = codec::encode(codec::FORMAT, &hashed);
     if !references.is_empty() {
         body.extend(codec::encode(codec::FORMAT, &references));
     }

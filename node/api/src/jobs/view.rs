@@ -1,10 +1,9 @@
 //! Jobs in responses: the spec with all defaults, and the state of the job.
 
-mod template;
+mod parts;
+mod webhook;
 
-pub(crate) use template::{
-    ConcurrencyView, JobTemplateView, RequiresView, RetryView, UniqueView, on_disconnect, placement, retry,
-};
+pub(crate) use parts::{ConcurrencyView, RequiresView, RetryView, UniqueView, on_disconnect, placement, retry};
 
 use crate::Api;
 use crate::http::warning::Warning;
@@ -18,11 +17,11 @@ use relais_protocol::message::AttemptInput;
 use relais_protocol::redaction;
 use relais_protocol::spec::{Dependency, JobSpec, Labels, Origin, StartTime};
 use relais_protocol::state::JobState;
-use relais_protocol::webhook::{DeliveryProgress, DeliveryState, Webhook, WebhookDelivery};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use utoipa::ToSchema;
+use webhook::{NotifyTemplateView, NotifyView};
 
 /// A job.
 #[derive(Serialize, ToSchema)]
@@ -229,21 +228,15 @@ pub(crate) struct FileView {
 }
 
 impl FileView {
-    fn of(file: JobFile) -> Self {
+    fn of(file: &JobFile) -> Self {
         let JobFile { path, mode, size, sha256 } = file;
-        Self { path, mode: format!("{mode:04o}"), size, sha256: sha256.to_string() }
+        Self { path: path.clone(), mode: format!("{mode:04o}"), size: *size, sha256: sha256.to_string() }
     }
 }
 
-/// The payload of a job with its secrets redacted, and the files of the job, which are stored with it.
+/// The payload of a job with its secrets redacted, and the files of the job.
 pub(crate) fn payload_and_files(spec: &JobSpec) -> (Cow<'_, RawValue>, Vec<FileView>) {
-    match spec.split_payload() {
-        None => (redacted(&spec.payload), Vec::new()),
-        Some((files, payload)) => {
-            let payload = Cow::Owned(redacted(&payload).into_owned());
-            (payload, files.into_iter().map(FileView::of).collect())
-        }
-    }
+    (redacted(&spec.payload), spec.files().iter().map(FileView::of).collect())
 }
 
 pub(crate) fn error(error: &JobError) -> ErrorView<'_> {
@@ -373,10 +366,11 @@ impl<'a> JobView<'a> {
 
     /// Sets the progress of the running attempt, or of the pending webhook if the job has ended.
     pub(crate) fn progress(mut self, progress: Option<String>) -> Self {
-        match self.notify.as_mut().filter(|notify| notify.webhook.state == Some(PENDING)) {
-            Some(notify) => notify.webhook.progress(progress.as_deref()),
-            None => self.progress = progress.map(Cow::Owned).or(self.progress),
-        }
+        let progress = match &mut self.notify {
+            Some(notify) => notify.take_progress(progress),
+            None => progress,
+        };
+        self.progress = progress.map(Cow::Owned).or(self.progress);
         self
     }
 
@@ -412,76 +406,65 @@ impl<'a> JobView<'a> {
     }
 }
 
-/// The webhook of a job, with the state of its delivery.
+/// The job that a schedule submits, or that follows another job.
 #[derive(Serialize, ToSchema)]
-#[schema(as = Notify)]
-pub(crate) struct NotifyView<'a> {
-    webhook: WebhookView<'a>,
+#[schema(as = JobTemplate)]
+pub(crate) struct JobTemplateView<'a> {
+    #[schema(value_type = schema::Kind)]
+    kind: &'a str,
+    name: Option<&'a str>,
+    #[schema(value_type = schema::QueueName)]
+    queue: &'a str,
+    #[schema(value_type = schema::Priority)]
+    priority: u8,
+    #[schema(value_type = Value)]
+    payload: Cow<'a, RawValue>,
+    files: Vec<FileView>,
+    delay: Option<Duration>,
+    timeout: Option<Duration>,
+    retry: RetryView<'a>,
+    #[schema(value_type = schema::OnDisconnect)]
+    on_disconnect: &'static str,
+    unique: Option<UniqueView<'a>>,
+    concurrency: Option<ConcurrencyView<'a>>,
+    requires: RequiresView<'a>,
+    #[schema(value_type = schema::Placement)]
+    placement: &'static str,
+    #[schema(value_type = schema::Labels)]
+    labels: &'a Labels,
+    #[schema(value_type = schema::Anything)]
+    metadata: &'a RawValue,
+    notify: Option<NotifyTemplateView<'a>>,
+    #[schema(no_recursion)]
+    on_complete: Option<Box<JobTemplateView<'a>>>,
 }
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = Webhook)]
-struct WebhookView<'a> {
-    #[schema(value_type = schema::TextOrSecret)]
-    url: WebhookUrl<'a>,
-    signed: bool,
-    /// `pending`, `delivered` or `given_up`, once the job has ended.
-    #[schema(value_type = Option<schema::DeliveryState>)]
-    state: Option<&'static str>,
-    since: Option<Time>,
-    /// The HTTP status with which the receiver accepted the message.
-    status: Option<u16>,
-    /// The error of the last try, if it failed.
-    error: Option<Cow<'a, str>>,
-    /// How many tries have failed, while the delivery is pending. A new dispatcher starts at 0.
-    tries: Option<u32>,
-    /// When the next try follows, if none is under way.
-    next_try_at: Option<Time>,
-}
-
-/// The URL of a webhook without its password, or the name of the secret that has it.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum WebhookUrl<'a> {
-    Text(Cow<'a, str>),
-    Secret { secret: &'a str },
-}
-
-impl<'a> WebhookUrl<'a> {
-    fn of(webhook: &'a Webhook) -> Self {
-        match webhook.fields.url_secret() {
-            Some(secret) => Self::Secret { secret },
-            None => Self::Text(redaction::without_passwords(&webhook.url)),
+impl<'a> JobTemplateView<'a> {
+    pub(crate) fn of(spec: &'a JobSpec) -> Self {
+        let options = spec.options();
+        let (payload, files) = payload_and_files(spec);
+        Self {
+            kind: &spec.kind,
+            name: non_empty(&spec.name),
+            queue: spec.queue.as_str(),
+            priority: spec.priority,
+            payload,
+            files,
+            delay: match options.start {
+                StartTime::After(ms) => Some(Duration(ms)),
+                StartTime::Now | StartTime::At(_) => None,
+            },
+            timeout: options.timeout_ms.map(Duration),
+            retry: retry(options),
+            on_disconnect: on_disconnect(options),
+            unique: options.unique.as_ref().map(UniqueView::of),
+            concurrency: options.concurrency.as_ref().map(ConcurrencyView::of),
+            requires: RequiresView::of(&options.requires),
+            placement: placement(options),
+            labels: &options.labels,
+            metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
+            notify: options.notify.as_ref().map(NotifyTemplateView::of),
+            on_complete: options.on_complete.as_deref().map(|follows| Box::new(Self::of(follows))),
         }
-    }
-}
-
-/// The state of a delivery that is not finished.
-const PENDING: &str = "pending";
-
-impl WebhookView<'_> {
-    /// Adds the tries so far, from the JSON text of the dispatcher.
-    fn progress(&mut self, progress: Option<&str>) {
-        let Some(progress) = progress.and_then(|text| serde_json::from_str::<DeliveryProgress>(text).ok()) else {
-            return;
-        };
-        self.tries = Some(progress.tries);
-        self.error = progress.error.map(Cow::Owned);
-        self.next_try_at = progress.next_try_at.map(Time);
-    }
-}
-
-impl<'a> NotifyView<'a> {
-    pub(crate) fn of(webhook: &'a Webhook, delivery: Option<&'a WebhookDelivery>) -> Self {
-        let (state, status, error) = match delivery.map(|delivery| &delivery.state) {
-            None => (None, None, None),
-            Some(DeliveryState::Pending) => (Some(PENDING), None, None),
-            Some(DeliveryState::Delivered { status }) => (Some("delivered"), Some(*status), None),
-            Some(DeliveryState::GivenUp { reason }) => (Some("given_up"), None, Some(Cow::Borrowed(reason.as_str()))),
-        };
-        let since = delivery.map(|delivery| Time(delivery.at));
-        let signed = webhook.secret.is_some();
-        let url = WebhookUrl::of(webhook);
-        Self { webhook: WebhookView { url, signed, state, since, status, error, tries: None, next_try_at: None } }
     }
 }

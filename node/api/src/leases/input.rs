@@ -11,7 +11,7 @@ use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use relais_protocol::lease::{LeaseEnd, LeaseOutcome};
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
-use relais_protocol::secret::{Plaintext, SealedFor, sealed_in};
+use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_worker::executor::NewCheckpoint;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -19,7 +19,7 @@ use serde_json::Value;
 /// Returns the input of a leased attempt. Without one, the attempt is ended, and its worker must not get the job.
 pub(super) async fn of(api: &Api, job: &Job, fence: Fence) -> Option<AttemptInput> {
     let may_resume = fence.number() > 1 && check_feature(api, Feature::JobCheckpoints, "").is_ok();
-    let is_complete = sealed_in(&job.spec.payload).is_none() && !api.backend.ledger().names_secrets(&job.spec);
+    let is_complete = job.spec.fields.sealed().is_none() && !api.backend.ledger().names_secrets(&job.spec);
     if !may_resume && is_complete {
         return Some(AttemptInput::default());
     }

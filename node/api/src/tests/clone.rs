@@ -5,7 +5,7 @@ use super::auth::token;
 use super::harness::{TestResponse, TestServer, opened};
 use crate::backend::Backend;
 use relais_protocol::schedule::ScheduleName;
-use relais_protocol::secret::{sealed_in, with_opened};
+use relais_protocol::secret::with_opened;
 use relais_protocol::spec::JobSpec;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
@@ -34,11 +34,11 @@ async fn started(job: &Value) -> (TestServer, String, String, String) {
 
 /// The payload and the webhook as a worker and a receiver get them.
 fn in_clear(spec: &JobSpec) -> Value {
-    let payload = spec.split_payload().map_or_else(|| spec.payload.clone(), |(_, payload)| payload);
-    let payload = sealed_in(&payload).map_or(payload.clone(), |sealed| with_opened(&payload, &opened(sealed)).unwrap());
+    let open = |sealed: &String| with_opened(&spec.payload, &opened(sealed)).unwrap();
+    let payload = spec.fields.sealed().map_or(spec.payload.clone(), open);
     let webhook =
         spec.options().notify.as_ref().map(
-            |webhook| json!({"url": webhook.url, "secret": webhook.secret.as_deref().map(|sealed| opened(sealed).0)}),
+            |webhook| json!({"url": webhook.url, "secret": webhook.fields.sealed().map(|sealed| opened(sealed).0)}),
         );
     json!({"payload": serde_json::from_str::<Value>(&payload).unwrap(), "webhook": webhook,
         "follows": spec.options().on_complete.as_deref().map(in_clear)})

@@ -296,6 +296,7 @@ fn any_spec(rng: &mut Rng, wall: relais_protocol::time::UnixMs, long: bool) -> J
         name: String::new(),
         payload: script.payload(),
         options: None,
+        fields: Default::default(),
     };
     spec.with_options(options)
 }

@@ -97,8 +97,16 @@ fn any_planned_submit(rng: &mut Rng) -> PlannedSubmit {
 
 fn spec(script: Script, options: JobOptions) -> JobSpec {
     let (kind, payload) = ("noop".to_owned(), script.payload());
-    JobSpec { kind, queue: QueueName::default(), priority: 50, name: String::new(), payload, options: None }
-        .with_options(options)
+    JobSpec {
+        kind,
+        queue: QueueName::default(),
+        priority: 50,
+        name: String::new(),
+        payload,
+        options: None,
+        fields: Default::default(),
+    }
+    .with_options(options)
 }
 
 /// Returns the id of the job, or that of the group as a job id.

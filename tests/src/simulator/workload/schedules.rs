@@ -52,6 +52,7 @@ fn any_schedule(rng: &mut Rng, number: u64) -> Option<ScheduleSet> {
         name: String::new(),
         payload: script.payload(),
         options: None,
+        fields: Default::default(),
     };
     let schedule = Schedule {
         name: ScheduleName::parse(&format!("s{number}")).ok()?,

@@ -1,21 +1,14 @@
-//! The files that travel with a job: places them in its private folder before the command starts. Also splits the payload
-//! of an order, which contains their list.
+//! The files that travel with a job: places them in its private folder before the command starts.
 
 use futures::future::BoxFuture;
 use relais_protocol::file::{FileHash, JobFile, pieces_of};
-use relais_protocol::limits::{self, Limits};
 use ring::digest::{Context, SHA256};
-use serde::Deserialize;
-use serde_json::Value;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
-
-/// The field of a stored payload with the list of files.
-const LIST: &str = "files";
 
 /// Has the contents of files.
 pub trait FileStore: Send + Sync {
@@ -33,14 +26,6 @@ pub(super) enum PlaceError {
     Fetch { path: String, reason: String },
     #[error("can't write `{path}`: {source}")]
     Write { path: String, source: io::Error },
-}
-
-/// Takes the list of files and the limits out of the payload of an order. The rest is what the client submitted.
-pub(super) fn split_payload(mut payload: Value) -> (Vec<JobFile>, Limits, Value) {
-    let mut take = |field| payload.as_object_mut().and_then(|fields| fields.remove(field));
-    let files = take(LIST).and_then(|list| Vec::deserialize(list).ok());
-    let limits = take(limits::FIELD).and_then(|limits| Limits::deserialize(limits).ok());
-    (files.unwrap_or_default(), limits.unwrap_or_default(), payload)
 }
 
 /// Writes all files into `folder`.

@@ -137,7 +137,8 @@ impl Cluster {
 
 fn spec(options: JobOptions) -> JobSpec {
     let (kind, payload, queue) = ("noop".into(), "{}".into(), QueueName::default());
-    JobSpec { kind, queue, priority: 50, name: String::new(), payload, options: None }.with_options(options)
+    JobSpec { kind, queue, priority: 50, name: String::new(), payload, options: None, fields: Default::default() }
+        .with_options(options)
 }
 
 #[test]

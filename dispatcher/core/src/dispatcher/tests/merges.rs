@@ -38,6 +38,7 @@ impl Fixture {
             name: String::new(),
             payload: "{}".into(),
             options: None,
+            fields: Default::default(),
         };
         let spec = spec.with_options(JobOptions::default());
         let submit = Submit { id: JobId(EXTERNAL_WORKER), spec, body_hash: 0, submitted_by: String::new() };

@@ -48,6 +48,7 @@ pub(super) fn set(text: &str, cron: &str, missed: Missed) -> Record {
         name: String::new(),
         payload: "{}".into(),
         options: None,
+        fields: Default::default(),
     };
     let (cron, time_zone, overlap) = (cron.to_owned(), "UTC".to_owned(), Overlap::Allow);
     let schedule = Schedule { name: name(text), cron, time_zone, job, missed, overlap };

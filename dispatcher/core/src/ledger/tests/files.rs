@@ -3,7 +3,8 @@
 use super::merge::split_pair;
 use super::*;
 use bytes::Bytes;
-use relais_protocol::file::{FileHash, FilePiece, JobFile, PIECE_BYTES, add_to_payload};
+use relais_protocol::fields::Field;
+use relais_protocol::file::{FileHash, FilePiece, JobFile, PIECE_BYTES};
 use relais_protocol::group::GroupSize;
 use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleSet};
 
@@ -29,7 +30,8 @@ fn with_size(mut spec: JobSpec, number: u8, size: u64) -> JobSpec {
     let file = |path: &str| JobFile { path: path.into(), mode: 0o644, size, sha256: hash(number) };
     spec.kind = "exec".into();
     // The same content under two paths counts once.
-    spec.payload = add_to_payload(r#"{"command":["a"]}"#, &[file("a"), file("b/c")]);
+    spec.payload = r#"{"command":["a"]}"#.into();
+    spec.fields.set(Field::Files(vec![file("a"), file("b/c")]));
     spec
 }
 
@@ -155,7 +157,7 @@ fn groups_schedules_and_follow_up_jobs_keep_their_files() {
     }
     let jobs = fixture.jobs();
     assert_eq!(jobs.len(), 4);
-    assert!(jobs.iter().all(|job| job.state.name() == StateName::Succeeded && job.spec.has_files()));
+    assert!(jobs.iter().all(|job| job.state.name() == StateName::Succeeded && job.spec.files().len() == 2));
     jobs.iter().for_each(|job| assert_eq!(fixture.apply(Record::Delete { job: job.id }), Outcome::Done));
     fixture.apply(Record::ScheduleRemoved(name));
     fixture.now += 9_000_000;

@@ -4,7 +4,6 @@
 use crate::http::warning::Warning;
 use crate::jobs::spec::raw::{RawRequires, RawRetry, RawSpec};
 use relais_protocol::definition::SecretRef;
-use relais_protocol::secret::may_have_references;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
 use serde::Deserialize;
@@ -32,7 +31,7 @@ fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
         }
     }
     let payload = raw.payload?.get();
-    if raw.kind.as_ref()?.0 != "http" || !may_have_references(payload) {
+    if raw.kind.as_ref()?.0 != "http" {
         return None;
     }
     let detail = "has {\"secret\": …}, which is sent as that text; a secret can stand only in `headers` and `url`";

@@ -5,7 +5,8 @@ use crate::jobs::spec::raw::{RawFile, RawSpec};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use relais_protocol::file::{DEFAULT_MODE, FILES_BYTES_MAX, FileHash, JobFile, LIST_BYTES_MAX, add_to_payload};
+use relais_protocol::fields::Field;
+use relais_protocol::file::{DEFAULT_MODE, FILES_BYTES_MAX, FileHash, JobFile, LIST_BYTES_MAX, list_bytes};
 use relais_protocol::group::ARRAY_PAYLOAD_BYTES_MAX;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
@@ -162,19 +163,19 @@ fn check_places(files: &[NewFile], errors: &mut FieldErrors) {
     }
 }
 
-/// Returns the payload with the list of files, as it is stored.
-pub(super) fn store_list(payload: String, files: &[NewFile], is_group: bool, errors: &mut FieldErrors) -> String {
+/// Returns the field of the job with the list of its files, if it has any.
+pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mut FieldErrors) -> Option<Field> {
     if files.is_empty() {
-        return payload;
+        return None;
     }
     let list: Vec<JobFile> = files.iter().map(|new| new.file.clone()).collect();
-    let stored = add_to_payload(&payload, &list);
-    if stored.len() - payload.len() > LIST_BYTES_MAX {
+    let bytes = list_bytes(&list);
+    if bytes > LIST_BYTES_MAX {
         push(errors, "/files", "has paths of more than 256 KiB together; put the files into an archive");
-    } else if is_group && stored.len() > ARRAY_PAYLOAD_BYTES_MAX {
+    } else if is_group && payload.len() + bytes > ARRAY_PAYLOAD_BYTES_MAX {
         let detail = "is too long for a group: its list and the payload may have 64 KiB, because each job has a copy. \
                       Put the files into an archive";
         push(errors, "/files", detail);
     }
-    stored
+    Some(Field::Files(list))
 }

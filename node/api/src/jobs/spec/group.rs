@@ -29,7 +29,7 @@ impl Array {
     pub(crate) fn pointer(&self, spec: &JobSpec) -> &'static str {
         match self.size {
             GroupSize::EveryNode => "/placement",
-            _ if spec.kind == COPY && spec.payload.contains("\"shards\"") => "/payload/shards",
+            _ if shards(&spec.kind, &spec.payload).is_some() => "/payload/shards",
             _ => "/array",
         }
     }
@@ -39,7 +39,7 @@ impl Array {
 /// is invalid.
 pub(crate) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldErrors) -> Option<Array> {
     let every = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every");
-    let shards = payload.and_then(|payload| shards(raw, payload));
+    let shards = payload.and_then(|payload| shards(raw.kind.as_deref()?, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
         push(errors, "/payload/shards", "already creates an array; remove it, or `array` and `placement: every`");
     }
@@ -73,9 +73,8 @@ pub(crate) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
 }
 
 /// Returns the number of shards, if the job is a copy with several.
-fn shards(raw: &RawSpec<'_>, payload: &str) -> Option<u32> {
-    raw.kind.as_ref().filter(|kind| kind.0 == COPY)?;
-    match Payload::parse(payload) {
+fn shards(kind: &str, payload: &str) -> Option<u32> {
+    match (kind == COPY).then(|| Payload::parse(payload))? {
         Ok(Payload::Copy(copy)) if copy.shards() > 1 => Some(copy.shards()),
         _ => None,
     }

@@ -8,7 +8,6 @@ use relais_protocol::definition::SecretRef;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::queue::CONCURRENCY_MAX;
-use relais_protocol::secret::NAMED_PREFIX;
 use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
 use relais_protocol::spec::{
     ATTEMPTS_MAX, Concurrency, Dependency, Jitter, JobOptions, JobSpec, NAME_CHARS_MAX, OnConflict, OnDisconnect,
@@ -80,6 +79,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         name: name(raw.name.as_ref(), errors),
         payload: String::new(),
         options: None,
+        fields: Default::default(),
     };
     Some(spec.with_options(options))
 }
@@ -299,7 +299,7 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
         return None;
     };
     let name_in = |json: &str| SecretRef::parse(json).filter(|named| named.prefix.is_empty() && !named.file);
-    let fields: Fields = name_in(url.get()).map(|named| Field::UrlSecret(named.secret)).into_iter().collect();
+    let mut fields: Fields = name_in(url.get()).map(|named| Field::UrlSecret(named.secret)).into_iter().collect();
     let url: Option<String> = serde_json::from_str(url.get()).ok();
     match url.as_deref().map(url_error) {
         Some(Some(wrong)) => push(errors, "/notify/webhook/url", &wrong),
@@ -309,9 +309,11 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
         _ => {}
     }
     let secret = raw.0.secret.and_then(|json| {
-        let secret = name_in(json.get())
-            .map(|named| format!("{NAMED_PREFIX}{}", named.secret))
-            .or_else(|| serde_json::from_str(json.get()).ok());
+        if let Some(named) = name_in(json.get()) {
+            fields.set(Field::SecretName(named.secret));
+            return None;
+        }
+        let secret: Option<String> = serde_json::from_str(json.get()).ok();
         if secret.is_none() {
             push(errors, "/notify/webhook/secret", "must be a string, or {\"secret\": \"name\"}");
         }

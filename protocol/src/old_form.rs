@@ -1,0 +1,229 @@
+//! The form in which version 0.5.0 stores and sends jobs. It had no [added fields](crate::fields), and kept that data in texts:
+//!
+//! ```text
+//! files          {"files":[…],"command":…}
+//! limits         {"limits":{…},"command":…}                        only in orders
+//! sealed values  {"env": {"A": "relais-sealed:…", "B": 0}}         in place of the first one
+//! webhook        the secret "relais-sealed:…" or "relais-secret:NAME"
+//! a copy's task  the `stdin` of an `exec` payload                  only in the input of an attempt
+//! ```
+//!
+//! Decoding moves the data into fields, so no other module meets this form. It also sets [`Field::OldForm`], and a value with
+//! that field is encoded in the old form again. So stored rows keep their bytes, which replicas of both versions compare.
+//! Until an upgrade is finished, nodes set the field on new jobs and orders, too.
+
+use crate::fields::{Field, Fields};
+use crate::file::{JobFile, list_bytes};
+use crate::limits::Limits;
+use crate::message::{AttemptInput, StartOrder};
+use crate::redaction::{private_values, replaced};
+use crate::secret::{Plaintext, SEALED_PREFIX, SEALED_VALUE};
+use crate::spec::{COPY, JobSpec};
+use crate::webhook::Webhook;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
+
+/// The only kind whose payload can begin with these members. Clients can't submit them: `exec` has no such fields.
+const EXEC: &str = "exec";
+const FILES: &str = "{\"files\":";
+const LIMITS: &str = "{\"limits\":";
+/// How the secret of a webhook begins if it is a named secret.
+const NAMED_PREFIX: &str = "relais-secret:";
+
+/// Returns whether the old form can hold this field.
+#[must_use]
+pub fn holds(field: &Field) -> bool {
+    matches!(field, Field::Files(_) | Field::Limits(_) | Field::Sealed(_) | Field::SecretName(_) | Field::OldForm(()))
+}
+
+/// Removes the first member of a payload, if the payload begins like this.
+fn take_first<T: DeserializeOwned>(payload: &mut String, beginning: &str) -> Option<T> {
+    let rest = payload.strip_prefix(beginning)?;
+    let mut values = serde_json::Deserializer::from_str(rest).into_iter();
+    let value = values.next()?.ok()?;
+    *payload = format!("{{{}", rest[values.byte_offset()..].strip_prefix(',')?);
+    Some(value)
+}
+
+/// Adds a first member to a payload that has at least one.
+fn put_first(payload: &mut String, beginning: &str, value: &impl Serialize) {
+    let (value, rest) =
+        (serde_json::to_string(value).unwrap_or_default(), payload.trim_start().trim_start_matches('{'));
+    *payload = format!("{beginning}{value},{rest}");
+}
+
+fn take_sealed(payload: &mut String) -> Option<String> {
+    let values = payload.contains(SEALED_PREFIX).then(|| private_values(payload))?;
+    let (first, others) = values.split_first()?;
+    let sealed = first.strip_prefix('"')?.strip_suffix('"')?.to_owned();
+    if !sealed.starts_with(SEALED_PREFIX) || others.iter().any(|value| *value != SEALED_VALUE) {
+        return None;
+    }
+    *payload = replaced(payload, [(*first, SEALED_VALUE)]);
+    Some(sealed)
+}
+
+fn take_files_and_limits(payload: &mut String) -> impl Iterator<Item = Field> + use<> {
+    let limits = take_first::<Limits>(payload, LIMITS).map(Field::Limits);
+    limits.into_iter().chain(take_first::<Vec<JobFile>>(payload, FILES).map(Field::Files))
+}
+
+fn put_files_and_limits(payload: &mut String, fields: &Fields<2>) {
+    fields.files().inspect(|files| put_first(payload, FILES, files));
+    fields.limits().inspect(|limits| put_first(payload, LIMITS, limits));
+}
+
+/// Moves the data in a payload into fields.
+fn read_payload(kind: &str, payload: &mut String, fields: &mut Fields<2>) {
+    let mut found = Vec::new();
+    if kind == EXEC {
+        found.extend(take_files_and_limits(payload));
+    }
+    if fields.sealed().is_none() {
+        found.extend(take_sealed(payload).map(Field::Sealed));
+    }
+    if !found.is_empty() {
+        fields.extend(found.into_iter().chain([Field::OldForm(())]));
+    }
+}
+
+/// Moves fields into a payload.
+fn write_payload(payload: &mut String, fields: &mut Fields<2>) {
+    if let Some((sealed, first)) = fields.sealed().and_then(|sealed| Some((sealed, *private_values(payload).first()?)))
+    {
+        *payload = replaced(payload, [(first, format!("\"{sealed}\""))]);
+    }
+    put_files_and_limits(payload, fields);
+    fields.retain(|field| !holds(field));
+}
+
+impl Webhook {
+    /// Moves a sealed or named secret into its field. Returns whether there was one.
+    fn read_old_form(&mut self) -> bool {
+        let field = match self.secret.as_deref().map(|text| (text, text.strip_prefix(NAMED_PREFIX))) {
+            Some((_, Some(name))) => Field::SecretName(name.to_owned()),
+            Some((text, None)) if text.starts_with(SEALED_PREFIX) => Field::Sealed(text.to_owned()),
+            _ => return false,
+        };
+        self.secret = None;
+        self.fields.set(field);
+        true
+    }
+
+    fn write_old_form(&mut self) {
+        let named = self.fields.secret_name().map(|name| format!("{NAMED_PREFIX}{name}"));
+        self.secret = named.or(self.fields.sealed().cloned()).or(self.secret.take());
+        self.fields.retain(|field| !holds(field));
+    }
+}
+
+impl JobSpec {
+    /// Has this job and its `on_complete` job encoded so that version 0.5.0 reads them.
+    pub fn use_old_form(&mut self) {
+        let of_webhook = self.options().notify.iter().flat_map(|webhook| webhook.fields.iter());
+        if self.fields.iter().chain(of_webhook).any(holds) {
+            self.fields.set(Field::OldForm(()));
+        }
+        if let Some(follows) = self.options.as_mut().and_then(|options| options.on_complete.as_mut()) {
+            follows.use_old_form();
+        }
+    }
+
+    /// Returns the size of the payload, the list of files and the sealed values together, in bytes. Rules of the ledger depend on
+    /// it, so it is exactly the length of the payload in the old form.
+    #[must_use]
+    pub fn input_bytes(&self) -> usize {
+        let files = self.fields.files().map_or(0, |files| FILES.len() + list_bytes(files));
+        self.payload.len() + files + self.fields.sealed().map_or(0, |sealed| sealed.len() + 2 - SEALED_VALUE.len())
+    }
+
+    fn webhook_mut(&mut self) -> Option<&mut Webhook> {
+        self.options.as_mut()?.notify.as_mut()
+    }
+}
+
+impl Serialize for JobSpec {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if self.fields.old_form().is_none() {
+            return Self::serialize(self, to);
+        }
+        let mut old = self.clone();
+        write_payload(&mut old.payload, &mut old.fields);
+        old.webhook_mut().into_iter().for_each(Webhook::write_old_form);
+        Self::serialize(&old, to)
+    }
+}
+
+impl<'de> Deserialize<'de> for JobSpec {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut spec = Self::deserialize(from)?;
+        read_payload(&spec.kind, &mut spec.payload, &mut spec.fields);
+        if spec.webhook_mut().is_some_and(Webhook::read_old_form) {
+            spec.fields.set(Field::OldForm(()));
+        }
+        Ok(spec)
+    }
+}
+
+impl StartOrder {
+    /// Has this order encoded so that version 0.5.0 reads it.
+    pub fn use_old_form(&mut self) {
+        if self.fields.iter().any(holds) {
+            self.fields.set(Field::OldForm(()));
+        }
+    }
+}
+
+impl Serialize for StartOrder {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if self.fields.old_form().is_none() {
+            return Self::serialize(self, to);
+        }
+        let mut old = self.clone();
+        write_payload(&mut old.payload, &mut old.fields);
+        Self::serialize(&old, to)
+    }
+}
+
+impl<'de> Deserialize<'de> for StartOrder {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut order = Self::deserialize(from)?;
+        read_payload(&order.kind, &mut order.payload, &mut order.fields);
+        Ok(order)
+    }
+}
+
+impl AttemptInput {
+    /// Returns the input as a worker of version 0.5.0 expects it for this order.
+    #[must_use]
+    pub fn in_old_form(mut self, order: &StartOrder) -> Self {
+        let mut fields = order.fields.clone();
+        fields.extend(std::mem::take(&mut self.fields).iter().cloned());
+        if let Some(Plaintext(payload)) = &mut self.payload {
+            if order.kind == COPY {
+                *payload = json!({"command": ["/proc/self/exe", "__copy"], "stdin": payload}).to_string();
+            }
+            put_files_and_limits(payload, &fields);
+        }
+        self
+    }
+
+    /// Returns the input of a job of this kind in today's form, whichever form it has.
+    #[must_use]
+    pub fn in_new_form(mut self, kind: &str) -> Self {
+        if let Some(Plaintext(payload)) = self.payload.as_mut().filter(|_| [EXEC, COPY].contains(&kind)) {
+            let found: Vec<Field> = take_files_and_limits(payload).collect();
+            // The old input of a copy always has limits.
+            if kind == COPY && !found.is_empty() {
+                let exec: Value = serde_json::from_str(payload).unwrap_or_default();
+                exec["stdin"].as_str().unwrap_or_default().clone_into(payload);
+            }
+            self.fields.extend(found);
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests;
