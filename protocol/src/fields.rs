@@ -76,6 +76,8 @@ fields! {
     Limits(Limits), read by limits, since AddedFields;
     /// Of a job or an order: it is written in the [old form](crate::old_form). This field itself is never written.
     OldForm(()), read by old_form, since AddedFields;
+    /// Of a job or an order: the time between SIGTERM and SIGKILL, in ms.
+    Grace(u64), read by grace, since AddedFields;
 }
 
 /// The optional fields of a struct, in the order of their tags. Declare the member with

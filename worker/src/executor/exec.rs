@@ -50,7 +50,7 @@ const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often to check whether the node has noticed it.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The time between SIGTERM and SIGKILL.
+/// The time between SIGTERM and SIGKILL, for jobs that set none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grace(pub Duration);
 
@@ -279,7 +279,8 @@ impl Exec {
                 process.signal(Signal::SIGTERM);
                 // A suspended process handles SIGTERM only after it continues.
                 process.signal(Signal::SIGCONT);
-                grace.set(tokio::time::sleep(self.grace.0));
+                grace
+                    .set(tokio::time::sleep(task.fields.grace().map_or(self.grace.0, |ms| Duration::from_millis(*ms))));
                 terminated = true;
             }
         }

@@ -3,6 +3,7 @@
 use super::node::{Node, is_alive, pids, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use relais_protocol::fields::Field;
 use relais_worker::executor::{AttemptResult, ErrorType, Outcome, StopReason};
 use serde_json::json;
 use std::time::Duration;
@@ -39,6 +40,20 @@ async fn processes_that_ignore_sigterm_are_killed_with_their_group() {
     let ended = node.time_out(node.shell(&script), || pids(&seen).len() == 2).await;
     assert_eq!((ended.outcome, ended.signal), (Outcome::TimedOut, Some(9)));
     assert!(!pids(&seen).into_iter().any(is_alive), "the result is returned after all processes have ended");
+}
+
+#[tokio::test]
+async fn the_grace_of_a_job_replaces_that_of_the_node() {
+    for (of_node, of_job, exit) in [(0, 600_000, (Some(7), None)), (600_000, 0, (None, Some(9)))] {
+        let node = Node::with_grace(Duration::from_millis(of_node));
+        let ready = node.path("ready");
+        let on_term = if of_job > 0 { "sleep 0.2; exit 7" } else { "" };
+        let mut task =
+            node.shell(&format!("trap '{on_term}' TERM; : > {}; while :; do sleep 0.02; done", ready.display()));
+        task.fields.set(Field::Grace(of_job));
+        let ended = node.time_out(task, || ready.exists()).await;
+        assert_eq!((ended.outcome, (ended.exit_code, ended.signal)), (Outcome::TimedOut, exit));
+    }
 }
 
 #[tokio::test]

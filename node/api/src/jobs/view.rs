@@ -42,6 +42,7 @@ pub(crate) struct JobView<'a> {
     delay: Option<Duration>,
     expires_at: Option<Time>,
     timeout: Option<Duration>,
+    grace: Option<Duration>,
     retry: RetryView<'a>,
     #[schema(value_type = schema::OnDisconnect)]
     on_disconnect: &'static str,
@@ -317,6 +318,7 @@ impl<'a> JobView<'a> {
             delay,
             expires_at: options.expires_at.map(Time),
             timeout: options.timeout_ms.map(Duration),
+            grace: job.spec.fields.grace().copied().map(Duration),
             retry: retry(options),
             on_disconnect: on_disconnect(options),
             idempotency_key: options.idempotency_key.as_deref(),
@@ -422,6 +424,7 @@ pub(crate) struct JobTemplateView<'a> {
     files: Vec<FileView>,
     delay: Option<Duration>,
     timeout: Option<Duration>,
+    grace: Option<Duration>,
     retry: RetryView<'a>,
     #[schema(value_type = schema::OnDisconnect)]
     on_disconnect: &'static str,
@@ -455,6 +458,7 @@ impl<'a> JobTemplateView<'a> {
                 StartTime::Now | StartTime::At(_) => None,
             },
             timeout: options.timeout_ms.map(Duration),
+            grace: spec.fields.grace().copied().map(Duration),
             retry: retry(options),
             on_disconnect: on_disconnect(options),
             unique: options.unique.as_ref().map(UniqueView::of),

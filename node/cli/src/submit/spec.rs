@@ -29,6 +29,9 @@ pub(crate) struct JobOptions {
     /// Stop each attempt after this time
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<String>,
+    /// The time between SIGTERM and SIGKILL when the job is cancelled or times out [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    grace: Option<String>,
     #[command(flatten)]
     retry: RetryOptions,
     /// What becomes of the running command if its node loses contact with the cluster: it is killed before another node
@@ -200,6 +203,7 @@ impl JobOptions {
         put(&mut job, "queue", self.queue.as_deref());
         put(&mut job, "priority", self.priority);
         put(&mut job, "timeout", self.timeout.as_deref());
+        put(&mut job, "grace", self.grace.as_deref());
         put(&mut job, "delay", self.delay.as_deref());
         put(&mut job, "run_at", self.at.as_ref().map(|time| time.text.as_str()));
         put(&mut job, "expires_at", self.expires_at.as_ref().map(|time| time.text.as_str()));

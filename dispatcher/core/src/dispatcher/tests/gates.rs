@@ -70,6 +70,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         Field::Sealed("a".into()),
         Field::SecretName("a".into()),
         Field::Limits(Default::default()),
+        Field::Grace(1),
     ];
     let resumed = Record::JobResumed(JobId(1), Fence(1));
     for (old, refuses_resumed) in [("0.1.0", true), ("0.5.0", false)] {
@@ -87,7 +88,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
 
         fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
         fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
-        assert_eq!(fields.clone().map(|field| fixture.rejection_of(with(field))), [None; 10]);
+        assert_eq!(fields.clone().map(|field| fixture.rejection_of(with(field))), [None; 11]);
         assert_eq!(fixture.lease_of_version(old), None, "a node that is too old gets no jobs");
     }
 }

@@ -68,6 +68,10 @@ pub(crate) struct RawSpec<'a> {
     #[schema(value_type = Option<schema::Duration>)]
     #[serde(borrow, default, deserialize_with = "text")]
     pub(crate) timeout: Option<Text<'a>>,
+    /// The time between SIGTERM and SIGKILL when the job is cancelled or times out; 5 s by default, 1 h at most.
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(borrow, default, deserialize_with = "text")]
+    pub(crate) grace: Option<Text<'a>>,
     #[schema(value_type = Option<RawRetry>)]
     #[serde(borrow)]
     pub(crate) retry: Option<Object<RawRetry<'a>>>,

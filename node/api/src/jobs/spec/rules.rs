@@ -48,6 +48,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         Some(None) => {}
     }
     let start = start(&raw, errors);
+    let fields = grace(&raw, errors).into_iter().collect();
     let options = JobOptions {
         start,
         expires_at: expiry(raw.expires_at.as_ref(), start, errors),
@@ -79,7 +80,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         name: name(raw.name.as_ref(), errors),
         payload: String::new(),
         options: None,
-        fields: Default::default(),
+        fields,
     };
     Some(spec.with_options(options))
 }
@@ -129,6 +130,17 @@ fn timeout(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Option<u64> {
         push(errors, "/timeout", "must be longer than 0; to run without a time-out, omit it");
     }
     Some(ms)
+}
+
+fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Field> {
+    const GRACE_MS_MAX: u64 = 3_600_000;
+    let ms = duration(raw.grace.as_ref()?, "/grace", errors)?;
+    if !matches!(raw.kind.as_deref(), Some("exec" | "copy")) {
+        push(errors, "/grace", "is only valid for the kinds `exec` and `copy`, which run a process; remove it");
+    } else if ms > GRACE_MS_MAX {
+        push(errors, "/grace", "must be 1h or less");
+    }
+    Some(Field::Grace(ms))
 }
 
 fn retry(raw: &RawRetry<'_>, errors: &mut FieldErrors) -> RetryPolicy {
