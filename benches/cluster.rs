@@ -23,7 +23,8 @@ use tokio::time::Instant;
 /// The task that the command line asks for.
 enum Task {
     Measure { scale: &'static Scale, rows: Vec<Row> },
-    Medians(Vec<PathBuf>), fields: Default::default() }
+    Medians(Vec<PathBuf>),
+}
 
 fn main() -> ExitCode {
     let done = match task(std::env::args().skip(1)) {

@@ -10,6 +10,7 @@ mod clone;
 mod cluster;
 mod definitions;
 mod files;
+mod grace;
 mod groups;
 pub(crate) mod harness;
 mod job_events;
