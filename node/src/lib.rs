@@ -1,52 +1,14 @@
-//! The node: one `relais` process, put together from its parts.
+//! The node: one `relais` process, put together from its parts. Each of these modules uses only those before it: `base`,
+//! `cluster`, `jobs`, `operations`, `run`, `program`.
 
-pub mod certificate_request;
-pub mod membership;
 pub mod program;
 
-mod actors;
-mod admission;
-mod api_backend;
-mod audit;
-mod backup;
-mod certificates;
-mod client;
-mod clocks;
-mod copy_executor;
-mod copy_guard;
-mod copy_increments;
-mod copy_tasks;
-mod copy_tunnels;
-mod departure;
-mod drill;
-mod election;
-mod election_thread;
-mod exit;
-mod failover;
-mod forwarding;
-mod gossip;
-mod inbound;
-mod job_checkpoints;
-mod job_files;
-mod job_inputs;
-mod journal_link;
-mod limits;
-mod limits_watch;
-mod logging;
-mod lost_journals;
-mod node;
-mod output;
-mod progress;
-mod removal;
-mod replica;
-mod restart;
+mod base;
+mod cluster;
+mod jobs;
+mod operations;
 mod run;
-mod secret_keys;
-mod secrets;
-mod services;
-mod state_writer;
-mod status;
-mod supervisor;
-mod upgrade;
-mod voters;
-mod webhooks;
+
+// The fuzz targets read the input of these two.
+pub use base::membership;
+pub use cluster::certificate_request;

@@ -63,9 +63,9 @@ impl Program {
         let first = std::env::args_os().nth(1);
         match first.as_deref().and_then(|argument| argument.to_str()) {
             Some("__spawner") => relais_worker::spawner::main(),
-            Some(crate::copy_tasks::ENGINE_COMMAND) => relais_copy::main(),
-            Some(crate::drill::RESTART_COMMAND) => crate::drill::restart_main(),
-            Some(crate::drill::RESUME_COMMAND) => crate::drill::resume_main(),
+            Some(crate::jobs::copy_tasks::ENGINE_COMMAND) => relais_copy::main(),
+            Some(crate::operations::drill::RESTART_COMMAND) => crate::operations::drill::restart_main(),
+            Some(crate::operations::drill::RESUME_COMMAND) => crate::operations::drill::resume_main(),
             _ => relais_cli::main(|config| crate::run::run(config, &self.handlers)),
         }
     }

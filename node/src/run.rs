@@ -5,18 +5,23 @@
 //!   data directory ► identity (create, join or load) ► transport ► journal ► actors ► election ► HTTP
 //! ```
 
+mod actors;
 mod addresses;
+mod api_backend;
+mod election_thread;
 mod facts;
 mod identity;
+mod inbound;
 mod low_memory;
 mod runtime;
 mod service_manager;
+mod services;
 mod start;
 mod stop;
 mod worker;
 
-use crate::logging::print_error;
-use crate::restart;
+use crate::base::logging::print_error;
+use crate::base::restart;
 use crate::run::runtime::CoreRuntime;
 use relais_host::config::StartConfig;
 use relais_worker::executor::handler::Handlers;
@@ -40,7 +45,7 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
     if config.witness {
         low_memory::restart_with_less_memory();
     }
-    crate::logging::init(config.log_format);
+    crate::base::logging::init(config.log_format);
     // It fails if this process has installed a provider already, which is the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let system = actix_rt::System::new();

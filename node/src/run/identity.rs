@@ -1,7 +1,7 @@
 //! The identity of a node: loaded from its data directory, created with a new cluster, or received from the cluster
 //! that it joins.
 
-use crate::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
+use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
 use crate::run::StartFailed;
 use crate::run::addresses::{check_peers, join_addresses};
 use bytes::Bytes;

@@ -1,25 +1,25 @@
 //! Starts a node: creates its parts in the order in which they need each other.
 
 use super::{addresses, identity};
-use crate::actors::NodeOfDispatcher;
-use crate::api_backend::ApiBackend;
-use crate::certificates::http_names;
-use crate::election_thread;
-use crate::exit::storage_failed;
-use crate::forwarding::WeakApi;
-use crate::inbound::NodeInbound;
-use crate::journal_link::JournalLink;
-use crate::node::{Node, NodeParts};
+use crate::base::exit::storage_failed;
+use crate::base::journal_link::JournalLink;
+use crate::base::node::{Node, NodeParts};
+use crate::base::state_writer::StateWriter;
+use crate::base::supervisor;
+use crate::base::supervisor::Shutdown;
+use crate::cluster::certificates::http_names;
+use crate::cluster::forwarding::WeakApi;
 use crate::run::StartFailed;
+use crate::run::actors::NodeOfDispatcher;
+use crate::run::api_backend::ApiBackend;
+use crate::run::election_thread;
 use crate::run::facts::facts;
 use crate::run::identity::LoadedIdentity;
+use crate::run::inbound::NodeInbound;
 use crate::run::runtime::CoreRuntime;
 use crate::run::service_manager;
+use crate::run::services::{Services, ServicesParts};
 use crate::run::worker::{CustomHandlers, JobLimits, start_worker};
-use crate::services::{Services, ServicesParts};
-use crate::state_writer::StateWriter;
-use crate::supervisor;
-use crate::supervisor::Shutdown;
 use ::{relais_api, relais_journal};
 use actix_rt::ArbiterHandle;
 use parking_lot::Mutex;
@@ -323,7 +323,7 @@ async fn start_journal(
     let journal = started.await.map_err(StartFailed::of)?.map_err(StartFailed::of)?;
     let journal = Arc::new(journal);
     // Close it before it can get any request.
-    journal.close(services.limits_watch.is_space_low());
+    journal.close(services.shortage_watch.is_space_low());
     node.set_journal(journal.clone());
     // A non-voter may have been removed from the journal while it was down. Its ledger is used again once the
     // dispatcher confirms that it is a member.

@@ -1,10 +1,11 @@
 //! Stops a node in order: hand the dispatcher role over, wait for jobs, leave the cluster, close the journal.
 
-use crate::exit::Ending;
-use crate::node::Node;
+use crate::base::exit::Ending;
+use crate::base::node::Node;
+use crate::base::restart;
+use crate::cluster::upgrade;
 use crate::run::service_manager;
 use crate::run::start::{Running, StopSignals};
-use crate::{restart, upgrade};
 use ::relais_journal;
 use relais_protocol::time::duration_text;
 use std::time::Duration;

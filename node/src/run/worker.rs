@@ -1,12 +1,12 @@
 //! Starts the worker: its executors, including those of custom handlers, and its actor.
 
-use crate::actors::{NodeOfWorker, unreported_ends};
-use crate::copy_executor::CopyExecutor;
-use crate::exit::give_up;
-use crate::job_files::WorkerFiles;
-use crate::services::Services;
-use crate::supervisor;
-use crate::supervisor::Shutdown;
+use crate::base::exit::give_up;
+use crate::base::supervisor;
+use crate::base::supervisor::Shutdown;
+use crate::jobs::copy_executor::CopyExecutor;
+use crate::jobs::files::WorkerFiles;
+use crate::run::actors::{NodeOfWorker, unreported_ends};
+use crate::run::services::Services;
 use parking_lot::Mutex;
 use relais_protocol::spec::COPY;
 use relais_worker::actor::WorkerParts;

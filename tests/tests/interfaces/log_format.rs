@@ -38,7 +38,10 @@ fn each_line_of_a_log_is_an_object() {
     let said = lines(&cluster.nodes[0].log());
     let has = |message: &str| said.iter().any(|line| line["message"].as_str().unwrap().contains(message));
     assert!(has("this node is the dispatcher") && has("peer"), "{said:?}");
-    assert!(said.iter().any(|line| line["target"] == "relais_node::inbound" && line["node"].is_string()), "{said:?}");
+    assert!(
+        said.iter().any(|line| line["target"] == "relais_node::run::inbound" && line["node"].is_string()),
+        "{said:?}"
+    );
 
     // A refused start is also logged as JSON. Here the data directory is in use.
     let mut twin = cluster.nodes[0].copy_with(cluster.nodes[0].data_dir.clone());

@@ -1,0 +1,281 @@
+//! Sends requests to the dispatcher, wherever it is, and to the next one when it dies: proposals, linearizable reads,
+//! and the leases of external workers.
+
+mod leases;
+
+use crate::base::lost_journals::LostJournals;
+use crate::base::node::Node;
+use crate::base::replica::Replica;
+use crate::base::shortages::Shortages;
+use parking_lot::Mutex;
+use relais_api::backend::{DispatcherUnavailable, ProposeFailed};
+use relais_core::dispatcher::Rejection;
+use relais_journal::Journal;
+use relais_protocol::codec;
+use relais_protocol::ids::{Index, NodeId};
+use relais_protocol::message::{Call, ProposeCall, Reply};
+use relais_protocol::record::{Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal, split};
+use relais_protocol::spec::JobSpec;
+use relais_transport::Purpose;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Sends requests to the dispatcher.
+pub(crate) struct DispatcherClient {
+    node: Arc<Node>,
+    shortages: Arc<Shortages>,
+    replica: Arc<Replica>,
+    lost_journals: Arc<LostJournals>,
+    reads: ReadBarrier,
+    lease_permits: Semaphore,
+}
+
+impl DispatcherClient {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(
+        node: Arc<Node>,
+        shortages: Arc<Shortages>,
+        replica: Arc<Replica>,
+        lost_journals: Arc<LostJournals>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            shortages,
+            replica,
+            lost_journals,
+            reads: ReadBarrier::default(),
+            lease_permits: Semaphore::new(leases::REQUESTS_MAX),
+        })
+    }
+}
+
+/// How long a request is held while there is no dispatcher.
+pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(3);
+/// The pause before it is tried again.
+pub(crate) const PAUSE: Duration = Duration::from_millis(10);
+/// Time for a read to learn the commit index, and to apply the entries up to it.
+const READ_LIMIT: Duration = Duration::from_secs(2);
+/// The reason for [`Rejection::TooNew`].
+const TOO_NEW: &str = "some nodes can't read this yet; upgrade all nodes, then run `relais cluster upgrade --finish`";
+
+type Waiting = oneshot::Sender<Result<(), DispatcherUnavailable>>;
+
+/// Reads that wait for the commit index of the dispatcher. Reads that come during a request wait for the next one,
+/// which serves all of them.
+#[derive(Default)]
+struct ReadBarrier {
+    waiting: Mutex<(Vec<Waiting>, bool)>,
+}
+
+/// Appends the result of the next entry.
+fn append(all: &mut Committed, next: Committed) {
+    all.index = next.index;
+    all.outcomes.epoch = next.outcomes.epoch;
+    all.outcomes.each.extend(next.outcomes.each);
+}
+
+fn is_stale(outcomes: &Outcomes) -> bool {
+    outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm))
+}
+
+impl DispatcherClient {
+    /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
+    pub(crate) async fn propose(self: Arc<Self>, mut records: Vec<Record>) -> Result<Committed, ProposeFailed> {
+        if !self.node.all_read_fields() {
+            records.iter_mut().filter_map(Record::new_job_mut).for_each(JobSpec::use_old_form);
+        }
+        let parts = split(records);
+        // Only a part with a single record, and perhaps its entry in the audit trail, can be too long.
+        let short = parts.iter().filter(|part| part.len() <= 2);
+        let mut bytes = short.map(|part| part.iter().map(codec::encoded_len).sum::<usize>());
+        if let Some(bytes) = bytes.find(|bytes| *bytes > RECORD_BYTES_MAX) {
+            return Err(ProposeFailed::TooLong(bytes));
+        }
+        let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
+        for part in parts {
+            append(&mut all, self.propose_entry(part, Instant::now() + HOLD_LIMIT).await?);
+        }
+        Ok(all)
+    }
+
+    async fn propose_entry(
+        self: &Arc<Self>,
+        records: Vec<Record>,
+        deadline: Instant,
+    ) -> Result<Committed, ProposeFailed> {
+        loop {
+            if !self.shortages.space().takes(&records) {
+                return Err(ProposeFailed::DiskFull);
+            }
+            let mut changed = self.node.election.changed();
+            let result = tokio::select! {
+                result = timeout_at(deadline, self.try_propose(&records)) => result,
+                // The node that was asked is no longer the dispatcher. An answer may never come.
+                () = changed.dispatcher_changes() => Ok(None),
+                () = self.shortages.until_refused(&records) => return Err(ProposeFailed::DiskFull),
+            };
+            match result {
+                Ok(Some(committed)) => return Ok(committed),
+                Ok(None) if Instant::now() < deadline => sleep(PAUSE).await,
+                Ok(None) => return Err(ProposeFailed::NoDispatcher(self.why_no_dispatcher())),
+                Err(_) => return Err(self.why_no_answer()),
+            }
+        }
+    }
+
+    /// Explains why a request that was sent got no answer in time.
+    fn why_no_answer(&self) -> ProposeFailed {
+        let view = self.node.election.view();
+        let is_heard =
+            |node: &NodeId| *node == self.node.id || self.node.transport().is_some_and(|net| net.is_connected(*node));
+        match view.dispatcher.filter(is_heard) {
+            Some(dispatcher) => ProposeFailed::TimedOut(self.node.name_of(dispatcher)),
+            None => ProposeFailed::NoDispatcher(self.why_no_dispatcher()),
+        }
+    }
+
+    /// Sends the records to the current dispatcher once. To repeat it is harmless, because the records have ids.
+    async fn try_propose(self: &Arc<Self>, records: &[Record]) -> Option<Committed> {
+        let dispatcher = self.node.election.view().dispatcher?;
+        let reply = if dispatcher == self.node.id {
+            match self.node.dispatcher.propose(records.to_vec()).await {
+                Ok(committed) => Reply::Committed { index: committed.index, outcomes: committed.outcomes },
+                Err(_) => return None,
+            }
+        } else {
+            self.node.counters.forwarded.fetch_add(1, Ordering::Relaxed);
+            let call = codec::encode_packed(codec::FORMAT, &ProposeCall::Propose(records));
+            self.node.request(dispatcher, Purpose::Records, call.into(), HOLD_LIMIT).await?
+        };
+        match reply {
+            Reply::Committed { index, outcomes } if !is_stale(&outcomes) => Some(Committed { index, outcomes }),
+            _ => None,
+        }
+    }
+
+    /// Commits records that another node has forwarded. Release 0.1.0 may forward more than one entry can hold.
+    pub(crate) async fn propose_here(&self, records: Vec<Record>) -> Reply {
+        let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
+        for part in split(records) {
+            match self.node.dispatcher.propose(part).await {
+                Ok(committed) => append(&mut all, committed),
+                Err(Rejection::NotDispatcher) => return Reply::NotDispatcher(self.node.election.view().dispatcher),
+                Err(Rejection::Unknown) => return Reply::Unknown,
+                Err(Rejection::Full) => {
+                    return Reply::Failed("a majority of the voters has too little disk space left".to_owned());
+                }
+                Err(Rejection::TooLong) => return Reply::Failed("a record is too long for the journal".to_owned()),
+                Err(Rejection::TooNew) => return Reply::Failed(TOO_NEW.to_owned()),
+            }
+        }
+        Reply::Committed { index: all.index, outcomes: all.outcomes }
+    }
+
+    /// Waits until the local ledger has everything that was committed before the call.
+    pub(crate) async fn wait_until_fresh(self: Arc<Self>) -> Result<(), DispatcherUnavailable> {
+        let (tx, rx) = oneshot::channel();
+        let first = {
+            let mut waiting = self.reads.waiting.lock();
+            waiting.0.push(tx);
+            !std::mem::replace(&mut waiting.1, true)
+        };
+        if first {
+            let client = self.clone();
+            self.node.runtime.spawn(async move { client.answer_waiting_reads().await });
+        }
+        rx.await.unwrap_or_else(|_| Err(DispatcherUnavailable("the node is stopping".to_owned())))
+    }
+
+    async fn answer_waiting_reads(self: Arc<Self>) {
+        loop {
+            let readers = {
+                let mut waiting = self.reads.waiting.lock();
+                if waiting.0.is_empty() {
+                    waiting.1 = false;
+                    return;
+                }
+                std::mem::take(&mut waiting.0)
+            };
+            let result = self.catch_up().await;
+            if result.is_ok() {
+                self.node.election.note_fresh();
+            }
+            for waiter in readers {
+                // The caller may have gone.
+                let _ = waiter.send(result.clone());
+            }
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), DispatcherUnavailable> {
+        let deadline = Instant::now() + READ_LIMIT;
+        let failed = || DispatcherUnavailable(self.why_no_dispatcher());
+        loop {
+            let dispatcher = self.node.election.view().dispatcher.ok_or_else(failed)?;
+            if self.replica.is_overtaken() {
+                // The index of another history says nothing about this ledger.
+                return Err(failed());
+            }
+            let index = if dispatcher == self.node.id {
+                self.read_index_here().await
+            } else {
+                match timeout_at(deadline, self.node.call(dispatcher, &Call::ReadIndex, READ_LIMIT)).await {
+                    Ok(Some(Reply::ReadIndex(index))) => Some(index),
+                    _ => None,
+                }
+            };
+            if let (Some(index), Some(journal)) = (index, self.node.journal()) {
+                let applied = timeout_at(deadline, journal.wait_applied(index)).await;
+                return applied.map_err(|_| failed())?.map_err(|_| failed());
+            }
+            if Instant::now() >= deadline {
+                return Err(failed());
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns the commit index, if this node is the dispatcher.
+    pub(crate) async fn read_index_here(&self) -> Option<Index> {
+        if !self.node.election.view().is_dispatcher {
+            return None;
+        }
+        self.node.journal()?.read_index().await.ok()
+    }
+
+    /// Explains why there is no dispatcher.
+    pub(crate) fn why_no_dispatcher(&self) -> String {
+        if let Some(reason) = self.replica.history.reason() {
+            return reason;
+        }
+        let view = self.node.election.view();
+        let voters = view.voters.len();
+        if voters == 0 {
+            return self.lost_journals.why_no_journal();
+        }
+        if let Some(lost) = self.lost_journals.why_no_majority() {
+            return lost;
+        }
+        let heard = view.heard_voters + usize::from(view.is_voter);
+        if heard * 2 > voters {
+            return format!("{heard} of {voters} voters hear each other; an election is under way");
+        }
+        let is_silent = |voter: &&NodeId| {
+            **voter != self.node.id && self.node.transport().is_some_and(|net| !net.is_connected(**voter))
+        };
+        let silent: Vec<String> = view.voters.iter().filter(is_silent).map(|voter| self.node.name_of(*voter)).collect();
+        let next = match silent.is_empty() {
+            true => "start the others, or repair the network between them".to_owned(),
+            false => format!(
+                "start {}, or repair the network; if a majority is lost for good: `relais cluster recover --lost {}`",
+                silent.join(" and "),
+                silent.join(",")
+            ),
+        };
+        format!("only {heard} of {voters} voters hear each other, but a majority is needed; {next}")
+    }
+}

@@ -1,0 +1,68 @@
+//! The ways in which a running node ends its process.
+
+use crate::base::logging::print_error;
+use relais_host::data_dir;
+use relais_protocol::node::EXIT_REMOVED;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Exit code of a start that is refused.
+const EXIT_FAILURE: i32 = 1;
+/// Exit code when stable storage failed.
+const EXIT_STORAGE: i32 = 74;
+/// Exit code when an actor can't be kept running.
+const EXIT_SOFTWARE: i32 = 70;
+
+/// Why a node ends in order.
+#[derive(Clone, Debug)]
+pub(crate) enum Ending {
+    /// A signal has stopped it.
+    Stopped,
+    /// It was asked to leave the cluster for good. With `purge`, its data is deleted.
+    Left {
+        /// Whether its data is deleted.
+        purge: bool,
+    },
+    /// It was removed from the cluster, as this text says.
+    Removed(String),
+    /// It can't continue, for this reason.
+    Failed(String),
+}
+
+impl Ending {
+    /// Does what is left to do when the node has stopped, and returns the exit code. `data_dir` is its data directory.
+    pub(crate) fn finish(self, data_dir: &Path) -> ExitCode {
+        let (code, reason) = match self {
+            Self::Stopped | Self::Left { purge: false } => return ExitCode::SUCCESS,
+            Self::Left { purge: true } => match data_dir::purge(data_dir) {
+                Ok(()) => return ExitCode::SUCCESS,
+                Err(error) => (ExitCode::FAILURE, format!("{error}; the node has left, so delete the rest by hand")),
+            },
+            Self::Removed(reason) => (ExitCode::from(EXIT_REMOVED), reason),
+            Self::Failed(reason) => (ExitCode::FAILURE, reason),
+        };
+        print_error(&reason);
+        code
+    }
+}
+
+/// Ends the process because a write or a sync failed: nothing more may be acknowledged.
+pub(crate) fn storage_failed(reason: &str) -> ! {
+    tracing::error!(reason, "stops: stable storage failed");
+    print_error(&format!("stops because stable storage failed: {reason}; repair the disk and start again"));
+    std::process::exit(EXIT_STORAGE);
+}
+
+/// Ends the process because its data directory is a copy and the original still runs.
+pub(crate) fn refuse_copy(reason: &str) -> ! {
+    tracing::error!(reason, "stops: its data directory is a copy");
+    print_error(reason);
+    std::process::exit(EXIT_FAILURE);
+}
+
+/// Ends the process because an actor can't be kept running.
+pub(crate) fn give_up(reason: &str) -> ! {
+    tracing::error!(reason, "stops");
+    print_error(&format!("stops: {reason}"));
+    std::process::exit(EXIT_SOFTWARE);
+}

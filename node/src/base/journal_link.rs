@@ -1,0 +1,42 @@
+//! The journal's connection to its peers.
+
+use crate::base::node::Node;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use relais_journal::{Link, LinkError};
+use relais_protocol::ids::RaftId;
+use std::sync::{Arc, Weak};
+/// [`Link`] over the transport.
+pub(crate) struct JournalLink {
+    node: Weak<Node>,
+}
+
+impl JournalLink {
+    /// Creates the link of a node.
+    #[must_use]
+    pub(crate) fn new(node: &Arc<Node>) -> Arc<Self> {
+        Arc::new(Self { node: Arc::downgrade(node) })
+    }
+}
+
+impl Link for JournalLink {
+    fn call(&self, to: RaftId, request: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
+        let node = self.node.upgrade();
+        async move {
+            let node = node.ok_or_else(|| LinkError("the node is stopping".to_owned()))?;
+            let transport = node.transport().ok_or_else(|| LinkError("the transport has not started".to_owned()))?;
+            let answer = transport.call_journal(node.raft_id(), to, &request).await;
+            answer.map_err(|error| LinkError(error.to_string()))
+        }
+        .boxed()
+    }
+
+    fn tell(&self, to: RaftId, request: Bytes) {
+        let Some(node) = self.node.upgrade() else { return };
+        if let Some(transport) = node.transport() {
+            // If it is lost, the journal's next message makes up for it.
+            transport.notify_journal(node.raft_id(), to, &request);
+        }
+    }
+}

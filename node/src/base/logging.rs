@@ -1,0 +1,120 @@
+//! Log lines: written to standard error, as text or JSON, and filtered by `RELAIS_LOG`.
+//!
+//! In JSON, each line is one object with `timestamp`, `level`, `message`, `target` and the fields of the event. Panics
+//! and fatal errors are such lines, too.
+
+use relais_host::config::LogFormat;
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::IsTerminal;
+use std::panic::PanicHookInfo;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tracing_subscriber::EnvFilter;
+
+/// The filter if `RELAIS_LOG` is not set.
+const DEFAULT: &str = "info";
+/// Libraries that log each heartbeat, each failed connection or each malformed request. `RELAIS_LOG` can set other
+/// levels for them.
+const QUIET: [&str; 6] =
+    ["openraft=off", "sled=warn", "quinn=warn", "foca=warn", "actix_server=warn", "actix_http=off"];
+/// Logged with any value of `RELAIS_LOG`.
+const ALWAYS: &str = "panic=error,last_words=error";
+
+/// Packages that were a part of another one in release 0.1.0: a level for the old one still holds for them.
+const SPLIT: [(&str, &[&str]); 2] = [
+    ("relais_node=", &["relais_api", "relais_cli", "relais_host", "relais_transport"]),
+    ("relais_dispatcher=", &["relais_core", "relais_journal"]),
+];
+
+/// The folders of this package. In release 0.5.0 their modules were at the top, and a level for such a path still holds.
+const FOLDERS: [&str; 5] = ["base", "cluster", "jobs", "operations", "run"];
+/// Modules that had another name in that release.
+const RENAMED: [(&str, &str); 7] = [
+    ("audit", "replica_check"),
+    ("copy_guard", "duplicate_guard"),
+    ("job_checkpoints", "checkpoints"),
+    ("job_files", "files"),
+    ("job_inputs", "inputs"),
+    ("limits_watch", "shortage_watch"),
+    ("limits", "shortages"),
+];
+
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Starts logging. Further calls in one process change nothing.
+pub(crate) fn init(format: LogFormat) {
+    let requested = std::env::var("RELAIS_LOG").unwrap_or_else(|_| DEFAULT.to_owned());
+    let quiet = QUIET.into_iter().filter(|quiet| !requested.contains(quiet.split('=').next().unwrap_or_default()));
+    let split = [levels_of_split_packages(&requested), levels_of_moved_modules(&requested)].concat();
+    let all: Vec<&str> = quiet.chain(split.iter().map(String::as_str)).chain([requested.as_str(), ALWAYS]).collect();
+    let filter = EnvFilter::try_new(all.join(",")).unwrap_or_else(|_| EnvFilter::new(DEFAULT));
+    let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi);
+    // Tests start several nodes in one process. All of them use the format of the first one.
+    match format {
+        LogFormat::Text => drop(builder.with_target(false).try_init()),
+        LogFormat::Json => {
+            if builder.json().flatten_event(true).try_init().is_ok() {
+                IS_JSON.store(true, Ordering::Release);
+                std::panic::set_hook(Box::new(log_panic));
+            }
+        }
+    }
+}
+
+fn levels_of_split_packages(requested: &str) -> Vec<String> {
+    let levels = requested.split(',').flat_map(|directive| {
+        let split = SPLIT.iter().filter_map(move |(old, new)| Some((directive.trim().strip_prefix(old)?, new)));
+        split.flat_map(|(level, new)| new.iter().map(move |package| format!("{package}={level}")))
+    });
+    levels.collect()
+}
+
+fn levels_of_moved_modules(requested: &str) -> Vec<String> {
+    let modules = requested.split(',').filter_map(|directive| directive.trim().strip_prefix("relais_node::"));
+    let levels = modules.flat_map(|old| {
+        let renamed = RENAMED.iter().find_map(|(was, is)| Some(format!("{is}{}", old.strip_prefix(was)?)));
+        FOLDERS.map(|folder| format!("relais_node::{folder}::{}", renamed.as_deref().unwrap_or(old)))
+    });
+    levels.collect()
+}
+
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let message = panic.payload_as_str().unwrap_or("panic without a message");
+    let trace = Backtrace::capture();
+    let trace = (trace.status() == BacktraceStatus::Captured).then(|| trace.to_string());
+    tracing::error!(target: "panic", thread = thread.name(), place, backtrace = trace, "{message}");
+}
+
+/// Prints an error for the operator, such as the reason why the process ends.
+pub(crate) fn print_error(message: &str) {
+    if IS_JSON.load(Ordering::Acquire) {
+        tracing::error!(target: "last_words", "{message}");
+    } else {
+        eprintln!("relais: {message}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_of_packages_that_were_split_still_hold() {
+        assert_eq!(
+            levels_of_split_packages("info,relais_dispatcher=debug"),
+            ["relais_core=debug", "relais_journal=debug"]
+        );
+        assert_eq!(levels_of_split_packages("relais_node=off").len(), 4);
+        assert!(levels_of_split_packages("info,relais_node::inbound=debug").is_empty());
+    }
+
+    #[test]
+    fn levels_of_modules_that_have_moved_still_hold() {
+        let levels = levels_of_moved_modules("info,relais_node::voters=debug, relais_node::job_files=off");
+        for level in ["relais_node::cluster::voters=debug", "relais_node::jobs::files=off"] {
+            assert!(levels.iter().any(|one| one == level), "{levels:?}");
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Writes the small files with the node's state on a thread of its own, so that a slow disk delays neither reports nor
+//! heartbeats. Only the latest state is written, however often it changed meanwhile.
+//!
+//! ```text
+//!   dispatcher term ─┐                         `remember` completes once it is on disk
+//!   peers ───────────┼─► queue ─► thread ─► node.json, unsettled
+//!   unsettled ends ──┘                         `flush` completes once everything is written
+//! ```
+//!
+//! The process ends if the highest dispatcher term can't be written: a worker that forgot it could obey an older one.
+
+use parking_lot::{Condvar, Mutex};
+use relais_host::data_dir::{DataDir, Folders, KnownPeer, NodeFile, write_atomically};
+use relais_protocol::ids::DispatcherTerm;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+/// State that is not written yet.
+#[derive(Default)]
+struct Pending {
+    /// The number of changes so far.
+    version: u64,
+    dispatcher_term: Option<DispatcherTerm>,
+    peers: Option<Vec<KnownPeer>>,
+    unsettled: Option<Vec<u8>>,
+    closes_to_old_versions: bool,
+    closed: bool,
+}
+
+/// The state that is on disk already.
+#[derive(Clone, Copy, Default)]
+struct Written {
+    version: u64,
+    dispatcher_term: DispatcherTerm,
+}
+
+struct Shared {
+    pending: Mutex<Pending>,
+    changed: Condvar,
+    written: watch::Sender<Written>,
+    is_closed_to_old_versions: AtomicBool,
+}
+
+/// Accepts the state to write, and never waits for the disk. Dropping it ends its thread.
+pub(crate) struct StateWriter(Arc<Shared>);
+
+impl StateWriter {
+    /// Starts the thread. It locks `dir` while it writes. `dispatcher_term` is the one that is stored already.
+    ///
+    /// # Errors
+    /// The system can't create the thread.
+    pub(crate) fn open(
+        dir: Arc<Mutex<DataDir>>,
+        folders: Folders,
+        dispatcher_term: DispatcherTerm,
+    ) -> io::Result<Self> {
+        let (written, _) = watch::channel(Written { version: 0, dispatcher_term });
+        let (pending, is_closed_to_old_versions) = (Mutex::default(), AtomicBool::new(false));
+        let shared = Arc::new(Shared { pending, changed: Condvar::new(), written, is_closed_to_old_versions });
+        let writer = Writer { shared: shared.clone(), dir, folders };
+        std::thread::Builder::new().name("relais-state".to_owned()).spawn(move || writer.run())?;
+        Ok(Self(shared))
+    }
+
+    /// Stores the highest dispatcher term. The returned future completes once this or a higher one is on stable
+    /// storage. It is written even if the future is dropped.
+    pub(crate) fn remember(&self, dispatcher_term: DispatcherTerm) -> impl Future<Output = ()> + Send + 'static {
+        let mut written = self.0.written.subscribe();
+        if written.borrow().dispatcher_term < dispatcher_term {
+            self.put(|pending| pending.dispatcher_term = pending.dispatcher_term.max(Some(dispatcher_term)));
+        }
+        async move {
+            if written.wait_for(|written| written.dispatcher_term >= dispatcher_term).await.is_err() {
+                // The process is ending, and the term may not be on disk.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Stores the addresses of the other nodes.
+    pub(crate) fn peers(&self, peers: Vec<KnownPeer>) {
+        self.put(|pending| pending.peers = Some(peers));
+    }
+
+    /// Makes versions before 0.6.0 refuse the data directory. They would skip the entries that they can't read.
+    pub(crate) fn close_to_old_versions(&self) {
+        if !self.0.is_closed_to_old_versions.swap(true, Ordering::Relaxed) {
+            self.put(|pending| pending.closes_to_old_versions = true);
+        }
+    }
+
+    /// Stores the encoded results that no dispatcher has committed yet.
+    pub(crate) fn unsettled(&self, bytes: Vec<u8>) {
+        self.put(|pending| pending.unsettled = Some(bytes));
+    }
+
+    /// The number of changes that are not written yet.
+    #[must_use]
+    pub(crate) fn depth(&self) -> u64 {
+        let version = self.0.pending.lock().version;
+        version.saturating_sub(self.0.written.borrow().version)
+    }
+
+    /// Completes once all earlier changes are written, or have failed.
+    pub(crate) async fn flush(&self) {
+        let version = self.0.pending.lock().version;
+        let mut written = self.0.written.subscribe();
+        // The thread ends only with the writer, which is borrowed here.
+        let _ = written.wait_for(|written| written.version >= version).await;
+    }
+
+    fn put(&self, change: impl FnOnce(&mut Pending)) {
+        let mut pending = self.0.pending.lock();
+        change(&mut pending);
+        pending.version += 1;
+        self.0.changed.notify_one();
+    }
+}
+
+impl Drop for StateWriter {
+    fn drop(&mut self) {
+        self.put(|pending| pending.closed = true);
+    }
+}
+
+struct Writer {
+    shared: Arc<Shared>,
+    dir: Arc<Mutex<DataDir>>,
+    folders: Folders,
+}
+
+impl Writer {
+    fn run(self) {
+        let mut done = 0;
+        loop {
+            let pending = {
+                let mut pending = self.shared.pending.lock();
+                self.shared.changed.wait_while(&mut pending, |pending| pending.version == done);
+                let next = Pending { version: pending.version, closed: pending.closed, ..Pending::default() };
+                std::mem::replace(&mut *pending, next)
+            };
+            let (version, closed) = (pending.version, pending.closed);
+            self.write(pending);
+            done = version;
+            self.shared.written.send_modify(|written| written.version = version);
+            if closed {
+                return;
+            }
+        }
+    }
+
+    fn write(&self, pending: Pending) {
+        let Pending { dispatcher_term, peers, unsettled, closes_to_old_versions, .. } = pending;
+        if closes_to_old_versions && let Err(error) = self.update(NodeFile::close_to_old_versions) {
+            tracing::debug!(error, "could not mark the data directory for this version; trying again");
+            self.shared.is_closed_to_old_versions.store(false, Ordering::Relaxed);
+        }
+        if let Some(dispatcher_term) = dispatcher_term {
+            // The peers are in the same file, so write both at once.
+            let saved = self.update(|node| {
+                node.dispatcher_term = node.dispatcher_term.max(dispatcher_term);
+                if let Some(peers) = peers {
+                    node.peers = peers;
+                }
+            });
+            if let Err(error) = saved {
+                crate::base::exit::storage_failed(&format!("cannot save the highest dispatcher term: {error}"));
+            }
+            self.shared
+                .written
+                .send_modify(|written| written.dispatcher_term = written.dispatcher_term.max(dispatcher_term));
+        } else if let Some(peers) = peers
+            && let Err(error) = self.update(|node| node.peers = peers)
+        {
+            tracing::warn!(error, "could not save the addresses of the other nodes");
+        }
+        if let Some(bytes) = unsettled
+            && let Err(error) = write_atomically(&self.folders.unsettled(), &bytes, 0o600)
+        {
+            tracing::warn!(%error, "could not save the results that are not committed yet");
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut NodeFile)) -> Result<(), String> {
+        self.dir.lock().update(change).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use relais_protocol::ids::{Epoch, Generation, NodeId};
+
+    fn dispatcher_term(epoch: u64) -> DispatcherTerm {
+        DispatcherTerm { generation: Generation(0), epoch: Epoch(epoch) }
+    }
+
+    fn open(path: &std::path::Path) -> (Arc<Mutex<DataDir>>, StateWriter) {
+        let dir = DataDir::open(path).unwrap();
+        let (folders, dispatcher_term) = (dir.folders().clone(), dir.node().dispatcher_term);
+        let dir = Arc::new(Mutex::new(dir));
+        (dir.clone(), StateWriter::open(dir, folders, dispatcher_term).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_stalled_disk_delays_only_callers_that_wait() {
+        let temp = tempfile::tempdir().unwrap();
+        let (dir, writer) = open(temp.path());
+        let peer = |n| KnownPeer { node: NodeId(n), name: n.to_string(), addr: ([127, 0, 0, 1], 7800).into() };
+        let (mut first, mut second) = {
+            // The thread waits for this lock as it would for a disk.
+            let _stalled = dir.lock();
+            let mut waits = [1, 5, 3, 4].map(|epoch| writer.remember(dispatcher_term(epoch)).boxed());
+            writer.peers(vec![peer(1)]);
+            writer.peers(vec![peer(2)]);
+            writer.unsettled(b"old".to_vec());
+            writer.unsettled(b"new".to_vec());
+            assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()), "nothing is on disk yet");
+            let [first, second, ..] = waits;
+            (first, second)
+        };
+        (&mut first).await;
+        (&mut second).await;
+        writer.flush().await;
+        assert_eq!(std::fs::read(temp.path().join("unsettled")).unwrap(), b"new");
+        assert!(writer.remember(dispatcher_term(4)).now_or_never().is_some(), "a lower one needs no disk");
+        drop((writer, dir));
+        let stored = loop {
+            // The thread releases the directory a moment later.
+            if let Ok(dir) = DataDir::open(temp.path()) {
+                break dir.node().clone();
+            }
+            tokio::task::yield_now().await;
+        };
+        assert_eq!((stored.dispatcher_term, stored.peers), (dispatcher_term(5), vec![peer(2)]));
+    }
+
+    #[tokio::test]
+    async fn state_is_written_even_if_nobody_waits() {
+        let temp = tempfile::tempdir().unwrap();
+        let (dir, writer) = open(temp.path());
+        drop(writer.remember(dispatcher_term(7)));
+        writer.unsettled(Vec::new());
+        writer.flush().await;
+        assert_eq!(dir.lock().node().dispatcher_term, dispatcher_term(7));
+        assert_eq!(std::fs::read(temp.path().join("unsettled")).unwrap(), b"");
+    }
+}

@@ -1,0 +1,295 @@
+//! Admits new nodes: the journal checks the join token, and the cluster's certificate authority signs the node's key. Nodes
+//! that have joined renew their certificates with the same request.
+
+use crate::base::client::DispatcherClient;
+use crate::base::node::Node;
+use crate::cluster::certificate_request::{JoinReply, JoinRequest, LONG_CERTIFICATE_DAYS, certificate_days};
+use crate::cluster::removal::Removal;
+use crate::cluster::voters::Voters;
+use bytes::Bytes;
+use relais_api::backend::ProposeFailed;
+use relais_journal::Journal;
+use relais_protocol::codec;
+use relais_protocol::feature::{Feature, too_old};
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
+use relais_protocol::record::{Join, Outcome, Record, Refusal};
+use relais_protocol::token::{Token, TokenRole};
+use relais_transport::Purpose;
+use relais_transport::identity::{JoinToken, SecretHash, node_of_certificate, public_key_of, sha256};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Admits new nodes.
+pub(crate) struct Admission {
+    node: Arc<Node>,
+    client: Arc<DispatcherClient>,
+    voters: Arc<Voters>,
+    removal: Arc<Removal>,
+}
+
+impl Admission {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(
+        node: Arc<Node>,
+        client: Arc<DispatcherClient>,
+        voters: Arc<Voters>,
+        removal: Arc<Removal>,
+    ) -> Arc<Self> {
+        Arc::new(Self { node, client, voters, removal })
+    }
+}
+
+/// Size limit of a join request and of its reply.
+const JOIN_BYTES_MAX: usize = 64 << 10;
+/// Time for the dispatcher to admit a node.
+const ADMIT_LIMIT: Duration = Duration::from_secs(4);
+
+/// Explains why a join was not committed, and what to do.
+fn join_not_committed(error: &ProposeFailed) -> String {
+    let next = match error {
+        ProposeFailed::NoDispatcher(_) => "try again when there is one",
+        ProposeFailed::TimedOut(_) => "try again",
+        ProposeFailed::DiskFull => "free some space (`relais doctor` shows where), and try again",
+        ProposeFailed::TooLong(_) => "use a shorter --name",
+    };
+    format!("{error}; {next}")
+}
+
+/// Explains why the cluster refused a node, and what to do.
+fn join_refused(outcome: Option<&Outcome>, name: &str) -> String {
+    match outcome {
+        Some(Outcome::Refused(Refusal::TokenUnknown)) => {
+            "the join token is unknown, revoked or expired; create a new one with `relais token create`".to_owned()
+        }
+        Some(Outcome::Refused(Refusal::NameTaken)) => format!(
+            "the name `{name}` is taken by another node of this cluster; use another --name, or, if this is that \
+             node, with its old data directory"
+        ),
+        Some(Outcome::Refused(Refusal::KeyRemoved)) => {
+            "this machine uses the key of a node that was removed from the cluster; start it with an empty --data-dir"
+                .to_owned()
+        }
+        Some(Outcome::Refused(Refusal::NotBootstrapped | Refusal::StaleTerm)) => {
+            "the cluster's dispatcher has just been elected; try again in a moment".to_owned()
+        }
+        other => {
+            format!("the cluster sent an unexpected answer ({other:?}); check the log of its dispatcher, and try again")
+        }
+    }
+}
+
+/// Returns the public key of a signing request. The request itself differs each time, because its signature is
+/// randomized.
+fn public_key(request: &[u8]) -> Vec<u8> {
+    use x509_parser::prelude::FromDer;
+    match x509_parser::certification_request::X509CertificationRequest::from_der(request) {
+        Ok((_, parsed)) => parsed.certification_request_info.subject_pki.raw.to_vec(),
+        Err(_) => request.to_vec(),
+    }
+}
+
+/// Validity of a new cluster's first join token, in ms.
+const TOKEN_MS: u64 = 24 * 3_600_000;
+
+impl Admission {
+    /// Answers a join request, or forwards it to a node that can.
+    pub(crate) async fn answer(self: Arc<Self>, remote: SocketAddr, request: Bytes) -> Bytes {
+        let reply = match codec::decode::<JoinRequest>(codec::FORMAT, &request, JOIN_BYTES_MAX) {
+            Ok(join) if self.node.identity.read().ca.can_sign() => match node_of_certificate(&join.secret) {
+                Some((_, node)) => self.renew(node, &join).await,
+                None => self.clone().admit(join).await,
+            },
+            Ok(_) => return self.forward(request).await,
+            Err(error) => JoinReply::Refused(format!(
+                "the join request can't be decoded ({error}): the new node runs another version; install relais {}, \
+                 which this cluster runs, and start again",
+                env!("CARGO_PKG_VERSION")
+            )),
+        };
+        match &reply {
+            JoinReply::Admitted { node, .. } => tracing::info!(%remote, %node, "issued the certificate of a node"),
+            JoinReply::Refused(reason) => tracing::warn!(%remote, reason, "refused a join request"),
+        }
+        codec::encode(codec::FORMAT, &reply).into()
+    }
+
+    async fn forward(&self, request: Bytes) -> Bytes {
+        let refused = |reason: &str| Bytes::from(codec::encode(codec::FORMAT, &JoinReply::Refused(reason.to_owned())));
+        let (Some(net), Some(dispatcher)) = (self.node.transport(), self.node.election.view().dispatcher) else {
+            return refused("there is no dispatcher at the moment; try again, or join through another node");
+        };
+        let control = Bytes::from(codec::encode(codec::FORMAT, &Control::Admit(request.to_vec())));
+        match net.call(dispatcher, Purpose::Control, control, ADMIT_LIMIT).await {
+            Ok(answer) => match codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX) {
+                Ok(ControlAnswer::Admitted(reply)) => reply.into(),
+                _ => refused("the dispatcher's answer can't be decoded"),
+            },
+            Err(_) => refused("the dispatcher did not answer; try again"),
+        }
+    }
+
+    async fn admit(self: Arc<Self>, join: JoinRequest) -> JoinReply {
+        if let Err(error) = self.client.clone().wait_until_fresh().await {
+            return JoinReply::Refused(format!("{error}; try again when there is a dispatcher"));
+        }
+        if let Some(why) = too_old(&join.version, self.node.ledger.read().rules()) {
+            return JoinReply::Refused(format!("this node {why}"));
+        }
+        let record = Record::Join(Box::new(Join {
+            name: join.name.clone(),
+            secret_hash: SecretHash::of(&join.secret).0,
+            key_hash: sha256(&public_key(&join.signing_request)),
+        }));
+        let mut outcome = self.commit(record.clone()).await;
+        if outcome == Ok(Some(Outcome::Refused(Refusal::NameTaken))) {
+            outcome = match self.removal.clone().free_name(&join.name).await {
+                Ok(()) => self.commit(record).await,
+                Err(why) => Err(why),
+            };
+        }
+        match outcome {
+            // The new node must get the CAs that the cluster trusts now.
+            Ok(Some(Outcome::Joined { node })) => match self.client.clone().wait_until_fresh().await {
+                Ok(()) => self.sign(node, &join),
+                Err(error) => JoinReply::Refused(format!("{error}; try again when there is a dispatcher")),
+            },
+            Ok(outcome) => JoinReply::Refused(join_refused(outcome.as_ref(), &join.name)),
+            Err(why) => JoinReply::Refused(why),
+        }
+    }
+
+    async fn commit(&self, join: Record) -> Result<Option<Outcome>, String> {
+        let committed = self.client.clone().propose(vec![join]).await;
+        committed
+            .map(|committed| committed.outcomes.each.into_iter().next())
+            .map_err(|error| join_not_committed(&error))
+    }
+
+    /// Renews the certificate of a node, also if it has expired. The node must prove that it has the key by which the
+    /// cluster knows it.
+    async fn renew(&self, node: NodeId, request: &JoinRequest) -> JoinReply {
+        if let Err(error) = self.client.clone().wait_until_fresh().await {
+            return JoinReply::Refused(format!("{error}; try again when there is a dispatcher"));
+        }
+        let known = self.node.ledger.read().node(node).map(|row| row.key_hash);
+        let key = public_key(&request.signing_request);
+        match known {
+            None => JoinReply::Refused(
+                "this node was removed from the cluster; it can join again with an empty --data-dir".to_owned(),
+            ),
+            Some(hash) if hash == sha256(&key) || hash == [0; 32] && self.certifies(&request.secret, &key) => {
+                self.sign(node, request)
+            }
+            Some(_) => JoinReply::Refused(format!("node {node} of this cluster has another key")),
+        }
+    }
+
+    /// Returns whether a trusted CA has issued this certificate for this key. It stands for the key of the first node,
+    /// which is not in the ledger, because that node did not join.
+    fn certifies(&self, certificate: &[u8], key: &[u8]) -> bool {
+        let identity = self.node.identity.read();
+        identity.trusted().any(|ca| ca.has_issued(certificate))
+            && public_key_of(certificate).is_ok_and(|certified| certified == key)
+    }
+
+    fn sign(&self, node: NodeId, join: &JoinRequest) -> JoinReply {
+        let days = if !Feature::CertificateRenewal.is_known_by(&join.version) {
+            LONG_CERTIFICATE_DAYS
+        } else {
+            certificate_days(&self.node)
+        };
+        let rotation = self.node.ledger.read().ca_rotation();
+        let identity = self.node.identity.read();
+        let signed = identity.ca.admit(identity.cluster, node, &join.signing_request, self.node.clock.unix(), days);
+        match signed {
+            Ok(certificate) => JoinReply::Admitted {
+                cluster: identity.cluster,
+                node,
+                certificate: certificate.to_pem(),
+                ca: rotation.map_or_else(|| identity.ca_pem(), |rotation| rotation.trusted()),
+                peers: self.known_addresses(),
+            },
+            Err(error) => {
+                JoinReply::Refused(format!("its key could not be signed ({error}); join through another node"))
+            }
+        }
+    }
+
+    fn known_addresses(&self) -> Vec<(NodeId, String, String)> {
+        let own = (self.node.id, self.node.name.clone(), self.node.facts.read().quic.clone());
+        let others = self.node.addresses.read();
+        let others = others.iter().map(|(node, (name, addr))| (*node, name.clone(), addr.to_string()));
+        std::iter::once(own).chain(others.collect::<Vec<_>>()).collect()
+    }
+
+    /// Returns the CA keys for a voter.
+    pub(crate) fn ca_key_reply(&self, from: NodeId) -> ControlAnswer {
+        let votes =
+            self.node.journal().is_some_and(|j| j.status().borrow().voters.iter().any(|raft| raft.node() == from));
+        match self.node.identity.read().ca_keys_pem() {
+            keys if votes && !keys.is_empty() => ControlAnswer::CaKey(keys),
+            _ => ControlAnswer::Refused("only voters get the CA key, from a node that has it".to_owned()),
+        }
+    }
+
+    /// Creates a join token. Returns its text, the hash for the journal, and the address to join.
+    pub(crate) fn new_token(
+        &self,
+        ends_at: relais_protocol::time::UnixMs,
+    ) -> Result<(String, [u8; 32], String), String> {
+        // The CA of this node's certificate: the new node checks it when it connects.
+        let ca = self.node.identity.read().issuer().sha256();
+        let token = JoinToken::create(ca, ends_at).map_err(|error| error.to_string())?;
+        Ok((token.text(), token.secret_hash().0, self.node.facts.read().quic.clone()))
+    }
+
+    /// Creates the first join token of a new cluster. Returns its text, and the address to join.
+    ///
+    /// # Errors
+    /// The token can't be created.
+    pub(crate) async fn first_token(self: Arc<Self>) -> Result<(String, String), String> {
+        let now = self.node.clock.unix();
+        let (text, hash, at) = self.new_token(now.plus(TOKEN_MS))?;
+        let token = Token {
+            id: relais_host::entropy::random_u64(),
+            name: "start".to_owned(),
+            role: TokenRole::Join,
+            hash,
+            created_at: now,
+            expires_at: Some(now.plus(TOKEN_MS)),
+        };
+        loop {
+            self.voters.clone().bootstrap().await;
+            let record = Record::TokenCreated(Box::new(token.clone()));
+            let is_bootstrapped = self.node.ledger.read().cluster().is_some();
+            if is_bootstrapped && self.client.clone().propose(vec![record]).await.is_ok() {
+                return Ok((text, at));
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_say_what_to_do() {
+        let refused = |refusal| join_refused(Some(&Outcome::Refused(refusal)), "n2");
+        let table = [
+            (refused(Refusal::TokenUnknown), "`relais token create`"),
+            (refused(Refusal::NameTaken), "another --name"),
+            (refused(Refusal::KeyRemoved), "empty --data-dir"),
+            (refused(Refusal::NotBootstrapped), "try again in a moment"),
+            (join_not_committed(&ProposeFailed::DiskFull), "free some space"),
+            (join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())), "try again when there is one"),
+        ];
+        for (message, next) in table {
+            assert!(message.contains(next), "{message}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The request for a node's certificate, with which a node joins or renews, and how long the certificate is valid.
+
+use crate::base::node::Node;
+use relais_protocol::feature::Feature;
+use relais_protocol::ids::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// Validity of a node's certificate, in days.
+pub(crate) const CERTIFICATE_DAYS: u32 = 90;
+/// The same while nodes of earlier versions are in the cluster: those can't renew their certificates.
+pub(crate) const LONG_CERTIFICATE_DAYS: u32 = 3_650;
+
+/// The request of a machine that wants to join the cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct JoinRequest {
+    /// The secret of its join token. A node that renews its certificate sends the old certificate (DER), which may have
+    /// expired.
+    pub secret: Vec<u8>,
+    /// The name that it requests.
+    pub name: String,
+    /// Its certificate signing request, DER.
+    pub signing_request: Vec<u8>,
+    /// The version of its software.
+    pub version: String,
+}
+
+/// The reply to a join request.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum JoinReply {
+    /// The machine is a node now.
+    Admitted {
+        /// The cluster.
+        cluster: ClusterId,
+        /// The id of the new node.
+        node: NodeId,
+        /// The certificate of the new node, PEM.
+        certificate: String,
+        /// The certificates of the CAs to trust, PEM. The first one issues certificates.
+        ca: String,
+        /// The nodes: id, name, QUIC address.
+        peers: Vec<(NodeId, String, String)>,
+    },
+    /// The request was refused, with the reason.
+    Refused(String),
+}
+
+/// Returns the validity of a certificate that is issued now, in days.
+pub(crate) fn certificate_days(node: &Node) -> u32 {
+    let now = node.clock.unix();
+    let all_renew = node.ledger.read().check_feature(Feature::CertificateRenewal, now).is_ok();
+    if all_renew { CERTIFICATE_DAYS } else { LONG_CERTIFICATE_DAYS }
+}

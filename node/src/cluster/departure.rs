@@ -1,0 +1,114 @@
+//! The last steps of a node that stops: wait for its jobs, give up the vote in a pair, leave the cluster.
+
+use crate::base::exit::Ending;
+use crate::base::node::Node;
+use crate::cluster::failover::handover::Handover;
+use relais_journal::Journal;
+use relais_protocol::message::{Call, Reply};
+use relais_worker::core::Input;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+/// Stops the work of this node in order.
+pub(crate) struct Departure {
+    node: Arc<Node>,
+    handover: Arc<Handover>,
+    /// Notified when the dispatcher has confirmed that the worker leaves, or can't.
+    pub left: Notify,
+    ending: watch::Sender<Option<Ending>>,
+}
+
+impl Departure {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(node: Arc<Node>, handover: Arc<Handover>) -> Arc<Self> {
+        Arc::new(Self { node, handover, left: Notify::new(), ending: watch::Sender::new(None) })
+    }
+}
+
+/// Time to give up the vote in a pair.
+const REMOVE_LIMIT: Duration = Duration::from_secs(6);
+/// Time for one attempt.
+const REMOVE_TRY_LIMIT: Duration = Duration::from_secs(2);
+
+impl Departure {
+    /// Requests the end of this process. Only the first request counts.
+    pub(crate) fn end(&self, ending: Ending) {
+        self.ending.send_if_modified(|first| {
+            let is_first = first.is_none();
+            first.get_or_insert(ending);
+            is_first
+        });
+    }
+
+    /// Waits until the end of this process is requested.
+    pub(crate) async fn requested(&self) -> Ending {
+        let mut ending = self.ending.subscribe();
+        loop {
+            if let Some(ending) = ending.borrow_and_update().clone() {
+                return ending;
+            }
+            // The sender exists as long as this service.
+            let _ = ending.changed().await;
+        }
+    }
+
+    /// Accepts no more jobs, and waits until all running ones have ended and their results are committed.
+    pub(crate) async fn wait_for_jobs(self: Arc<Self>) {
+        self.node.election.set_ready(false);
+        self.node.worker.input(Input::Finish);
+        loop {
+            let state = self.node.worker.state();
+            if state.running == 0 && state.unsettled == 0 {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Kills the running jobs and leaves the cluster. Returns when the dispatcher has confirmed it, or can't.
+    pub(crate) async fn leave(self: Arc<Self>) {
+        let left = self.left.notified();
+        self.node.worker.input(Input::Leave);
+        left.await;
+    }
+
+    /// Gives up the vote of this node in a pair before it stops, so that the other node continues at once as the only
+    /// voter, in the same history. With more voters it does nothing: one of them may be down for a while.
+    ///
+    /// # Errors
+    /// No dispatcher removed the voter. The other node then takes over as if this one had failed.
+    pub(crate) async fn give_up_vote(self: Arc<Self>) -> Result<(), String> {
+        if !self.is_one_of_two() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + REMOVE_LIMIT;
+        let mut why = "there is no other dispatcher".to_owned();
+        while Instant::now() < deadline {
+            if let Some(dispatcher) = self.node.election.view().dispatcher.filter(|node| *node != self.node.id) {
+                let call = Call::RemoveVoter(self.node.id, self.node.incarnation);
+                match self.node.call(dispatcher, &call, REMOVE_TRY_LIMIT).await {
+                    Some(Reply::VoterRemoved) => return Ok(()),
+                    Some(Reply::Failed(reason)) => why = reason,
+                    _ => {}
+                }
+            } else if self.node.election.view().is_dispatcher
+                && let Err(reason) = self.handover.clone().hand_over_here(None).await
+            {
+                // The first handover, before this call, has failed, or the role came back.
+                why = reason;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Err(why)
+    }
+
+    fn is_one_of_two(&self) -> bool {
+        let Some(journal) = self.node.journal() else { return false };
+        let status = journal.status();
+        let status = status.borrow();
+        status.voters.len() == 2 && status.voters.contains(&status.id)
+    }
+}

@@ -1,0 +1,283 @@
+//! Forwards HTTP requests from a node without a ledger to one that has it. A forwarded request is not forwarded again.
+//!
+//! Each request is one stream: the request and the details of its caller in a frame each, the head of the response in the
+//! next one, then the body. If the
+//! client disconnects, the stream ends, and the work for it stops.
+
+use crate::base::client::{DispatcherClient, HOLD_LIMIT, PAUSE};
+use crate::base::election::Changes;
+use crate::base::node::Node;
+use crate::base::replica::Replica;
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use relais_api::Api;
+use relais_api::backend::{DispatcherUnavailable, ForwardedHead, ForwardedRequest, ForwardedResponse};
+use relais_protocol::codec;
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::{CALL_BYTES_MAX, Call, Reply};
+use relais_transport::{FrameReceiver, FrameSender, Purpose};
+use std::io;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Forwards HTTP requests to other nodes, and answers theirs.
+pub(crate) struct Forwarding {
+    node: Arc<Node>,
+    client: Arc<DispatcherClient>,
+    replica: Arc<Replica>,
+    api: OnceLock<Box<dyn LocalApi>>,
+    permits: Arc<Semaphore>,
+}
+
+impl Forwarding {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(node: Arc<Node>, client: Arc<DispatcherClient>, replica: Arc<Replica>) -> Arc<Self> {
+        Arc::new(Self { node, client, replica, api: OnceLock::new(), permits: Arc::new(Semaphore::new(FORWARDED_MAX)) })
+    }
+}
+
+/// The longest wait that a read may request, and the time for its answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(610);
+/// Time to open a stream: their number is limited.
+const OPEN_LIMIT: Duration = Duration::from_secs(1);
+/// Time for the body of a response that was complete when its head was sent.
+const BODY_LIMIT: Duration = Duration::from_secs(30);
+/// The number of requests that a node forwards at once. It leaves enough streams for the API and the journal.
+pub(crate) const FORWARDED_MAX: usize = 700;
+/// Time for the status of a token.
+const TOKEN_LIMIT: Duration = Duration::from_secs(2);
+/// Size limit of one frame of a body.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// The HTTP API of this node, as the services use it.
+pub(crate) trait LocalApi: Send + Sync {
+    /// Returns the status of a token as JSON, by the hex form of its hash.
+    fn token(&self, hex: &[u8]) -> Vec<u8>;
+    /// Answers a request that another node has authorized.
+    fn answer(&self, request: ForwardedRequest) -> BoxFuture<'static, ForwardedResponse>;
+}
+
+/// A [`LocalApi`] that does not keep the API alive: the HTTP server owns it.
+pub(crate) struct WeakApi(Weak<Api>);
+
+impl WeakApi {
+    /// Wraps an API.
+    pub(crate) fn of(api: &Arc<Api>) -> Box<dyn LocalApi> {
+        Box::new(Self(Arc::downgrade(api)))
+    }
+}
+
+impl LocalApi for WeakApi {
+    fn token(&self, hex: &[u8]) -> Vec<u8> {
+        self.0.upgrade().map(|api| api.token_status_json(hex)).unwrap_or_default()
+    }
+
+    fn answer(&self, request: ForwardedRequest) -> BoxFuture<'static, ForwardedResponse> {
+        let api = self.0.upgrade();
+        async move {
+            match api {
+                Some(api) => api.answer_forwarded(request).await,
+                None => ForwardedResponse {
+                    head: ForwardedHead { status: 503, ..ForwardedHead::default() },
+                    body: stream::empty().boxed(),
+                },
+            }
+        }
+        .boxed()
+    }
+}
+
+/// The result of sending a request to one node.
+enum ForwardResult {
+    Answered(ForwardedResponse),
+    /// The node did not accept the request.
+    NotAccepted,
+    /// The node accepted the request, but did not answer.
+    NotAnswered,
+}
+
+/// Sends a body as it is produced. If it fails, the stream is aborted, so that the receiver notices.
+async fn write_body(mut send: FrameSender, mut body: stream::BoxStream<'static, io::Result<Bytes>>) {
+    loop {
+        let piece = tokio::select! {
+            piece = body.next() => piece,
+            () = send.closed() => return,
+        };
+        match piece {
+            Some(Ok(mut piece)) => {
+                while !piece.is_empty() {
+                    let part = piece.split_to(piece.len().min(PIECE_BYTES));
+                    if send.send(part).await.is_err() {
+                        return;
+                    }
+                }
+            }
+            Some(Err(_)) => return send.abort(),
+            None => return send.finish(),
+        }
+    }
+}
+
+/// Joins the frames of a stream; `None` if it breaks off.
+async fn read_all(mut recv: FrameReceiver) -> Option<Bytes> {
+    let mut whole = BytesMut::new();
+    while let Some(piece) = recv.next().await.ok()? {
+        whole.extend_from_slice(&piece);
+    }
+    Some(whole.freeze())
+}
+
+/// Returns the frames of a stream as a body. It fails when the dispatcher changes, so that a client that follows events
+/// asks again, and does not wait for a machine that may be gone.
+fn body_of(recv: FrameReceiver, changed: Changes) -> stream::BoxStream<'static, io::Result<Bytes>> {
+    stream::unfold(Some((recv, changed)), |from| async {
+        let (mut recv, mut changed) = from?;
+        let next = tokio::select! {
+            biased;
+            next = recv.next() => next.map_err(io::Error::other),
+            () = changed.dispatcher_changes() => Err(io::Error::other("the dispatcher has changed")),
+        };
+        match next {
+            Ok(piece) => piece.map(|piece| (Ok(piece), Some((recv, changed)))),
+            Err(error) => Some((Err(error), None)),
+        }
+    })
+    .boxed()
+}
+
+impl Forwarding {
+    /// Sets the HTTP API, once it has started.
+    pub(crate) fn set_api(&self, api: Box<dyn LocalApi>) {
+        let _ = self.api.set(api);
+    }
+
+    /// Forwards a request to another node: the dispatcher, or any other one that can answer. A node that has just
+    /// started is not connected yet, so the request is held for a while.
+    pub(crate) async fn forward(
+        self: Arc<Self>,
+        request: ForwardedRequest,
+    ) -> Result<ForwardedResponse, DispatcherUnavailable> {
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else {
+            return Err(DispatcherUnavailable(format!(
+                "this node has no journal and is forwarding {FORWARDED_MAX} requests already; use another node"
+            )));
+        };
+        let message = [codec::encode(codec::FORMAT, &request).into(), Bytes::from(request.caller_details.clone())];
+        let deadline = Instant::now() + HOLD_LIMIT;
+        loop {
+            for node in self.candidates() {
+                match self.forward_to(node, message.clone()).await {
+                    ForwardResult::Answered(response) => return Ok(response.with(permit)),
+                    ForwardResult::NotAnswered if !request.repeatable => {
+                        let name = self.node.name_of(node);
+                        let why = format!(
+                            "`{name}` got the request but did not answer; it may have carried it out, so check before \
+                             you repeat it"
+                        );
+                        return Err(DispatcherUnavailable(why));
+                    }
+                    ForwardResult::NotAnswered | ForwardResult::NotAccepted => {}
+                }
+            }
+            if Instant::now() >= deadline {
+                return Err(DispatcherUnavailable(self.client.why_no_dispatcher()));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn forward_to(&self, node: NodeId, message: [Bytes; 2]) -> ForwardResult {
+        // The loss of the connection to a dead machine is noticed late. A new dispatcher is known sooner.
+        let mut changed = self.node.election.changed();
+        let Some(net) = self.node.transport() else { return ForwardResult::NotAccepted };
+        let Ok(Ok((mut send, mut recv))) = timeout(OPEN_LIMIT, net.open(node, Purpose::Api)).await else {
+            return ForwardResult::NotAccepted;
+        };
+        let answer = async {
+            for frame in message {
+                send.send(frame).await.ok()?;
+            }
+            send.finish();
+            recv.next().await.ok()?
+        };
+        let answered = tokio::select! {
+            biased;
+            answered = timeout(ANSWER_LIMIT, answer) => answered,
+            () = changed.dispatcher_changes() => return ForwardResult::NotAnswered,
+        };
+        let Ok(Some(head)) = answered else { return ForwardResult::NotAnswered };
+        match codec::decode::<Option<ForwardedHead>>(codec::FORMAT, &head, CALL_BYTES_MAX) {
+            Ok(Some(head)) if head.whole => match timeout(BODY_LIMIT, read_all(recv)).await {
+                Ok(Some(body)) => {
+                    ForwardResult::Answered(ForwardedResponse { head, body: stream::iter([Ok(body)]).boxed() })
+                }
+                _ => ForwardResult::NotAnswered,
+            },
+            Ok(Some(head)) => ForwardResult::Answered(ForwardedResponse { head, body: body_of(recv, changed) }),
+            Ok(None) => ForwardResult::NotAccepted,
+            Err(_) => ForwardResult::NotAnswered,
+        }
+    }
+
+    /// Returns the status of a token, by the hex form of its hash, as another node knows it.
+    pub(crate) async fn token_status(self: Arc<Self>, hex: String) -> Result<Vec<u8>, DispatcherUnavailable> {
+        let call = Call::TokenLookup { method: String::new(), target: String::new(), body: hex.into_bytes() };
+        let deadline = Instant::now() + HOLD_LIMIT;
+        loop {
+            for node in self.candidates() {
+                if let Some(Reply::TokenLookup { body, .. }) = self.node.call(node, &call, TOKEN_LIMIT).await {
+                    return Ok(body);
+                }
+            }
+            if Instant::now() >= deadline {
+                return Err(DispatcherUnavailable(self.client.why_no_dispatcher()));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns all other known nodes, the dispatcher first.
+    fn candidates(&self) -> Vec<NodeId> {
+        let dispatcher = self.node.election.view().dispatcher;
+        let known: Vec<NodeId> = self.node.addresses.read().keys().copied().collect();
+        let rest = known.into_iter().filter(|node| Some(*node) != dispatcher);
+        dispatcher.into_iter().chain(rest).filter(|node| *node != self.node.id).collect()
+    }
+
+    /// Answers a token lookup of another node.
+    pub(crate) fn token_reply(&self, hex: &[u8]) -> Reply {
+        match self.api.get().filter(|_| self.replica.has_ledger()) {
+            Some(api) => {
+                Reply::TokenLookup { status: 200, content_type: "application/json".to_owned(), body: api.token(hex) }
+            }
+            None => Reply::Failed("this node has no ledger either".to_owned()),
+        }
+    }
+
+    /// Answers a request that another node has forwarded.
+    pub(crate) async fn answer(self: Arc<Self>, mut send: FrameSender, mut recv: FrameReceiver) {
+        let Ok(Some(message)) = recv.next().await else { return };
+        // Nodes before version 0.5.0 send no second frame.
+        let Ok(details) = recv.next().await else { return };
+        let caller_details = details.map(Vec::from).unwrap_or_default();
+        let message = codec::decode::<ForwardedRequest>(codec::FORMAT, &message, CALL_BYTES_MAX)
+            .map(|request| ForwardedRequest { caller_details, ..request });
+        let (Some(api), Ok(request)) = (self.api.get().filter(|_| self.replica.has_ledger()), message) else {
+            let nothing = codec::encode(codec::FORMAT, &None::<ForwardedHead>);
+            let _ = send.send(nothing.into()).await;
+            return send.finish();
+        };
+        let response = tokio::select! {
+            response = api.answer(request) => response,
+            // The node that asked, or its client, has disconnected.
+            () = send.closed() => return,
+        };
+        if send.send(codec::encode(codec::FORMAT, &Some(response.head)).into()).await.is_ok() {
+            write_body(send, response.body).await;
+        }
+    }
+}

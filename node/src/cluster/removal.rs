@@ -1,0 +1,324 @@
+//! Removes nodes from the cluster for good.
+//!
+//! ```text
+//!   any node              dispatcher                                  the removed node
+//!   request ────────────► check ► out of the journal ► Retire ──────► kills its jobs, leaves
+//!                                       record NodeRemoved ◄───────── (or its leases expire)
+//!   refuses its certificate ◄───────────┘
+//! ```
+//!
+//! [`relais_core::removal`] decides the steps of the dispatcher. A node that learns of its own removal ends and keeps
+//! its data.
+
+use crate::base::client::DispatcherClient;
+use crate::base::exit::Ending;
+use crate::base::node::Node;
+use crate::cluster::departure::Departure;
+use crate::cluster::failover::handover::Handover;
+use crate::cluster::voters::Voters;
+use relais_api::backend::{RemoveFailed, RemoveOptions};
+use relais_core::removal::{self, Request, Step};
+use relais_journal::Journal;
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::{Call, Reply};
+use relais_protocol::node::NodeState;
+use relais_protocol::record::{Outcome, Record};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time for a removal. Clients wait for 20 s.
+const REMOVE_LIMIT: Duration = Duration::from_secs(15);
+/// How long a request is repeated while no dispatcher carries it out.
+const HOLD_LIMIT: Duration = Duration::from_secs(10);
+/// The pause before it is repeated, and between two looks at the state of a node.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Time for a node to kill its jobs and to leave.
+const RETIRE_LIMIT: Duration = Duration::from_secs(4);
+/// A node that has retired ends after this time, even if it does not learn that it was removed.
+const RETIRED_MAX: Duration = Duration::from_secs(30);
+/// Time for a joining machine to get the name of a node that is gone.
+const NAME_LIMIT: Duration = Duration::from_secs(3);
+/// The pause before this process ends, so that the request is answered first.
+const ANSWER_DELAY: Duration = Duration::from_millis(200);
+/// The pause after the dispatcher did not say which nodes were removed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for it to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+
+/// Removes nodes.
+pub(crate) struct Removal {
+    node: Arc<Node>,
+    client: Arc<DispatcherClient>,
+    handover: Arc<Handover>,
+    voters: Arc<Voters>,
+    departure: Arc<Departure>,
+    /// Held by the dispatcher while it removes a node: each removal must leave a majority.
+    turn: tokio::sync::Mutex<()>,
+    /// Whether this node was asked to leave.
+    is_leaving: AtomicBool,
+    /// Whether this node was removed.
+    is_removed: watch::Sender<bool>,
+}
+
+impl Removal {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(
+        node: Arc<Node>,
+        client: Arc<DispatcherClient>,
+        handover: Arc<Handover>,
+        voters: Arc<Voters>,
+        departure: Arc<Departure>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            client,
+            handover,
+            voters,
+            departure,
+            turn: tokio::sync::Mutex::default(),
+            is_leaving: AtomicBool::new(false),
+            is_removed: watch::Sender::new(false),
+        })
+    }
+}
+
+impl Removal {
+    /// Removes a node. If it is this one, the process ends shortly after, and the path of its data is returned.
+    pub(crate) async fn remove(
+        self: Arc<Self>,
+        node: NodeId,
+        options: RemoveOptions,
+    ) -> Result<Option<PathBuf>, RemoveFailed> {
+        if node != self.node.id {
+            if options.purge {
+                let name = self.node.name_of(node);
+                return Err(RemoveFailed::Refused(format!(
+                    "only node `{name}` itself can delete its data; run `relais leave --purge` on its machine"
+                )));
+            }
+            return self.ask(node, options).await.map(|()| None);
+        }
+        if options.dry_run {
+            return self.ask(node, options).await.map(|()| None);
+        }
+        self.is_leaving.store(true, Ordering::Release);
+        let mut removed = self.is_removed.subscribe();
+        let result = tokio::select! {
+            result = self.ask(node, options) => result,
+            // The connection over which the dispatcher answers is closed at the same time.
+            _ = removed.wait_for(|removed| *removed) => Ok(()),
+        };
+        if let Err(why) = result {
+            self.is_leaving.store(false, Ordering::Release);
+            return Err(why);
+        }
+        tracing::warn!(purge = options.purge, "this node has left the cluster for good");
+        let departure = self.departure.clone();
+        self.node.runtime.spawn(async move {
+            sleep(ANSWER_DELAY).await;
+            departure.end(Ending::Left { purge: options.purge });
+        });
+        Ok(Some(self.node.folders.path().to_owned()))
+    }
+
+    /// Asks the dispatcher to remove a node, and the next one if the role moves meanwhile.
+    async fn ask(self: &Arc<Self>, node: NodeId, options: RemoveOptions) -> Result<(), RemoveFailed> {
+        let RemoveOptions { force, dry_run, .. } = options;
+        removal::check_versions(&self.node.ledger.read(), node, self.node.clock.unix())
+            .map_err(|refusal| RemoveFailed::Refused(refusal.to_string()))?;
+        let deadline = Instant::now() + HOLD_LIMIT;
+        loop {
+            let dispatcher = self.node.election.view().dispatcher;
+            let reply = match dispatcher {
+                Some(id) if id == self.node.id => Some(self.clone().remove_here(node, force, dry_run).await),
+                Some(id) => {
+                    self.node.call(id, &Call::RemoveNode { node, force, dry_run }, REMOVE_LIMIT + ANSWER_LIMIT).await
+                }
+                None => None,
+            };
+            match reply {
+                Some(Reply::NodeRemoved) => return Ok(()),
+                Some(Reply::Failed(why)) => return Err(RemoveFailed::Refused(why)),
+                _ if Instant::now() < deadline => sleep(PAUSE).await,
+                _ if dispatcher.is_none() => return Err(RemoveFailed::Unavailable(self.client.why_no_dispatcher())),
+                _ => return Err(RemoveFailed::Unavailable("the dispatcher did not answer".to_owned())),
+            }
+        }
+    }
+
+    /// Removes a node, if this one is the dispatcher. If it is the node to remove, it hands its role over, and the next
+    /// dispatcher must be asked.
+    pub(crate) async fn remove_here(self: Arc<Self>, node: NodeId, force: bool, dry_run: bool) -> Reply {
+        let removal = self.clone();
+        // The removal continues if the requesting node disconnects, which may be the one that is removed.
+        let work = self.node.runtime.spawn(async move {
+            let _turn = removal.turn.lock().await;
+            timeout(REMOVE_LIMIT, removal.try_remove(Request { node, force, dry_run })).await
+        });
+        match work.await {
+            Ok(Ok(Ok(reply))) => reply,
+            Ok(Ok(Err(why))) => Reply::Failed(why),
+            Ok(Err(_)) => Reply::Failed(format!(
+                "node `{}` was not removed in time; see `relais cluster status`, and try again",
+                self.node.name_of(node)
+            )),
+            Err(_) => Reply::Unknown,
+        }
+    }
+
+    async fn try_remove(&self, request: Request) -> Result<Reply, String> {
+        let view = self.node.election.view();
+        if !view.is_dispatcher {
+            return Ok(Reply::NotDispatcher(view.dispatcher));
+        }
+        let journal = self.node.journal().ok_or("the journal has not started")?;
+        let status = || journal.status().borrow().clone();
+        let begun = self.voters.decide(&status(), |voters, facts, ledger| {
+            removal::Removal::begin(request, voters, facts, ledger, self.node.clock.unix())
+        });
+        let Some(mut steps) = begun.map_err(|refusal| refusal.to_string())? else { return Ok(Reply::NodeRemoved) };
+        let (node, name) = (request.node, self.node.name_of(request.node));
+        let mut _released = None;
+        loop {
+            let step = self.voters.decide(&status(), |_, facts, ledger| steps.next(facts, ledger));
+            match step.map_err(|refusal| refusal.to_string())? {
+                Step::Wait => sleep(PAUSE).await,
+                Step::Release => {
+                    tracing::warn!(%node, name, force = request.force, "removing a node from the cluster");
+                    _released = Some(self.voters.release(node).await?);
+                }
+                Step::Retire => drop(self.node.call(node, &Call::Retire, RETIRE_LIMIT).await),
+                Step::Commit => return self.commit(node, &name).await,
+                Step::HandOver => {
+                    let next = self.handover.clone().hand_over_here(None).await?;
+                    return Ok(Reply::NotDispatcher(Some(next)));
+                }
+                Step::Done => return Ok(Reply::NodeRemoved),
+            }
+        }
+    }
+
+    async fn commit(&self, node: NodeId, name: &str) -> Result<Reply, String> {
+        // Not forwarded: another dispatcher may have made the node a member of the journal again.
+        let Ok(committed) = self.node.dispatcher.propose(vec![Record::NodeRemoved(node)]).await else {
+            return match self.node.election.view().dispatcher.filter(|other| *other != self.node.id) {
+                Some(other) => Ok(Reply::NotDispatcher(Some(other))),
+                None => Err(format!("the removal of node `{name}` could not be stored; try again")),
+            };
+        };
+        match committed.outcomes.each.first() {
+            Some(Outcome::Done) => Ok(Reply::NodeRemoved),
+            other => Err(format!("the removal of node `{name}` was refused ({other:?}); try again")),
+        }
+    }
+
+    /// Removes the node with this name if it is gone for good, so that a new machine can have the name.
+    ///
+    /// # Errors
+    /// The name is not free. The text says why, and what to do.
+    pub(crate) async fn free_name(self: Arc<Self>, name: &str) -> Result<(), String> {
+        let gone = self.node_gone_for_good(name)?;
+        tracing::warn!(node = %gone, name, "a new machine takes the name of a node that is gone");
+        let removal = self.clone();
+        let work = self.node.runtime.spawn(async move { removal.ask(gone, RemoveOptions::default()).await });
+        match timeout(NAME_LIMIT, work).await {
+            Ok(Ok(result)) => result.map_err(|error| error.to_string()),
+            _ => Err(format!("the old node `{name}` is being removed; try again in a moment")),
+        }
+    }
+
+    fn node_gone_for_good(&self, name: &str) -> Result<NodeId, String> {
+        let ledger = self.node.ledger.read();
+        let Some(row) = ledger.nodes().find(|row| row.name == name) else {
+            return Err("the old node has just been removed; try again".to_owned());
+        };
+        let after_ms = ledger.settings().replace_after_ms;
+        let away_ms = self.node.clock.unix().since(row.since);
+        let is_connected = self.node.transport().is_some_and(|net| net.is_connected(row.id));
+        let why = match row.node_state {
+            state if is_connected || state == NodeState::Online => "it is online",
+            _ if ledger.is_merge_pending() => "it may have accepted jobs that only it has",
+            NodeState::Left => return Ok(row.id),
+            NodeState::Offline | NodeState::Joining if away_ms >= after_ms => return Ok(row.id),
+            NodeState::Offline | NodeState::Joining => "it has not been gone for long",
+            _ => "it was heard a moment ago",
+        };
+        Err(format!(
+            "the name `{name}` is taken by another node of this cluster, and {why}. If that node is gone for good, run \
+             `relais node remove {name}`, and start again. Otherwise use another --name, or, if this is that node, its \
+             old data directory"
+        ))
+    }
+
+    /// Refuses removed nodes as soon as this node learns of them, as long as it runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            match self.removed_nodes().await {
+                Some(removed) => {
+                    if removed.contains(&self.node.id) {
+                        self.learned("its own journal says so");
+                    }
+                    if let Some(net) = self.node.transport() {
+                        net.refuse_removed(&removed);
+                    }
+                    self.node.removals.notified().await;
+                }
+                None => sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Returns the removed nodes, from the dispatcher if this node has no replica of the journal.
+    async fn removed_nodes(&self) -> Option<BTreeSet<NodeId>> {
+        if !self.node.ledger.uses_cluster_metadata() {
+            return Some(self.node.ledger.own().removed_nodes().keys().copied().collect());
+        }
+        let dispatcher = self.node.election.view().dispatcher?;
+        match self.node.call(dispatcher, &Call::RemovedNodes, ANSWER_LIMIT).await {
+            Some(Reply::RemovedNodes(removed)) => Some(removed.into_iter().collect()),
+            _ => None,
+        }
+    }
+
+    /// Answers a node that asks which nodes were removed.
+    pub(crate) fn removed_reply(&self) -> Reply {
+        Reply::RemovedNodes(self.node.ledger.own().removed_nodes().keys().copied().collect())
+    }
+
+    /// Ends the work of this node, because it is being removed.
+    pub(crate) async fn retire_here(self: Arc<Self>) -> Reply {
+        tracing::warn!("this node is being removed from the cluster; killing the jobs that run here");
+        if timeout(RETIRE_LIMIT, self.departure.clone().leave()).await.is_err() {
+            tracing::warn!("the dispatcher did not confirm that this node has stopped its work");
+        }
+        let departure = self.departure.clone();
+        self.node.runtime.spawn(async move {
+            sleep(RETIRED_MAX).await;
+            let reason = "stopped for its removal from the cluster, which was not completed; remove it again with \
+                          `relais node remove`, or start it to keep it";
+            departure.end(Ending::Failed(reason.to_owned()));
+        });
+        Reply::Retired
+    }
+
+    /// Ends this process, because this node was removed from the cluster. If it was asked to leave, that request
+    /// continues.
+    pub(crate) fn learned(&self, how: &str) {
+        self.is_removed.send_replace(true);
+        if self.is_leaving.load(Ordering::Acquire) {
+            return;
+        }
+        self.departure.end(Ending::Removed(format!(
+            "node `{}` was removed from its cluster ({how}). Its data is kept in {}. To join again, start it with an \
+             empty --data-dir and a new join token",
+            self.node.name,
+            self.node.folders.path().display()
+        )));
+    }
+}

@@ -1,0 +1,57 @@
+//! A node's part in an upgrade of the cluster: it keeps the way back open, finishes the upgrade in time, and then shuts
+//! out the old version.
+
+use crate::base::node::Node;
+use relais_protocol::feature::Feature;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval between two looks at the upgrade.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Shuts out versions that can't read what the cluster has written.
+pub(crate) fn apply_rules(node: &Node) {
+    let ledger = node.ledger.read();
+    let (common, required) = (ledger.nodes().next().map_or(0, |_| ledger.rules()), ledger.required_rules());
+    drop(ledger);
+    node.set_common_rules(common);
+    if let Some(net) = node.transport() {
+        net.require_rules(required);
+    }
+    if Feature::AddedFields.is_in(required) {
+        node.state_file.close_to_old_versions();
+    }
+}
+
+/// Follows the rules of the cluster. Commits the steps of an upgrade when they are due, while this node is the dispatcher.
+pub(crate) async fn run(node: Arc<Node>) {
+    loop {
+        apply_rules(&node);
+        node.next_tick(INTERVAL).await;
+        if !node.election.view().is_dispatcher {
+            continue;
+        }
+        let Some(record) = node.ledger.read().continue_upgrade(node.clock.unix()) else { continue };
+        if let Err(error) = node.dispatcher.propose(vec![record]).await {
+            tracing::debug!(?error, "the next step of the upgrade was not stored; trying again");
+        }
+    }
+}
+
+/// Returns whether the cluster can go back to a version that can't read the current format of the journal.
+pub(crate) fn needs_old_format(node: &Node) -> bool {
+    !Feature::JournalFiles.is_in(node.ledger.read().rules())
+}
+
+/// Writes the closed journal in the format that those versions read.
+pub(crate) async fn write_old_format(node: &Node) {
+    let journal = node.folders.journal().join("current");
+    let written = tokio::task::spawn_blocking(move || relais_journal::downgrade(&journal)).await;
+    if let Err(error) = written.unwrap_or_else(|error| Err(error.into())) {
+        tracing::warn!(
+            %error,
+            "could not write the journal for versions before 0.3.0; before you go back to one, start and stop this \
+             version again"
+        );
+    }
+}

@@ -1,0 +1,13 @@
+//! What jobs need from their node beyond the worker: files, secrets, checkpoints, output, progress, webhooks and copies.
+
+pub(crate) mod checkpoints;
+pub(crate) mod copy_executor;
+pub(crate) mod copy_increments;
+pub(crate) mod copy_tasks;
+pub(crate) mod copy_tunnels;
+pub(crate) mod files;
+pub(crate) mod inputs;
+pub(crate) mod output;
+pub(crate) mod progress;
+pub(crate) mod secrets;
+pub(crate) mod webhooks;

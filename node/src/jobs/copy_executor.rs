@@ -1,0 +1,154 @@
+//! The executor of kind `copy`: runs the engine like an `exec` job, and tells it how many copies share its connections.
+
+use crate::base::client::DispatcherClient;
+use crate::base::node::Node;
+use crate::jobs::copy_increments;
+use crate::jobs::copy_tasks;
+use crate::jobs::copy_tunnels::{CopyTunnels, EngineSocket, Failure};
+use crate::jobs::inputs::JobInputs;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use relais_copy_spec::Task as EngineTask;
+use relais_protocol::message::{Call, Reply};
+use relais_worker::executor::{AttemptResult, ErrorType, Exec, Executor, Outcome, StopReason, StopSignal, Task};
+use serde_json::{Map, Value};
+use std::convert::Infallible;
+use std::fs::Permissions;
+use std::future::pending;
+use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tempfile::NamedTempFile;
+use tokio::sync::watch;
+
+/// How often a copy learns its share of the bandwidth.
+const SHARES_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The executor of kind `copy`.
+pub(crate) struct CopyExecutor {
+    /// The node, for its counters.
+    pub node: Arc<Node>,
+    /// Starts the engine.
+    pub exec: Arc<Exec>,
+    /// Asks the dispatcher.
+    pub inputs: Arc<JobInputs>,
+    /// Stores records.
+    pub client: Arc<DispatcherClient>,
+    /// Reaches the far end.
+    pub tunnels: Arc<CopyTunnels>,
+}
+
+impl CopyExecutor {
+    async fn attempt(&self, mut task: Task, stop: StopSignal) -> AttemptResult {
+        task.extra_env.extend(copy_tasks::engine_env(&self.node));
+        let shares = self.write_shares(shares_file(&mut task));
+        let copy = match serde_json::from_str(&task.payload) {
+            Ok(EngineTask::Copy(copy)) => Some(copy),
+            _ => None,
+        };
+        let far = copy.as_ref().and_then(|copy| copy.far.clone());
+        let far = far.map(|far| (far, EngineSocket::new().inspect(|socket| task.extra_env.push(socket.variable()))));
+        let (attempt, progress, mut failure) = ((task.job, task.fence), task.progress.clone(), None);
+        let tunnel = async {
+            failure = match far {
+                Some((far, Ok(socket))) => self.tunnels.connect(socket, far, attempt, progress).await.err(),
+                Some((_, Err(error))) => Some(error.into()),
+                None => None,
+            };
+            pending::<Infallible>().await
+        };
+        let engine = copy_tasks::engine(std::mem::take(&mut task.payload));
+        let (to_engine, engine_stop) = watch::channel(None);
+        let mut ended = tokio::select! {
+            biased;
+            never = pass_on(stop.clone(), to_engine) => match never {},
+            ended = self.exec.run_process(engine, task, engine_stop) => ended,
+            never = shares => match never {},
+            never = tunnel => match never {},
+        };
+        take_engine_error(&mut ended);
+        match (ended.outcome, failure) {
+            (Outcome::Succeeded, _) => {
+                ended.result.iter().for_each(|result| self.count(result));
+                if let Some(record) = copy.and_then(|copy| copy_increments::remember(&copy, ended.result.as_deref()))
+                    && self.client.clone().propose(vec![record]).await.is_err()
+                {
+                    tracing::warn!(job = %attempt.0, "only this job tells its schedule how far the copy has come");
+                }
+            }
+            (Outcome::Cancelled, _) if *stop.borrow() == Some(StopReason::Shutdown) => {
+                ended.stopped = Some(StopReason::Shutdown);
+                ended.error = Some((ErrorType::Cancelled, "stopped because its node was shutting down".to_owned()));
+            }
+            (Outcome::Failed, Some(Failure::Refused(why))) => ended.error = Some((ErrorType::Worker, why)),
+            (Outcome::Failed, Some(Failure::Lost(why))) => {
+                (ended.outcome, ended.error) = (Outcome::NodeFault, Some((ErrorType::Worker, why)));
+            }
+            _ => {}
+        }
+        ended
+    }
+
+    /// Keeps the file up to date. While there is no dispatcher, the last shares hold.
+    async fn write_shares(&self, file: std::io::Result<NamedTempFile>) -> Infallible {
+        let warn = |error| tracing::warn!(%error, "can't create a temporary file; a copy does not share its bandwidth");
+        let Ok(file) = file.map_err(warn) else { return pending().await };
+        let mut written = Vec::new();
+        loop {
+            if let Ok(Reply::ConnectionUsers(users)) = self.inputs.ask(Call::ConnectionUsers).await
+                && users != written
+                && tokio::fs::write(file.path(), Value::from_iter(users.clone()).to_string()).await.is_ok()
+            {
+                written = users;
+            }
+            tokio::time::sleep(SHARES_INTERVAL).await;
+        }
+    }
+
+    fn count(&self, result: &str) {
+        let (result, counters) = (serde_json::from_str::<Value>(result).unwrap_or_default(), &self.node.counters);
+        if result["dry_run"] != true {
+            counters.copied_bytes.fetch_add(result["bytes"].as_u64().unwrap_or(0), Ordering::Relaxed);
+            counters.copied_files.fetch_add(result["files"]["copied"].as_u64().unwrap_or(0), Ordering::Relaxed);
+        }
+    }
+}
+
+/// Moves the message of an engine that has failed from its result to the error of the attempt.
+fn take_engine_error(ended: &mut AttemptResult) {
+    let Some(Ok(mut result)) = ended.result.as_deref().map(serde_json::from_str::<Map<String, Value>>) else { return };
+    let Some(Value::String(message)) = result.remove(relais_copy::RESULT_ERROR) else { return };
+    ended.result = (!result.is_empty()).then(|| Value::from(result).to_string());
+    match (ended.outcome, ended.exit_code) {
+        (Outcome::Failed, Some(1)) => ended.error = Some((ErrorType::Worker, message)),
+        (Outcome::Failed, Some(2)) => ended.error = Some((ErrorType::WorkerFinal, message)),
+        _ => {}
+    }
+}
+
+impl Executor for CopyExecutor {
+    fn run(self: Arc<Self>, task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
+        async move { self.attempt(task, stop).await }.boxed()
+    }
+}
+
+/// Passes the reasons to stop on to the engine. It removes its partial files when it gets SIGTERM. So it is killed when
+/// its node shuts down, and the next attempt continues them.
+async fn pass_on(mut stop: StopSignal, to_engine: watch::Sender<Option<StopReason>>) -> Infallible {
+    loop {
+        let reason = *stop.borrow_and_update();
+        to_engine.send_replace(if reason == Some(StopReason::Shutdown) { Some(StopReason::Fenced) } else { reason });
+        if stop.changed().await.is_err() {
+            return pending().await;
+        }
+    }
+}
+
+/// Creates the file for the shares. The engine may run as a user who can't reach the node's folders.
+fn shares_file(task: &mut Task) -> std::io::Result<NamedTempFile> {
+    let file = NamedTempFile::with_prefix("relais-shares-")?;
+    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    task.extra_env.push(("RELAIS_SHARES_FILE".to_owned(), file.path().display().to_string()));
+    Ok(file)
+}

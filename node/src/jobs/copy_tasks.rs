@@ -1,0 +1,156 @@
+//! Prepares the attempts of copy jobs on the dispatcher, which knows their connections, secrets and earlier runs.
+
+use crate::base::node::Node;
+use crate::jobs::copy_increments;
+use crate::jobs::secrets::Access;
+use relais_api::labels_for;
+use relais_copy_spec::{Connection, CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, Secrets, Task, TestTask};
+use relais_core::ledger::Ledger;
+use relais_protocol::definition::DefinitionKind;
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::group::GroupId;
+use relais_protocol::ids::{Fence, NodeId};
+use relais_protocol::limits::Limits;
+use relais_protocol::message::AttemptInput;
+use relais_protocol::secret::Plaintext;
+use relais_protocol::spec::{COPY, Origin};
+use relais_protocol::time::UnixMs;
+use relais_worker::executor::InputError;
+use relais_worker::executor::payload::{Background, ExecPayload};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+
+/// The argument with which this program runs a copy.
+pub(crate) const ENGINE_COMMAND: &str = "__copy";
+/// The memory that a copy gets beyond its limit, for the program itself and for data on its way to the disk.
+const HEADROOM_BYTES: u64 = 128 << 20;
+/// The variables of the node with which a copy reaches servers in the same way as an `http` job.
+const INHERITED: [&str; 8] =
+    ["SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
+
+/// The engine that an input is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    /// The one that runs the attempt.
+    Near,
+    /// The one that serves its far end.
+    Far,
+}
+
+/// Returns the variables that an engine gets from its node.
+pub(crate) fn engine_env(node: &Node) -> impl Iterator<Item = (String, String)> {
+    let journal = node.folders.journal().metadata().ok().filter(|_| !node.election.view().is_non_voter());
+    let inherited = INHERITED.iter().filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)));
+    inherited.chain(journal.map(|journal| (JOURNAL_DEVICE_VARIABLE.to_owned(), journal.dev().to_string())))
+}
+
+/// Returns the process that runs a task that [`input`] has made.
+pub(crate) fn engine(task: String) -> ExecPayload {
+    let command = ["/proc/self/exe", ENGINE_COMMAND].map(str::to_owned).into();
+    ExecPayload { command, env: Vec::new(), cwd: None, stdin: Some(task), background: Background::Kill, user: None }
+}
+
+/// Returns the end of a copy that a node does not see, if it sees the other one.
+fn far_end(ledger: &Ledger, payload: &Payload, node: NodeId) -> Option<FarEnd> {
+    let (Payload::Copy(copy), Some(row)) = (payload, ledger.node(node)) else { return None };
+    let unseen = |end: &End| {
+        let connection = end.connection().filter(|_| copy.may_be_far(end))?.to_owned();
+        let nodes = labels_for(ledger, &connection);
+        (!row.has_labels(&nodes)).then_some(FarEnd { connection, nodes })
+    };
+    unseen(&copy.from).xor(unseen(&copy.to))
+}
+
+fn refused(error: impl ToString) -> InputError {
+    InputError::Refused(error.to_string())
+}
+
+/// Returns the input of an attempt. Its payload is the task of the engine.
+pub(crate) async fn input(
+    node: &Node,
+    access: &mut Access<'_>,
+    fence: Fence,
+    runs_on: NodeId,
+    side: Side,
+) -> Result<AttemptInput, InputError> {
+    let job = access.job;
+    let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
+    let (mut connections, mut secrets) = (BTreeMap::new(), Secrets::new());
+    let far = far_end(&node.ledger.read(), &payload, runs_on);
+    if side == Side::Far && far.is_none() {
+        return Err(refused("the labels of the nodes or connections have changed; retry the job"));
+    }
+    for name in payload.connections() {
+        if far.as_ref().is_some_and(|far| far.connection == name) != (side == Side::Far) {
+            // This is the other engine's connection. Its text has no credentials.
+            let (ledger, id) = (node.ledger.read(), DefinitionKind::Connection.named(name));
+            let stored = ledger.definition(&id).and_then(|(_, stored)| serde_json::from_str(&stored.text).ok());
+            connections.extend(stored.map(|connection| (name.to_owned(), connection)));
+            continue;
+        }
+        let (stored, _) = access.definition(DefinitionKind::Connection.named(name))?;
+        let connection: Value = serde_json::from_str(&stored.text).map_err(refused)?;
+        for secret in Connection::parse(&connection).map_err(refused)?.secrets() {
+            secrets.insert(secret.to_owned(), access.secret(secret).await?.0);
+        }
+        connections.insert(name.to_owned(), connection);
+    }
+    let input = AttemptInput { secrets: secrets.values().cloned().map(Plaintext).collect(), ..AttemptInput::default() };
+    let mut limits = Limits::of(&job.spec.options().requires).unwrap_or_default();
+    let task = match payload {
+        Payload::Test(name) => {
+            Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })
+        }
+        Payload::Copy(copy) => {
+            if limits.memory_bytes == 0 {
+                limits.memory_bytes = copy.limits.memory.saturating_add(HEADROOM_BYTES);
+            }
+            let (shard_index, submitted_at) = match job.spec.options().origin {
+                Some(Origin::Member { index, .. }) => {
+                    (index % copy.shards(), UnixMs(GroupId::of(job.id).as_job().unix_ms()))
+                }
+                _ => (0, job.created_at),
+            };
+            let is_incremental = copy.is_incremental();
+            let mut copy = CopyTask {
+                payload: serde_json::from_str(&job.spec.payload).map_err(refused)?,
+                connections,
+                secrets,
+                far,
+                job_id: job.id.to_string(),
+                fence: fence.0,
+                shard_index,
+                shard_count: copy.shards(),
+                submitted_at,
+                last_success: None,
+                last_result: None,
+                success_key: None,
+            };
+            if is_incremental {
+                copy_increments::recall(&node.ledger.read(), job, &mut copy);
+            }
+            if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
+        }
+    };
+    let payload = Some(Plaintext(serde_json::to_string(&task).map_err(refused)?));
+    Ok(AttemptInput { payload, fields: Fields::from_iter([Field::Limits(limits)]), ..input })
+}
+
+/// Returns how many running jobs use each connection.
+pub(crate) fn connection_users(ledger: &Ledger) -> Vec<(String, u32)> {
+    let running = ledger
+        .nodes()
+        .flat_map(|row| ledger.running_on(row.id))
+        .filter_map(|(id, fence)| ledger.running_job(id, fence));
+    let mut users: BTreeMap<String, u32> = BTreeMap::new();
+    for (job, _) in running.filter(|(job, _)| job.spec.kind == COPY) {
+        // This is cheaper than to parse the payload with its patterns.
+        let payload: Value = serde_json::from_str(&job.spec.payload).unwrap_or_default();
+        let [from, to] = ["from", "to"].map(|end| payload[end]["connection"].as_str());
+        for name in from.into_iter().chain(to.filter(|_| to != from)) {
+            *users.entry(name.to_owned()).or_default() += 1;
+        }
+    }
+    users.into_iter().collect()
+}

@@ -1,0 +1,75 @@
+//! Files that travel with jobs, for the worker of this node. They are in the ledger. A node without a replica of the
+//! ledger, or one that is behind, asks the others.
+
+use crate::base::node::Node;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use relais_protocol::file::FileHash;
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::{Call, Reply};
+use relais_worker::executor::FileStore;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time for another node to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// How long to look for a piece. A failover ends well within this time.
+const SEARCH_LIMIT: Duration = Duration::from_secs(60);
+/// The pause before all nodes are asked again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Reads files of jobs.
+pub(crate) struct JobFiles {
+    node: Arc<Node>,
+}
+
+impl JobFiles {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
+        Arc::new(Self { node })
+    }
+
+    /// Returns a piece if the ledger of this node has it.
+    pub(crate) fn own_piece(&self, file: FileHash, index: u32) -> Option<Bytes> {
+        self.node.ledger.own().file_piece(file, index)
+    }
+
+    async fn find(&self, file: FileHash, index: u32) -> Result<Bytes, String> {
+        let deadline = Instant::now() + SEARCH_LIMIT;
+        loop {
+            if let Some(piece) = self.own_piece(file, index) {
+                return Ok(piece);
+            }
+            for node in self.candidates() {
+                let answer = self.node.call(node, &Call::FilePiece(file, index), ANSWER_LIMIT).await;
+                if let Some(Reply::FilePiece(Some(piece))) = answer {
+                    return Ok(piece);
+                }
+            }
+            if Instant::now() >= deadline {
+                return Err("no node that has it has answered for a minute".to_owned());
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns the nodes that have a complete ledger, the dispatcher first.
+    fn candidates(&self) -> Vec<NodeId> {
+        let view = self.node.election.view();
+        let others = view.voters.iter().copied().filter(|node| Some(*node) != view.dispatcher);
+        view.dispatcher.into_iter().chain(others).filter(|node| *node != self.node.id).collect()
+    }
+}
+
+/// [`JobFiles`] for the executors.
+pub(crate) struct WorkerFiles(pub Arc<JobFiles>);
+
+impl FileStore for WorkerFiles {
+    fn piece(&self, file: FileHash, index: u32) -> BoxFuture<'static, Result<Bytes, String>> {
+        let files = self.0.clone();
+        async move { files.find(file, index).await }.boxed()
+    }
+}

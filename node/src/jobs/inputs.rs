@@ -1,0 +1,261 @@
+//! The calls about secrets and checkpoints: any node makes them, and the dispatcher answers.
+//!
+//! An order has the payload as it is stored. If that is sealed, or the job has run before, the worker asks for the input
+//! of its attempt. So values in clear travel only to the node on which the attempt runs at that moment. Those of
+//! the far end of a copy travel only to the node that serves it.
+
+use crate::base::client::{DispatcherClient, HOLD_LIMIT};
+use crate::base::node::Node;
+use crate::jobs::checkpoints::JobCheckpoints;
+use crate::jobs::copy_tasks::{self, Side};
+use crate::jobs::secrets::Secrets;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
+use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::message::{AttemptInput, Call, Reply, StartOrder};
+use relais_protocol::record::Record;
+use relais_protocol::secret::{Plaintext, SealedFor, references};
+use relais_protocol::spec::COPY;
+use relais_worker::executor::{InputError, InputSource, NewCheckpoint};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time for the dispatcher to answer. It may have to create a key first.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// The pause before a call is repeated.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two calls that seal the checkpoints of running attempts.
+const SEAL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long an attempt waits for its input. A failover ends well within this time.
+const INPUT_LIMIT: Duration = Duration::from_secs(60);
+
+/// Makes and answers the calls.
+pub(crate) struct JobInputs {
+    node: Arc<Node>,
+    client: Arc<DispatcherClient>,
+    /// The secrets.
+    pub(crate) secrets: Arc<Secrets>,
+    /// The checkpoints.
+    pub(crate) checkpoints: Arc<JobCheckpoints>,
+    /// The latest checkpoints of this node's attempts that have a secret, until they are sealed.
+    unsealed: Mutex<BTreeMap<JobId, NewCheckpoint>>,
+    has_unsealed: Notify,
+}
+
+impl JobInputs {
+    /// Creates the service.
+    #[must_use]
+    pub(crate) fn new(node: Arc<Node>, client: Arc<DispatcherClient>, secrets: Arc<Secrets>) -> Arc<Self> {
+        let (checkpoints, unsealed, has_unsealed) =
+            (JobCheckpoints::new(node.clone()), Mutex::default(), Notify::new());
+        Arc::new(Self { node, client, secrets, checkpoints, unsealed, has_unsealed })
+    }
+
+    /// Sends a call to the dispatcher, and to the next one if it dies.
+    ///
+    /// # Errors
+    /// Says why none has answered for some seconds.
+    pub(crate) async fn ask(&self, call: Call) -> Result<Reply, String> {
+        if let Call::Seal(place, values) = &call
+            && self.node.election.view().is_voter
+            && let Some(sealed) = self.secrets.keys.try_seal(place, values)
+        {
+            return Ok(Reply::Sealed(sealed));
+        }
+        let deadline = Instant::now() + HOLD_LIMIT;
+        loop {
+            let mut changed = self.node.election.changed();
+            let reply = tokio::select! {
+                reply = self.ask_once(&call) => reply,
+                () = changed.dispatcher_changes() => None,
+            };
+            match reply {
+                None | Some(Reply::NotDispatcher(_) | Reply::Failed(_)) if Instant::now() < deadline => {
+                    sleep(PAUSE).await
+                }
+                None | Some(Reply::NotDispatcher(_)) => return Err(self.client.why_no_dispatcher()),
+                Some(Reply::Failed(why)) => return Err(why),
+                Some(reply) => return Ok(reply),
+            }
+        }
+    }
+
+    async fn ask_once(&self, call: &Call) -> Option<Reply> {
+        let dispatcher = self.node.election.view().dispatcher?;
+        match dispatcher == self.node.id {
+            true => timeout(ANSWER_LIMIT, self.answer(dispatcher, call.clone())).await.ok(),
+            false => self.node.call(dispatcher, call, ANSWER_LIMIT).await,
+        }
+    }
+
+    /// Answers a call of the node `from`.
+    pub(crate) async fn answer(&self, from: NodeId, call: Call) -> Reply {
+        let (keys, is_dispatcher) = (&self.secrets.keys, self.node.election.view().is_dispatcher);
+        let reply = match call {
+            Call::ExchangeKeys(theirs) => Ok(keys.exchange_reply(from, theirs).await),
+            Call::JobCheckpoints(checkpoints) => {
+                checkpoints.into_iter().for_each(|checkpoint| self.checkpoints.hear(checkpoint, false));
+                Ok(Reply::Heard)
+            }
+            _ if !is_dispatcher => Ok(Reply::NotDispatcher(None)),
+            Call::Seal(place, values) => keys.seal(&place, &values).await.map(Reply::Sealed),
+            Call::RotateKey => keys.rotate().await.map(Reply::KeyRotated),
+            Call::AttemptInput(job, fence) => match self.input_here(from, job, fence).await {
+                Ok(input) => Ok(Reply::AttemptInput(Ok(Box::new(input)))),
+                Err(InputError::Refused(why)) => Ok(Reply::AttemptInput(Err(why))),
+                Err(InputError::Unavailable(why)) => Err(why),
+            },
+            Call::ConnectionUsers => Ok(Reply::ConnectionUsers(copy_tasks::connection_users(&self.node.ledger.read()))),
+            Call::Mask(job, text) => {
+                let job = self.node.ledger.read().job(job);
+                match job {
+                    Some(job) => self.secrets.mask(&job, text).await.map(Reply::Masked),
+                    None => Ok(Reply::Masked(String::new())),
+                }
+            }
+            _ => Err("the call is not about the input of jobs".to_owned()),
+        };
+        reply.unwrap_or_else(Reply::Failed)
+    }
+
+    async fn input_here(&self, from: NodeId, id: JobId, fence: Fence) -> Result<AttemptInput, InputError> {
+        let running = {
+            let ledger = self.node.ledger.read();
+            let running = ledger
+                .running_job(id, fence)
+                .filter(|(job, node)| [from, NodeId::EXTERNAL_WORKER].contains(node) || job.spec.kind == COPY);
+            running.map(|(job, node)| (job.clone(), node)).zip(ledger.start_order(id, fence))
+        };
+        let ((job, node), order) =
+            running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
+        if job.spec.kind == COPY && from != node {
+            let mut access = self.secrets.access(&job, Some(from));
+            let input = copy_tasks::input(&self.node, &mut access, fence, node, Side::Far).await?;
+            self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
+            return Ok(self.for_all(input, &order));
+        }
+        let mut access = self.secrets.access(&job, Some(node));
+        let input = if job.spec.kind == COPY {
+            copy_tasks::input(&self.node, &mut access, fence, node, Side::Near).await?
+        } else if job.spec.fields.sealed().is_some() || !references(&job.spec.kind, &job.spec.payload).is_empty() {
+            access.open().await?
+        } else {
+            AttemptInput::default()
+        };
+        let input = self.for_all(input, &order);
+        self.seal_checkpoints().await;
+        let records = [access.records(), self.checkpoints.resume(id, fence)].concat();
+        self.node.commit_here(records).await.map_err(InputError::Unavailable)?;
+        let Some(row) = self.node.ledger.read().job_checkpoint(id) else { return Ok(input) };
+        let checkpoint = match row.fields.sealed_text() {
+            Some(sealed) => Some(self.secrets.keys.open(&SealedFor::Job, sealed).await?.0),
+            None => row.text,
+        };
+        Ok(AttemptInput { checkpoint, ..input })
+    }
+
+    /// Returns an input in the form that every node reads.
+    fn for_all(&self, input: AttemptInput, order: &StartOrder) -> AttemptInput {
+        if self.node.all_read_fields() { input } else { input.in_old_form(order) }
+    }
+
+    /// Seals the checkpoints that wait for it, and passes them on. If that fails, they wait for the next call.
+    ///
+    /// While the cluster can't store a sealed one, it is dropped. The next attempt then repeats some steps, which is safe.
+    /// To continue from the masked text would not be.
+    async fn seal_checkpoints(&self) {
+        let waiting: Vec<NewCheckpoint> = self.unsealed.lock().values().cloned().collect();
+        let values: Vec<Plaintext> = waiting.iter().filter_map(|new| new.unmasked.clone()).collect();
+        let mut sealed = Vec::new();
+        if !values.is_empty() && self.can_seal_checkpoints() {
+            let Ok(Reply::Sealed(answer)) = self.seal(values).await else { return };
+            sealed = answer;
+        }
+        let mut sealed = sealed.into_iter();
+        for NewCheckpoint { mut shown, .. } in waiting {
+            let (job, position) = (shown.job, shown.position());
+            if let Some(sealed) = sealed.next() {
+                shown.fields.set(Field::SealedText(sealed));
+                self.checkpoints.hear(shown, true);
+            }
+            let mut unsealed = self.unsealed.lock();
+            if unsealed.get(&job).is_some_and(|new| new.shown.position() == position) {
+                unsealed.remove(&job);
+            }
+        }
+    }
+
+    /// The future is boxed, because a call that this node answers itself can lead to another one.
+    fn seal(&self, values: Vec<Plaintext>) -> BoxFuture<'_, Result<Reply, String>> {
+        self.ask(Call::Seal(SealedFor::Job, values)).boxed()
+    }
+
+    fn can_seal_checkpoints(&self) -> bool {
+        self.node.ledger.read().check_feature(Feature::SealedCheckpoints, self.node.clock.unix()).is_ok()
+    }
+
+    /// Seals checkpoints as they come, as long as the node runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            if self.unsealed.lock().is_empty() {
+                self.has_unsealed.notified().await;
+            }
+            tokio::join!(self.seal_checkpoints(), sleep(SEAL_INTERVAL));
+        }
+    }
+}
+
+impl InputSource for JobInputs {
+    fn input(&self, job: JobId, fence: Fence, is_sealed: bool) -> BoxFuture<'_, Result<AttemptInput, InputError>> {
+        async move {
+            let deadline = Instant::now() + INPUT_LIMIT;
+            // Checked each time: a node that has just started does not know the versions of the others yet.
+            while is_sealed || self.checkpoints.are_supported() {
+                match self.ask(Call::AttemptInput(job, fence)).await {
+                    Ok(Reply::AttemptInput(input)) => return input.map(|input| *input).map_err(InputError::Refused),
+                    _ if Instant::now() < deadline => sleep(PAUSE).await,
+                    failed => {
+                        let why = failed.err().unwrap_or_default();
+                        return Err(InputError::Unavailable(format!(
+                            "the secrets and the checkpoint did not arrive: {why}"
+                        )));
+                    }
+                }
+            }
+            Ok(AttemptInput::default())
+        }
+        .boxed()
+    }
+
+    fn save(&self, checkpoint: NewCheckpoint) {
+        if checkpoint.unmasked.is_none() {
+            return self.checkpoints.hear(checkpoint.shown, true);
+        }
+        self.unsealed.lock().insert(checkpoint.shown.job, checkpoint);
+        self.has_unsealed.notify_one();
+    }
+
+    fn save_last(&self, checkpoint: NewCheckpoint) -> BoxFuture<'_, ()> {
+        async move {
+            // The attempt may have written it so long ago that this node has forgotten it.
+            let (job, has_secret) = (checkpoint.shown.job, checkpoint.unmasked.is_some());
+            self.save(checkpoint);
+            if has_secret {
+                self.seal_checkpoints().await;
+            }
+            // If this fails, the checkpoint is still sent like any other.
+            let Some(checkpoint) = self.checkpoints.latest_of(job) else { return };
+            let record = Record::JobCheckpoint(Box::new(checkpoint.clone()));
+            if self.checkpoints.are_supported() && self.client.clone().propose(vec![record]).await.is_ok() {
+                self.checkpoints.forget(&checkpoint);
+            }
+        }
+        .boxed()
+    }
+}

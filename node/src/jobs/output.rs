@@ -1,0 +1,305 @@
+//! The output of jobs: reads it from the node that has it, and removes it with its job.
+//!
+//! A node that replicates the journal sees when a job is deleted. Every node also scans all of its output now and then,
+//! and removes nothing unless the ledger is complete here or the dispatcher answers: a node that has just reset its
+//! journal knows no job for a while.
+//!
+//! [`copies`] are on other nodes.
+
+mod copies;
+mod holders;
+
+use crate::base::client::DispatcherClient;
+use crate::base::node::Node;
+use crate::base::replica::Replica;
+use bytes::Bytes;
+use relais_api::backend::OutputFailed;
+use relais_core::ledger::Event;
+use relais_protocol::codec;
+use relais_protocol::ids::{JobId, NodeId};
+use relais_protocol::message::{CONTROL_BYTES_MAX, Call, Reply};
+use relais_transport::{CallError, Purpose};
+use relais_worker::output::{Chunk, Output, Position, Start, Stream, View};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
+
+/// The output of jobs, here and on other nodes.
+pub(crate) struct JobOutput {
+    node: Arc<Node>,
+    client: Arc<DispatcherClient>,
+    replica: Arc<Replica>,
+    /// The output of the jobs that ran here.
+    pub store: Output,
+    /// Whether output is being copied to another node.
+    is_copying: AtomicBool,
+}
+
+impl JobOutput {
+    /// Creates the service. It does nothing until its methods are called.
+    #[must_use]
+    pub(crate) fn new(
+        node: Arc<Node>,
+        client: Arc<DispatcherClient>,
+        replica: Arc<Replica>,
+        store: Output,
+    ) -> Arc<Self> {
+        Arc::new(Self { node, client, replica, store, is_copying: AtomicBool::new(false) })
+    }
+}
+
+/// The number of jobs in one request to the dispatcher, and the time for its answer.
+const JOBS_AT_ONCE: usize = 1_000;
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// Interval between scans for output without a job.
+const SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The same on nodes that do not see deletions.
+const SCAN_INTERVAL_WITHOUT_EVENTS: Duration = Duration::from_secs(600);
+/// Time from the start to the first scan.
+const FIRST_SCAN_AFTER: Duration = Duration::from_secs(60);
+/// Interval between checks of the quota. Jobs that write check it themselves, but other programs may fill the disk,
+/// too.
+const QUOTA_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time for another node to read output.
+const OUTPUT_LIMIT: Duration = Duration::from_secs(3);
+/// Size limit of an output message: a full chunk and its header.
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// Bytes of output in one chunk.
+const CHUNK_BYTES_MAX: usize = 512 << 10;
+
+/// The format of [`OutputQuery`]. Nodes of version 0.1.0 refuse it.
+const QUERY_FORMAT: u8 = 2;
+
+/// A part of the output of an attempt. The answer is a [`Chunk`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct OutputQuery {
+    job: JobId,
+    attempt: u16,
+    view: View,
+    start: Start,
+    bytes_max: u64,
+}
+
+/// The query of nodes of version 0.1.0: a part of one stream.
+#[derive(Debug, Serialize, Deserialize)]
+struct StreamQuery {
+    job: JobId,
+    attempt: u16,
+    stderr: bool,
+    offset: u64,
+    bytes_max: u64,
+}
+
+/// The answer to a [`StreamQuery`].
+#[derive(Debug, Serialize, Deserialize)]
+struct StreamReply {
+    bytes: Vec<u8>,
+    offset: u64,
+    total: u64,
+    ended: bool,
+    truncated: bool,
+}
+
+impl JobOutput {
+    /// Reads output from the node that has it.
+    pub(crate) async fn read(
+        self: Arc<Self>,
+        node: NodeId,
+        job: JobId,
+        attempt: u16,
+        view: View,
+        start: Start,
+        bytes_max: usize,
+    ) -> Result<Chunk, OutputFailed> {
+        let query = OutputQuery { job, attempt, view, start, bytes_max: bytes_max.min(CHUNK_BYTES_MAX) as u64 };
+        if node == self.node.id {
+            return self.read_here(query).await.map_err(OutputFailed::Gone);
+        }
+        let request = codec::encode(QUERY_FORMAT, &query).into();
+        match self.node.send(node, Purpose::Output, request, OUTPUT_LIMIT).await {
+            Ok(bytes) => {
+                codec::decode(QUERY_FORMAT, &bytes, OUTPUT_BYTES_MAX).map_err(|e| OutputFailed::Gone(e.to_string()))
+            }
+            Err(CallError::Refused(_)) => self.read_streams(node, query).await,
+            Err(_) => Err(OutputFailed::OutOfReach(self.node.name_of(node))),
+        }
+    }
+
+    /// Reads output from a node of version 0.1.0. It does not tell in which order the two streams were written, so
+    /// stderr follows stdout.
+    async fn read_streams(&self, node: NodeId, query: OutputQuery) -> Result<Chunk, OutputFailed> {
+        let mut chunk = Chunk::default();
+        let mut room = query.bytes_max;
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            let is_in_view = [View::Merged, View::Only(stream)].contains(&query.view);
+            let offset = match query.start {
+                Start::Offset(offset) => offset,
+                Start::End(bytes) => self.read_stream(node, query, stream, 0, 0).await?.total.saturating_sub(bytes),
+                Start::After(position) => position.of(View::Only(stream)),
+            };
+            *chunk.next.of_stream(stream) = offset;
+            let reply = self.read_stream(node, query, stream, offset, if is_in_view { room } else { 0 }).await?;
+            chunk.lengths.running |= !reply.ended;
+            match stream {
+                Stream::Stdout => chunk.lengths.stdout = reply.total,
+                Stream::Stderr => chunk.lengths.stderr = reply.total,
+            }
+            if is_in_view {
+                chunk.truncated |= reply.truncated;
+                if !reply.bytes.is_empty() {
+                    chunk.push(stream, reply.offset.saturating_sub(offset), reply.offset, &reply.bytes);
+                }
+                if chunk.next.of(View::Only(stream)) < reply.total {
+                    room = 0;
+                }
+            }
+        }
+        chunk.lengths.truncated = chunk.truncated;
+        Ok(chunk)
+    }
+
+    async fn read_stream(
+        &self,
+        node: NodeId,
+        query: OutputQuery,
+        stream: Stream,
+        offset: u64,
+        bytes_max: u64,
+    ) -> Result<StreamReply, OutputFailed> {
+        let OutputQuery { job, attempt, .. } = query;
+        let query = StreamQuery { job, attempt, stderr: stream == Stream::Stderr, offset, bytes_max };
+        let request = codec::encode(codec::FORMAT, &query).into();
+        let answer = self.node.send(node, Purpose::Output, request, OUTPUT_LIMIT).await;
+        let bytes = answer.map_err(|_| OutputFailed::OutOfReach(self.node.name_of(node)))?;
+        codec::decode(codec::FORMAT, &bytes, OUTPUT_BYTES_MAX).map_err(|e| OutputFailed::Gone(e.to_string()))
+    }
+
+    /// Answers a read of another node.
+    pub(crate) async fn answer(&self, request: &[u8]) -> Result<Bytes, String> {
+        if request.first() == Some(&QUERY_FORMAT) {
+            let query = codec::decode(QUERY_FORMAT, request, CONTROL_BYTES_MAX).map_err(|e| e.to_string())?;
+            return Ok(codec::encode(QUERY_FORMAT, &self.read_here(query).await?).into());
+        }
+        if request.first() == Some(&copies::COPY_FORMAT) {
+            return self.answer_copy_request(request).await;
+        }
+        let query = codec::decode(codec::FORMAT, request, CONTROL_BYTES_MAX).map_err(|e| e.to_string())?;
+        Ok(codec::encode(codec::FORMAT, &self.read_stream_here(query).await?).into())
+    }
+
+    async fn read_here(&self, q: OutputQuery) -> Result<Chunk, String> {
+        let bytes_max = usize::try_from(q.bytes_max).unwrap_or(CHUNK_BYTES_MAX).min(CHUNK_BYTES_MAX);
+        self.store.read(q.job, q.attempt, q.view, q.start, bytes_max).await.map_err(|error| error.to_string())
+    }
+
+    async fn read_stream_here(&self, q: StreamQuery) -> Result<StreamReply, String> {
+        let (job, attempt, bytes_max) = (q.job, q.attempt, q.bytes_max);
+        let stream = if q.stderr { Stream::Stderr } else { Stream::Stdout };
+        let mut position = Position::default();
+        *position.of_stream(stream) = q.offset;
+        let (view, start) = (View::Only(stream), Start::After(position));
+        let mut chunk = self.read_here(OutputQuery { job, attempt, view, start, bytes_max }).await?;
+        let (total, ended, truncated) = (chunk.lengths.of(view), !chunk.lengths.running, chunk.truncated);
+        // An answer has only contiguous bytes. What comes after a gap is read with the next request.
+        let first = (!chunk.pieces.is_empty()).then(|| chunk.pieces.swap_remove(0));
+        let (offset, bytes) = first.map_or((q.offset, Vec::new()), |piece| (piece.offset, piece.data));
+        Ok(StreamReply { bytes, offset, total, ended, truncated })
+    }
+
+    /// Removes the output of deleted jobs, as long as the node runs.
+    pub(crate) async fn remove_orphans(self: Arc<Self>) {
+        let mut events = self.node.events.subscribe();
+        let mut scan_at = tokio::time::Instant::now() + FIRST_SCAN_AFTER;
+        loop {
+            tokio::select! {
+                applied = events.recv() => match applied {
+                    Ok(applied) => self.remove_deleted(&applied.1).await,
+                    // The next scan finds the deletions that were missed.
+                    Err(RecvError::Lagged(_)) => {}
+                    Err(RecvError::Closed) => return,
+                },
+                () = tokio::time::sleep_until(scan_at) => {
+                    self.find_orphans().await;
+                    let sees_deletions = !self.node.ledger.uses_cluster_metadata();
+                    let interval = if sees_deletions { SCAN_INTERVAL } else { SCAN_INTERVAL_WITHOUT_EVENTS };
+                    scan_at = tokio::time::Instant::now() + interval;
+                }
+            }
+        }
+    }
+
+    /// Keeps the output within its quota, as long as the node runs.
+    pub(crate) async fn enforce_quota(self: Arc<Self>) {
+        if let Err(error) = self.store.count_stored().await {
+            tracing::warn!(%error, "cannot measure the output of earlier runs; it will not be deleted to make room");
+        }
+        loop {
+            self.node.next_check(QUOTA_INTERVAL).await;
+            if self.store.make_room().await.is_err() {
+                // The runtime is shutting down.
+                return;
+            }
+        }
+    }
+
+    async fn remove_deleted(&self, events: &[Event]) {
+        for event in events {
+            if let Event::Forgotten(job) = event {
+                self.remove(*job).await;
+            }
+        }
+    }
+
+    async fn find_orphans(self: &Arc<Self>) {
+        let Ok(jobs) = self.store.jobs().await else { return };
+        let Some(known) = self.known(&jobs).await else { return };
+        for (job, _) in jobs.into_iter().zip(known).filter(|(_, known)| !known) {
+            self.remove(job).await;
+        }
+    }
+
+    /// Returns which of `jobs` exist; `None` if the local ledger is not complete and the dispatcher does not answer.
+    async fn known(self: &Arc<Self>, jobs: &[JobId]) -> Option<Vec<bool>> {
+        if self.node.ledger.uses_cluster_metadata() {
+            return self.known_elsewhere(jobs).await;
+        }
+        self.client.clone().wait_until_fresh().await.ok()?;
+        let is_known = |job: &JobId| !self.replica.has_ledger() || self.node.ledger.read().job(*job).is_some();
+        Some(jobs.iter().map(is_known).collect())
+    }
+
+    /// Asks the dispatcher which of `jobs` exist; `None` if it does not answer.
+    pub(crate) async fn known_elsewhere(self: &Arc<Self>, jobs: &[JobId]) -> Option<Vec<bool>> {
+        if self.replica.is_overtaken() {
+            // The ledger lacks the jobs that are still to be merged.
+            return None;
+        }
+        let mut known = Vec::new();
+        for part in jobs.chunks(JOBS_AT_ONCE) {
+            let dispatcher = self.node.election.view().dispatcher?;
+            match self.node.call(dispatcher, &Call::Known(part.to_vec()), ANSWER_LIMIT).await? {
+                Reply::Known(part_known) if part_known.len() == part.len() => known.extend(part_known),
+                _ => return None,
+            }
+        }
+        Some(known)
+    }
+
+    /// Answers which of `jobs` exist, if this node is the dispatcher.
+    pub(crate) async fn known_reply(self: &Arc<Self>, jobs: &[JobId]) -> Reply {
+        if !self.node.election.view().is_dispatcher || self.client.clone().wait_until_fresh().await.is_err() {
+            return Reply::NotDispatcher(self.node.election.view().dispatcher);
+        }
+        let ledger = self.node.ledger.own();
+        Reply::Known(jobs.iter().map(|job| ledger.job(*job).is_some()).collect())
+    }
+
+    async fn remove(&self, job: JobId) {
+        if let Err(error) = self.store.remove(job).await {
+            tracing::warn!(%job, %error, "could not remove the output of a deleted job");
+        }
+    }
+}

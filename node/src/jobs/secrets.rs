@@ -1,0 +1,171 @@
+//! Opens the secrets of a job on the dispatcher: checks that the job may use them, and records that it does.
+
+use crate::base::node::Node;
+use crate::cluster::secret_keys::SecretKeys;
+use parking_lot::Mutex;
+use relais_host::entropy;
+use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
+use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
+use relais_protocol::ids::{AuditId, NodeId};
+use relais_protocol::job::Job;
+use relais_protocol::message::AttemptInput;
+use relais_protocol::record::Record;
+use relais_protocol::redaction::replaced;
+use relais_protocol::secret::{Plaintext, SealedFor, references, with_opened};
+use relais_protocol::time::Mono;
+use relais_protocol::webhook::Webhook;
+use relais_worker::executor::InputError;
+use relais_worker::mask::Masks;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The uses of a secret by one submitter share an entry of the audit trail for this long, in ms. Otherwise they would push
+/// out all other entries.
+const AUDIT_ENTRY_MS: u64 = 3_600_000;
+/// The most bytes that the secrets of one attempt may have together.
+const OPENED_BYTES_MAX: usize = 4 << 20;
+
+/// Opens secrets for jobs.
+pub(crate) struct Secrets {
+    node: Arc<Node>,
+    /// The keys.
+    pub(crate) keys: Arc<SecretKeys>,
+    /// The current entries of the audit trail, by secret and submitter.
+    entries: Mutex<BTreeMap<(String, String), (AuditId, Mono)>>,
+    masks: Masks,
+}
+
+/// The access of one job to secrets and connections.
+pub(crate) struct Access<'a> {
+    secrets: &'a Secrets,
+    /// The job.
+    pub(crate) job: &'a Job,
+    /// The node that gets the values; `None` if they stay on the dispatcher.
+    node: Option<NodeId>,
+    used: BTreeSet<DefinitionId>,
+}
+
+impl Secrets {
+    /// Creates the service.
+    #[must_use]
+    pub(crate) fn new(node: Arc<Node>, keys: Arc<SecretKeys>) -> Arc<Self> {
+        Arc::new(Self { node, keys, entries: Mutex::default(), masks: Masks::default() })
+    }
+
+    /// Begins the access of a job that runs on `node`.
+    pub(crate) fn access<'a>(&'a self, job: &'a Job, node: Option<NodeId>) -> Access<'a> {
+        Access { secrets: self, job, node, used: BTreeSet::new() }
+    }
+
+    /// Returns the webhook of a job with its URL and its secret in clear.
+    pub(crate) async fn open_webhook(&self, job: &Job, webhook: &Webhook) -> Result<Webhook, InputError> {
+        let (mut access, mut opened) = (self.access(job, None), webhook.clone());
+        if let Some(name) = webhook.fields.url_secret() {
+            opened.url = access.secret(name).await?.0.trim().to_owned();
+        }
+        if let Some(name) = webhook.fields.secret_name() {
+            opened.secret = Some(access.secret(name).await?.0);
+        } else if let Some(sealed) = webhook.fields.sealed() {
+            opened.secret = Some(self.keys.open(&SealedFor::Job, sealed).await?.0);
+        }
+        self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
+        Ok(opened)
+    }
+
+    /// Masks the current values of a job's secrets in a text. JSON keeps its shape.
+    pub(crate) async fn mask(&self, job: &Job, text: Plaintext) -> Result<String, String> {
+        let (mut access, mut values) = (self.access(job, None), Vec::new());
+        let names: BTreeSet<String> =
+            references(&job.spec.kind, &job.spec.payload).into_iter().map(|one| one.reference.secret).collect();
+        for name in names {
+            match access.secret(&name).await {
+                Ok(value) => values.push(value),
+                Err(InputError::Refused(_)) => {}
+                Err(InputError::Unavailable(why)) => return Err(why),
+            }
+        }
+        Ok(self.masks.of(&values).await.map(|mask| mask.json(&text.0)).unwrap_or(text.0))
+    }
+
+    fn audit_record(&self, name: &str, submitter: &str) -> Record {
+        let (mut entries, now) = (self.entries.lock(), self.node.clock.mono());
+        entries.retain(|_, (_, since)| now.since(*since) < AUDIT_ENTRY_MS);
+        let new = || (AuditId(entropy::new_job_id(&self.node.clock).0), now);
+        let entry = AuditEntry {
+            id: entries.entry((name.to_owned(), submitter.to_owned())).or_insert_with(new).0,
+            token: submitter.to_owned(),
+            token_id: None,
+            address: String::new(),
+            action: "useSecret".to_owned(),
+            target: name.to_owned(),
+            result: AuditResult::Done,
+        };
+        Record::AuditEntry(Box::new(AuditRecord { entry, part: entropy::random_u64(), records: 0, others: 1 }))
+    }
+}
+
+impl Access<'_> {
+    /// Returns a definition and its version, if the job may use it.
+    pub(crate) fn definition(&mut self, id: DefinitionId) -> Result<(Definition, u64), InputError> {
+        let ledger = self.secrets.node.ledger.read();
+        let (row, definition) = ledger.definition(&id).ok_or_else(|| {
+            let command = format!("relais {}s set {}", id.kind.as_str(), id.name);
+            InputError::Refused(format!("the {id} was deleted; create it with `{command}`, and retry the job"))
+        })?;
+        definition.check_queue(&id, &self.job.spec.queue).map_err(InputError::Refused)?;
+        let has_label = |key: &str, value: &String| match self.node {
+            None => true,
+            Some(NodeId::EXTERNAL_WORKER) => self.job.spec.options().requires.labels.get(key) == Some(value),
+            Some(node) => ledger.node(node).and_then(|row| row.label(key)) == Some(value),
+        };
+        if let Some((key, value)) = definition.nodes.iter().find(|(key, value)| !has_label(key, value)) {
+            return Err(InputError::Refused(format!(
+                "the {id} is now only for nodes with the label {key}={value}; submit the job or set its schedule again"
+            )));
+        }
+        self.used.insert(id);
+        Ok((definition.clone(), row.version))
+    }
+
+    /// Returns the value of a secret, if the job may use it.
+    pub(crate) async fn secret(&mut self, name: &str) -> Result<Plaintext, InputError> {
+        let (secret, version) = self.definition(DefinitionKind::Secret.named(name))?;
+        self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
+    }
+
+    /// Opens all values of the job's payload.
+    pub(crate) async fn open(&mut self) -> Result<AttemptInput, InputError> {
+        let mut payload = self.job.spec.payload.clone();
+        if let Some(sealed) = self.job.spec.fields.sealed() {
+            let values = self.secrets.keys.open(&SealedFor::Job, sealed).await?;
+            let damaged = || InputError::Refused("the sealed values don't fit the job; submit it again".to_owned());
+            payload = with_opened(&payload, &values).ok_or_else(damaged)?;
+        }
+        let (mut input, mut values, mut bytes) = (AttemptInput::default(), Vec::new(), 0);
+        let names_secrets = self.secrets.node.ledger.read().names_secrets(&self.job.spec);
+        for placed in references(&self.job.spec.kind, &payload).into_iter().filter(|_| names_secrets) {
+            let value = self.secret(&placed.reference.secret).await?;
+            let json = serde_json::Value::from(placed.reference.prefix + &value.0).to_string();
+            bytes += json.len();
+            if bytes > OPENED_BYTES_MAX {
+                return Err(InputError::Refused("the secrets of the job have more than 4 MiB; use fewer".to_owned()));
+            }
+            values.push((placed.json, json));
+            input.secrets.push(value);
+            input.file_variables.extend(placed.key.filter(|_| placed.reference.file));
+        }
+        Ok(AttemptInput { payload: Some(Plaintext(replaced(&payload, values))), ..input })
+    }
+
+    /// Returns the records of all uses. They must be committed before a value leaves this node.
+    pub(crate) fn records(self) -> Vec<Record> {
+        let mut records = Vec::new();
+        for id in self.used {
+            let audit = (id.kind == DefinitionKind::Secret)
+                .then(|| self.secrets.audit_record(&id.name, &self.job.submitted_by));
+            records.push(Record::DefinitionUsed(Box::new(id), self.job.id));
+            records.extend(audit);
+        }
+        records
+    }
+}

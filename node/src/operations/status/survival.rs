@@ -1,0 +1,203 @@
+//! Which losses the cluster would survive now, in a sentence. Pure. Nodes on one machine, or with one `failure_domain`
+//! label, are lost together.
+
+use relais_protocol::settings::{Settings, TakeoverPolicy};
+use relais_protocol::time::duration_text;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of combinations that are named one by one.
+const NAMED_MAX: usize = 6;
+
+/// The properties of a node that matter for failures.
+#[derive(Clone, Debug)]
+pub(crate) struct SurvivalNode {
+    /// Its name.
+    pub(crate) name: String,
+    /// Its failure domain, see [`failure_domain`](crate::base::node::failure_domain).
+    pub(crate) domain: String,
+    /// Whether that is from a `failure_domain` label.
+    pub(crate) labelled: bool,
+    /// Whether it is a witness.
+    pub(crate) witness: bool,
+    /// Whether it is a voter.
+    pub(crate) voter: bool,
+    /// Whether it is up.
+    pub(crate) up: bool,
+}
+
+/// The failures that the cluster would survive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Survival {
+    /// A description.
+    pub(crate) sentence: String,
+    /// Whether it would survive the loss of any one machine; if all nodes are on one machine, of any one node.
+    pub(crate) any_one: bool,
+}
+
+/// Nodes that fail together.
+struct Unit<'a> {
+    nodes: Vec<&'a SurvivalNode>,
+}
+
+impl Unit<'_> {
+    fn name(&self) -> String {
+        let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
+        match (names.as_slice(), self.nodes.first()) {
+            ([name], _) => (*name).to_owned(),
+            (_, Some(first)) if first.labelled => format!("{} (failure domain `{}`)", list(&names), first.domain),
+            _ => format!("{} (one machine)", list(&names)),
+        }
+    }
+
+    fn votes(&self) -> bool {
+        self.nodes.iter().any(|node| node.voter)
+    }
+}
+
+/// Examines every loss of one, two and three units.
+pub(crate) fn survival(nodes: &[SurvivalNode], settings: &Settings) -> Survival {
+    let voters = nodes.iter().filter(|node| node.voter).count();
+    let up: Vec<&SurvivalNode> = nodes.iter().filter(|node| node.up).collect();
+    let voters_up = up.iter().filter(|node| node.voter).count();
+    let nothing = |why: String| Survival { sentence: format!("nothing: {why}"), any_one: false };
+    if voters_up == 0 {
+        return nothing("no voter is known to be online".to_owned());
+    }
+    if voters_up * 2 <= voters {
+        let are = if voters_up == 1 { "is" } else { "are" };
+        return nothing(format!("{voters_up} of {voters} voters {are} online, and more than half are needed"));
+    }
+    let domains: BTreeSet<&str> = up.iter().map(|node| node.domain.as_str()).collect();
+    let shared = up.len() > 1 && domains.len() == 1;
+    let (units, others) = units(&up, shared);
+    let failures = Failures { units: &units, voters, settings };
+    let singles: Vec<bool> = (0..units.len()).map(|at| failures.survives(&[at])).collect();
+    let each = (0..units.len()).map(|at| format!("{}: {}", units[at].name(), failures.describe(at, singles[at])));
+    let mut parts: Vec<String> = if shared {
+        let labelled = up.first().is_some_and(|node| node.labelled);
+        let what = if labelled { "failure domain" } else { "machine" };
+        let each = each.collect::<Vec<_>>().join(", ");
+        vec![format!("loss of the one {what} that all nodes share: no; loss of one process there: {each}")]
+    } else {
+        each.map(|one| format!("loss of {one}")).collect()
+    };
+    if singles.contains(&true) {
+        parts.extend(failures.describe_combinations());
+    }
+    if others {
+        parts.push("loss of any node that does not vote: yes".to_owned());
+    }
+    Survival { sentence: parts.join("; "), any_one: singles.iter().all(|yes| *yes) }
+}
+
+/// Returns the units with a voter, by name, and whether any other node is up.
+fn units<'a>(up: &[&'a SurvivalNode], each_alone: bool) -> (Vec<Unit<'a>>, bool) {
+    let mut by_domain: BTreeMap<String, Vec<&SurvivalNode>> = BTreeMap::new();
+    for node in up {
+        let key = if each_alone { &node.name } else { &node.domain };
+        by_domain.entry(key.clone()).or_default().push(node);
+    }
+    let (mut voting, others): (Vec<Unit<'_>>, Vec<Unit<'_>>) =
+        by_domain.into_values().map(|nodes| Unit { nodes }).partition(Unit::votes);
+    voting.sort_by_key(Unit::name);
+    (voting, !others.is_empty())
+}
+
+/// Examines the failure of units.
+struct Failures<'a> {
+    units: &'a [Unit<'a>],
+    voters: usize,
+    settings: &'a Settings,
+}
+
+impl Failures<'_> {
+    /// Returns the voters that are left.
+    fn left(&self, lost: &[usize]) -> Vec<&SurvivalNode> {
+        let kept = self.units.iter().enumerate().filter(|(at, _)| !lost.contains(at));
+        kept.flat_map(|(_, unit)| unit.nodes.iter().copied()).filter(|node| node.voter).collect()
+    }
+
+    fn survives(&self, lost: &[usize]) -> bool {
+        let left = self.left(lost);
+        let dispatches = left.iter().any(|node| !node.witness);
+        let is_majority = left.len() * 2 > self.voters;
+        let takes_over = self.voters == 2 && left.len() == 1 && self.settings.takeover != TakeoverPolicy::Off;
+        dispatches && (is_majority || takes_over)
+    }
+
+    /// Describes the loss of one unit. In a pair, this names the survivor and its condition.
+    fn describe(&self, lost: usize, yes: bool) -> String {
+        let left = self.left(&[lost]);
+        let ([survivor], 2) = (left.as_slice(), self.voters) else {
+            return if yes { "yes" } else { "no" }.to_owned();
+        };
+        let (name, after) = (&survivor.name, duration_text(self.settings.takeover_after_ms));
+        match &self.settings.takeover {
+            TakeoverPolicy::Off => "no, takeover is off".to_owned(),
+            TakeoverPolicy::Available => format!("yes, {name} takes over after {after}"),
+            TakeoverPolicy::TieBreak(at) => format!("yes, {name} takes over after {after} if it reaches {at}"),
+            TakeoverPolicy::Fence(_) => format!("yes, {name} takes over after {after} if the fence command succeeds"),
+        }
+    }
+
+    /// Describes losses of several units at once, as long as some are survived.
+    fn describe_combinations(&self) -> Vec<String> {
+        let mut parts = Vec::new();
+        for (count, word) in [(2, "two"), (3, "three")] {
+            let sets = combinations(self.units.len(), count);
+            let (survived, fatal): (Vec<_>, Vec<_>) = sets.into_iter().partition(|set| self.survives(set));
+            match (survived.is_empty(), fatal.is_empty()) {
+                (true, true) => return parts,
+                (true, false) => {
+                    parts.push(format!("any {word} together: no"));
+                    return parts;
+                }
+                (false, true) => parts.push(format!("any {word} together: yes")),
+                (false, false) => {
+                    parts.extend(self.describe_mixed(&survived, &fatal, word));
+                    return parts;
+                }
+            }
+        }
+        parts
+    }
+
+    /// Names the smaller one of the two sets, and what applies to the others.
+    fn describe_mixed(&self, survived: &[Vec<usize>], fatal: &[Vec<usize>], word: &str) -> Vec<String> {
+        let (named, verdict, rest) =
+            if fatal.len() <= survived.len() { (fatal, "no", "yes") } else { (survived, "yes", "no") };
+        if named.len() > NAMED_MAX {
+            return vec![format!("any {word} together: it depends on which ones")];
+        }
+        let name = |set: &Vec<usize>| {
+            let nodes = set.iter().flat_map(|at| &self.units[*at].nodes);
+            let names: Vec<&str> = nodes.map(|node| node.name.as_str()).collect();
+            format!("{} together: {verdict}", list(&names))
+        };
+        named.iter().map(name).chain([format!("any other {word} together: {rest}")]).collect()
+    }
+}
+
+fn combinations(of: usize, count: usize) -> Vec<Vec<usize>> {
+    let mut sets: Vec<Vec<usize>> = vec![Vec::new()];
+    for _ in 0..count {
+        let longer = |set: &Vec<usize>| {
+            let from = set.last().map_or(0, |last| last + 1);
+            (from..of).map(|next| [set.as_slice(), &[next]].concat()).collect::<Vec<_>>()
+        };
+        sets = sets.iter().flat_map(longer).collect();
+    }
+    sets
+}
+
+/// `a`, `a and b`, `a, b and c`.
+fn list(names: &[&str]) -> String {
+    match names {
+        [] => String::new(),
+        [name] => (*name).to_owned(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

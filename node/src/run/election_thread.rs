@@ -1,0 +1,433 @@
+//! The election thread: handles the inputs of an [`ElectionHandle`], sends heartbeats, and carries out the effects of
+//! [`Election`].
+
+use crate::base::election::{ElectionHandle, Message};
+use crate::base::election::{JOURNAL_HEARD_MS, journal_view, last_log};
+use crate::run::services::Services;
+use relais_core::dispatcher::{Input as DispatcherInput, Space};
+use relais_core::election::{Effect, Election, ElectionConfig, Input, JournalView};
+use relais_journal::Journal;
+use relais_protocol::codec;
+use relais_protocol::ids::{DispatcherTerm, NodeId};
+use relais_protocol::message::{
+    CONTROL_BYTES_MAX, Control, ControlAnswer, Datagram, Heartbeat, PreVoteReply, PreVoteRequest,
+};
+use relais_protocol::time::{Mono, UnixMs};
+use relais_transport::{ClosedPortProbe, Probe, Purpose};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// Interval between ticks while the dispatcher is in doubt.
+const TICK_MS: u64 = 5;
+/// Interval between ticks on a non-voter, which takes no part in elections, and on a dispatcher that is all alone.
+const NON_VOTER_TICK_MS: u64 = 300;
+/// Interval between heartbeats of the dispatcher.
+const HEARTBEAT_INTERVAL_MS: u64 = 25;
+/// The same for other voters, and for non-voters.
+const VOTER_HEARTBEAT_INTERVAL_MS: u64 = 100;
+const NON_VOTER_HEARTBEAT_INTERVAL_MS: u64 = 600;
+/// The journal sends its own heartbeat with every tenth one of the dispatcher. Only a follower that has missed a message
+/// needs it, and it costs more than all other work of an idle node.
+const JOURNAL_DIVISOR: u64 = 10;
+/// The dispatcher sends only every fourth heartbeat to non-voters.
+const TO_NON_VOTERS_DIVISOR: u64 = 4;
+/// The same if more nodes than this are connected. They still get two heartbeats within their timeout.
+const MANY_NODES: usize = 16;
+const TO_MANY_NON_VOTERS_DIVISOR: u64 = 20;
+/// The first heartbeats of a new dispatcher go to all nodes.
+const FIRST_HEARTBEATS: u64 = 3;
+/// If the dispatcher actor makes no progress for this time, although work is waiting, it is stuck.
+const PROGRESS_MS: u64 = 1_000;
+/// Time to probe the port of a silent node.
+const PROBE_LIMIT: Duration = Duration::from_millis(30);
+/// Time for a voter to answer a pre-vote request.
+const PRE_VOTE_LIMIT: Duration = Duration::from_millis(150);
+
+/// Starts the election thread of a node.
+///
+/// # Errors
+/// The system can't create the thread.
+pub(crate) fn start(services: &Arc<Services>, seed: u64) -> std::io::Result<()> {
+    let handle = services.node.election.clone();
+    let Some(inputs) = handle.take_inputs() else { return Ok(()) };
+    let thread = ElectionThread::new(handle, Arc::downgrade(services), seed);
+    std::thread::Builder::new().name("relais-election".to_owned()).spawn(move || thread.run(&inputs))?;
+    Ok(())
+}
+
+struct ElectionThread {
+    handle: ElectionHandle,
+    services: Weak<Services>,
+    election: Election,
+    journal: JournalView,
+    heard_at: BTreeMap<NodeId, Mono>,
+    pending_pre_votes: BTreeMap<(NodeId, u64), oneshot::Sender<PreVoteReply>>,
+    last_heartbeat_at: Mono,
+    heartbeats: u64,
+    is_leaving: bool,
+    reported_to_worker: Option<(NodeId, DispatcherTerm)>,
+    overtaken: bool,
+    is_sending_heartbeat: Arc<AtomicBool>,
+    is_handing_over: Arc<AtomicBool>,
+    witness: bool,
+}
+
+impl ElectionThread {
+    pub(super) fn new(handle: ElectionHandle, services: Weak<Services>, seed: u64) -> Self {
+        let witness = services.upgrade().is_some_and(|services| services.node.facts.read().witness);
+        let tolerated_stall_ms = relais_core::planted::tolerated_stall_ms();
+        let config = ElectionConfig { witness, tolerated_stall_ms, ..ElectionConfig::default() };
+        let election = Election::new(config, handle.me, seed, handle.clock.mono());
+        Self {
+            handle,
+            services,
+            election,
+            journal: JournalView::default(),
+            heard_at: BTreeMap::new(),
+            pending_pre_votes: BTreeMap::new(),
+            last_heartbeat_at: Mono(0),
+            heartbeats: 0,
+            is_leaving: false,
+            reported_to_worker: None,
+            overtaken: false,
+            is_sending_heartbeat: Arc::default(),
+            is_handing_over: Arc::default(),
+            witness,
+        }
+    }
+
+    /// Runs until the node is dropped.
+    pub(super) fn run(mut self, inputs: &Receiver<Message>) {
+        let (mut ticked_at, mut is_alone) = (Mono(0), false);
+        loop {
+            let tick_at = self.next_tick(ticked_at, is_alone);
+            let wait = tick_at.since(self.handle.clock.mono());
+            let next = if wait == 0 {
+                inputs.try_recv().map_err(|_| RecvTimeoutError::Timeout)
+            } else {
+                inputs.recv_timeout(Duration::from_millis(wait))
+            };
+            let Some(services) = self.services.upgrade() else { return };
+            match next {
+                Ok(next) => {
+                    self.handle.depth.fetch_sub(1, Ordering::Relaxed);
+                    self.update_log_position(&services);
+                    self.handle_message(&services, next);
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    let now = self.handle.clock.mono();
+                    if now >= tick_at {
+                        ticked_at = now;
+                        is_alone = services.node.transport().is_some_and(|net| net.connected().is_empty());
+                        self.handle.last_active_ms.store(now.0, Ordering::Relaxed);
+                        self.update_log_position(&services);
+                        self.compare_history(&services);
+                        self.step(&services, Input::Tick);
+                        self.heartbeat(&services, now);
+                        self.publish_view(&services, now);
+                    }
+                }
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    /// Returns when the next tick is due. While the dispatcher's heartbeats arrive, only this node's own need one.
+    fn next_tick(&self, last: Mono, is_alone: bool) -> Mono {
+        let leads = self.election.leads();
+        if self.is_non_voter() || (leads && is_alone && self.journal.voters.len() == 1) {
+            return last.plus(NON_VOTER_TICK_MS);
+        }
+        let heard = self.election.heard_dispatcher(last).zip(Some(self.election.dispatcher_term()));
+        let doubted_at = match heard.filter(|_| heard == self.reported_to_worker) {
+            Some(_) if leads => Some(Mono(u64::MAX)),
+            Some((node, _)) => self.heard_at.get(&node).map(|at| at.plus(ElectionConfig::default().probe_after_ms)),
+            None => None,
+        };
+        doubted_at
+            .unwrap_or(last)
+            .min(self.last_heartbeat_at.plus(self.heartbeat_interval_ms()))
+            .max(last.plus(TICK_MS))
+    }
+
+    fn heartbeat_interval_ms(&self) -> u64 {
+        match self.election.leads() || self.is_leaving {
+            true => HEARTBEAT_INTERVAL_MS,
+            false if self.is_non_voter() => NON_VOTER_HEARTBEAT_INTERVAL_MS,
+            false => VOTER_HEARTBEAT_INTERVAL_MS,
+        }
+    }
+
+    /// Whether there are voters, and this node is not one of them.
+    fn is_non_voter(&self) -> bool {
+        !self.journal.voters.is_empty() && !self.journal.voters.contains(&self.handle.me)
+    }
+
+    /// Updates the position of the log. It grows with each entry, and to wake this thread for each would cost more than
+    /// the entry. So the position is read before each decision.
+    fn update_log_position(&mut self, services: &Arc<Services>) {
+        let Some(journal) = services.node.journal().filter(|_| !self.journal.voters.is_empty()) else { return };
+        let status = journal.status();
+        let status = status.borrow();
+        if last_log(&status) != self.journal.last_log {
+            self.journal = journal_view(&services.replica.effective_status(&status));
+            drop(status);
+            self.step(services, Input::Journal(self.journal.clone()));
+        }
+    }
+
+    fn handle_message(&mut self, services: &Arc<Services>, message: Message) {
+        match message {
+            Message::Input(input) => {
+                if let Input::Heartbeat(heartbeat) = &input {
+                    self.heard_at.insert(heartbeat.from, self.handle.clock.mono());
+                }
+                if let Input::Journal(view) = &input {
+                    // A new voter sends heartbeats to all voters from now on. Its earlier ones were rarer, so their end
+                    // means nothing.
+                    let votes_anew = |node: &NodeId| view.voters.contains(node) && !self.journal.voters.contains(node);
+                    self.heard_at.retain(|node, _| !votes_anew(node));
+                    self.journal = view.clone();
+                }
+                let is_heartbeat = matches!(input, Input::Heartbeat(_));
+                self.step(services, input);
+                self.compare_history(services);
+                let now = self.handle.clock.mono();
+                let heard = (self.election.heard_dispatcher(now), self.election.dispatcher_term());
+                if !is_heartbeat || heard != *self.handle.dispatcher.borrow() {
+                    self.publish_view(services, now);
+                }
+            }
+            Message::PreVote(pre_vote, reply) => {
+                self.pending_pre_votes.retain(|_, waiting| !waiting.is_closed());
+                self.pending_pre_votes.insert((pre_vote.candidate, pre_vote.round), reply);
+                self.step(services, Input::Asked(pre_vote));
+            }
+            Message::Leave => {
+                self.is_leaving = true;
+                self.last_heartbeat_at = Mono(0);
+                self.heartbeat(services, self.handle.clock.mono());
+            }
+        }
+    }
+
+    fn step(&mut self, services: &Arc<Services>, input: Input) {
+        let led = self.election.leads();
+        let heard = self.handle.journal_heard.load(Ordering::Relaxed);
+        self.election.journal_heard(NodeId((heard >> 40) as u32), Mono(heard & JOURNAL_HEARD_MS));
+        let effects = self.election.handle(self.handle.clock.mono(), input);
+        for effect in effects {
+            self.perform(services, effect);
+        }
+        if self.election.leads() && !led {
+            tracing::info!(dispatcher_term = %self.election.dispatcher_term(), "this node is the dispatcher");
+            let now = self.handle.clock.mono();
+            self.handle.change(|view| view.leads_since = now);
+            services.node.dispatcher.input(DispatcherInput::Majority(true));
+            (self.last_heartbeat_at, self.heartbeats) = (Mono(0), 0);
+            self.heartbeat(services, self.handle.clock.mono());
+        }
+    }
+
+    /// Checks whether a history is known that is higher than the one of the local journal. If so, the terms of this
+    /// node are over.
+    fn compare_history(&mut self, services: &Arc<Services>) {
+        let overtaken = services.replica.history.is_overtaken(self.election.dispatcher_term().generation);
+        if std::mem::replace(&mut self.overtaken, overtaken) != overtaken {
+            self.step(services, Input::Overtaken(overtaken));
+        }
+    }
+
+    fn perform(&mut self, services: &Arc<Services>, effect: Effect) {
+        match effect {
+            Effect::Ask(others, pre_vote) => self.request_pre_votes(services, &others, &pre_vote),
+            Effect::Answer(to, answer) => {
+                if let Some(reply) = self.pending_pre_votes.remove(&(to, answer.round)) {
+                    // The candidate may have given up.
+                    let _ = reply.send(answer);
+                }
+            }
+            // A non-voter gets too few heartbeats to conclude anything from silence, and takes no part in elections.
+            Effect::Probe(node) if !self.is_non_voter() => probe(services, node),
+            Effect::Probe(_) => {}
+            Effect::Stand => {
+                self.handle.change(|view| view.elections += 1);
+                tracing::info!("starting an election");
+                let journal = services.node.journal();
+                services.node.runtime.spawn(async move {
+                    if let Some(journal) = journal {
+                        // An error means that the journal has stopped, which ends the process elsewhere.
+                        let _ = journal.campaign().await;
+                    }
+                });
+            }
+            Effect::Promote => {
+                let (cause, suspected_at) = self.election.cause();
+                let now = self.handle.clock.mono();
+                let unix = self.handle.clock.unix();
+                let by_wall = |at: Mono| UnixMs(unix.0.saturating_sub(now.since(at)));
+                let confirmed_at = self.election.confirmed_at().map(by_wall);
+                services.node.dispatcher.explain_term(cause.as_str(), suspected_at.map_or(unix, by_wall), confirmed_at);
+                let begins = match services.replica.takeover_to_record() {
+                    Some(takeover) => DispatcherInput::TakeOver(Box::new(takeover), self.handle.incarnation),
+                    None => DispatcherInput::Promote(self.handle.me, self.handle.incarnation),
+                };
+                services.node.dispatcher.input(begins);
+            }
+            Effect::Resign(reason) => {
+                if !self.is_leaving {
+                    tracing::warn!(reason, "this node is no longer the dispatcher");
+                }
+                self.handle.change(|view| view.resignations += 1);
+                services.node.dispatcher.input(DispatcherInput::Majority(false));
+                services.node.dispatcher.input(DispatcherInput::Deposed(self.election.dispatcher_term()));
+            }
+            Effect::MajorityHeard(at) => services.node.dispatcher.input(DispatcherInput::MajorityHeard(at)),
+            Effect::HandOver(candidate) => self.hand_over(services, candidate),
+        }
+    }
+
+    /// Hands the lead of the journal over to `candidate`. Only one attempt runs at a time, because each waits until the
+    /// candidate has caught up.
+    fn hand_over(&self, services: &Arc<Services>, candidate: NodeId) {
+        if self.is_handing_over.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let (services, is_busy) = (services.clone(), self.is_handing_over.clone());
+        services.node.runtime.clone().spawn(async move {
+            match services.handover.clone().catch_up_and_hand_over(candidate).await {
+                Ok(()) => tracing::info!(%candidate, "handed the lead of the journal over"),
+                Err(reason) => tracing::info!(%candidate, reason, "could not hand the lead of the journal over yet"),
+            }
+            is_busy.store(false, Ordering::Release);
+        });
+    }
+
+    fn request_pre_votes(&self, services: &Arc<Services>, others: &[NodeId], pre_vote: &PreVoteRequest) {
+        let Some(net) = services.node.transport() else { return };
+        let request = services.node.encode_for_all(&Control::PreVoteRequest(pre_vote.clone()));
+        for other in others {
+            let call = net.call(*other, Purpose::Election, request.clone(), PRE_VOTE_LIMIT);
+            let handle = self.handle.clone();
+            services.node.runtime.spawn(async move {
+                let Ok(answer) = call.await else { return };
+                if let Ok(ControlAnswer::PreVoteRequest(answer)) =
+                    codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX)
+                {
+                    handle.input(Input::Answered(answer));
+                }
+            });
+        }
+    }
+
+    /// Whether the dispatcher actor and the journal make progress.
+    fn makes_progress(&self, services: &Services, now: Mono) -> bool {
+        let progress = services.node.dispatcher.state().progress_ms.load(Ordering::Acquire);
+        // A dispatcher that waits for free disk space is not stuck.
+        now.since(Mono(progress)) < PROGRESS_MS || services.shortages.space() == Space::Out
+    }
+
+    fn heartbeat(&mut self, services: &Arc<Services>, now: Mono) {
+        if now.since(self.last_heartbeat_at) < self.heartbeat_interval_ms() {
+            return;
+        }
+        self.last_heartbeat_at = now;
+        self.heartbeats += 1;
+        let leads = self.election.leads();
+        if leads && !self.makes_progress(services, now) {
+            return;
+        }
+        if leads && self.heartbeats % JOURNAL_DIVISOR == 0 {
+            self.journal_heartbeat(services);
+        }
+        let Some(net) = services.node.transport() else { return };
+        let is_voter = self.journal.voters.contains(&self.handle.me);
+        let heartbeat = Datagram::Heartbeat(Heartbeat {
+            from: self.handle.me,
+            incarnation: self.handle.incarnation,
+            dispatcher_term: self.election.dispatcher_term(),
+            dispatcher: leads,
+            goodbye: self.is_leaving,
+            voter: is_voter,
+            ready: services.shortages.may_dispatch() && !self.is_leaving && !self.witness,
+            last_log: self.journal.last_log,
+            hears: self.election.heard_dispatcher(now),
+        });
+        let bytes = services.node.encode_for_all(&heartbeat);
+        let connected = net.connected();
+        let to_non_voters_divisor =
+            if connected.len() > MANY_NODES { TO_MANY_NON_VOTERS_DIVISOR } else { TO_NON_VOTERS_DIVISOR };
+        let to_non_voters = leads
+            && (self.heartbeats % to_non_voters_divisor == 0 || self.heartbeats <= FIRST_HEARTBEATS || self.is_leaving);
+        // A non-voter sends heartbeats only to the dispatcher, or to all voters while there is none.
+        let hears = self.election.heard_dispatcher(now).filter(|_| self.is_non_voter() && !self.is_leaving);
+        for node in connected {
+            if to_non_voters || self.journal.voters.contains(&node) && hears.is_none_or(|only| only == node) {
+                net.send_datagram(node, bytes.clone());
+            }
+        }
+    }
+
+    /// Sends the journal's own heartbeat, which tells the followers what is committed.
+    fn journal_heartbeat(&self, services: &Arc<Services>) {
+        let Some(journal) = services.node.journal() else { return };
+        if self.is_sending_heartbeat.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let is_busy = self.is_sending_heartbeat.clone();
+        services.node.runtime.spawn(async move {
+            let _ = journal.heartbeat().await;
+            is_busy.store(false, Ordering::Release);
+        });
+    }
+
+    fn publish_view(&mut self, services: &Arc<Services>, now: Mono) {
+        let dispatcher = self.election.heard_dispatcher(now);
+        let dispatcher_term = self.election.dispatcher_term();
+        let lease = ElectionConfig::default().lease_ms;
+        let heard = |node: &&NodeId| self.heard_at.get(node).is_some_and(|at| now.since(*at) < lease);
+        let candidates = self.election.ranking(now);
+        let mut has_other_roles = false;
+        self.handle.change(|view| {
+            has_other_roles = view.dispatcher != dispatcher || view.voters != self.journal.voters;
+            view.is_dispatcher = self.election.leads();
+            view.dispatcher = dispatcher;
+            view.dispatcher_term = dispatcher_term;
+            view.is_voter = self.journal.voters.contains(&self.handle.me);
+            view.heard_voters = self.journal.voters.iter().filter(heard).count();
+            view.voters.clone_from(&self.journal.voters);
+            view.heard_at.clone_from(&self.heard_at);
+            view.candidates = candidates;
+        });
+        if has_other_roles {
+            self.handle.roles_changed.send_replace(());
+        }
+        self.handle.dispatcher.send_if_modified(|current| {
+            std::mem::replace(current, (dispatcher, dispatcher_term)) != (dispatcher, dispatcher_term)
+        });
+        // While this node rejoins a higher history, the worker keeps the old one until the new dispatcher knows its
+        // attempts.
+        if let Some(node) = dispatcher.filter(|_| !self.overtaken)
+            && self.reported_to_worker != Some((node, dispatcher_term))
+        {
+            self.reported_to_worker = Some((node, dispatcher_term));
+            services.node.worker.input(relais_worker::core::Input::Heard(dispatcher_term, node));
+        }
+    }
+}
+
+fn probe(services: &Arc<Services>, node: NodeId) {
+    let Some(addr) = services.node.address_of(node) else { return };
+    let services = services.clone();
+    let runtime = services.node.runtime.clone();
+    runtime.spawn(async move {
+        if ClosedPortProbe::new(PROBE_LIMIT).probe(addr).await == Probe::Refused {
+            services.node.election.gone(node);
+            services.node.dispatcher.input(DispatcherInput::Gone(node));
+        }
+    });
+}

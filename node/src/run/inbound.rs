@@ -1,0 +1,248 @@
+//! Passes messages of other nodes to the services.
+
+use crate::cluster::certificate_request::JoinReply;
+use crate::run::actors::OrdersCall;
+use crate::run::services::Services;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use relais_core::dispatcher::Input as DispatcherInput;
+use relais_journal::Journal;
+use relais_protocol::codec;
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::{
+    CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Reply,
+};
+use relais_transport::{
+    DisconnectReason, FrameReceiver, FrameSender, Inbound, JoinOutcome, JournalRequest, PeerInfo, Purpose, Refusal,
+    Tunnel,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+/// [`Inbound`] of a node.
+pub(crate) struct NodeInbound(pub Weak<Services>);
+
+fn decode<T: DeserializeOwned>(bytes: &[u8], cap: usize) -> Result<T, String> {
+    codec::decode(codec::FORMAT, bytes, cap).map_err(|error| format!("the message can't be decoded: {error}"))
+}
+
+fn decode_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    codec::decode_packed(codec::FORMAT, bytes, CALL_BYTES_MAX)
+        .map_err(|error| format!("the message can't be decoded: {error}"))
+}
+
+fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
+    Ok(codec::encode(codec::FORMAT, value).into())
+}
+
+impl Inbound for NodeInbound {
+    fn datagram(&self, from: NodeId, bytes: Bytes) {
+        let Some(services) = self.0.upgrade() else { return };
+        match decode::<Datagram>(&bytes, DATAGRAM_BYTES_MAX) {
+            Ok(Datagram::Heartbeat(heartbeat)) if heartbeat.from == from => services.node.election.heartbeat(heartbeat),
+            Ok(Datagram::Gossip(gossip)) => services.gossip.receive(from, gossip),
+            Ok(Datagram::Relayed { from: origin, to, bytes }) if to == services.node.id => {
+                services.gossip.receive(origin, bytes)
+            }
+            Ok(Datagram::Relayed { from: origin, to, .. }) if origin == from => services.relay_datagram(to, bytes),
+            Ok(Datagram::Heartbeat(_) | Datagram::Relayed { .. }) | Err(_) => {
+                tracing::debug!(%from, "dropped a datagram")
+            }
+        }
+    }
+
+    fn call(&self, from: NodeId, purpose: Purpose, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let services = self.0.upgrade();
+        async move {
+            let services = services.ok_or_else(|| "the node is stopping".to_owned())?;
+            match purpose {
+                Purpose::Journal | Purpose::Snapshot => services.on_journal_call(from, request).await,
+                Purpose::Orders => services.on_orders_call(decode_packed(&request)?).await,
+                Purpose::Election | Purpose::Control => {
+                    encode(&services.on_control(from, decode(&request, CONTROL_BYTES_MAX)?).await)
+                }
+                Purpose::Records => match decode_packed::<Call>(&request)? {
+                    Call::Propose(records) => encode(&services.client.propose_here(records).await),
+                    _ => Err("this stream is only for records".to_owned()),
+                },
+                Purpose::Api => encode(&services.on_call(from, decode::<Call>(&request, CALL_BYTES_MAX)?).await),
+                Purpose::Output => services.output.answer(&request).await,
+                Purpose::Relay => services.node.relay(request).await,
+                Purpose::Gossip => Err("gossip travels by datagram".to_owned()),
+            }
+        }
+        .boxed()
+    }
+
+    fn stream(&self, from: NodeId, purpose: Purpose, send: FrameSender, recv: FrameReceiver) {
+        match self.0.upgrade() {
+            Some(services) if purpose == Purpose::Api => {
+                drop(services.node.runtime.clone().spawn(services.forwarding.clone().answer(send, recv)))
+            }
+            _ => tracing::debug!(%from, ?purpose, "refused a stream with an unexpected purpose"),
+        }
+    }
+
+    fn tunnel(&self, from: NodeId, tunnel: Tunnel) {
+        let Some(services) = self.0.upgrade() else { return };
+        services.node.runtime.spawn(services.tunnels.clone().accept(from, tunnel));
+    }
+
+    fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, JoinOutcome> {
+        let services = self.0.upgrade();
+        async move {
+            let Some(services) = services else { return JoinOutcome::default() };
+            let answer = services.admission.clone().answer(remote, request).await;
+            let reply = codec::decode(codec::FORMAT, &answer, relais_transport::JOIN_ANSWER_BYTES_MAX);
+            JoinOutcome { answer, is_admitted: matches!(reply, Ok(JoinReply::Admitted { .. })) }
+        }
+        .boxed()
+    }
+
+    fn identity_refused(&self, by: NodeId, refusal: Refusal, reason: &str) {
+        let Some(services) = self.0.upgrade() else { return };
+        match refusal {
+            Refusal::Removed => services.removal.learned(&format!("`{}` says so", services.node.name_of(by))),
+            _ => services.duplicate_guard.original_runs(by, reason),
+        }
+    }
+
+    fn peer_changed(&self, node: NodeId, connected: bool, detail: PeerInfo) {
+        let Some(services) = self.0.upgrade() else { return };
+        tracing::info!(%node, name = %detail.name, connected, loss = ?detail.loss, "peer");
+        if connected {
+            services.note_address(node, &detail);
+        } else if matches!(detail.loss, Some(DisconnectReason::Goodbye | DisconnectReason::Restarted)) {
+            services.node.election.gone(node);
+            services.node.dispatcher.input(DispatcherInput::Gone(node));
+        }
+    }
+}
+
+impl Services {
+    async fn on_orders_call(self: Arc<Self>, call: OrdersCall) -> Result<Bytes, String> {
+        match call {
+            OrdersCall::Orders(orders) => {
+                let answer = self.node.worker.order(orders).await;
+                encode(&answer.ok_or_else(|| "the worker is being restarted".to_owned())?)
+            }
+            OrdersCall::Report(report) => encode(&self.node.dispatcher.report(*report).await),
+        }
+    }
+
+    async fn on_control(self: Arc<Self>, from: NodeId, control: Control) -> ControlAnswer {
+        match control {
+            Control::PreVoteRequest(question) => match self.node.election.pre_vote(question).await {
+                Some(answer) => ControlAnswer::PreVoteRequest(answer),
+                None => ControlAnswer::Refused("the election thread has ended".to_owned()),
+            },
+            Control::StartElection { .. } => {
+                self.node.election.start_election();
+                ControlAnswer::ElectionStarted(true)
+            }
+            Control::CaKey => self.admission.ca_key_reply(from),
+            Control::StoreCaKeys(keys) => match self.certificates.store_ca_keys(&keys.0).await {
+                Ok(()) => ControlAnswer::CaKeysStored,
+                Err(reason) => ControlAnswer::Refused(reason),
+            },
+            Control::Time => ControlAnswer::Time(self.node.clock.unix()),
+            Control::Audit => ControlAnswer::Audit(self.replica_check.last()),
+            Control::HttpCertificate(request) => self.certificates.http_reply(from, &request),
+            Control::Admit(request) => ControlAnswer::Admitted(
+                self.admission.clone().answer(SocketAddr::from(([0, 0, 0, 0], 0)), request.into()).await.to_vec(),
+            ),
+            Control::Peers => ControlAnswer::Peers(
+                self.node
+                    .addresses
+                    .read()
+                    .iter()
+                    .map(|(node, (name, addr))| (*node, name.clone(), addr.to_string()))
+                    .collect(),
+            ),
+        }
+    }
+
+    /// Relays gossip between two nodes without a vote.
+    fn relay_datagram(&self, to: NodeId, datagram: Bytes) {
+        if let Some(transport) = self.node.transport() {
+            transport.send_datagram(to, datagram);
+        }
+    }
+
+    fn note_address(&self, node: NodeId, detail: &PeerInfo) {
+        if let Some(addr) = detail.advertise.first() {
+            self.node.addresses.write().insert(node, (detail.name.clone(), *addr));
+        }
+    }
+
+    /// Answers a call of another node.
+    pub(crate) async fn on_call(self: Arc<Self>, from: NodeId, call: Call) -> Reply {
+        match call {
+            Call::Propose(records) => self.client.propose_here(records).await,
+            Call::ReadIndex => match self.client.read_index_here().await {
+                Some(index) => Reply::ReadIndex(index),
+                None => Reply::NotDispatcher(self.node.election.view().dispatcher),
+            },
+            Call::Handover(to) => match self.handover.clone().hand_over_here(to).await {
+                Ok(node) => Reply::HandedOver(node),
+                Err(reason) => Reply::Failed(reason),
+            },
+            Call::Drill { fault, for_ms } => match self.drills.start(fault, for_ms) {
+                Ok(()) => Reply::FaultAccepted,
+                Err(reason) => Reply::Failed(reason),
+            },
+            Call::Lineage => self.replica.lineage_reply(),
+            Call::RemoveVoter(node, incarnation) => match self.voters.remove_voter(node, incarnation).await {
+                Ok(()) => Reply::VoterRemoved,
+                Err(reason) => Reply::Failed(reason),
+            },
+            Call::Recover(lost) => match self.recovery.clone().recover(lost.into_iter().collect()).await {
+                Ok(node) => Reply::HandedOver(node),
+                Err(reason) => Reply::Failed(reason),
+            },
+            Call::JournalSummary => Reply::JournalSummary(Box::new(self.recovery.journal_summary())),
+            Call::Lease(poll) => self.client.lease_here(*poll).await,
+            Call::Withdraw(ask) => {
+                self.node.dispatcher.withdraw(ask);
+                Reply::Withdrawn
+            }
+            Call::Heartbeat(heartbeat) => Reply::HeartbeatReply(self.node.dispatcher.heartbeat(heartbeat).await),
+            Call::TokenLookup { body, .. } => self.forwarding.token_reply(&body),
+            Call::Progress(attempts) => Reply::Progress(self.progress.of_own(&attempts).await),
+            Call::Actors => self.status.actors_reply(),
+            Call::ClusterMetadata { have } => self.replica.metadata_reply(have),
+            Call::Known(jobs) => self.output.known_reply(&jobs).await,
+            Call::FilePiece(file, index) => Reply::FilePiece(self.files.own_piece(file, index)),
+            Call::RemoveNode { node, force, dry_run } => self.removal.clone().remove_here(node, force, dry_run).await,
+            call @ (Call::ExchangeKeys(_)
+            | Call::Seal(..)
+            | Call::RotateKey
+            | Call::AttemptInput(..)
+            | Call::Mask(..)
+            | Call::JobCheckpoints(_)
+            | Call::ConnectionUsers) => self.inputs.answer(from, call).await,
+            Call::Retire => self.removal.clone().retire_here().await,
+            Call::RemovedNodes => self.removal.removed_reply(),
+            Call::Certificates => Reply::Certificates(Box::new(self.certificates.own())),
+            Call::RotateCa => match self.certificates.rotate_here().await {
+                Ok(()) => Reply::RotatingCa,
+                Err(reason) => Reply::Failed(reason),
+            },
+        }
+    }
+
+    /// Answers a journal request of another node. A request for a journal that was moved aside is refused.
+    pub(crate) async fn on_journal_call(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
+        let JournalRequest { from: sender, to, request } = JournalRequest::read(request)?;
+        let own = self.node.raft_id();
+        if to != own || sender.node() != from {
+            return Err(format!("this journal is {own}, the request of {sender} is for {to}"));
+        }
+        self.node.election.journal_heard(from);
+        let journal = self.node.journal().ok_or_else(|| "the journal has not started".to_owned())?;
+        Ok(journal.handle_rpc(sender, request).await)
+    }
+}
