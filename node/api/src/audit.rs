@@ -16,6 +16,7 @@ use crate::backend::ProposeFailed;
 use crate::http::query::Query;
 use crate::http::request::Caller;
 use crate::http::response::HandlerResult;
+use crate::http::route::Route;
 use parking_lot::Mutex;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
@@ -56,6 +57,13 @@ pub(crate) struct Refusals(Mutex<HashMap<(Option<u64>, String), u64>>);
 pub(crate) struct Action {
     pub(crate) operation: String,
     pub(crate) object: Option<String>,
+}
+
+impl Action {
+    /// Returns the action of a request with this route and object.
+    pub(crate) fn of(route: &Route, object: &str) -> Self {
+        Self { operation: route.id.to_owned(), object: (!object.is_empty()).then(|| object.to_owned()) }
+    }
 }
 
 /// The entry for a request.

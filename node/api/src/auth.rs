@@ -145,7 +145,7 @@ async fn token_status(api: &Api, hash: Option<[u8; 32]>) -> Result<TokenStatus, 
 
 /// Finds out who sends a request. `token` is the value after `Bearer`. [`check_permission`] must follow.
 pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: &Route) -> Result<Caller, Problem> {
-    let permission = route.permission();
+    let permission = route.permission;
     let is_local = peer.is_local();
     let unnamed = || Caller::unnamed(peer.address);
     if peer.is_proxy {

@@ -4,20 +4,16 @@
 //! request as if it had received it from the client.
 
 use crate::auth::local_token_status;
-use crate::backend::{ForwardedHead, ForwardedRequest, ForwardedResponse};
+use crate::backend::{ForwardedHead, ForwardedRequest};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::query::Query;
-use crate::http::request::{Caller, CallerDetails, Request};
+use crate::http::request::{CallerDetails, Request};
 use crate::http::response::{Body, HandlerResult, Response};
-use crate::http::route::{Route, RouteError};
 use crate::{Api, audit};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, TryStreamExt, stream};
-use relais_protocol::trace::Trace;
+use futures::{TryStreamExt, stream};
 use std::io;
-use std::sync::Arc;
 
 /// The maximum size of a forwarded response that is not a stream.
 const COMPLETE_BODY_BYTES_MAX: usize = 64 << 20;
@@ -46,8 +42,8 @@ fn forwarded_request(api: &Api, request: &Request) -> ForwardedRequest {
         method: request.method.clone(),
         target: request.target.clone(),
         body: request.body.to_vec(),
-        repeatable: request.route.is_idempotent(&request.method),
-        id: matches!(request.route, Route::Submit | Route::JobClone(_)).then(|| api.backend.new_job_id()),
+        repeatable: request.route.is_idempotent,
+        id: request.route.is_submit.then(|| api.backend.new_job_id()),
         key: request.key.clone(),
         trace: request.trace.as_ref().map(|t| (t.parent().to_owned(), t.state().map(str::to_owned))),
         minimal: request.minimal,
@@ -77,66 +73,11 @@ async fn read_complete_body(mut pieces: stream::BoxStream<'static, io::Result<By
 }
 
 impl Api {
-    /// Handles a request that another node has forwarded over mutual TLS.
-    pub async fn answer_forwarded(self: &Arc<Self>, forwarded: ForwardedRequest) -> ForwardedResponse {
-        let target = forwarded.target.clone();
-        let result = match parse_request(forwarded) {
-            Ok(request) => crate::call_handler(self, request).await,
-            Err(problem) => Err(problem),
-        };
-        let response = result.unwrap_or_else(|problem| Response::problem(&problem, &target));
-        let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
-        let (whole, body) = match response.body {
-            Body::Complete(bytes) => (true, stream::iter([Ok(bytes)]).boxed()),
-            Body::Stream(stream) => (false, stream),
-        };
-        let head = ForwardedHead {
-            status: response.status.as_u16(),
-            content_type: text(&response.content_type),
-            headers: response.headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect(),
-            stale_ms: response.stale_ms,
-            whole,
-        };
-        ForwardedResponse { head, body }
-    }
-
     /// The status of a token as JSON text, for nodes without a ledger. `hex` is the hash of the token in hex.
     #[must_use]
     pub fn token_status_json(&self, hex: &[u8]) -> Vec<u8> {
         serde_json::to_vec(&local_token_status(self, parse_hash(hex))).unwrap_or_default()
     }
-}
-
-fn parse_request(forwarded: ForwardedRequest) -> Result<Request, Problem> {
-    let (path, query) = forwarded.target.split_once('?').unwrap_or((&forwarded.target, ""));
-    let no_route = |error: RouteError| error.problem(&forwarded.method, path);
-    let route = Route::of(&forwarded.method, path).map_err(no_route)?;
-    // Batches of tokens that are limited to queues are forwarded, too.
-    if route.is_local() && route != Route::SubmitBatch {
-        return Err(no_route(RouteError::NotFound));
-    }
-    let details = match forwarded.caller_details.as_slice() {
-        [] => CallerDetails::default(),
-        // Without them, the limits of the token would be lost.
-        details => serde_json::from_slice(details).map_err(|error| {
-            let detail = format!("another node sent details of the caller that this node can't read: {error}");
-            Problem::new(ProblemKind::Internal, detail)
-        })?,
-    };
-    Ok(Request {
-        route,
-        query: Query::parse(query)?,
-        method: forwarded.method.clone(),
-        target: forwarded.target.clone(),
-        body: Bytes::from(forwarded.body),
-        ndjson: false,
-        id: forwarded.id,
-        key: forwarded.key,
-        trace: forwarded.trace.and_then(|(parent, state)| Trace::read(&parent, state.as_deref())),
-        minimal: forwarded.minimal,
-        last_event_id: forwarded.last_event_id,
-        caller: Caller { name: forwarded.caller.0, role: forwarded.caller.1, details },
-    })
 }
 
 /// Parses 32 bytes in hex.

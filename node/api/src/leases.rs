@@ -9,7 +9,6 @@ use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
-use crate::http::route::LeaseAction;
 use crate::jobs::spec::is_error_type;
 use crate::jobs::view::JobView;
 use crate::read::NodeNames;
@@ -118,6 +117,19 @@ fn parse_id(text: &str) -> Option<(JobId, Fence)> {
     let (job, fence) = text.split_once('.')?;
     let is_plain = !fence.is_empty() && fence.bytes().all(|byte| byte.is_ascii_digit());
     Some((job.parse().ok()?, Fence(fence.parse().ok().filter(|_| is_plain)?)))
+}
+
+/// An action on a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaseAction {
+    /// The worker is still running the job.
+    Heartbeat,
+    /// The job succeeded.
+    Complete,
+    /// The job failed.
+    Fail,
+    /// The worker returns the job, so that another worker can run it.
+    Release,
 }
 
 /// `POST /v1/leases/{id}:VERB`.

@@ -14,10 +14,9 @@
 //! | `read`, `commit` | access to the ledger for all handlers |
 //! | `jobs`, `queues`, `schedules`, … | the handlers, by the first part of the path |
 //! | `forwarding` | requests to nodes without a ledger |
-//! | `openapi`, `schema` | the description of the API |
+//! | `routes`, `schema` | the table of all routes with their handlers, and the description of the API |
 //!
-//! `call_handler` connects the routes to their handlers. Handlers don't decide what happens to jobs: they commit
-//! records through the backend, and show what is in the ledger.
+//! Handlers don't decide what happens to jobs: they commit records through the backend, and show what is in the ledger.
 
 pub mod backend;
 pub mod exposition;
@@ -37,12 +36,12 @@ mod jobs;
 mod leases;
 mod metrics;
 mod nodes;
-mod openapi;
 mod page;
 mod probes;
 mod queue_access;
 mod queues;
 mod read;
+mod routes;
 mod schedules;
 mod schema;
 mod server;
@@ -58,14 +57,8 @@ pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
 pub use server::CertificateFiles;
 
 use crate::backend::Backend;
-use crate::cluster::{backup, certificates, failovers, recover, settings, upgrade};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
-use crate::http::route::Route;
-use crate::jobs::{batch, bulk, explain, groups, logs, submit};
-use crate::nodes::{drill, remove, update};
-use actix_web::http::header::HeaderMap;
-use relais_protocol::definition::DefinitionKind;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -152,7 +145,7 @@ impl Api {
             plain_clients: parking_lot::Mutex::default(),
             has_proxy: AtomicBool::new(false),
             waiters,
-            request_metrics: metrics::RequestMetrics::default(),
+            request_metrics: metrics::RequestMetrics::new(routes::operations().len()),
             body_memory: http::body::BodyMemory::default(),
             refusals: audit::Refusals::default(),
             long_reads: Arc::default(),
@@ -193,26 +186,22 @@ impl Api {
 async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
     // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token, and
     // whether the secrets of a batch exist.
-    let batch_needs_ledger = || {
-        request.route == Route::SubmitBatch
-            && (request.caller.is_limited() || jobs::secrets::may_name_any(&request.body))
-    };
-    if !api.backend.has_ledger() && (!request.route.is_local() || batch_needs_ledger()) {
+    let batch_needs_ledger =
+        || request.route.is_batch && (request.caller.is_limited() || jobs::secrets::may_name_any(&request.body));
+    if !api.backend.has_ledger() && (!request.route.is_local || batch_needs_ledger()) {
         return match forwarding::forward(api, &request).await {
             // This node can still show its own view of the cluster.
-            Err(_) if request.route == Route::Cluster => cluster::show(api, &request),
+            Err(_) if request.route.path == "/v1/cluster" => cluster::show(api, &request),
             result => result,
         };
     }
     let allowed = queue_access::check(api, &mut request).await;
-    let (path, _) = request.target.split_once('?').unwrap_or((&request.target, ""));
-    let action = || openapi::action(&request.method, path);
-    // The future is large. Pinned here, it is not copied into each future around it.
-    let handler = std::pin::pin!(handle(api, &request));
-    let handler = auth::long_requests::watch(api, &request, queue_access::scope(&request.caller, handler));
+    let action = || audit::Action::of(request.route, &request.object);
+    let handler =
+        auth::long_requests::watch(api, &request, queue_access::scope(&request.caller, routes::call(api, &request)));
     let result = match allowed {
         Err(problem) => Err(problem),
-        Ok(()) if request.route.is_audited(&request.method) => {
+        Ok(()) if request.route.is_audited => {
             audit::record(api, &request.caller, action(), &request.query, handler).await
         }
         Ok(()) => handler.await,
@@ -221,86 +210,6 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
         audit::refused(api, &request.caller, action(), &request.query).await;
     }
     result
-}
-
-/// Calls the handler of the request's route.
-async fn handle(api: &Arc<Api>, request: &Request) -> HandlerResult {
-    match &request.route {
-        Route::Page(file) => page::serve(file, &HeaderMap::new()),
-        Route::Live => probes::live(),
-        Route::Ready => probes::ready(api, request),
-        Route::Metrics => metrics::metrics(api, request),
-        Route::Version => probes::version(request),
-        Route::OpenApi => openapi::description(request),
-        Route::Docs => openapi::docs(request),
-        Route::Problems => openapi::problems(request),
-        Route::Submit => submit::submit(api, request).await,
-        Route::SubmitBatch => batch::submit(api, request).await,
-        Route::Jobs => jobs::list(api, request).await,
-        Route::JobCount => jobs::count(api, request).await,
-        Route::Job(id) => jobs::show(api, request, id).await,
-        Route::JobDelete(id) => jobs::delete(api, request, id).await,
-        Route::JobsCancel => bulk::change(api, request, bulk::BulkAction::Cancel).await,
-        Route::JobsRetry => bulk::change(api, request, bulk::BulkAction::Retry).await,
-        Route::JobCancel(id) => jobs::cancel(api, request, id).await,
-        Route::JobRetry(id) => jobs::retry(api, request, id).await,
-        Route::JobClone(id) => jobs::clone::submit(api, request, id).await,
-        Route::JobLogs(id) => logs::logs(api, request, id).await,
-        Route::JobEvents(id) => jobs::events::list(api, request, id).await,
-        Route::JobResult(id) => jobs::events::result(api, request, id).await,
-        Route::JobExplain(id) => explain::explain(api, request, id).await,
-        Route::Group(id) => groups::show(api, request, id).await,
-        Route::GroupCancel(id) => groups::cancel(api, request, id).await,
-        Route::Events => events::stream(api, request),
-        Route::AuditTrail => audit::list(api, request).await,
-        Route::Nodes => nodes::list(api, request).await,
-        Route::Node(name) => nodes::one(api, request, name).await,
-        Route::NodeUpdate(name) => update::set(api, request, name).await,
-        Route::NodeDrill(name) => drill::start(api, request, name).await,
-        Route::NodeRemove(name) => remove::remove(api, request, name).await,
-        Route::NodeDrain(name, on) => nodes::drain(api, request, name, *on).await,
-        Route::Cluster => cluster::show(api, request),
-        Route::Authority => cluster::authority(api, request),
-        Route::Failovers => failovers::list(api, request).await,
-        Route::History => history::show(api, request),
-        Route::Handover => cluster::hand_over(api, request).await,
-        Route::Certificates => certificates::show(api, request).await,
-        Route::UpgradeFinish => upgrade::finish(api, request).await,
-        Route::CaRotation => certificates::rotate(api, request).await,
-        Route::Journal => recover::show(api, request),
-        Route::Recover => recover::recover(api, request).await,
-        Route::Backup => backup::download(api, request).await,
-        Route::Settings => settings::show(api, request).await,
-        Route::SettingsUpdate => settings::change(api, request).await,
-        Route::Queues => queues::list(api, request).await,
-        Route::Queue(name) => queues::one(api, request, name).await,
-        Route::QueueUpdate(name) => queues::set(api, request, name).await,
-        Route::QueuePause(name, on) => queues::pause(api, request, name, *on).await,
-        Route::QueuePurge(name) => queues::purge(api, request, name).await,
-        Route::Tokens => tokens::list(api, request).await,
-        Route::TokenCreate => tokens::create(api, request).await,
-        Route::TokenRevoke(id) => tokens::revoke(api, request, id).await,
-        Route::Secrets => definitions::secrets::list(api, request).await,
-        Route::SecretPut(name) => definitions::secrets::set(api, request, name).await,
-        Route::SecretDelete(name) => definitions::delete(api, request, DefinitionKind::Secret.named(name)).await,
-        Route::KeyRotation => definitions::secrets::rotate_key(api, request).await,
-        Route::Connections => definitions::connections::list(api, request).await,
-        Route::Connection(name) => definitions::connections::one(api, request, name).await,
-        Route::ConnectionPut(name) => definitions::connections::set(api, request, name).await,
-        Route::ConnectionDelete(name) => {
-            definitions::delete(api, request, DefinitionKind::Connection.named(name)).await
-        }
-        Route::Lease => leases::lease(api, request).await,
-        Route::LeaseAction(id, action) => leases::act(api, request, id, *action).await,
-        Route::Schedules => schedules::list(api, request).await,
-        Route::SchedulePreview => schedules::preview(api, request),
-        Route::Schedule(name) => schedules::one(api, request, name).await,
-        Route::ScheduleFirings(name) => schedules::firings(api, request, name).await,
-        Route::SchedulePut(name) => schedules::set(api, request, name).await,
-        Route::ScheduleDelete(name) => schedules::remove(api, request, name).await,
-        Route::ScheduleTrigger(name) => schedules::trigger(api, request, name).await,
-        Route::SchedulePause(name, on) => schedules::pause(api, request, name, *on).await,
-    }
 }
 
 #[cfg(test)]

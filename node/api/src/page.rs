@@ -14,7 +14,7 @@
 
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::response::{Body, HandlerResult, Response};
-use crate::http::route::PageFile;
+use crate::http::route::RouteError;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, ETAG, HeaderMap, HeaderName,
@@ -32,6 +32,31 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const CACHE_FOREVER: &str = "public, max-age=31536000, immutable";
 /// Browsers may cache the document, but must revalidate it on each use.
 const REVALIDATE: &str = "no-cache";
+
+/// The views with their own address, besides the overview.
+const VIEWS: [&str; 7] = ["nodes", "jobs", "queues", "schedules", "failovers", "audit", "submit"];
+
+/// A part of the web page that a path selects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PageFile {
+    /// The document. Holds the number of folders between it and the root.
+    Document(usize),
+    /// A file, by its name in the document.
+    Asset(String),
+}
+
+impl PageFile {
+    /// Returns the part that has this path, if there is one.
+    pub(crate) fn of(path: &str) -> Option<Self> {
+        let path = path.strip_prefix('/')?;
+        match path.split_once('/') {
+            None if path.is_empty() || VIEWS.contains(&path) => Some(Self::Document(0)),
+            Some(("jobs" | "nodes", name)) if !name.is_empty() && !name.contains('/') => Some(Self::Document(1)),
+            Some(("assets", name)) if !name.contains('/') => Some(Self::Asset(name.to_owned())),
+            _ => None,
+        }
+    }
+}
 
 /// A file of the page.
 struct Asset {
@@ -103,10 +128,10 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
 });
 
 /// Responds with the document or a file.
-pub(crate) fn serve(file: &PageFile, headers: &HeaderMap) -> HandlerResult {
-    match file {
-        PageFile::Document(depth) => Ok(document(*depth, headers)),
-        PageFile::Asset(name) => asset(name, headers),
+pub(crate) fn serve(path: &str, headers: &HeaderMap) -> HandlerResult {
+    match PageFile::of(path).ok_or_else(|| RouteError::NotFound.problem("GET", path))? {
+        PageFile::Document(depth) => Ok(document(depth, headers)),
+        PageFile::Asset(name) => asset(&name, headers),
     }
 }
 

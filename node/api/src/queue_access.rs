@@ -1,7 +1,7 @@
 //! Tokens that are limited to queues.
 //!
 //! ```text
-//!   request ─► check: Route::queue_access ─► handler
+//!   request ─► check: QueueAccess ─► handler
 //!                └ 403 for a job, group, schedule or queue of others
 //! ```
 //!
@@ -27,11 +27,11 @@ use relais_protocol::spec::{JobSpec, OnConflict};
 
 /// Refuses a request that is not about the queues of the caller's token.
 pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Problem> {
-    let Request { caller, route, query, method, .. } = request;
+    let Request { caller, route, object, query, method, .. } = request;
     if !caller.is_limited() {
         return Ok(());
     }
-    let queue = match route.queue_access() {
+    let queue = match route.queue_access {
         QueueAccess::NoJobs => return Ok(()),
         QueueAccess::Filtered => {
             // The handler compares new jobs with those that this node knows.
@@ -41,29 +41,29 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
             return Ok(());
         }
         QueueAccess::Refused => None,
-        QueueAccess::Queue(name) => Some(name.to_owned()),
-        QueueAccess::Job(text) => {
+        QueueAccess::Queue => Some(object.clone()),
+        QueueAccess::Job => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
             // The id of a lease begins with that of its job.
-            let (id, fence) = text.split_at(text.find('.').unwrap_or(text.len()));
+            let (id, fence) = object.split_at(object.find('.').unwrap_or(object.len()));
             let found = read::find_job(api, id, freshness);
             // The candidates for a short id may be jobs of other queues.
             let (job, _) = found.map_err(|problem| problem.candidates(Vec::new()))?;
             // The same short id could select another job a moment later.
-            *text = format!("{}{fence}", job.id);
+            *object = format!("{}{fence}", job.id);
             Some(job.spec.queue.to_string())
         }
-        QueueAccess::Group(id) => {
+        QueueAccess::Group => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
-            let spec = id.parse().ok().and_then(|id| api.backend.ledger().group_spec(id));
+            let spec = object.parse().ok().and_then(|id| api.backend.ledger().group_spec(id));
             let spec = spec.ok_or_else(|| freshness.not_found(Refusal::NoSuchGroup.into()))?;
             Some(spec.spec.queue.to_string())
         }
-        QueueAccess::Schedule(name) => {
+        QueueAccess::Schedule => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
-            let found = ScheduleName::parse(name).ok();
+            let found = ScheduleName::parse(object).ok();
             let found = found.and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.job.queue.clone()));
-            let missing = freshness.not_found(Problem::no_such_schedule(name));
+            let missing = freshness.not_found(Problem::no_such_schedule(object));
             match found {
                 Some(queue) => Some(queue.to_string()),
                 // A new schedule. The handler checks its job.

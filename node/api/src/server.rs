@@ -5,6 +5,7 @@
 
 mod certificate;
 mod connection;
+mod forwarded;
 mod listener;
 
 pub use certificate::CertificateFiles;
@@ -18,7 +19,7 @@ use crate::http::route::{Route, RouteError};
 use crate::http::{body, encoding};
 use crate::jobs::spec::check_key;
 use crate::jobs::trace;
-use crate::{Api, audit, auth, call_handler, openapi, page};
+use crate::{Api, audit, auth, call_handler, page, routes};
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{ConnectionType, Method, Version};
@@ -36,10 +37,11 @@ async fn serve_request(http: HttpRequest, payload: web::Payload, api: web::Data<
     let api = api.into_inner();
     let guard = http.conn_data::<RequestTracker>().map(RequestTracker::start_handler);
     let started = Instant::now();
-    let route = Route::of(http.method().as_str(), http.path());
-    let result = handle(&api, &http, payload, route.clone()).await;
+    let found = routes::find(http.method().as_str(), http.path());
+    let route = found.as_ref().ok().map(|(route, _)| *route);
+    let result = handle(&api, &http, payload, found).await;
     let response = result.unwrap_or_else(|problem| Response::problem(&problem, http.path()));
-    api.request_metrics.count(route.as_ref().ok(), response.status.as_u16(), started.elapsed());
+    api.request_metrics.count(route, response.status.as_u16(), started.elapsed());
     let id = encoding::request_id(&http);
     if response.status.is_server_error() {
         tracing::debug!(request = %id, status = response.status.as_u16(), path = http.path(), "a request failed");
@@ -60,7 +62,7 @@ async fn handle(
     api: &Arc<Api>,
     http: &HttpRequest,
     payload: web::Payload,
-    route: Result<Route, RouteError>,
+    found: Result<(&'static Route, String), RouteError>,
 ) -> HandlerResult {
     let headers = http.headers();
     let host = header_text(headers, &header::HOST).unwrap_or_default();
@@ -71,24 +73,22 @@ async fn handle(
         auth::check_plain_http(api, peer, host)?;
     }
     check_origin(http.method(), headers, host)?;
-    let route = route.map_err(|error| error.problem(http.method().as_str(), http.path()))?;
-    if let Route::Page(file) = &route {
-        return page::serve(file, headers);
+    let (route, object) = found.map_err(|error| error.problem(http.method().as_str(), http.path()))?;
+    if route.path == "/" {
+        return page::serve(&object, headers);
     }
     let (peer, token) = (auth::Peer::of(peer, headers), bearer_token(headers)?);
-    let caller = auth::identify(api, peer, token, &route).await?;
-    if let Err(problem) = auth::check_permission(&caller, route.permission()) {
-        let (action, query) =
-            (openapi::action(http.method().as_str(), http.path()), Query::parse(http.query_string())?);
-        audit::refused(api, &caller, action, &query).await;
+    let caller = auth::identify(api, peer, token, route).await?;
+    if let Err(problem) = auth::check_permission(&caller, route.permission) {
+        audit::refused(api, &caller, audit::Action::of(route, &object), &Query::parse(http.query_string())?).await;
         return Err(problem);
     }
     let identified_at = Instant::now();
-    let ndjson = body::is_ndjson(headers, &route)?;
-    let (body, _permit) = body::read(headers, payload, route.body_bytes_max(), &api.body_memory).await?;
+    let ndjson = body::is_ndjson(headers, route)?;
+    let (body, _permit) = body::read(headers, payload, route.body_bytes_max, &api.body_memory).await?;
     // A client can take minutes to send its body.
     if identified_at.elapsed() > auth::long_requests::CHECK_INTERVAL {
-        auth::identify(api, peer, token, &route).await?;
+        auth::identify(api, peer, token, route).await?;
     }
     let request = Request {
         method: http.method().as_str().to_owned(),
@@ -104,6 +104,7 @@ async fn handle(
         last_event_id: header_text(headers, &HeaderName::from_static("last-event-id")).map(str::to_owned),
         caller,
         route,
+        object,
     };
     call_handler(api, request).await
 }

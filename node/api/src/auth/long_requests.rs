@@ -7,7 +7,7 @@
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{Body, HandlerResult, Response};
-use crate::http::route::{Permission, Route};
+use crate::http::route::{Permission, Waits};
 use crate::{Api, read};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -82,17 +82,17 @@ pub(crate) async fn watch(
     handler: impl Future<Output = HandlerResult>,
 ) -> HandlerResult {
     let caller = &request.caller;
-    let waits = match request.route {
-        Route::Events | Route::JobLogs(_) | Route::Backup | Route::AuditTrail => true,
-        // Its handler must not be dropped while it holds leases, so it calls `unless_ended` and `check` itself.
-        Route::Lease => {
+    let waits = match request.route.waits {
+        Waits::Always => true,
+        // Its handler calls `unless_ended` and `check`.
+        Waits::InHandler => {
             first_check(api, caller).await?;
             false
         }
-        _ => request.query.all("wait").next().is_some(),
+        Waits::OnRequest => request.query.all("wait").next().is_some(),
     };
     // These routes don't ask for an API token.
-    if request.route.permission() < Permission::Read || request.route.manages_tokens() {
+    if request.route.permission < Permission::Read || request.route.manages_tokens() {
         return handler.await;
     }
     let response = if waits {

@@ -84,7 +84,7 @@ pub(crate) fn is_ndjson(headers: &HeaderMap, route: &Route) -> Result<bool, Prob
     if essence == "application/json" {
         return Ok(false);
     }
-    if *route == Route::SubmitBatch && NDJSON.contains(&essence.as_str()) {
+    if route.is_batch && NDJSON.contains(&essence.as_str()) {
         return Ok(true);
     }
     Err(unsupported(&format!("the content type `{essence}` is not supported")))

@@ -65,7 +65,9 @@ impl Request {
 /// A parsed request.
 #[derive(Debug)]
 pub(crate) struct Request {
-    pub(crate) route: Route,
+    pub(crate) route: &'static Route,
+    /// The name or id in the path; empty if the route has none.
+    pub(crate) object: String,
     /// The HTTP method.
     pub(crate) method: String,
     /// Path and query as received.

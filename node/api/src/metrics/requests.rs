@@ -4,7 +4,7 @@
 //! The label is the pattern of the route and not the path, so the number of rows is limited.
 
 use crate::exposition::Page;
-use crate::http::route::{ROUTES, Route};
+use crate::http::route::Route;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 pub(crate) struct RequestMetrics {
     requests: IntCounterVec,
     times: HistogramVec,
-    rows: [OnceLock<RouteMetrics>; ROUTES + 1],
+    rows: Vec<OnceLock<RouteMetrics>>,
 }
 
 struct RouteMetrics {
@@ -27,23 +27,22 @@ struct RouteMetrics {
     times: Histogram,
 }
 
-impl Default for RequestMetrics {
-    fn default() -> Self {
+impl RequestMetrics {
+    /// Creates the metrics for so many routes.
+    pub(crate) fn new(routes: usize) -> Self {
         let requests = Opts::new("relais_http_requests_total", "HTTP requests, by route and status class.");
         let help = "Duration of HTTP requests, including the time that the client asked to wait.";
         let times = HistogramOpts::new("relais_http_request_duration_seconds", help).buckets(BOUNDS.to_vec());
         Self {
             requests: IntCounterVec::new(requests, &["route", "code"]).expect("valid names"),
             times: HistogramVec::new(times, &["route"]).expect("valid names and rising bounds"),
-            rows: std::array::from_fn(|_| OnceLock::new()),
+            rows: (0..=routes).map(|_| OnceLock::new()).collect(),
         }
     }
-}
 
-impl RequestMetrics {
     /// Counts a response.
-    pub(crate) fn count(&self, route: Option<&Route>, status: u16, took: Duration) {
-        let (index, name) = route.map_or((ROUTES, "none"), Route::metrics_label);
+    pub(crate) fn count(&self, route: Option<&'static Route>, status: u16, took: Duration) {
+        let (index, name) = route.map_or((self.rows.len() - 1, "none"), |route| (route.row, &route.label));
         let times = || self.times.with_label_values(&[name]);
         let row = self.rows[index].get_or_init(|| RouteMetrics { name, by_class: Default::default(), times: times() });
         let class = usize::from(status / 100).clamp(1, CLASSES.len()) - 1;

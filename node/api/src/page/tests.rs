@@ -4,13 +4,12 @@ use super::*;
 use actix_web::http::header::HeaderValue;
 
 fn ask(path: &str, encoding: Option<&'static str>) -> Result<Response, u16> {
-    let parts: Vec<&str> = path.split('/').skip(1).collect();
-    let file = PageFile::of(&parts).ok_or(0_u16)?;
+    PageFile::of(path).ok_or(0_u16)?;
     let mut headers = HeaderMap::new();
     if let Some(encoding) = encoding {
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
     }
-    serve(&file, &headers).map_err(|problem| problem.status())
+    serve(path, &headers).map_err(|problem| problem.status())
 }
 
 fn text(response: &Response) -> String {
@@ -97,8 +96,8 @@ fn an_unchanged_document_is_not_sent_again() {
     let page = ask("/", None).unwrap_or_else(|status| panic!("{status}"));
     let mut headers = HeaderMap::new();
     headers.insert(IF_NONE_MATCH, HeaderValue::from_str(&header(&page, &ETAG)).unwrap());
-    let again = serve(&PageFile::Document(0), &headers).unwrap_or_else(|_| panic!("an answer"));
+    let again = serve("/", &headers).unwrap_or_else(|_| panic!("an answer"));
     assert_eq!((again.status, text(&again).len()), (StatusCode::NOT_MODIFIED, 0));
-    let deeper = serve(&PageFile::Document(1), &headers).unwrap_or_else(|_| panic!("an answer"));
+    let deeper = serve("/jobs/a", &headers).unwrap_or_else(|_| panic!("an answer"));
     assert_eq!(deeper.status, StatusCode::OK, "the documents differ in their base");
 }

@@ -5,7 +5,6 @@ use super::harness::{TestResponse, TestServer};
 use crate::audit;
 use crate::http::query::Query;
 use crate::http::request::Caller;
-use crate::openapi::{self, operations};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -106,7 +105,13 @@ async fn repeated_refusals_are_counted_by_the_minute() {
     let (server, ops) = started().await;
     let caller = Caller::unnamed(IpAddr::from([10, 0, 0, 9]));
     for _ in 0..20 {
-        audit::refused(&server.api, &caller, openapi::action("POST", "/v1/nodes/n1:drain"), &Query::default()).await;
+        audit::refused(
+            &server.api,
+            &caller,
+            audit::Action::of(crate::routes::find("POST", "/v1/nodes/n1:drain").unwrap().0, "n1"),
+            &Query::default(),
+        )
+        .await;
     }
     let found = entries(&server, &ops, "result=refused").await;
     assert_eq!((found.len(), &found[0]["count"], &found[0]["address"]), (1, &json!(1), &json!("10.0.0.9")));
@@ -155,16 +160,4 @@ async fn the_trail_begins_when_all_nodes_can_read_it() {
     server.node.set_version("0.5.0");
     server.post("/v1/nodes/n1:undrain", "").await;
     assert_eq!(entries(&server, "", "").await.len(), 1);
-}
-
-/// The action of an entry is the operation that the request calls.
-#[test]
-fn all_requests_have_an_action() {
-    for operation in operations() {
-        let action = openapi::action(operation.method, &operation.sample_path());
-        assert_eq!(action.operation, operation.id, "{} {}", operation.method, operation.path);
-        assert_eq!(action.object.is_some(), operation.path.contains('{'), "{}", operation.path);
-    }
-    assert_eq!(openapi::action("POST", "/v1/nodes/a%20b:drain").object.as_deref(), Some("a b"));
-    assert_eq!(openapi::action("GET", "/nothing").operation, "unknown");
 }

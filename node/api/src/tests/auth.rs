@@ -4,11 +4,15 @@ use super::NOOP;
 use super::harness::{TestResponse, TestServer, config};
 use crate::auth::{Peer, check_plain_http, identify};
 use crate::http::route::Route;
-use crate::may_bind;
+use crate::{may_bind, routes};
 use relais_protocol::record::Record;
 use std::net::IpAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+fn route(id: &str) -> &'static Route {
+    &routes::operations().iter().find(|operation| operation.route.id == id).unwrap().route
+}
 
 fn direct(address: IpAddr) -> Peer {
     Peer::of(address, &actix_web::http::header::HeaderMap::new())
@@ -104,7 +108,7 @@ async fn without_a_valid_admin_token_only_the_owner_of_the_data_directory_may_cr
     assert_eq!(with(&server, &short, "GET", "/v1/tokens", "").await.problem(401)["data_dir"], "/data");
     server.delete("/v1/tokens/0000000000000001").await.problem(401);
     let far = IpAddr::from([10, 0, 0, 9]);
-    let refused = identify(&server.api, direct(far), None, &Route::TokenCreate).await.unwrap_err();
+    let refused = identify(&server.api, direct(far), None, route("makeToken")).await.unwrap_err();
     assert!(!refused.to_json(None).contains("/data"), "{refused:?}");
     let next = token(&server, r#"{"role":"admin"}"#).await;
     assert_eq!(with(&server, &next, "GET", "/v1/jobs", "").await.status, 200);
@@ -140,17 +144,17 @@ async fn without_tokens_only_local_requests_are_served() {
     let server = TestServer::with_slots(0);
     let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 9]));
     for (peer, route, open) in [
-        (near, Route::Submit, true),
-        ("::ffff:127.0.0.1".parse().unwrap(), Route::Submit, true),
-        (far, Route::Submit, false),
-        (far, Route::Jobs, false),
-        (far, Route::Metrics, false),
-        (far, Route::Live, true),
+        (near, route("submitJob"), true),
+        ("::ffff:127.0.0.1".parse().unwrap(), route("submitJob"), true),
+        (far, route("submitJob"), false),
+        (far, route("listJobs"), false),
+        (far, route("metrics"), false),
+        (far, route("live"), true),
     ] {
-        assert_eq!(identify(&server.api, direct(peer), None, &route).await.is_ok(), open, "{peer} {route:?}");
+        assert_eq!(identify(&server.api, direct(peer), None, route).await.is_ok(), open, "{peer} {route:?}");
     }
     let made = token(&server, r#"{"role":"read"}"#).await;
-    assert!(identify(&server.api, direct(far), Some(&made), &Route::Metrics).await.is_ok());
+    assert!(identify(&server.api, direct(far), Some(&made), route("metrics")).await.is_ok());
 }
 
 #[actix_web::test]

@@ -3,7 +3,7 @@
 use super::audit::with;
 use super::harness::TestServer;
 use crate::backend::Backend;
-use crate::openapi::operations;
+use crate::routes::operations;
 use relais_core::ledger::JobFilter;
 use serde_json::{Value, json};
 
@@ -59,15 +59,15 @@ impl Limited {
 }
 
 /// A request to each route, about the queue `hush`, with a token for other queues. New routes are tested by themselves.
-/// If one fails here, see `Route::queue_access`.
+/// If one fails here, see its `QueueAccess` in `routes`.
 #[actix_web::test]
 async fn no_route_shows_or_changes_jobs_of_other_queues() {
     for role in ["read", "submit"] {
         let limited = started(role).await;
         let before = limited.hushed();
         // Requests from this machine need no token for the metrics.
-        for operation in operations().into_iter().filter(|operation| operation.path != "/metrics") {
-            let object = match operation.path.split('/').nth(2) {
+        for operation in operations().iter().filter(|operation| operation.route.path != "/metrics") {
+            let object = match operation.route.path.split('/').nth(2) {
                 Some("jobs") => limited.job.as_str(),
                 Some("groups") => &limited.group,
                 Some("leases") => &limited.lease,
@@ -75,14 +75,14 @@ async fn no_route_shows_or_changes_jobs_of_other_queues() {
                 Some("nodes") => "n1",
                 _ => "a",
             };
-            let path = operation.path.replace("{id}", object).replace("{name}", object);
-            let query = match operation.id {
+            let path = operation.route.path.replace("{id}", object).replace("{name}", object);
+            let query = match operation.route.id {
                 "listEvents" => "?follow=false",
                 "cancelJobs" | "retryJobs" => "?all=true",
                 "countJobs" => "?group_by=queue",
                 _ => "",
             };
-            let body = match operation.id {
+            let body = match operation.route.id {
                 "submitJob" => external("hush"),
                 "submitBatch" => json!([external("hush")]),
                 "leaseJobs" => json!({"queues": ["hush"]}),
@@ -90,8 +90,8 @@ async fn no_route_shows_or_changes_jobs_of_other_queues() {
                 "previewSchedule" => json!({"cron": "@daily"}),
                 _ => Value::Null,
             };
-            let what = format!("{} {path}{query} with the role {role}", operation.method);
-            let response = limited.ask(operation.method, &format!("{path}{query}"), &body).await;
+            let what = format!("{} {path}{query} with the role {role}", operation.route.method);
+            let response = limited.ask(operation.route.method, &format!("{path}{query}"), &body).await;
             assert!(response.status < 500, "{what}: {}", response.text);
             // A problem repeats the path of the request.
             let mut text = response.text.clone();
@@ -102,8 +102,8 @@ async fn no_route_shows_or_changes_jobs_of_other_queues() {
                 text = problem.to_string();
             }
             // The refusal of a job names the queue that the request names.
-            let is_echo =
-                ["submitJob", "submitBatch", "leaseJobs"].contains(&operation.id) && text.contains("is `hush`, but");
+            let is_echo = ["submitJob", "submitBatch", "leaseJobs"].contains(&operation.route.id)
+                && text.contains("is `hush`, but");
             assert!(is_echo || !text.contains("hush"), "{what} shows the queue: {text}");
             assert!(!text.contains(&limited.job) && !text.contains(&limited.group), "{what} shows a job: {text}");
             assert_eq!(limited.hushed(), before, "{what} changed something");

@@ -1,33 +1,24 @@
 //! The OpenAPI 3.1 description of the API at `/v1/openapi.json`, and documentation pages at `/v1/docs` and
 //! `/v1/problems`.
 //!
-//! The description is generated from a table of operations and from the types that requests and responses use. Unit
-//! tests check that the table has all routes and parameters. Schemathesis checks the description against a running
-//! cluster.
+//! The description is generated from the table of routes and from the types that requests and responses use. Unit tests check
+//! that the table has all parameters. Schemathesis checks the description against a running cluster.
 
-mod cluster;
-mod definitions;
 mod docs;
-mod jobs;
-mod operation;
-mod parameter;
-mod queues;
-mod type_schema;
 
-use crate::audit::Action;
+use super::operation::Operation;
+use super::type_schema::schema_of;
+use super::{operations, parameter};
 use crate::http::problem::{ProblemDocument, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
-use crate::http::route::percent_decoded;
 use crate::schema;
 use actix_web::http::StatusCode;
 use actix_web::http::header::CONTENT_SECURITY_POLICY;
 use bytes::Bytes;
-use operation::Operation;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use type_schema::schema_of;
 
 /// The description of the whole API.
 const ABOUT: &str = "The API of a Relais node. All nodes of a cluster give the same responses. Unknown fields and \
@@ -67,39 +58,12 @@ fn text() -> String {
     serde_json::to_string_pretty(&document()).map(|text| text + "\n").unwrap_or_default()
 }
 
-/// Returns the id of the operation that a request calls, and the name or id in its path.
-pub(crate) fn action(method: &str, path: &str) -> Action {
-    static ALL: LazyLock<Vec<Operation>> = LazyLock::new(operations);
-    let method = if method == "HEAD" { "GET" } else { method };
-    let path = percent_decoded(path).unwrap_or_default();
-    let object = |operation: &Operation| {
-        let Some((start, end)) = operation.path.split_once('{') else {
-            return (operation.path == path).then_some(None);
-        };
-        let object = path.strip_prefix(start)?.strip_suffix(end.split_once('}')?.1)?;
-        (!object.contains('/')).then(|| Some(object.to_owned()))
-    };
-    let matching = ALL.iter().filter(|operation| operation.method == method);
-    // `/v1/nodes/{name}` also matches `/v1/nodes/n1:drain`.
-    let matching = matching.filter_map(|operation| Some((operation, object(operation)?)));
-    let best = matching.max_by_key(|(operation, _)| operation.path.len());
-    let operation = best.as_ref().map_or("unknown", |(operation, _)| operation.id).to_owned();
-    Action { operation, object: best.and_then(|(_, object)| object) }
-}
-
-pub(crate) fn operations() -> Vec<Operation> {
-    [jobs::operations(), queues::operations(), definitions::operations(), cluster::operations()]
-        .into_iter()
-        .flatten()
-        .collect()
-}
-
 fn document() -> Value {
     let operations = operations();
     let mut paths = Map::new();
-    for operation in &operations {
-        let path = paths.entry(operation.path).or_insert_with(|| json!({}));
-        path[operation.method.to_ascii_lowercase()] = operation.to_json();
+    for operation in operations {
+        let path = paths.entry(operation.route.path).or_insert_with(|| json!({}));
+        path[operation.route.method.to_ascii_lowercase()] = operation.to_json();
     }
     json!({
         "openapi": "3.1.0",
@@ -111,7 +75,7 @@ fn document() -> Value {
         },
         "paths": paths,
         "components": {
-            "schemas": schemas(&operations),
+            "schemas": schemas(operations),
             "headers": parameter::headers(),
             "responses": responses(),
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer",

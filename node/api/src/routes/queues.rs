@@ -1,17 +1,25 @@
-//! The operations on queues, schedules and leases.
+//! The routes of queues, schedules and leases.
 
 use crate::http::json::EmptyBody;
+use crate::http::route::{Permission, QueueAccess, Waits};
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
+use crate::leases::LeaseAction;
 use crate::leases::{
     HeartbeatResponse, LeaseEnded, LeaseView, RawComplete, RawFail, RawHeartbeat, RawLeaseRequest, RawRelease,
 };
-use crate::openapi::operation::{Content, Operation, operation};
-use crate::openapi::parameter::{CONSISTENCY, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT};
-use crate::openapi::type_schema::{TypeSchema, schema_of};
 use crate::queues::{PurgedView, QueuePage, QueueRow, RawQueue};
+use crate::routes::operation::{Content, Operation, operation};
+use crate::routes::parameter::{CONSISTENCY, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT};
+use crate::routes::type_schema::{TypeSchema, schema_of};
 use crate::schedules::spec::{RawPreview, RawSchedule};
 use crate::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
+use crate::{leases, queues, schedules};
+use futures::FutureExt;
+use std::future::ready;
+
+/// A result of 64 KiB and the JSON around it.
+const LEASE_BODY_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) fn operations() -> Vec<Operation> {
     [queues(), schedules(), leases()].into_iter().flatten().collect()
@@ -25,24 +33,42 @@ fn queues() -> Vec<Operation> {
     let row = || json(schema_of::<QueueRow>());
     vec![
         operation("GET", "/v1/queues", "listQueues", "List all queues")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| queues::list(api, request).boxed())
             .query(&[QUEUE_LIMIT, QUEUE_NAME, CONSISTENCY])
             .response(200, json(schema_of::<QueuePage>()), "The queues, with their configuration and numbers of jobs."),
-        operation("GET", "/v1/queues/{name}", "showQueue", "Show a queue").query(&[CONSISTENCY]).response(
-            200,
-            row(),
-            "The queue.",
-        ),
+        operation("GET", "/v1/queues/{name}", "showQueue", "Show a queue")
+            .served(Permission::Read, QueueAccess::Queue, |api, request| {
+                queues::one(api, request, &request.object).boxed()
+            })
+            .query(&[CONSISTENCY])
+            .response(200, row(), "The queue."),
         operation("PUT", "/v1/queues/{name}", "setQueue", "Configure a queue")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                queues::set(api, request, &request.object).boxed()
+            })
             .details("Replaces the whole configuration: omitted fields get their defaults.")
             .request_body(schema_of::<RawQueue>())
             .response(200, row(), "The queue."),
         operation("POST", "/v1/queues/{name}:pause", "pauseQueue", "Pause a queue, so that no more of its jobs start")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                queues::pause(api, request, &request.object, true).boxed()
+            })
+            .idempotent()
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, row(), "The queue."),
         operation("POST", "/v1/queues/{name}:resume", "resumeQueue", "Resume a paused queue")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                queues::pause(api, request, &request.object, false).boxed()
+            })
+            .idempotent()
+            .counted_as("/v1/queues/{name}:pause")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, row(), "The queue."),
         operation("POST", "/v1/queues/{name}:purge", "purgeQueue", "Cancel all jobs of a queue that have not started")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                queues::purge(api, request, &request.object).boxed()
+            })
+            .idempotent()
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, json(schema_of::<PurgedView>()), "The number of cancelled jobs."),
     ]
@@ -52,17 +78,30 @@ fn schedules() -> Vec<Operation> {
     let schedule = || json(schema_of::<ScheduleView<'_>>());
     vec![
         operation("GET", "/v1/schedules", "listSchedules", "List all schedules")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| schedules::list(api, request).boxed())
             .query(&[SCHEDULE_CURSOR, SCHEDULE_LIMIT, CONSISTENCY])
             .response(200, json(schema_of::<SchedulePage<'_>>()), "All schedules, with their next five times."),
         operation("POST", "/v1/schedules:preview", "previewSchedule", "Show what a cron expression means")
+            .served(Permission::Read, QueueAccess::NoJobs, |api, request| {
+                ready(schedules::preview(api, request)).boxed()
+            })
+            .local()
+            .idempotent()
+            .not_audited()
             .request_body(schema_of::<RawPreview>())
             .response(200, json(schema_of::<PreviewView<'_>>()), "The times in words, and the next ten."),
-        operation("GET", "/v1/schedules/{name}", "showSchedule", "Show a schedule").query(&[CONSISTENCY]).response(
-            200,
-            schedule(),
-            "The schedule.",
-        ),
+        operation("GET", "/v1/schedules/{name}", "showSchedule", "Show a schedule")
+            .served(Permission::Read, QueueAccess::Schedule, |api, request| {
+                schedules::one(api, request, &request.object).boxed()
+            })
+            .query(&[CONSISTENCY])
+            .response(200, schedule(), "The schedule."),
         operation("PUT", "/v1/schedules/{name}", "setSchedule", "Create or replace a schedule")
+            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+                schedules::set(api, request, &request.object).boxed()
+            })
+            // As much as a job with files.
+            .body_bytes_max(24 << 20)
             .details(
                 "`(left out)` keeps a hidden value of the schedule. Only an admin can keep one and change what the job \
                  does or where it runs.",
@@ -74,19 +113,37 @@ fn schedules() -> Vec<Operation> {
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("DELETE", "/v1/schedules/{name}", "removeSchedule", "Delete a schedule")
+            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+                schedules::remove(api, request, &request.object).boxed()
+            })
             .no_content("The schedule is deleted. Its jobs are kept."),
         operation("POST", "/v1/schedules/{name}:trigger", "triggerSchedule", "Submit the job of a schedule now")
+            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+                schedules::trigger(api, request, &request.object).boxed()
+            })
             .optional_request_body(schema_of::<EmptyBody>())
             .response(201, Content::AnyOf(vec![schema_of::<JobView<'_>>(), schema_of::<JobSummary>()]), "The job.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("POST", "/v1/schedules/{name}:pause", "pauseSchedule", "Pause a schedule")
+            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+                schedules::pause(api, request, &request.object, true).boxed()
+            })
+            .idempotent()
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, schedule(), "The schedule."),
         operation("POST", "/v1/schedules/{name}:resume", "resumeSchedule", "Resume a paused schedule")
+            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+                schedules::pause(api, request, &request.object, false).boxed()
+            })
+            .idempotent()
+            .counted_as("/v1/schedules/{name}:pause")
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, schedule(), "The schedule."),
         operation("GET", "/v1/schedules/{name}/firings", "listFirings", "List the latest firings of a schedule")
+            .served(Permission::Read, QueueAccess::Schedule, |api, request| {
+                schedules::firings(api, request, &request.object).boxed()
+            })
             .query(&[CONSISTENCY])
             .response(200, json(schema_of::<FiringsView<'_>>()), "The firings, newest first."),
     ]
@@ -96,6 +153,9 @@ fn leases() -> Vec<Operation> {
     let ended = || json(schema_of::<LeaseEnded>());
     vec![
         operation("POST", "/v1/leases", "leaseJobs", "Lease jobs for an external worker")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| leases::lease(api, request).boxed())
+            .not_audited()
+            .waits(Waits::InHandler)
             .details(
                 "For workers in any language. If a worker does not renew a lease in time, another worker gets the job.",
             )
@@ -106,18 +166,46 @@ fn leases() -> Vec<Operation> {
                 "The leases; an empty array if no job was available in time.",
             ),
         operation("POST", "/v1/leases/{id}:heartbeat", "beatLease", "Renew a lease")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                leases::act(api, request, &request.object, LeaseAction::Heartbeat).boxed()
+            })
+            .idempotent()
+            .not_audited()
+            .body_bytes_max(LEASE_BODY_BYTES_MAX)
+            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawHeartbeat>())
             .response(200, json(schema_of::<HeartbeatResponse>()), "The lease is renewed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:complete", "completeLease", "Complete a job")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                leases::act(api, request, &request.object, LeaseAction::Complete).boxed()
+            })
+            .idempotent()
+            .not_audited()
+            .body_bytes_max(LEASE_BODY_BYTES_MAX)
+            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawComplete<'_>>())
             .response(200, ended(), "The result is committed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:fail", "failLease", "Report that a job failed")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                leases::act(api, request, &request.object, LeaseAction::Fail).boxed()
+            })
+            .idempotent()
+            .not_audited()
+            .body_bytes_max(LEASE_BODY_BYTES_MAX)
+            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawFail>())
             .response(200, ended(), "The failure is committed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:release", "releaseLease", "Return a job without a result")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                leases::act(api, request, &request.object, LeaseAction::Release).boxed()
+            })
+            .idempotent()
+            .not_audited()
+            .body_bytes_max(LEASE_BODY_BYTES_MAX)
+            .counted_as("/v1/leases/{id}:verb")
             .optional_request_body(schema_of::<RawRelease>())
             .response(200, ended(), "The job is queued again.")
             .problems(&[409]),

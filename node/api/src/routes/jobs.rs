@@ -1,6 +1,8 @@
-//! The operations on jobs and groups.
+//! The routes of jobs and groups.
 
+use crate::http::route::{Permission, QueueAccess, Waits};
 use crate::jobs::RetryBody;
+use crate::jobs::bulk::BulkAction;
 use crate::jobs::bulk::BulkOutcome;
 use crate::jobs::events::JobEvents;
 use crate::jobs::explain::Explanation;
@@ -10,14 +12,16 @@ use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
 use crate::jobs::spec::RawSpec;
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
+use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
 use crate::jobs::{CancelBody, Counts, Page};
-use crate::openapi::operation::{Content, Operation, operation};
-use crate::openapi::parameter::{
+use crate::routes::operation::{Content, Operation, operation};
+use crate::routes::parameter::{
     ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY, IDEMPOTENCY_KEY,
     LAST_EVENT_ID, LIMIT, OFFSET, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
 };
-use crate::openapi::type_schema::schema_of;
+use crate::routes::type_schema::schema_of;
 use crate::schema;
+use futures::FutureExt;
 
 pub(crate) fn operations() -> Vec<Operation> {
     [submits(), lists(), changes(), reads(), groups()].into_iter().flatten().collect()
@@ -30,6 +34,10 @@ fn job() -> Content {
 fn submits() -> Vec<Operation> {
     vec![
         operation("POST", "/v1/jobs", "submitJob", "Submit a job, or an array of jobs")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| submit::submit(api, request).boxed())
+            .submits()
+            // Files of 16 MiB in base64, a payload of 1 MiB, and the JSON around them.
+            .body_bytes_max(24 << 20)
             .details(
                 "An `array`, or `placement: every`, creates a group of jobs. If there is no dispatcher, the node holds \
                  the request for up to 3 s and sends it again with the same job id.",
@@ -45,6 +53,12 @@ fn submits() -> Vec<Operation> {
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("POST", "/v1/jobs/{id}:clone", "cloneJob", "Submit a copy of a job, with changes")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                clone::submit(api, request, &request.object).boxed()
+            })
+            .submits()
+            // A payload of 1 MiB, a list of files, and the JSON around them.
+            .body_bytes_max(2 << 20)
             .details(
                 "The copy has all fields of the job except its start time, `expires_at`, `idempotency_key` and \
                  `depends_on`. In `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs, only \
@@ -62,6 +76,11 @@ fn submits() -> Vec<Operation> {
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("POST", "/v1/jobs:batch", "submitBatch", "Submit many jobs")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| batch::submit(api, request).boxed())
+            // The node assigns the ids, and needs only the outcomes of the commit.
+            .local()
+            .not_audited()
+            .body_bytes_max(16 << 20)
             .details(
                 "The body is a JSON array or has one job per line: at most 10,000 jobs and 16 MiB. An invalid item \
                  affects only itself and the jobs that depend on it, unless the batch is atomic.",
@@ -82,6 +101,7 @@ fn submitted() -> Content {
 fn lists() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/jobs", "listJobs", "List jobs, newest first")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| jobs::list(api, request).boxed())
             .query(&FILTER)
             .query(&[CURSOR, LIMIT, FIELDS, CONSISTENCY])
             .response(
@@ -90,6 +110,7 @@ fn lists() -> Vec<Operation> {
                 "A page of jobs.",
             ),
         operation("GET", "/v1/jobs:count", "countJobs", "Count jobs")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| jobs::count(api, request).boxed())
             .query(&FILTER)
             .query(&[GROUP_BY, CONSISTENCY])
             .response(200, Content::Json(schema_of::<Counts>()), "The total, and the number by state or queue."),
@@ -100,24 +121,41 @@ fn changes() -> Vec<Operation> {
     let tally = || Content::Json(schema_of::<BulkOutcome>());
     vec![
         operation("POST", "/v1/jobs:cancel", "cancelJobs", "Cancel all jobs that match a filter")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
+                bulk::change(api, request, BulkAction::Cancel).boxed()
+            })
+            .idempotent()
             .query(&FILTER)
             .query(&[DRY_RUN, ALL])
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, tally(), "The number of cancelled jobs."),
         operation("POST", "/v1/jobs:retry", "retryJobs", "Retry all jobs that match a filter")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
+                bulk::change(api, request, BulkAction::Retry).boxed()
+            })
             .query(&FILTER)
             .query(&[DRY_RUN, ALL])
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, tally(), "The number of retried jobs."),
         operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete an ended job")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                jobs::delete(api, request, &request.object).boxed()
+            })
             .no_content("The job is deleted.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                jobs::cancel(api, request, &request.object).boxed()
+            })
+            .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, job(), "The job is cancelled.")
             .response(202, job(), "The job is running; its worker will stop it.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry an ended job")
+            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+                jobs::retry(api, request, &request.object).boxed()
+            })
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, job(), "The job is queued again.")
             .problems(&[409, 422]),
@@ -126,11 +164,11 @@ fn changes() -> Vec<Operation> {
 
 fn reads() -> Vec<Operation> {
     vec![
-        operation("GET", "/v1/jobs/{id}", "showJob", "Show a job, at once or when it has ended")
+        operation("GET", "/v1/jobs/{id}", "showJob", "Show a job, at once or when it has ended").served(Permission::Read, QueueAccess::Job, |api, request| jobs::show(api, request, &request.object).boxed())
             .query(&[WAIT, CONSISTENCY])
             .response(200, Content::Json(schema_of::<JobView<'_>>()), "The job.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/logs", "showLogs", "Show the output of a job")
+        operation("GET", "/v1/jobs/{id}/logs", "showLogs", "Show the output of a job").served(Permission::Read, QueueAccess::Job, |api, request| logs::logs(api, request, &request.object).boxed()).waits(Waits::Always)
             .details(
                 "Of long output, the middle is dropped. Its size is in the header `Relais-Output-Dropped`, and its place \
                  in an event `gap`.",
@@ -156,15 +194,15 @@ fn reads() -> Vec<Operation> {
                 "",
             )
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/events", "listJobEvents", "List the events of a job, oldest first")
+        operation("GET", "/v1/jobs/{id}/events", "listJobEvents", "List the events of a job, oldest first").served(Permission::Read, QueueAccess::Job, |api, request| events::list(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
             .response(200, Content::Json(schema_of::<JobEvents<'_>>()), "The events of the job.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/result", "showResult", "Show the result of a job")
+        operation("GET", "/v1/jobs/{id}/result", "showResult", "Show the result of a job").served(Permission::Read, QueueAccess::Job, |api, request| events::result(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
             .response(200, Content::AnyJson, "The JSON result, unchanged.")
             .problems(&[409]),
-        operation("GET", "/v1/jobs/{id}/explain", "explainJob", "Explain the current state of a job")
+        operation("GET", "/v1/jobs/{id}/explain", "explainJob", "Explain the current state of a job").served(Permission::Read, QueueAccess::Job, |api, request| explain::explain(api, request, &request.object).boxed())
             .query(&[CONSISTENCY])
             .response(200, Content::Json(schema_of::<Explanation>()), "The explanation.")
             .problems(&[409]),
@@ -175,9 +213,16 @@ fn groups() -> Vec<Operation> {
     let group = || Content::Json(schema_of::<GroupDetails<'_>>());
     vec![
         operation("GET", "/v1/groups/{id}", "showGroup", "Show a group of jobs, at once or when it has ended")
+            .served(Permission::Read, QueueAccess::Group, |api, request| {
+                groups::show(api, request, &request.object).boxed()
+            })
             .query(&[WAIT, CONSISTENCY])
             .response(200, group(), "The group."),
         operation("POST", "/v1/groups/{id}:cancel", "cancelGroup", "Cancel all jobs of a group")
+            .served(Permission::Submit, QueueAccess::Group, |api, request| {
+                groups::cancel(api, request, &request.object).boxed()
+            })
+            .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, group(), "The group is cancelled.")
             .response(202, group(), "Some jobs are running; their workers will stop them.")

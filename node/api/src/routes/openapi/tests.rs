@@ -1,9 +1,9 @@
-//! Checks that the description has all routes and parameters and equals its copy in the source tree, and that the
+//! Checks that the description has all parameters and equals its copy in the source tree, and that the
 //! documentation pages are complete and load nothing.
 
 use crate::http::problem::ProblemKind;
-use crate::http::route::ROUTES;
-use crate::openapi::{docs, document, operations, text};
+use crate::routes::openapi::{docs, document, text};
+use crate::routes::operations;
 use crate::tests::harness::TestServer;
 use relais_protocol::settings::Settings;
 use serde_json::Value;
@@ -28,39 +28,19 @@ fn the_stored_description_is_up_to_date() {
     );
 }
 
-#[test]
-fn routes_and_operations_match() {
-    let mut seen = BTreeSet::new();
-    let mut ids = BTreeSet::new();
-    for operation in operations() {
-        let route = operation.route();
-        let what = format!("{} {}", operation.method, operation.path);
-        let (place, name) = route.unwrap_or_else(|| panic!("{what} has no route")).metrics_label();
-        assert!(place < ROUTES);
-        seen.insert(place);
-        let pattern = name.rsplit(' ').next().unwrap();
-        // Some routes have several verbs. The metrics label has only the first one.
-        let stem = |path: &str| path.rsplit_once(':').map_or(path, |(stem, _)| stem).to_owned();
-        assert_eq!(stem(pattern), stem(operation.path), "{what} has the metrics label {name}");
-        assert!(ids.insert(operation.to_json()["operationId"].to_string()), "{what}: duplicate operation id");
-    }
-    let missing: Vec<usize> = (0..ROUTES).filter(|place| !seen.contains(place)).collect();
-    assert!(missing.is_empty(), "routes without an operation, by their index: {missing:?}");
-}
-
 /// Sends an unknown parameter to each route. The error lists the known ones.
 #[actix_web::test]
 async fn the_description_has_all_parameters_of_each_route() {
     let server = TestServer::with_slots(1);
     for operation in operations() {
-        let what = format!("{} {}", operation.method, operation.path);
+        let what = format!("{} {}", operation.route.method, operation.route.path);
         let named: BTreeSet<String> = operation.query.iter().map(|one| one.name.to_owned()).collect();
-        if ["/", "/livez"].contains(&operation.path) {
+        if ["/", "/livez"].contains(&operation.route.path) {
             assert!(named.is_empty(), "{what} should have no parameters");
             continue;
         }
         let path = format!("{}?no_such=1", operation.sample_path());
-        let response = server.send(server.request(operation.method, &path)).await;
+        let response = server.send(server.request(operation.route.method, &path)).await;
         let detail = response.problem(400)["detail"].as_str().unwrap().to_owned();
         let taken: BTreeSet<String> = match detail.split_once("; valid parameters: ") {
             Some((_, names)) => names.split(", ").map(str::to_owned).collect(),

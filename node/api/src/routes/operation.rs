@@ -1,16 +1,23 @@
-//! The description of a single operation. The required role and the maximum size of the body come from [`Route`].
+//! One row of the table: a route, its handler and its description.
 
-use crate::http::route::{Permission, Route};
-use crate::openapi::parameter::{self, Parameter};
-use crate::openapi::type_schema::TypeSchema;
+use crate::Api;
+use crate::http::request::Request;
+use crate::http::response::HandlerResult;
+use crate::http::route::{Permission, QueueAccess, Route, Waits};
+use crate::routes::parameter::{self, Parameter};
+use crate::routes::type_schema::TypeSchema;
+use futures::future::BoxFuture;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-/// An operation: a method and a path, with its parameters, request body and responses.
+/// Answers the requests of a route.
+pub(crate) type Handler = for<'a> fn(&'a Arc<Api>, &'a Request) -> BoxFuture<'a, HandlerResult>;
+
+/// A route with its handler, parameters, request body and responses.
 pub(crate) struct Operation {
-    pub(crate) method: &'static str,
-    pub(crate) path: &'static str,
-    pub(crate) id: &'static str,
+    pub(crate) route: Route,
+    pub(crate) handler: Handler,
     summary: &'static str,
     details: &'static str,
     pub(crate) query: Vec<Parameter>,
@@ -95,29 +102,88 @@ impl Content {
     }
 }
 
-/// Creates an operation with a one-line summary.
-pub(crate) fn operation(
+/// The beginning of an operation. It becomes one when it is told who may call it.
+pub(crate) struct Heading {
     method: &'static str,
     path: &'static str,
     id: &'static str,
     summary: &'static str,
-) -> Operation {
-    let (details, query, headers, responses) = ("", Vec::new(), Vec::new(), Vec::new());
-    Operation {
-        method,
-        path,
-        id,
-        summary,
-        details,
-        query,
-        headers,
-        body: None,
-        responses,
-        problem_statuses: BTreeSet::new(),
+}
+
+/// Begins an operation with a one-line summary.
+pub(crate) fn operation(method: &'static str, path: &'static str, id: &'static str, summary: &'static str) -> Heading {
+    Heading { method, path, id, summary }
+}
+
+impl Heading {
+    /// Sets who may call the operation, and its handler.
+    pub(crate) fn served(self, permission: Permission, queue_access: QueueAccess, handler: Handler) -> Operation {
+        let Self { method, path, id, summary } = self;
+        let route = Route {
+            row: 0,
+            method,
+            path,
+            id,
+            label: String::new(),
+            permission,
+            queue_access,
+            is_audited: method != "GET",
+            is_local: false,
+            is_idempotent: method != "POST",
+            is_submit: false,
+            is_batch: false,
+            waits: Waits::OnRequest,
+            body_bytes_max: 64 << 10,
+        };
+        let (details, query, headers, responses) = ("", Vec::new(), Vec::new(), Vec::new());
+        let (body, problem_statuses) = (None, BTreeSet::new());
+        Operation { route, handler, summary, details, query, headers, body, responses, problem_statuses }
     }
 }
 
 impl Operation {
+    /// Has the node that receives a request answer it, even without a ledger.
+    pub(crate) fn local(mut self) -> Self {
+        self.route.is_local = true;
+        self
+    }
+
+    /// Says that a `POST` may be carried out twice.
+    pub(crate) fn idempotent(mut self) -> Self {
+        self.route.is_idempotent = true;
+        self
+    }
+
+    /// Keeps its requests out of the audit trail.
+    pub(crate) fn not_audited(mut self) -> Self {
+        self.route.is_audited = false;
+        self
+    }
+
+    /// Says that it submits one job. The job has its id before the request is forwarded, and shows who submitted it.
+    pub(crate) fn submits(mut self) -> Self {
+        self.route.is_submit = true;
+        self.idempotent().not_audited()
+    }
+
+    /// Says when a request stays open for long.
+    pub(crate) fn waits(mut self, waits: Waits) -> Self {
+        self.route.waits = waits;
+        self
+    }
+
+    /// Allows a body of more than 64 KiB.
+    pub(crate) fn body_bytes_max(mut self, bytes: usize) -> Self {
+        self.route.body_bytes_max = bytes;
+        self
+    }
+
+    /// Counts its requests under another label than its method and path.
+    pub(crate) fn counted_as(mut self, label: &str) -> Self {
+        label.clone_into(&mut self.route.label);
+        self
+    }
+
     /// Adds a description.
     pub(crate) fn details(mut self, details: &'static str) -> Self {
         self.details = details;
@@ -148,8 +214,9 @@ impl Operation {
         self
     }
 
-    /// Also allows an NDJSON body.
+    /// Says that the body has many jobs, and also allows it as NDJSON.
     pub(crate) fn or_ndjson(mut self) -> Self {
+        self.route.is_batch = true;
         if let Some(body) = &mut self.body {
             body.content.push(("application/x-ndjson", Content::Text));
         }
@@ -186,17 +253,9 @@ impl Operation {
     }
 
     /// A valid path for this operation.
+    #[cfg(test)]
     pub(crate) fn sample_path(&self) -> String {
-        self.path.replace("{id}", "0196").replace("{name}", "a")
-    }
-
-    /// The route of this operation.
-    pub(crate) fn route(&self) -> Option<Route> {
-        Route::of(self.method, &self.sample_path()).ok()
-    }
-
-    fn permission(&self) -> Permission {
-        self.route().map_or(Permission::Admin, |route| route.permission())
+        self.route.path.replace("{id}", "0196").replace("{name}", "a")
     }
 
     /// The types of all request and response bodies.
@@ -210,15 +269,15 @@ impl Operation {
     pub(crate) fn problem_statuses(&self) -> BTreeSet<u16> {
         let mut statuses = self.problem_statuses.clone();
         statuses.insert(403);
-        let permission = self.permission();
+        let permission = self.route.permission;
         if permission != Permission::None {
             // Any route that needs a token can refuse the token or unknown parameters, or may have to ask another node.
             statuses.extend([400, 401, 429, 503]);
         }
-        if self.method != "GET" {
+        if self.route.method != "GET" {
             statuses.insert(507);
         }
-        if self.path.contains('{') {
+        if self.route.path.contains('{') {
             statuses.insert(404);
         }
         if self.body.is_some() {
@@ -229,13 +288,14 @@ impl Operation {
 
     /// The OpenAPI operation object.
     pub(crate) fn to_json(&self) -> Value {
-        let mut parameters: Vec<Value> = parameter::in_path(self.path).iter().map(|one| one.to_json("path")).collect();
+        let mut parameters: Vec<Value> =
+            parameter::in_path(self.route.path).iter().map(|one| one.to_json("path")).collect();
         parameters.extend(self.query.iter().map(|one| one.to_json("query")));
         let unchanged = self.may_be_unchanged().then_some(&parameter::IF_NONE_MATCH);
         let headers = self.headers.iter().chain(unchanged).chain([&parameter::REQUEST_ID]);
         parameters.extend(headers.map(|one| one.to_json("header")));
         let mut object = json!({
-            "operationId": self.id,
+            "operationId": self.route.id,
             "summary": self.summary,
             "tags": [self.tag()],
             "responses": self.responses(),
@@ -252,21 +312,21 @@ impl Operation {
                 body.content.iter().map(|(kind, content)| described(kind, content)).collect();
             object["requestBody"] = json!({"required": body.required, "content": content});
         }
-        if self.permission() != Permission::None {
+        if self.route.permission != Permission::None {
             object["security"] = json!([{"token": []}, {}]);
-            object["x-role"] = role(self.permission()).into();
+            object["x-role"] = role(self.route.permission).into();
         }
         object
     }
 
     /// The first word of the path after `/v1/`.
     fn tag(&self) -> &'static str {
-        let rest = self.path.strip_prefix("/v1/").unwrap_or("node");
+        let rest = self.route.path.strip_prefix("/v1/").unwrap_or("node");
         rest.split(['/', ':']).next().unwrap_or(rest)
     }
 
     fn description(&self) -> String {
-        let permission = match self.permission() {
+        let permission = match self.route.permission {
             Permission::None => String::new(),
             Permission::Metrics => {
                 "Needs a token with the role `read`, except for requests from the node's own machine.".to_owned()
@@ -308,7 +368,7 @@ impl Operation {
     /// Returns whether the response can be 304: for complete responses to `GET`, but not for streams.
     fn may_be_unchanged(&self) -> bool {
         let mut good = self.responses.iter().filter(|response| response.status == 200);
-        self.method == "GET" && good.any(|response| !matches!(response.content[..], [Content::Events(_)]))
+        self.route.method == "GET" && good.any(|response| !matches!(response.content[..], [Content::Events(_)]))
     }
 }
 

@@ -1,0 +1,307 @@
+//! The routes of the cluster, nodes and tokens, the event stream, and the probes.
+
+use crate::audit::AuditPage;
+use crate::cluster::backup::BackupBody;
+use crate::cluster::certificates::CertificatesView;
+use crate::cluster::failovers::FailoverPage;
+use crate::cluster::recover::{JournalView, PlanView, RecoverBody, Recovered};
+use crate::cluster::upgrade::UpgradeView;
+use crate::cluster::{self, backup, certificates, failovers, recover, settings, upgrade};
+use crate::cluster::{ClusterView, HandedOver, HandoverBody};
+use crate::events::EventData;
+use crate::history::HistoryView;
+use crate::http::route::{Permission, QueueAccess, Waits};
+use crate::nodes::drill::{DrillBody, DrillStarted};
+use crate::nodes::remove::NodeRemoved;
+use crate::nodes::{self, drill, remove, update};
+use crate::nodes::{NodePage, NodeView};
+use crate::probes::{ReadinessView, Version};
+use crate::routes::openapi;
+use crate::routes::operation::{Content, Operation, operation};
+use crate::routes::parameter::{
+    AUDIT_CURSOR, AUDIT_FILTER, AUDIT_FORMAT, AUDIT_LIMIT, CONSISTENCY, FOLLOW, JOB, LAST_EVENT_ID, NODE, RANGE,
+    REMOVE, TYPES, VERBOSE,
+};
+use crate::routes::type_schema::{TypeSchema, schema_of};
+use crate::schema;
+use crate::tokens::{TokenBody, TokenPage, TokenView};
+use crate::{audit, events, history, metrics, page, probes, tokens};
+use actix_web::http::header::HeaderMap;
+use futures::FutureExt;
+use std::future::ready;
+
+pub(crate) fn operations() -> Vec<Operation> {
+    [nodes(), cluster(), rescue(), tokens(), probes(), documents()].into_iter().flatten().collect()
+}
+
+fn json(schema: TypeSchema) -> Content {
+    Content::Json(schema)
+}
+
+fn nodes() -> Vec<Operation> {
+    let node = || json(schema_of::<NodeView>());
+    vec![
+        operation("GET", "/v1/nodes", "listNodes", "List all nodes")
+            .served(Permission::Read, QueueAccess::NoJobs, |api, request| nodes::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, json(schema_of::<NodePage>()), "All nodes with their live status."),
+        operation("GET", "/v1/nodes/{name}", "showNode", "Show a node")
+            .served(Permission::Read, QueueAccess::NoJobs, |api, request| {
+                nodes::one(api, request, &request.object).boxed()
+            })
+            .query(&[CONSISTENCY])
+            .response(200, node(), "The node."),
+        operation("PATCH", "/v1/nodes/{name}", "setNode", "Change the slots and labels of a node")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                update::set(api, request, &request.object).boxed()
+            })
+            .request_body(schema_of::<schema::NodePatch>())
+            .response(200, node(), "The node.")
+            .problems(&[409]),
+        operation("POST", "/v1/nodes/{name}:drain", "drainNode", "Stop sending new jobs to a node")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                nodes::drain(api, request, &request.object, true).boxed()
+            })
+            .idempotent()
+            .response(200, node(), "The node."),
+        operation("POST", "/v1/nodes/{name}:undrain", "undrainNode", "Send new jobs to a node again")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                nodes::drain(api, request, &request.object, false).boxed()
+            })
+            .idempotent()
+            .counted_as("/v1/nodes/{name}:drain")
+            .response(200, node(), "The node."),
+        operation("POST", "/v1/nodes/{name}:drill", "drillNode", "Inject a fault into a node")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                drill::start(api, request, &request.object).boxed()
+            })
+            .local()
+            .details("Refused unless the setting `drill` is on.")
+            .request_body(schema_of::<DrillBody>())
+            .response(202, json(schema_of::<DrillStarted<'_>>()), "The fault begins in a moment.")
+            .problems(&[409]),
+        removal("POST", "/v1/nodes/{name}:remove", "removeNode"),
+        removal("DELETE", "/v1/nodes/{name}", "deleteNode"),
+    ]
+}
+
+fn removal(method: &'static str, path: &'static str, id: &'static str) -> Operation {
+    operation(method, path, id, "Remove a node from the cluster for good")
+        .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+            remove::remove(api, request, &request.object).boxed()
+        })
+        .local()
+        .counted_as("/v1/nodes/{name}:remove")
+        .details(
+            "Its name is free then, and all nodes refuse its certificate. A node that is online must be drained first. \
+             If the node itself gets the request, it leaves and its process ends.",
+        )
+        .query(&REMOVE)
+        .response(200, json(schema_of::<NodeRemoved<'_>>()), "The node is removed.")
+        .problems(&[409])
+}
+
+fn cluster() -> Vec<Operation> {
+    let settings = || json(schema_of::<schema::Settings>());
+    vec![
+        operation("GET", "/v1/cluster", "showCluster", "Show the status of the cluster").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(cluster::show(api, request)).boxed())
+            .details("Never waits for the dispatcher, because the response shows whether there is one.")
+            .query(&[CONSISTENCY])
+            .response(200, json(schema_of::<ClusterView>()), "The cluster."),
+        operation("GET", "/v1/cluster/ca", "showAuthority", "Show the certificate of the cluster's authority").served(Permission::None, QueueAccess::NoJobs, |api, request| ready(cluster::authority(api, request)).boxed()).local()
+            .details("With it, clients verify the certificates of the nodes. The request needs no token.")
+            .response(200, Content::Text, "The certificate (PEM)."),
+        operation("GET", "/v1/cluster/failovers", "listFailovers", "List the failovers, newest first").served(Permission::Read, QueueAccess::Filtered, |api, request| failovers::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(
+                200,
+                json(schema_of::<FailoverPage>()),
+                "The failovers, with their phases and the affected jobs.",
+            ),
+        operation("GET", "/v1/history", "showHistory", "Show how many jobs were submitted, waited, ran and ended").served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(history::show(api, request)).boxed())
+            .details(
+                "Each node with a ledger records the whole cluster: every 10 s for the last hour, and every 5 minutes for \
+                 the last 2 days. A node begins anew when it restarts. All lists have one value for each time in `at`.",
+            )
+            .query(&[RANGE, NODE])
+            .response(200, json(schema_of::<HistoryView>()), "The history, oldest values first.")
+            .problems(&[404]),
+        operation("POST", "/v1/cluster:handover", "handOver", "Move the dispatcher role to another node").served(Permission::Admin, QueueAccess::Refused, |api, request| cluster::hand_over(api, request).boxed()).local()
+            .optional_request_body(schema_of::<HandoverBody>())
+            .response(200, json(schema_of::<HandedOver>()), "The new dispatcher.")
+            .problems(&[409]),
+        operation("GET", "/v1/cluster/certificates", "showCertificates", "Show the certificate authority and all nodes").served(Permission::Read, QueueAccess::NoJobs, |api, request| certificates::show(api, request).boxed()).local()
+            .details("Asks every node when its certificates expire.")
+            .response(200, json(schema_of::<CertificatesView>()), "The certificate authority, and the nodes."),
+        operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Replace the certificate authority").served(Permission::Admin, QueueAccess::Refused, |api, request| certificates::rotate(api, request).boxed()).local()
+            .details(
+                "The nodes first learn to trust the new authority, then get certificates of it, and at last they no \
+                 longer trust the old one. Every node has to take part. If a replacement is under way, nothing changes.",
+            )
+            .response(200, json(schema_of::<CertificatesView>()), "The replacement has begun.")
+            .problems(&[409]),
+        operation("POST", "/v1/cluster:finish-upgrade", "finishUpgrade", "Finish the upgrade of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, request| upgrade::finish(api, request).boxed()).idempotent()
+            .details(
+                "The cluster uses the features of the new version from now on, and can't go back. All running nodes must \
+                 have that version. If the upgrade is finished already, nothing changes.",
+            )
+            .response(200, json(schema_of::<UpgradeView>()), "The state of the upgrade.")
+            .problems(&[409]),
+        operation("GET", "/v1/cluster/settings", "showSettings", "Show the settings of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, request| settings::show(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, settings(), "All settings."),
+        operation("PATCH", "/v1/cluster/settings", "changeSettings", "Change settings of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, request| settings::change(api, request).boxed())
+            .details("If one value is invalid, nothing changes.")
+            .request_body(schema_of::<schema::SettingsPatch>())
+            .response(200, settings(), "All settings after the change."),
+        operation("GET", "/v1/events", "listEvents", "Stream the events of the cluster").served(Permission::Read, QueueAccess::Filtered, |api, request| ready(events::stream(api, request)).boxed()).waits(Waits::Always)
+            .details(
+                "The id of an event is valid at every node. After an interruption of up to one hour, a client can \
+                 continue with `Last-Event-ID` without missing an event. If events are missing, it first gets an event \
+                 `reset` and should read the current state again.",
+            )
+            .query(&[TYPES, JOB, FOLLOW])
+            .header(&[LAST_EVENT_ID])
+            .response(
+                200,
+                Content::Events(EVENTS.map(|name| (name, schema_of::<EventData<'_>>())).to_vec()),
+                "The events.",
+            ),
+    ]
+}
+
+/// The names of the events. There is one `job.STATE` for each state.
+const EVENTS: [&str; 12] = [
+    "job.STATE",
+    "job.attempt_started",
+    "job.attempt_lost",
+    "job.cancel_requested",
+    "job.forgotten",
+    "group.changed",
+    "node.changed",
+    "node.removed",
+    "schedule.changed",
+    "cluster.dispatcher",
+    "cluster.taken_over",
+    "cluster.healed",
+];
+
+fn rescue() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/cluster/journal", "showJournal", "Show the state of this node's journal")
+            .served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(recover::show(api, request)).boxed())
+            .local()
+            .response(200, json(schema_of::<JournalView>()), "The state of the journal."),
+        operation("POST", "/v1/cluster:recover", "recoverCluster", "Continue without voters that are permanently lost")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| recover::recover(api, request).boxed())
+            .local()
+            .details("With `dry_run`, returns only the plan. Works without a dispatcher.")
+            .request_body(schema_of::<RecoverBody>())
+            .response(
+                200,
+                Content::AnyOf(vec![schema_of::<PlanView>(), schema_of::<Recovered>()]),
+                "The plan, or the new dispatcher.",
+            )
+            .problems(&[409]),
+        operation("POST", "/v1/backup", "backUp", "Download a backup of the cluster")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| backup::download(api, request).boxed())
+            .idempotent()
+            .waits(Waits::Always)
+            .details(
+                "`relais backup` uses it. The response is encrypted for the public key of the request, and `relais \
+                 restore` needs the file that `relais backup` makes of it. The backup has every change that was \
+                 acknowledged before the request.",
+            )
+            .request_body(schema_of::<BackupBody>())
+            .response(200, Content::Binary, "The encrypted backup.")
+            .problems(&[409]),
+    ]
+}
+
+fn tokens() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/tokens", "listTokens", "List all tokens").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::list(api, request).boxed()).query(&[CONSISTENCY]).response(
+            200,
+            json(schema_of::<TokenPage<'_>>()),
+            "All tokens, without their secrets.",
+        ),
+        operation("POST", "/v1/tokens", "makeToken", "Create a token").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::create(api, request).boxed())
+            .details(
+                "The secret appears only in this response. Once the first token exists, every request needs a token.",
+            )
+            .request_body(schema_of::<TokenBody>())
+            .response(201, json(schema_of::<TokenView<'_>>()), "The token with its secret.")
+            .response_headers(&["Location"])
+            .problems(&[409]),
+        operation("DELETE", "/v1/tokens/{id}", "revokeToken", "Revoke a token").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::revoke(api, request, &request.object).boxed())
+            .no_content("The token is no longer valid."),
+        operation("GET", "/v1/audit", "listAudit", "List who changed what, newest first").served(Permission::Admin, QueueAccess::Refused, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
+            .details(
+                "Has an entry for each request that changed something, except submits and leases, and for requests that \
+                 the token did not allow.",
+            )
+            .query(&AUDIT_FILTER)
+            .query(&[AUDIT_CURSOR, AUDIT_LIMIT, AUDIT_FORMAT, CONSISTENCY])
+            .response(200, json(schema_of::<AuditPage>()), "The entries.")
+            .response(200, Content::Lines, ""),
+    ]
+}
+
+fn probes() -> Vec<Operation> {
+    vec![
+        operation("GET", "/livez", "live", "Check that the process responds")
+            .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(probes::live()).boxed())
+            .local()
+            .response(200, Content::Text, "The process responds."),
+        operation("GET", "/readyz", "ready", "Check that the node can serve requests")
+            .served(Permission::None, QueueAccess::NoJobs, |api, request| ready(probes::ready(api, request)).boxed())
+            .local()
+            .query(&[VERBOSE])
+            .response(
+                200,
+                Content::Text,
+                "The node is ready. With `verbose`, the response has the state of each component.",
+            )
+            .response(200, json(schema_of::<ReadinessView>()), "")
+            .response(503, Content::Problem, "The node is not ready.")
+            .response(503, json(schema_of::<ReadinessView>()), "")
+            .problems(&[400]),
+        operation("GET", "/metrics", "metrics", "Show the metrics of this node")
+            .served(Permission::Metrics, QueueAccess::Refused, |api, request| {
+                ready(metrics::metrics(api, request)).boxed()
+            })
+            .local()
+            .response(200, Content::Text, "The metrics in the Prometheus text format."),
+        operation("GET", "/v1/version", "version", "Show the version of this node")
+            .served(Permission::Read, QueueAccess::NoJobs, |_, request| ready(probes::version(request)).boxed())
+            .local()
+            .response(200, json(schema_of::<Version>()), "The version."),
+    ]
+}
+
+fn documents() -> Vec<Operation> {
+    vec![
+        operation("GET", "/", "page", "Show the web page")
+            .served(Permission::None, QueueAccess::NoJobs, |_, request| {
+                ready(page::serve(&request.object, &HeaderMap::new())).boxed()
+            })
+            .local()
+            .response(200, Content::Html, "The web page."),
+        operation("GET", "/v1/openapi.json", "description", "Show this description of the API")
+            .served(Permission::None, QueueAccess::NoJobs, |_, request| ready(openapi::description(request)).boxed())
+            .local()
+            .response(200, Content::AnyJson, "The OpenAPI 3.1 document."),
+        operation("GET", "/v1/docs", "docs", "Show this description as a web page")
+            .served(Permission::None, QueueAccess::NoJobs, |_, request| ready(openapi::docs(request)).boxed())
+            .local()
+            .response(200, Content::Html, "The API documentation."),
+        operation("GET", "/v1/problems", "problems", "Show the causes and remedies of all problems")
+            .served(Permission::None, QueueAccess::NoJobs, |_, request| ready(openapi::problems(request)).boxed())
+            .local()
+            .response(
+                200,
+                Content::Html,
+                "The documentation of problems. `/v1/problems#SLUG` explains the type `urn:relais:problem:SLUG`.",
+            ),
+    ]
+}

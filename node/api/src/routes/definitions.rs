@@ -1,0 +1,70 @@
+//! The routes of secrets and connections.
+
+use crate::definitions::DefinitionView;
+use crate::definitions::connections::ConnectionPage;
+use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage};
+use crate::definitions::{self, connections, secrets};
+use crate::http::json::EmptyBody;
+use crate::http::route::{Permission, QueueAccess};
+use crate::routes::operation::Content::Json;
+use crate::routes::operation::{Operation, operation};
+use crate::routes::parameter::CONSISTENCY;
+use crate::routes::type_schema::schema_of;
+use crate::schema::{Connection, ConnectionSpec};
+use futures::FutureExt;
+use relais_protocol::definition::DefinitionKind;
+
+pub(crate) fn operations() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/secrets", "listSecrets", "List all secrets")
+            .served(Permission::Read, QueueAccess::Refused, |api, request| secrets::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<SecretPage>()), "The secrets, without their values."),
+        operation("PUT", "/v1/secrets/{name}", "setSecret", "Create a secret, or change its value")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                secrets::set(api, request, &request.object).boxed()
+            })
+            // A value of 64 KiB, with every character escaped.
+            .body_bytes_max(512 << 10)
+            .request_body(schema_of::<RawSecret>())
+            .response(201, Json(schema_of::<DefinitionView>()), "The secret is created.")
+            .response(200, Json(schema_of::<DefinitionView>()), "Attempts that start from now on get the new value.")
+            .problems(&[409]),
+        operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                definitions::delete(api, request, DefinitionKind::Secret.named(&request.object)).boxed()
+            })
+            .no_content("The secret is deleted. Attempts that need it fail.")
+            .problems(&[409]),
+        operation("POST", "/v1/secrets:rotate-key", "rotateSecretKey", "Seal all secrets with a new key")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| secrets::rotate_key(api, request).boxed())
+            .optional_request_body(schema_of::<EmptyBody>())
+            .response(200, Json(schema_of::<KeyRotation>()), "The new key is in use.")
+            .problems(&[409]),
+        operation("GET", "/v1/connections", "listConnections", "List all connections")
+            .served(Permission::Read, QueueAccess::Refused, |api, request| connections::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<ConnectionPage>()), "The connections."),
+        operation("GET", "/v1/connections/{name}", "showConnection", "Show a connection")
+            .served(Permission::Read, QueueAccess::Refused, |api, request| {
+                connections::one(api, request, &request.object).boxed()
+            })
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<Connection>()), "The connection."),
+        operation("PUT", "/v1/connections/{name}", "setConnection", "Create or replace a connection")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                connections::set(api, request, &request.object).boxed()
+            })
+            .details("If `queues` or `nodes` is omitted, the connection keeps them. `[]` and `{}` open it to all.")
+            .request_body(schema_of::<ConnectionSpec>())
+            .response(201, Json(schema_of::<Connection>()), "The connection is created.")
+            .response(200, Json(schema_of::<Connection>()), "The connection is replaced.")
+            .problems(&[409]),
+        operation("DELETE", "/v1/connections/{name}", "deleteConnection", "Delete a connection")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                definitions::delete(api, request, DefinitionKind::Connection.named(&request.object)).boxed()
+            })
+            .no_content("The connection is deleted. Attempts that need it fail.")
+            .problems(&[409]),
+    ]
+}
