@@ -1,5 +1,5 @@
 // How the page is built: one script and one style sheet with plain names. The node that serves them puts a hash of
-// their content into the address; see node/src/http/page.rs.
+// their content into the address; see node/api/src/page.rs.
 import { defineConfig } from "vite";
 import { gzipSync } from "node:zlib";
 import { writeFileSync } from "node:fs";
