@@ -43,8 +43,8 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// Starts logging. Further calls in one process change nothing.
 pub(crate) fn init(format: LogFormat) {
     let requested = std::env::var("RELAIS_LOG").unwrap_or_else(|_| DEFAULT.to_owned());
-    let quiet = QUIET.into_iter().filter(|quiet| !requested.contains(quiet.split('=').next().unwrap_or_default()));
     let split = [levels_of_split_packages(&requested), levels_of_moved_modules(&requested)].concat();
+    let quiet = QUIET.into_iter().filter(|quiet| !requested.contains(quiet.split('=').next().unwrap_or_default()));
     let all: Vec<&str> = quiet.chain(split.iter().map(String::as_str)).chain([requested.as_str(), ALWAYS]).collect();
     let filter = EnvFilter::try_new(all.join(",")).unwrap_or_else(|_| EnvFilter::new(DEFAULT));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
