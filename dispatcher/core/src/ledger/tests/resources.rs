@@ -130,8 +130,9 @@ fn orders_of_exec_jobs_have_their_limits_if_the_node_knows_them() {
             submitted_by: String::new(),
         })));
         let order = fixture.ledger.start_order(JobId(1), fixture.fence(1)).unwrap();
-        let limited = r#"{"limits":{"cpu_millis":500,"memory_bytes":0},"command":["a"]}"#.to_owned();
-        assert_eq!(order.payload, if is_limited { limited } else { payload }, "{version} {kind}");
+        let limits = order.fields.limits().map(|limits| (limits.cpu_millis, limits.memory_bytes));
+        assert_eq!((limits, order.payload), (is_limited.then_some((500, 0)), payload), "{version} {kind}");
+        assert_eq!(order.fields.old_form().is_some(), is_limited, "version {version} reads only that form");
     }
 }
 
