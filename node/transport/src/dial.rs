@@ -129,7 +129,9 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
                 break;
             };
             shared.refusals.note(format!("node {peer}"), error.refusal, &error);
-            connection.close(VarInt::from_u32(CLOSE_REFUSED), b"refused");
+            // A node that is too old has accepted this connection, so only its end can tell it why it is refused.
+            let reason = if error.refusal == Refusal::Version { &error.reason } else { "refused" };
+            connection.close(VarInt::from_u32(CLOSE_REFUSED), reason.as_bytes());
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(pause_range(&settings.borrow()).1);
             if replaces && error.refusal == Refusal::Duplicate {
