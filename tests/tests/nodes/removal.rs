@@ -142,7 +142,7 @@ fn a_node_leaves_in_order_and_deletes_its_data() {
     let (dispatcher, _) = cluster.dispatcher();
     let [keeps, stays] = cluster.others(dispatcher)[..] else { panic!("three nodes") };
     // A stall of the machine must cost no attempt.
-    cluster.nodes[stays].set(&json!({"lease": "1m"}));
+    cluster.nodes[stays].set(&json!({"lease": "1m", "pair_lease": "1m"}));
     let gate = cluster.gate("leaves");
     let spec = json!({"kind": "exec", "payload": gate.payload("exit 0")});
     let jobs: Vec<String> = (0..24).map(|_| cluster.nodes[stays].submit(&spec)).collect();
