@@ -3,11 +3,9 @@
 //! The ledger keeps the content of each file once, in pieces, however many jobs need it. The job itself has only
 //! the list of its files.
 
-use crate::spec::JobSpec;
 use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -137,35 +135,13 @@ pub fn list_bytes(files: &[JobFile]) -> usize {
     serde_json::to_vec(files).map_or(0, |json| json.len())
 }
 
-impl JobSpec {
-    /// Returns the files that travel with this job.
-    #[must_use]
-    pub fn files(&self) -> &[JobFile] {
-        self.fields.files().map_or(&[], Vec::as_slice)
-    }
-
-    /// Returns whether this job or its `on_complete` job has files.
-    #[must_use]
-    pub fn needs_files(&self) -> bool {
-        self.with_follow_up().any(|spec| !spec.files().is_empty())
-    }
-
-    /// Returns the lengths of all files that this job and its `on_complete` job need, by hash. Empty files are left
-    /// out: they have no content to keep.
-    #[must_use]
-    pub fn needed_files(&self) -> BTreeMap<FileHash, u64> {
-        let files = self.with_follow_up().flat_map(Self::files).filter(|file| file.size > 0);
-        files.map(|file| (file.sha256, file.size)).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec;
     use crate::fields::Field;
     use crate::record::Record;
-    use crate::spec::{JobOptions, QueueName};
+    use crate::spec::{JobOptions, JobSpec, QueueName};
 
     fn file(path: &str, size: u64) -> JobFile {
         JobFile { path: path.to_owned(), mode: 0o755, size, sha256: FileHash([0xab; 32]) }

@@ -1,6 +1,5 @@
 //! The limits that a node sets for the processes of a job of kind `exec`: the resources that the job has reserved.
 
-use crate::spec::Requires;
 use serde::{Deserialize, Serialize};
 
 /// The name of the label by which a node tells which limits it enforces.
@@ -13,13 +12,4 @@ pub struct Limits {
     pub cpu_millis: u32,
     /// The memory, in bytes.
     pub memory_bytes: u64,
-}
-
-impl Limits {
-    /// Returns the limits of a job with these requirements, or `None` if it has reserved neither CPU nor memory.
-    #[must_use]
-    pub fn of(requires: &Requires) -> Option<Self> {
-        let limits = Self { cpu_millis: requires.cpu_millis, memory_bytes: requires.memory_bytes };
-        (limits != Self::default()).then_some(limits)
-    }
 }

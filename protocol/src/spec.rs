@@ -1,7 +1,9 @@
 //! Job specs. The HTTP API validates them, so code that receives a [`JobSpec`] need not do it again.
 
 use crate::fields::Fields;
+use crate::file::{FileHash, JobFile};
 use crate::ids::{JobId, NodeId};
+use crate::limits::Limits;
 use crate::state::StateName;
 use crate::time::UnixMs;
 use crate::webhook::Webhook;
@@ -342,6 +344,15 @@ pub struct Requires {
     pub node: Option<NodeId>,
 }
 
+impl Requires {
+    /// Returns the limits of a job with these requirements, or `None` if it has reserved neither CPU nor memory.
+    #[must_use]
+    pub fn limits(&self) -> Option<Limits> {
+        let limits = Limits { cpu_millis: self.cpu_millis, memory_bytes: self.memory_bytes };
+        (limits != Limits::default()).then_some(limits)
+    }
+}
+
 impl Default for Requires {
     fn default() -> Self {
         Self { slots: 1, cpu_millis: 0, memory_bytes: 0, labels: Labels::new(), kind: None, node: None }
@@ -362,12 +373,24 @@ impl JobSpec {
         std::iter::once(self).chain(self.options().on_complete.as_deref())
     }
 
-    /// Returns whether this job or its `on_complete` job names the user that it runs as.
+    /// Returns the files that travel with this job.
     #[must_use]
-    pub fn names_user(&self) -> bool {
-        let is_user = |(name, value): &(String, &str)| name == "user" && *value != "null";
-        let mut commands = self.with_follow_up().filter(|spec| spec.kind == "exec");
-        commands.any(|spec| crate::redaction::fields_of(&spec.payload).is_some_and(|all| all.iter().any(is_user)))
+    pub fn files(&self) -> &[JobFile] {
+        self.fields.files().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether this job or its `on_complete` job has files.
+    #[must_use]
+    pub fn needs_files(&self) -> bool {
+        self.with_follow_up().any(|spec| !spec.files().is_empty())
+    }
+
+    /// Returns the lengths of all files that this job and its `on_complete` job need, by hash. Empty files are left
+    /// out: they have no content to keep.
+    #[must_use]
+    pub fn needed_files(&self) -> BTreeMap<FileHash, u64> {
+        let files = self.with_follow_up().flat_map(Self::files).filter(|file| file.size > 0);
+        files.map(|file| (file.sha256, file.size)).collect()
     }
 
     /// Sets the options. They are only stored if they differ from the defaults.

@@ -10,7 +10,6 @@ use relais_protocol::definition::DefinitionKind;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
-use relais_protocol::limits::Limits;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
 use relais_protocol::spec::{COPY, Origin};
@@ -97,7 +96,7 @@ pub(crate) async fn input(
         connections.insert(name.to_owned(), connection);
     }
     let input = AttemptInput { secrets: secrets.values().cloned().map(Plaintext).collect(), ..AttemptInput::default() };
-    let mut limits = Limits::of(&job.spec.options().requires).unwrap_or_default();
+    let mut limits = job.spec.options().requires.limits().unwrap_or_default();
     let task = match payload {
         Payload::Test(name) => {
             Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })

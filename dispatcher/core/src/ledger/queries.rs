@@ -9,7 +9,6 @@ use relais_protocol::fields::Field;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Epoch, Fence, JobId, NodeId};
 use relais_protocol::job::Job;
-use relais_protocol::limits::Limits;
 use relais_protocol::message::StartOrder;
 use relais_protocol::node::NodeRow;
 use relais_protocol::queue::{QueuePattern, selects};
@@ -208,7 +207,7 @@ impl Ledger {
         let (job, node) = self.running_job(id, fence)?;
         let options = job.spec.options();
         let knows_limits = |node| self.node(node).is_some_and(|row| Feature::JobLimits.is_known_by(&row.facts.version));
-        let limits = Limits::of(&options.requires).filter(|_| job.spec.kind == "exec" && knows_limits(node));
+        let limits = options.requires.limits().filter(|_| job.spec.kind == "exec" && knows_limits(node));
         let mut order = StartOrder {
             job: id,
             fence,
