@@ -73,8 +73,8 @@ fn object_in<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
     let object = path.strip_prefix(start)?.strip_suffix(rest.split_once('}')?.1)?;
     // Where objects have verbs, as in `/v1/jobs/{id}:cancel`, a colon always begins one.
     let has_verbs = || routes().any(|route| route.path.starts_with(start) && route.path.contains("}:"));
-    let is_one_object = !object.is_empty() && !object.contains('/') && !(object.contains(':') && has_verbs());
-    is_one_object.then_some(object)
+    let is_other_path = object.is_empty() || object.contains('/') || (object.contains(':') && has_verbs());
+    (!is_other_path).then_some(object)
 }
 
 /// Stands for `%2F` in a decoded path, where it does not end a segment.
