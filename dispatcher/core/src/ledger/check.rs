@@ -21,14 +21,16 @@ struct Expected {
 }
 
 impl Ledger {
-    /// Checks every index against the rows. This reads all rows.
+    /// Checks every index against the rows. This reads all jobs into memory.
     ///
     /// # Errors
     /// If an index does not match the rows.
     pub fn check_invariants(&self) -> Result<(), Violation> {
         let mut expected = Expected::default();
         let mut violation = None;
-        self.each_job(|job| {
+        let mut jobs = Vec::new();
+        self.each_job(|job| jobs.push(job.clone()));
+        for job in &jobs {
             expected.counts[job.state.name() as usize] += 1;
             match job.state {
                 JobState::Blocked => {
@@ -39,15 +41,15 @@ impl Ledger {
                 }
                 _ => {}
             }
-            violation = violation.take().or_else(|| check_job(job)).or_else(|| self.check_unique_key(job));
-        });
+            violation = violation.or_else(|| check_job(job)).or_else(|| self.check_unique_key(job));
+        }
         let violation = violation
             .or_else(|| self.check_dependencies(&expected))
             .or_else(|| self.schedules.check(self.ahead_until()))
-            .or_else(|| self.check_groups())
-            .or_else(|| self.check_files())
-            .or_else(|| self.check_queues(&expected))
-            .or_else(|| self.check_nodes(&expected));
+            .or_else(|| self.check_groups(&jobs))
+            .or_else(|| self.check_files(&jobs))
+            .or_else(|| self.check_queues(&jobs, &expected))
+            .or_else(|| self.check_nodes(&jobs, &expected));
         violation.map_or(Ok(()), |text| Err(Violation(text)))
     }
 
@@ -60,8 +62,8 @@ impl Ledger {
         outdated.map(|(id, state)| format!("the cached state {state:?} of job {id} is outdated"))
     }
 
-    fn check_queues(&self, expected: &Expected) -> Option<String> {
-        let ready_queues = self.ready_queues_from_rows();
+    fn check_queues(&self, jobs: &[Job], expected: &Expected) -> Option<String> {
+        let ready_queues = self.ready_queues_from_rows(jobs);
         if self.ready_queues != ready_queues {
             return Some(format!("the ready queues are {:?}, but the rows give {ready_queues:?}", self.ready_queues));
         }
@@ -69,8 +71,8 @@ impl Ledger {
         (indexed != counts).then(|| format!("there are {counts:?} jobs by state, but the index has {indexed:?}"))
     }
 
-    fn check_nodes(&self, expected: &Expected) -> Option<String> {
-        if self.deadlines != self.deadlines_from_rows() {
+    fn check_nodes(&self, jobs: &[Job], expected: &Expected) -> Option<String> {
+        if self.deadlines != Self::deadlines_of(jobs) {
             return Some(format!("the time-outs of external attempts are wrong: {:?}", self.deadlines));
         }
         let nodes = self.nodes().map(|row| row.id).chain([NodeId::EXTERNAL_WORKER]);

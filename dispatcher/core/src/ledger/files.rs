@@ -14,6 +14,7 @@ use relais_protocol::codec;
 use relais_protocol::file::{FileHash, FilePiece, pieces_of};
 use relais_protocol::group::GroupSpec;
 use relais_protocol::history::Stamp;
+use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::time::UnixMs;
@@ -191,12 +192,12 @@ impl Ledger {
     }
 
     /// Checks the users of all files against the rows. Returns a description of the violation.
-    pub(super) fn check_files(&self) -> Option<String> {
+    pub(super) fn check_files(&self, jobs: &[Job]) -> Option<String> {
         let mut expected: BTreeMap<FileHash, u64> = BTreeMap::new();
         let mut count = |spec: &JobSpec| {
             spec.needed_files().into_keys().for_each(|hash| *expected.entry(hash).or_default() += 1);
         };
-        self.each_job(|job| count(&job.spec));
+        jobs.iter().for_each(|job| count(&job.spec));
         self.schedules().for_each(|(row, _)| count(&row.schedule.job));
         self.overlay.scan(&[tables::GROUP_SPEC], &[tables::GROUP_SPEC + 1], false, |key, row| {
             tables::decode_row::<GroupSpec>(key, row).iter().for_each(|row| count(&row.spec));

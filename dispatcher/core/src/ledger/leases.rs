@@ -175,9 +175,9 @@ impl Ledger {
     }
 
     /// Rebuilds the time-outs from the rows, for consistency checks.
-    pub(super) fn deadlines_from_rows(&self) -> Deadlines {
+    pub(super) fn deadlines_of(jobs: &[Job]) -> Deadlines {
         let mut deadlines = Deadlines::default();
-        self.each_job(|job| deadlines.add(job));
+        jobs.iter().for_each(|job| deadlines.add(job));
         deadlines
     }
 }

@@ -313,15 +313,15 @@ impl Ledger {
     }
 
     /// Rebuilds the index from the rows, for consistency checks.
-    pub(super) fn ready_queues_from_rows(&self) -> ReadyQueues {
+    pub(super) fn ready_queues_from_rows(&self, jobs: &[Job]) -> ReadyQueues {
         let mut ready_queues = ReadyQueues::with_aging(self.typed_settings.priority_aging_ms);
         for row in self.queue_rows() {
             ready_queues.set_row(row.clone(), self.head.now);
         }
-        self.each_job(|job| {
+        for job in jobs {
             ready_queues.count(&job.spec.queue, None, Some(job.state.name()));
             ready_queues.add(job);
-        });
+        }
         let mut flows = Vec::new();
         self.overlay.scan(&[tables::QUEUE_FLOW], &[tables::QUEUE_FLOW + 1], false, |key, row| {
             flows.extend(tables::decode_row::<(QueueName, QueueUsage)>(key, row).ok());

@@ -3,6 +3,7 @@
 use super::super::{Ledger, tables};
 use super::{Entry, Groups, spec_key};
 use relais_protocol::group::{GroupId, GroupRow, GroupSpec};
+use relais_protocol::job::Job;
 use relais_protocol::state::StateName;
 
 /// A group with its statistics.
@@ -67,12 +68,12 @@ impl Ledger {
     }
 
     /// Checks the index against the rows. Returns a description of the violation.
-    pub(in crate::ledger) fn check_groups(&self) -> Option<String> {
+    pub(in crate::ledger) fn check_groups(&self, jobs: &[Job]) -> Option<String> {
         let mut expected = Groups {
             entries: self.groups.rows().map(|row| (row.id, Entry::new(row.clone()))).collect(),
             ..Groups::default()
         };
-        self.each_job(|job| expected.add_member(job.id, job.state.name()));
+        jobs.iter().for_each(|job| expected.add_member(job.id, job.state.name()));
         expected.find_due();
         if expected.due != self.groups.due {
             return Some(format!(
