@@ -42,7 +42,8 @@ impl StartFailed {
 /// Runs one node until it is stopped. It offers the kinds of `handlers` in addition to the built-in ones.
 #[must_use]
 pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
-    if config.witness {
+    let is_witness = config.witness;
+    if is_witness {
         low_memory::restart_with_less_memory();
     }
     crate::base::logging::init(config.log_format);
@@ -54,6 +55,9 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
             let custom = runtime.as_ref().map(|runtime| worker::CustomHandlers { handlers, runtime: runtime.handle() });
             let ended = system.block_on(async {
                 let (node, signals) = start::start(config, custom, &core).await?;
+                if is_witness {
+                    low_memory::release_code_of_start();
+                }
                 let data_dir = node.services.node.folders.path().to_owned();
                 Ok((stop::run_until_end(node, signals).await, data_dir))
             });
