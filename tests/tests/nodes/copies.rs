@@ -121,6 +121,7 @@ fn the_end_of_running_output_can_be_read_without_its_node() {
 }
 
 #[test]
+#[ignore = "long: a variant of the loss of a machine"]
 fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
     let mut cluster = Cluster::start(2, Options::labelled(2, 8));
     cluster.nodes[0].set(&json!({"takeover_after": "1s", "pair_lease": "3500ms"}));

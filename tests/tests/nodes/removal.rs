@@ -236,6 +236,7 @@ fn a_node_beside_a_witness_and_the_witness_itself_can_be_removed() {
 }
 
 #[test]
+#[ignore = "long: a variant of the removal of a dead node"]
 fn a_stopped_node_gives_its_name_to_a_new_machine() {
     let mut cluster = Cluster::start(3, Options::default());
     let (dispatcher, _) = cluster.dispatcher();
@@ -251,6 +252,7 @@ fn a_stopped_node_gives_its_name_to_a_new_machine() {
 }
 
 #[test]
+#[ignore = "long: a variant of a removal, with more nodes"]
 fn every_node_learns_of_a_removal_also_without_a_journal() {
     let mut cluster = Cluster::start(6, Options::default());
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 3}));

@@ -108,6 +108,7 @@ fn a_shutdown_waits_for_jobs_until_its_limit_or_a_second_signal() {
 }
 
 #[test]
+#[ignore = "long: a variant of the sleep of a dispatcher"]
 fn a_single_node_continues_its_jobs_after_a_sleep() {
     let cluster = Cluster::start(1, Options::default());
     let gate = cluster.gate("end");

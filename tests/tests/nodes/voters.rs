@@ -70,6 +70,7 @@ fn a_lost_voter_is_replaced() {
 }
 
 #[test]
+#[ignore = "long: a variant of the loss of one voter"]
 fn five_voters_survive_the_loss_of_two() {
     // Three nodes must have slots for the fifteen jobs and one more.
     let mut cluster = Cluster::start(5, Options { slots: 6, ..Options::default() });

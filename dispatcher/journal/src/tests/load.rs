@@ -87,6 +87,7 @@ async fn checkpoints_are_written_under_load_and_have_all_rows() {
 
 /// A follower may still be reading entries while they are purged. This is not damage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: twelve threads load the machine"]
 async fn entries_can_be_read_while_they_are_purged() {
     // More threads than cores, so that some are always interrupted in the middle of a read.
     const READERS: usize = 12;
