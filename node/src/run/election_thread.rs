@@ -27,6 +27,8 @@ const TICK_MS: u64 = 5;
 const NON_VOTER_TICK_MS: u64 = 300;
 /// Interval between heartbeats of the dispatcher.
 const HEARTBEAT_INTERVAL_MS: u64 = 25;
+/// The same in tests that tolerate a stall. Heartbeats are most of the work of an idle cluster, and such tests run many.
+const TOLERANT_HEARTBEAT_INTERVAL_MS: u64 = 100;
 /// The same for other voters, and for non-voters.
 const VOTER_HEARTBEAT_INTERVAL_MS: u64 = 100;
 const NON_VOTER_HEARTBEAT_INTERVAL_MS: u64 = 600;
@@ -68,6 +70,9 @@ struct ElectionThread {
     pending_pre_votes: BTreeMap<(NodeId, u64), oneshot::Sender<PreVoteReply>>,
     last_heartbeat_at: Mono,
     heartbeats: u64,
+    /// The interval between the heartbeats of a dispatcher, and the silence after which its port is probed.
+    interval_ms: u64,
+    probe_after_ms: u64,
     is_leaving: bool,
     reported_to_worker: Option<(NodeId, DispatcherTerm)>,
     overtaken: bool,
@@ -80,7 +85,9 @@ impl ElectionThread {
     pub(super) fn new(handle: ElectionHandle, services: Weak<Services>, seed: u64) -> Self {
         let witness = services.upgrade().is_some_and(|services| services.node.facts.read().witness);
         let tolerated_stall_ms = relais_core::planted::tolerated_stall_ms();
-        let config = ElectionConfig { witness, tolerated_stall_ms, ..ElectionConfig::default() };
+        let interval_ms = if tolerated_stall_ms > 0 { TOLERANT_HEARTBEAT_INTERVAL_MS } else { HEARTBEAT_INTERVAL_MS };
+        let probe_after_ms = ElectionConfig::default().probe_after_ms + interval_ms - HEARTBEAT_INTERVAL_MS;
+        let config = ElectionConfig { witness, tolerated_stall_ms, probe_after_ms, ..ElectionConfig::default() };
         let election = Election::new(config, handle.me, seed, handle.clock.mono());
         Self {
             handle,
@@ -91,6 +98,8 @@ impl ElectionThread {
             pending_pre_votes: BTreeMap::new(),
             last_heartbeat_at: Mono(0),
             heartbeats: 0,
+            interval_ms,
+            probe_after_ms,
             is_leaving: false,
             reported_to_worker: None,
             overtaken: false,
@@ -145,7 +154,7 @@ impl ElectionThread {
         let heard = self.election.heard_dispatcher(last).zip(Some(self.election.dispatcher_term()));
         let doubted_at = match heard.filter(|_| heard == self.reported_to_worker) {
             Some(_) if leads => Some(Mono(u64::MAX)),
-            Some((node, _)) => self.heard_at.get(&node).map(|at| at.plus(ElectionConfig::default().probe_after_ms)),
+            Some((node, _)) => self.heard_at.get(&node).map(|at| at.plus(self.probe_after_ms)),
             None => None,
         };
         doubted_at
@@ -156,7 +165,7 @@ impl ElectionThread {
 
     fn heartbeat_interval_ms(&self) -> u64 {
         match self.election.leads() || self.is_leaving {
-            true => HEARTBEAT_INTERVAL_MS,
+            true => self.interval_ms,
             false if self.is_non_voter() => NON_VOTER_HEARTBEAT_INTERVAL_MS,
             false => VOTER_HEARTBEAT_INTERVAL_MS,
         }
