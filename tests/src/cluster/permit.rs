@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The number of tests that run in parallel.
-const PERMITS: usize = 6;
+const PERMITS: usize = 8;
 
 struct State {
     /// The number of free permits.

@@ -159,7 +159,7 @@ fn journals_have_no_violation() {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
-    for seed in [number("RELAIS_SEED").unwrap_or(7), 8, 9] {
+    for seed in [number("RELAIS_SEED").unwrap_or(7), 8, 9].into_iter().take(tier::size(1, 3)) {
         for profile in Profile::ALL {
             let (first, _) = one_seed(profile, seed, false);
             let (second, _) = one_seed(profile, seed, true);
