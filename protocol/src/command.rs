@@ -1,7 +1,5 @@
 //! The command of a job as text, for searches.
 
-use crate::redaction::fields_of;
-use crate::spec::JobSpec;
 use serde::Deserialize;
 
 /// The payload fields that say what a job does.
@@ -22,16 +20,6 @@ pub fn text(kind: &str, payload: &str) -> String {
     }
     let Ok(Fields { command, url }) = serde_json::from_str(payload) else { return String::new() };
     if kind == "exec" { command.join(" ") } else { url }
-}
-
-impl JobSpec {
-    /// Returns whether this job or its `on_complete` job names the user that it runs as.
-    #[must_use]
-    pub fn names_user(&self) -> bool {
-        let is_user = |(name, value): &(String, &str)| name == "user" && *value != "null";
-        let mut commands = self.with_follow_up().filter(|spec| spec.kind == "exec");
-        commands.any(|spec| fields_of(&spec.payload).is_some_and(|all| all.iter().any(is_user)))
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@
 
 /// The rules of this version.
 pub const RULES: u16 = 6;
+/// The rules of the oldest version that works in one cluster with this one. The data of all versions opens.
+pub const OLDEST_PEER_RULES: u16 = 5;
 
 /// Something that an earlier version can't read, or does in another way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,36 +18,20 @@ pub enum Feature {
     ClockCorrection,
     /// The number of an attempt counts all attempts of its job.
     AllAttemptsNumbered,
-    /// Jobs can still end on a disk that takes no new ones.
-    LowSpace,
-    /// The journal is stored in files that only grow, and in two databases.
-    JournalFiles,
     /// Jobs have files.
     Files,
     /// Nodes can be removed.
     NodeRemoval,
-    /// Nodes renew their certificates, and can replace the certificate authority.
-    CertificateRenewal,
-    /// Nodes serve HTTPS.
-    Https,
-    /// A node restarts on a signal.
-    RestartSignal,
     /// There is an audit trail.
     AuditTrail,
     /// Tokens can be limited to queues.
     LimitedTokens,
-    /// Nodes limit the resources of jobs, and run them as other users.
-    JobLimits,
     /// There are secrets, sealed values, connections and copy jobs.
     Definitions,
     /// Jobs have checkpoints.
     JobCheckpoints,
     /// Placement passes over a whole class of jobs that fit nowhere.
     PlacementByClass,
-    /// Voters write scheduled backups.
-    Backups,
-    /// Nodes keep copies of each other's output.
-    OutputCopies,
     /// Values can have [added fields](crate::fields).
     AddedFields,
     /// A merge keeps the change that is later by the clock, and lists its conflicts.
@@ -61,21 +47,16 @@ impl Feature {
     #[must_use]
     pub const fn rules(self) -> u16 {
         match self {
-            Self::LimitedEntries => 2,
-            Self::ClockCorrection | Self::AllAttemptsNumbered | Self::LowSpace | Self::JournalFiles => 3,
-            Self::Files => 4,
-            Self::NodeRemoval
-            | Self::CertificateRenewal
-            | Self::Https
-            | Self::RestartSignal
+            Self::LimitedEntries
+            | Self::ClockCorrection
+            | Self::AllAttemptsNumbered
+            | Self::Files
+            | Self::NodeRemoval
             | Self::AuditTrail
             | Self::LimitedTokens
-            | Self::JobLimits
             | Self::Definitions
             | Self::JobCheckpoints
-            | Self::PlacementByClass
-            | Self::Backups
-            | Self::OutputCopies => 5,
+            | Self::PlacementByClass => 5,
             Self::AddedFields | Self::MergeByTime | Self::SealedCheckpoints | Self::SecretUrls => 6,
         }
     }
@@ -84,12 +65,6 @@ impl Feature {
     #[must_use]
     pub const fn is_in(self, rules: u16) -> bool {
         rules >= self.rules()
-    }
-
-    /// Returns whether a node of this version knows it.
-    #[must_use]
-    pub fn is_known_by(self, version: &str) -> bool {
-        self.is_in(rules_of(version))
     }
 
     /// Returns the newer of two features.
@@ -115,6 +90,7 @@ pub fn version_of(rules: u16) -> String {
 /// Says why a node of this version can't be part of a cluster that uses these rules. The text follows the node's name.
 #[must_use]
 pub fn too_old(version: &str, rules: u16) -> Option<String> {
+    let rules = rules.max(OLDEST_PEER_RULES);
     (rules_of(version) < rules).then(|| {
         let needed = version_of(rules);
         format!(

@@ -442,24 +442,6 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_name_a_user_are_found() {
-        let spec = |kind: &str, payload: &str| JobSpec {
-            kind: kind.into(),
-            queue: QueueName::default(),
-            priority: 50,
-            name: String::new(),
-            payload: payload.into(),
-            options: None,
-            fields: Default::default(),
-        };
-        let named = spec("exec", r#"{"command":["a"],"user":"backup"}"#);
-        let plain = spec("exec", r#"{"command":["user"],"env":{"user":"a"},"user":null}"#);
-        assert!(named.names_user() && !plain.names_user() && !spec("own", r#"{"user":"a"}"#).names_user());
-        let options = JobOptions { on_complete: Some(Box::new(named)), ..JobOptions::default() };
-        assert!(plain.with_options(options).names_user());
-    }
-
-    #[test]
     fn default_options_are_not_stored() {
         let spec = JobSpec {
             kind: "noop".into(),

@@ -11,10 +11,9 @@
 use crate::ledger::{Ledger, NodeRow};
 use crate::planted::is_planted;
 use crate::voters::{Facts, Reconciler, VoteNeeded};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::node::NodeState;
-use relais_protocol::time::{Mono, UnixMs};
+use relais_protocol::time::Mono;
 
 /// Time to take a node out of the journal, in ms.
 const RELEASE_LIMIT_MS: u64 = 8_000;
@@ -58,17 +57,6 @@ pub enum Refusal {
     /// Another request was faster.
     #[error("node `{0}` is already removed")]
     AlreadyRemoved(String),
-    /// Other nodes could not read the record.
-    #[error("{0}")]
-    OthersTooOld(String),
-    /// The node does not understand the call to retire.
-    #[error("node `{name}` runs version {version}; stop it first")]
-    TooOld {
-        /// Its name.
-        name: String,
-        /// Its version.
-        version: String,
-    },
     /// See [`VoteNeeded::OnlyVoter`].
     #[error(
         "node `{0}` is the only voter, and without it the cluster would end. Another node must vote first (see `relais \
@@ -153,14 +141,6 @@ fn is_at_rest(row: &NodeRow) -> bool {
     matches!(row.node_state, NodeState::Left | NodeState::Offline | NodeState::Joining)
 }
 
-/// Checks that all nodes can read the record of a removal. The removed node itself never gets it.
-///
-/// # Errors
-/// Some run an earlier version.
-pub fn check_versions(ledger: &Ledger, node: NodeId, now: UnixMs) -> Result<(), Refusal> {
-    ledger.check_rules_without(Feature::NodeRemoval.rules(), now, |row| row.id == node).map_err(Refusal::OthersTooOld)
-}
-
 impl Removal {
     /// Begins a removal. Returns `None` if the node was removed before.
     ///
@@ -171,13 +151,11 @@ impl Removal {
         voters: &mut Reconciler,
         facts: &Facts,
         ledger: &Ledger,
-        now: UnixMs,
     ) -> Result<Option<Self>, Refusal> {
         let node = request.node;
         let Some(row) = ledger.node(node) else {
             return if ledger.removed_nodes().contains_key(&node) { Ok(None) } else { Err(Refusal::NoSuchNode(node)) };
         };
-        check_versions(ledger, node, now)?;
         let name_of = |node: NodeId| ledger.node(node).map_or_else(|| node.to_string(), |row| row.name.clone());
         voters.check_without(facts, node).map_err(|needed| match needed {
             VoteNeeded::OnlyVoter => Refusal::OnlyVoter(name_of(node)),
@@ -216,8 +194,6 @@ impl Removal {
                 if is_at_rest(&self.row) {
                     self.enter(Phase::Retiring, Step::Wait);
                     self.next(facts, ledger)
-                } else if !Feature::NodeRemoval.is_known_by(&self.row.facts.version) {
-                    Err(Refusal::TooOld { name, version: self.row.facts.version.clone() })
                 } else {
                     Ok(self.enter(Phase::Retiring, Step::Retire))
                 }

@@ -53,7 +53,6 @@ pub use raft::status::{JournalStatus, Role};
 pub use raft::{RaftJournal, StartError};
 pub use relais_core::rows::{Changes, Rows};
 pub use shared_ledger::{AppliedSink, SharedLedger};
-pub use store::downgrade::downgrade;
 pub use store::folder::put_aside;
 pub use store::format::FORMAT;
 #[doc(hidden)]

@@ -11,7 +11,6 @@
 //! small values have two copies, the log is only appended to, and two databases take turns for the checkpoints. A new
 //! store is created under another name and renamed when it is complete. A missing file is therefore always damage.
 
-pub(crate) mod downgrade;
 pub(crate) mod folder;
 pub(crate) mod format;
 mod upgrade;

@@ -4,7 +4,6 @@ mod backup;
 mod checkpoint_store;
 mod cluster;
 mod damage;
-mod downgrade;
 mod fixture;
 mod fork;
 mod golden;

@@ -3,7 +3,7 @@
 pub(crate) mod connections;
 pub(crate) mod secrets;
 
-use crate::commit::{check_feature, commit, wait_until_applied};
+use crate::commit::{commit, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -15,7 +15,6 @@ use relais_core::ledger::Ledger;
 use relais_protocol::definition::{
     DEFINITIONS_MAX, Definition, DefinitionChange, DefinitionId, DefinitionRow, check_name,
 };
-use relais_protocol::feature::Feature;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
@@ -106,7 +105,6 @@ impl Change {
                 "there is no dispatcher to confirm the current version. Nothing was changed; try again in a moment";
             return Err(Problem::new(ProblemKind::NoDispatcher, detail));
         }
-        check_feature(api, Feature::Definitions, "")?;
         let ledger = api.backend.ledger();
         let before = ledger.definition(&id).map(|(_, definition)| definition.clone());
         Ok(Self { version: ledger.next_version(&id), id, before })

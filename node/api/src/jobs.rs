@@ -22,7 +22,7 @@ pub(crate) mod view;
 pub(crate) mod webhook;
 
 use crate::Api;
-use crate::commit::{check_feature, commit, wait_until_applied};
+use crate::commit::{commit, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
@@ -33,7 +33,6 @@ use crate::read::{self, NodeNames};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
@@ -315,11 +314,10 @@ pub(crate) struct RetryBody {
 
 impl RetryBody {
     /// Reads a body, and returns the function that makes the record for a job.
-    pub(crate) fn read(api: &Api, body: &[u8]) -> Result<fn(JobId) -> Record, Problem> {
+    pub(crate) fn read(body: &[u8]) -> Result<fn(JobId) -> Record, Problem> {
         if json::read_optional::<Self>(body)?.from_start != Some(true) {
             return Ok(|job| Record::Retry { job });
         }
-        check_feature(api, Feature::JobCheckpoints, "/from_start")?;
         Ok(|job| Record::RetryFromStart { job })
     }
 }
@@ -327,7 +325,7 @@ impl RetryBody {
 /// `POST /v1/jobs/{id}:retry`.
 pub(crate) async fn retry(api: &Api, request: &Request, text: &str) -> HandlerResult {
     request.query.allow_only(&[])?;
-    let record = RetryBody::read(api, &request.body)?;
+    let record = RetryBody::read(&request.body)?;
     let id = resolve(api, text).await?;
     let (_, index) = commit(api, record(id)).await?;
     job_response(api, id, index, StatusCode::OK).await

@@ -232,7 +232,7 @@ async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> HandlerR
     }
     let checkpoint =
         raw.checkpoint.map(|json| serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()));
-    checkpoint.iter().try_for_each(|text| input::check_checkpoint(api, text))?;
+    checkpoint.iter().try_for_each(|text| input::check_checkpoint(text))?;
     let progress = input::masked(api, job, fence, progress).await?;
     match api.backend.heartbeat(LeaseHeartbeat { job, fence, progress }).await? {
         HeartbeatAnswer::Held { expires_at, cancel } => {

@@ -12,7 +12,6 @@ use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, NodeNames};
 use crate::{Api, schema};
 use relais_core::ledger::{Ledger, NodeRow};
-use relais_protocol::feature::Feature;
 use relais_protocol::node::{NodeFacts, NodeState};
 use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
@@ -167,7 +166,7 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus]) -> NodeView {
 /// The node's port serves both schemes.
 fn https_url(facts: &NodeFacts) -> Option<String> {
     let (_, address) = facts.http.split_once("://")?;
-    (Feature::Https.is_known_by(&facts.version)).then(|| format!("https://{address}"))
+    Some(format!("https://{address}"))
 }
 
 fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {

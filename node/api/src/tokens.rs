@@ -3,7 +3,7 @@
 
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::commit::{check_feature, commit, wait_until_applied};
+use crate::commit::{commit, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -13,7 +13,6 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use bytes::Bytes;
-use relais_protocol::feature::Feature;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
@@ -135,7 +134,7 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     if ttl_ms == Some(0) {
         return Err(Problem::invalid_field("/ttl", "must be longer than 0"));
     }
-    let queues = body.queues.map(|queues| check_queues(api, role, &queues)).transpose()?.unwrap_or_default();
+    let queues = body.queues.map(|queues| check_queues(role, &queues)).transpose()?.unwrap_or_default();
     match role {
         TokenRole::Join => create_join_token(api, name, ttl_ms.unwrap_or(JOIN_TTL_MS)).await,
         role => create_api_token(api, role, name, ttl_ms, queues).await,
@@ -143,7 +142,7 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
 }
 
 /// Checks the queues to which a token is to be limited.
-fn check_queues(api: &Api, role: TokenRole, queues: &[String]) -> Result<Vec<QueuePattern>, Problem> {
+fn check_queues(role: TokenRole, queues: &[String]) -> Result<Vec<QueuePattern>, Problem> {
     if !matches!(role, TokenRole::Submit | TokenRole::Read) {
         let detail = "can only limit tokens with the role submit or read; remove it, or use one of these roles";
         return Err(Problem::invalid_field("/queues", detail));
@@ -155,9 +154,7 @@ fn check_queues(api: &Api, role: TokenRole, queues: &[String]) -> Result<Vec<Que
     let parse = |(index, queue): (usize, &String)| {
         QueuePattern::parse(queue).map_err(|why| Problem::invalid_field(format!("/queues/{index}"), why))
     };
-    let queues = queues.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
-    check_feature(api, Feature::LimitedTokens, "/queues")?;
-    Ok(queues)
+    queues.iter().enumerate().map(parse).collect()
 }
 
 fn role(body: &TokenBody) -> Result<TokenRole, Problem> {

@@ -15,7 +15,6 @@ use crate::failure::{EXIT_INTERRUPTED, Failure};
 use crate::jobs::job_ref::JobRef;
 use crate::signals::unless_interrupted;
 use follow::LogFollower;
-use printer::OutputPrinter;
 
 /// Show a job's output
 #[derive(clap::Args)]
@@ -71,10 +70,6 @@ impl Logs {
         }
         let result = match unless_interrupted(follower.run(&client)).await {
             None => return Ok(EXIT_INTERRUPTED),
-            // Nodes of version 0.1.0 don't know the parameter `format`. If something else is wrong, they say it again.
-            Some(Err(Failure::Refused(problem))) if problem.status == 400 && !self.follow => {
-                self.print_streams(&client, &id, &mut follower.output).await
-            }
             // Its node can't be reached, or has deleted the output, and there is no copy.
             Some(Err(Failure::Refused(problem))) if [404, 503].contains(&problem.status) && !self.follow => {
                 let attempt = self.selection.attempt.map(u64::from);
@@ -89,18 +84,6 @@ impl Logs {
             follower.output.message(&message)?;
         }
         Ok(0)
-    }
-
-    /// Prints one stream after the other.
-    async fn print_streams(&self, client: &Client, id: &str, output: &mut OutputPrinter) -> Result<(), Failure> {
-        for stream in ["stdout", "stderr"] {
-            if self.selection.stream.as_deref().is_none_or(|wanted| wanted == stream) {
-                let selection = Selection { stream: Some(stream.to_owned()), ..self.selection.clone() };
-                let path = selection.query().path(&format!("/v1/jobs/{id}/logs"));
-                output.output(stream, &client.send(&Request::get(path)).await?.body)?;
-            }
-        }
-        Ok(())
     }
 
     /// Says why nothing was printed.

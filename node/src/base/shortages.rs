@@ -5,7 +5,6 @@ use crate::base::membership::LimitStatus;
 use parking_lot::RwLock;
 use relais_core::dispatcher::Space;
 use relais_host::metrics::RESERVED_FILE_DESCRIPTORS;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -111,11 +110,11 @@ pub(crate) fn reason(limits: &LimitStatus) -> Option<String> {
     })
 }
 
-/// Returns how much space a voter has, by its published limits and the rules of its software.
-pub(crate) fn space_of(limits: &LimitStatus, rules: u16) -> Space {
+/// Returns how much space a voter has, by its published limits.
+pub(crate) fn space_of(limits: &LimitStatus) -> Space {
     match limits.closed {
         false => Space::Enough,
-        true if limits.disk_free_bytes < LAST_FREE || !Feature::LowSpace.is_in(rules) => Space::Out,
+        true if limits.disk_free_bytes < LAST_FREE => Space::Out,
         true => Space::Low,
     }
 }
@@ -140,7 +139,6 @@ pub(crate) fn hardly_any_left(open: u64, max: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::feature::RULES;
 
     #[test]
     fn clients_can_use_up_the_file_descriptors() {
@@ -173,8 +171,8 @@ mod tests {
         }
         let low = LimitStatus { closed: true, disk_free_bytes: LAST_FREE, ..LimitStatus::default() };
         let last = LimitStatus { disk_free_bytes: LAST_FREE - 1, ..low };
-        assert_eq!([space_of(&low, RULES), space_of(&last, RULES), space_of(&low, 2)], [Low, Out, Out]);
-        assert_eq!(space_of(&LimitStatus { closed: false, ..last }, RULES), Enough, "the limit was disabled");
+        assert_eq!([space_of(&low), space_of(&last)], [Low, Out]);
+        assert_eq!(space_of(&LimitStatus { closed: false, ..last }), Enough, "the limit was disabled");
     }
 
     #[test]

@@ -3,14 +3,14 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
-use crate::cluster::certificate_request::{JoinReply, JoinRequest, LONG_CERTIFICATE_DAYS, certificate_days};
+use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
 use crate::cluster::removal::Removal;
 use crate::cluster::voters::Voters;
 use bytes::Bytes;
 use relais_api::backend::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, too_old};
+use relais_protocol::feature::too_old;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
 use relais_protocol::record::{Join, Outcome, Record, Refusal};
@@ -196,14 +196,10 @@ impl Admission {
     }
 
     fn sign(&self, node: NodeId, join: &JoinRequest) -> JoinReply {
-        let days = if !Feature::CertificateRenewal.is_known_by(&join.version) {
-            LONG_CERTIFICATE_DAYS
-        } else {
-            certificate_days(&self.node)
-        };
         let rotation = self.node.ledger.read().ca_rotation();
         let identity = self.node.identity.read();
-        let signed = identity.ca.admit(identity.cluster, node, &join.signing_request, self.node.clock.unix(), days);
+        let signed =
+            identity.ca.admit(identity.cluster, node, &join.signing_request, self.node.clock.unix(), CERTIFICATE_DAYS);
         match signed {
             Ok(certificate) => JoinReply::Admitted {
                 cluster: identity.cluster,

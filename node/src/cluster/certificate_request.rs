@@ -1,14 +1,10 @@
 //! The request for a node's certificate, with which a node joins or renews, and how long the certificate is valid.
 
-use crate::base::node::Node;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Validity of a node's certificate, in days.
 pub(crate) const CERTIFICATE_DAYS: u32 = 90;
-/// The same while nodes of earlier versions are in the cluster: those can't renew their certificates.
-pub(crate) const LONG_CERTIFICATE_DAYS: u32 = 3_650;
 
 /// The request of a machine that wants to join the cluster.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,11 +38,4 @@ pub enum JoinReply {
     },
     /// The request was refused, with the reason.
     Refused(String),
-}
-
-/// Returns the validity of a certificate that is issued now, in days.
-pub(crate) fn certificate_days(node: &Node) -> u32 {
-    let now = node.clock.unix();
-    let all_renew = node.ledger.read().check_feature(Feature::CertificateRenewal, now).is_ok();
-    if all_renew { CERTIFICATE_DAYS } else { LONG_CERTIFICATE_DAYS }
 }

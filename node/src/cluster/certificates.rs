@@ -17,12 +17,11 @@ use crate::base::client::DispatcherClient;
 use crate::base::clocks::Clocks;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
-use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest, certificate_days};
+use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use relais_api::exposition::Page;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer, NodeCertificates};
 use relais_protocol::time::{Mono, UnixMs};
@@ -133,7 +132,7 @@ impl Certificates {
             return;
         }
         // While other nodes accept its certificate, a node can wait until it is connected.
-        let is_served = || can_sign || !self.voters(Feature::CertificateRenewal.rules()).is_empty();
+        let is_served = || can_sign || !self.voters().is_empty();
         let own = if is_served() || !self.is_accepted() { self.renew_own().await } else { Ok(()) };
         let http = if is_served() { self.renew_http().await } else { Ok(()) };
         let mut retries = self.retries.lock();
@@ -161,16 +160,18 @@ impl Certificates {
     async fn renew_own(&self) -> Result<(), String> {
         let (identity, now) = (self.identity(), self.node.clock.unix());
         let validity = Validity::of(&identity.certificate.0).ok_or("the node's certificate can't be read")?;
-        // Earlier versions had certificates for ten years. They are replaced once all nodes are known to renew theirs.
-        let (days, knows_nodes) = (certificate_days(&self.node), self.node.ledger.read().cluster().is_some());
+        // Version 0.1.0 and a restore make certificates for ten years.
         let is_long = validity.until.since(validity.from) > 2 * u64::from(CERTIFICATE_DAYS) * DAY_MS;
-        let is_too_long = is_long && knows_nodes && days == CERTIFICATE_DAYS;
+        let is_too_long = is_long && self.node.ledger.read().cluster().is_some();
         let is_current = identity.ca.has_issued(&identity.certificate.0);
         if is_current && !is_too_long && !is_due(validity, self.node.id, now) {
             return Ok(());
         }
         let certificate = match identity.ca.can_sign() {
-            true => identity.ca.admit_own(identity.cluster, identity.node, &identity.key, now, days).map_err(text)?,
+            true => identity
+                .ca
+                .admit_own(identity.cluster, identity.node, &identity.key, now, CERTIFICATE_DAYS)
+                .map_err(text)?,
             false => self.request(&identity).await?,
         };
         let new = Validity::of(&certificate.0).filter(|new| new.includes(now) && *new != validity);
@@ -192,7 +193,7 @@ impl Certificates {
         };
         let request = codec::encode(codec::FORMAT, &request);
         let mut refused = NO_VOTER.to_owned();
-        for voter in self.voters(Feature::CertificateRenewal.rules()) {
+        for voter in self.voters() {
             match self.ask(voter, &Control::Admit(request.clone())).await {
                 Ok(ControlAnswer::Admitted(reply)) => match certificate_of(&reply) {
                     Ok(certificate) => return Ok(certificate),
@@ -220,11 +221,11 @@ impl Certificates {
         Err(refused)
     }
 
-    /// Returns the connected voters whose software has at least these rules.
-    fn voters(&self, since: u16) -> Vec<NodeId> {
+    /// Returns the connected voters.
+    fn voters(&self) -> Vec<NodeId> {
         let Some(net) = self.node.transport() else { return Vec::new() };
         let view = self.node.election.view();
-        let can_answer = |voter: &NodeId| net.peer(*voter).is_some_and(|peer| rules_of(&peer.software) >= since);
+        let can_answer = |voter: &NodeId| net.peer(*voter).is_some();
         let mut voters: Vec<NodeId> = view.voters.iter().copied().filter(can_answer).collect();
         // Each node begins with another voter.
         let first = self.node.id.0 as usize % voters.len().max(1);

@@ -130,8 +130,6 @@ impl Removal {
     /// Asks the dispatcher to remove a node, and the next one if the role moves meanwhile.
     async fn ask(self: &Arc<Self>, node: NodeId, options: RemoveOptions) -> Result<(), RemoveFailed> {
         let RemoveOptions { force, dry_run, .. } = options;
-        removal::check_versions(&self.node.ledger.read(), node, self.node.clock.unix())
-            .map_err(|refusal| RemoveFailed::Refused(refusal.to_string()))?;
         let deadline = Instant::now() + HOLD_LIMIT;
         loop {
             let dispatcher = self.node.election.view().dispatcher;
@@ -179,9 +177,9 @@ impl Removal {
         }
         let journal = self.node.journal().ok_or("the journal has not started")?;
         let status = || journal.status().borrow().clone();
-        let begun = self.voters.decide(&status(), |voters, facts, ledger| {
-            removal::Removal::begin(request, voters, facts, ledger, self.node.clock.unix())
-        });
+        let begun = self
+            .voters
+            .decide(&status(), |voters, facts, ledger| removal::Removal::begin(request, voters, facts, ledger));
         let Some(mut steps) = begun.map_err(|refusal| refusal.to_string())? else { return Ok(Reply::NodeRemoved) };
         let (node, name) = (request.node, self.node.name_of(request.node));
         let mut _released = None;

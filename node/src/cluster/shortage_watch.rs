@@ -24,7 +24,6 @@ use ::relais_journal;
 use relais_core::dispatcher::{Input, Space};
 use relais_host::metrics::{free_bytes, open_files_max, process_metrics};
 use relais_journal::Journal;
-use relais_protocol::feature::{RULES, rules_of};
 use relais_protocol::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,8 +104,7 @@ impl ShortageWatch {
         if let Some(journal) = self.node.journal() {
             // If a majority has enough space, it needs no other voter. If it has little, it needs all that have some
             // left.
-            let is_needed =
-                self.shortages.space() == Space::Low && space_of(&self.shortages.reported(), RULES) == Space::Low;
+            let is_needed = self.shortages.space() == Space::Low && space_of(&self.shortages.reported()) == Space::Low;
             journal.close(low && !is_needed);
         }
         low
@@ -171,8 +169,8 @@ impl ShortageWatch {
     fn space_of_voters(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Space> {
         let members = self.gossip.members().into_iter().filter(|member| member.state != MemberState::Down);
         let others = members.filter_map(|member| Some((member.node, member.status?)));
-        let others = others.map(|(node, status)| (node, space_of(&status.limits, rules_of(&status.version))));
-        let own = (self.node.id, space_of(&self.shortages.reported(), RULES));
+        let others = others.map(|(node, status)| (node, space_of(&status.limits)));
+        let own = (self.node.id, space_of(&self.shortages.reported()));
         others.chain([own]).filter(|(node, _)| voters.contains(node)).collect()
     }
 

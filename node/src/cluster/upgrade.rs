@@ -1,4 +1,4 @@
-//! A node's part in an upgrade of the cluster: it keeps the way back open, finishes the upgrade in time, and then shuts
+//! A node's part in an upgrade of the cluster: it finishes the upgrade in time, and then shuts
 //! out the old version.
 
 use crate::base::node::Node;
@@ -35,23 +35,5 @@ pub(crate) async fn run(node: Arc<Node>) {
         if let Err(error) = node.dispatcher.propose(vec![record]).await {
             tracing::debug!(?error, "the next step of the upgrade was not stored; trying again");
         }
-    }
-}
-
-/// Returns whether the cluster can go back to a version that can't read the current format of the journal.
-pub(crate) fn needs_old_format(node: &Node) -> bool {
-    !Feature::JournalFiles.is_in(node.ledger.read().rules())
-}
-
-/// Writes the closed journal in the format that those versions read.
-pub(crate) async fn write_old_format(node: &Node) {
-    let journal = node.folders.journal().join("current");
-    let written = tokio::task::spawn_blocking(move || relais_journal::downgrade(&journal)).await;
-    if let Err(error) = written.unwrap_or_else(|error| Err(error.into())) {
-        tracing::warn!(
-            %error,
-            "could not write the journal for versions before 0.3.0; before you go back to one, start and stop this \
-             version again"
-        );
     }
 }

@@ -9,7 +9,6 @@
 use crate::base::node::Node;
 use parking_lot::Mutex;
 use relais_protocol::codec;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::{Call, Reply};
@@ -55,11 +54,6 @@ impl JobCheckpoints {
         Arc::new(Self { node, latest: Mutex::default(), first: Notify::new() })
     }
 
-    /// Returns whether all nodes can read the records of checkpoints.
-    pub(crate) fn are_supported(&self) -> bool {
-        self.node.ledger.read().check_feature(Feature::JobCheckpoints, self.node.clock.unix()).is_ok()
-    }
-
     /// Keeps a checkpoint, unless a newer one is here. `is_own` says that its attempt runs on this node.
     pub(crate) fn hear(&self, mut checkpoint: JobCheckpoint, is_own: bool) {
         if checkpoint.number == 0 {
@@ -99,7 +93,7 @@ impl JobCheckpoints {
     pub(crate) fn resume(&self, job: JobId, fence: Fence) -> Vec<Record> {
         let heard = self.latest_of(job);
         let has_any = heard.is_some() || self.node.ledger.read().job_checkpoint(job).is_some();
-        if !has_any || !self.are_supported() {
+        if !has_any {
             return Vec::new();
         }
         heard
@@ -116,8 +110,7 @@ impl JobCheckpoints {
                 self.first.notified().await;
             }
             let round = async {
-                let dispatcher = self.node.election.view().dispatcher;
-                let Some(dispatcher) = dispatcher.filter(|_| self.are_supported()) else { return };
+                let Some(dispatcher) = self.node.election.view().dispatcher else { return };
                 if dispatcher == self.node.id {
                     self.store().await;
                 }

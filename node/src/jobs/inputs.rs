@@ -212,11 +212,10 @@ impl JobInputs {
 }
 
 impl InputSource for JobInputs {
-    fn input(&self, job: JobId, fence: Fence, is_sealed: bool) -> BoxFuture<'_, Result<AttemptInput, InputError>> {
+    fn input(&self, job: JobId, fence: Fence) -> BoxFuture<'_, Result<AttemptInput, InputError>> {
         async move {
             let deadline = Instant::now() + INPUT_LIMIT;
-            // Checked each time: a node that has just started does not know the versions of the others yet.
-            while is_sealed || self.checkpoints.are_supported() {
+            loop {
                 match self.ask(Call::AttemptInput(job, fence)).await {
                     Ok(Reply::AttemptInput(input)) => return input.map(|input| *input).map_err(InputError::Refused),
                     _ if Instant::now() < deadline => sleep(PAUSE).await,
@@ -228,7 +227,6 @@ impl InputSource for JobInputs {
                     }
                 }
             }
-            Ok(AttemptInput::default())
         }
         .boxed()
     }
@@ -252,7 +250,7 @@ impl InputSource for JobInputs {
             // If this fails, the checkpoint is still sent like any other.
             let Some(checkpoint) = self.checkpoints.latest_of(job) else { return };
             let record = Record::JobCheckpoint(Box::new(checkpoint.clone()));
-            if self.checkpoints.are_supported() && self.client.clone().propose(vec![record]).await.is_ok() {
+            if self.client.clone().propose(vec![record]).await.is_ok() {
                 self.checkpoints.forget(&checkpoint);
             }
         }

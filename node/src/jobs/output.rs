@@ -19,7 +19,7 @@ use relais_protocol::codec;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::message::{CONTROL_BYTES_MAX, Call, Reply};
 use relais_transport::{CallError, Purpose};
-use relais_worker::output::{Chunk, Output, Position, Start, Stream, View};
+use relais_worker::output::{Chunk, Output, Start, View};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -70,7 +70,7 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of output in one chunk.
 const CHUNK_BYTES_MAX: usize = 512 << 10;
 
-/// The format of [`OutputQuery`]. Nodes of version 0.1.0 refuse it.
+/// The format of [`OutputQuery`].
 const QUERY_FORMAT: u8 = 2;
 
 /// A part of the output of an attempt. The answer is a [`Chunk`].
@@ -81,26 +81,6 @@ struct OutputQuery {
     view: View,
     start: Start,
     bytes_max: u64,
-}
-
-/// The query of nodes of version 0.1.0: a part of one stream.
-#[derive(Debug, Serialize, Deserialize)]
-struct StreamQuery {
-    job: JobId,
-    attempt: u16,
-    stderr: bool,
-    offset: u64,
-    bytes_max: u64,
-}
-
-/// The answer to a [`StreamQuery`].
-#[derive(Debug, Serialize, Deserialize)]
-struct StreamReply {
-    bytes: Vec<u8>,
-    offset: u64,
-    total: u64,
-    ended: bool,
-    truncated: bool,
 }
 
 impl JobOutput {
@@ -123,90 +103,23 @@ impl JobOutput {
             Ok(bytes) => {
                 codec::decode(QUERY_FORMAT, &bytes, OUTPUT_BYTES_MAX).map_err(|e| OutputFailed::Gone(e.to_string()))
             }
-            Err(CallError::Refused(_)) => self.read_streams(node, query).await,
+            Err(CallError::Refused(why)) => Err(OutputFailed::Gone(why)),
             Err(_) => Err(OutputFailed::OutOfReach(self.node.name_of(node))),
         }
     }
 
-    /// Reads output from a node of version 0.1.0. It does not tell in which order the two streams were written, so
-    /// stderr follows stdout.
-    async fn read_streams(&self, node: NodeId, query: OutputQuery) -> Result<Chunk, OutputFailed> {
-        let mut chunk = Chunk::default();
-        let mut room = query.bytes_max;
-        for stream in [Stream::Stdout, Stream::Stderr] {
-            let is_in_view = [View::Merged, View::Only(stream)].contains(&query.view);
-            let offset = match query.start {
-                Start::Offset(offset) => offset,
-                Start::End(bytes) => self.read_stream(node, query, stream, 0, 0).await?.total.saturating_sub(bytes),
-                Start::After(position) => position.of(View::Only(stream)),
-            };
-            *chunk.next.of_stream(stream) = offset;
-            let reply = self.read_stream(node, query, stream, offset, if is_in_view { room } else { 0 }).await?;
-            chunk.lengths.running |= !reply.ended;
-            match stream {
-                Stream::Stdout => chunk.lengths.stdout = reply.total,
-                Stream::Stderr => chunk.lengths.stderr = reply.total,
-            }
-            if is_in_view {
-                chunk.truncated |= reply.truncated;
-                if !reply.bytes.is_empty() {
-                    chunk.push(stream, reply.offset.saturating_sub(offset), reply.offset, &reply.bytes);
-                }
-                if chunk.next.of(View::Only(stream)) < reply.total {
-                    room = 0;
-                }
-            }
-        }
-        chunk.lengths.truncated = chunk.truncated;
-        Ok(chunk)
-    }
-
-    async fn read_stream(
-        &self,
-        node: NodeId,
-        query: OutputQuery,
-        stream: Stream,
-        offset: u64,
-        bytes_max: u64,
-    ) -> Result<StreamReply, OutputFailed> {
-        let OutputQuery { job, attempt, .. } = query;
-        let query = StreamQuery { job, attempt, stderr: stream == Stream::Stderr, offset, bytes_max };
-        let request = codec::encode(codec::FORMAT, &query).into();
-        let answer = self.node.send(node, Purpose::Output, request, OUTPUT_LIMIT).await;
-        let bytes = answer.map_err(|_| OutputFailed::OutOfReach(self.node.name_of(node)))?;
-        codec::decode(codec::FORMAT, &bytes, OUTPUT_BYTES_MAX).map_err(|e| OutputFailed::Gone(e.to_string()))
-    }
-
     /// Answers a read of another node.
     pub(crate) async fn answer(&self, request: &[u8]) -> Result<Bytes, String> {
-        if request.first() == Some(&QUERY_FORMAT) {
-            let query = codec::decode(QUERY_FORMAT, request, CONTROL_BYTES_MAX).map_err(|e| e.to_string())?;
-            return Ok(codec::encode(QUERY_FORMAT, &self.read_here(query).await?).into());
-        }
         if request.first() == Some(&copies::COPY_FORMAT) {
             return self.answer_copy_request(request).await;
         }
-        let query = codec::decode(codec::FORMAT, request, CONTROL_BYTES_MAX).map_err(|e| e.to_string())?;
-        Ok(codec::encode(codec::FORMAT, &self.read_stream_here(query).await?).into())
+        let query = codec::decode(QUERY_FORMAT, request, CONTROL_BYTES_MAX).map_err(|e| e.to_string())?;
+        Ok(codec::encode(QUERY_FORMAT, &self.read_here(query).await?).into())
     }
 
     async fn read_here(&self, q: OutputQuery) -> Result<Chunk, String> {
         let bytes_max = usize::try_from(q.bytes_max).unwrap_or(CHUNK_BYTES_MAX).min(CHUNK_BYTES_MAX);
         self.store.read(q.job, q.attempt, q.view, q.start, bytes_max).await.map_err(|error| error.to_string())
-    }
-
-    async fn read_stream_here(&self, q: StreamQuery) -> Result<StreamReply, String> {
-        let (job, attempt, bytes_max) = (q.job, q.attempt, q.bytes_max);
-        let stream = if q.stderr { Stream::Stderr } else { Stream::Stdout };
-        let mut position = Position::default();
-        *position.of_stream(stream) = q.offset;
-        let (view, start) = (View::Only(stream), Start::After(position));
-        let mut chunk = self.read_here(OutputQuery { job, attempt, view, start, bytes_max }).await?;
-        let (total, ended, truncated) = (chunk.lengths.of(view), !chunk.lengths.running, chunk.truncated);
-        // An answer has only contiguous bytes. What comes after a gap is read with the next request.
-        let first = (!chunk.pieces.is_empty()).then(|| chunk.pieces.swap_remove(0));
-        let (offset, bytes) = first.map_or((q.offset, Vec::new()), |piece| (piece.offset, piece.data));
-        Ok(StreamReply { bytes, offset, total, ended, truncated })
     }
 
     /// Removes the output of deleted jobs, as long as the node runs.

@@ -22,8 +22,6 @@ const COPY_LIMIT: Duration = Duration::from_secs(1);
 const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 /// Time for the HTTP server, and for the journal, to close.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
-/// Time for the journal to close during an upgrade.
-const WAY_BACK_LIMIT: Duration = Duration::from_secs(30);
 
 /// Waits for a signal, then stops the node. After SIGTERM or SIGINT, running jobs may finish within the stop timeout;
 /// after SIGUSR1, they have as long as they need. A further SIGTERM or SIGINT kills them.
@@ -124,20 +122,14 @@ async fn stop(node: Running) {
     services.node.election.goodbye();
     let _ = timeout(CLOSE_LIMIT, server.stop(false)).await;
     let close = relais_journal::Journal::shutdown(&*journal);
-    // The way back needs a closed journal, so the last checkpoint may take longer then.
     upgrade::apply_rules(&services.node);
-    let keeps_way_back = upgrade::needs_old_format(&services.node);
-    let is_closed = timeout(if keeps_way_back { WAY_BACK_LIMIT } else { CLOSE_LIMIT }, close).await.is_ok();
+    let _ = timeout(CLOSE_LIMIT, close).await;
     net.close().await;
     if timeout(CLOSE_LIMIT, services.node.state_file.flush()).await.is_err() {
         tracing::warn!(
             "the node's state was not written in time; results that are not committed may be lost, and their jobs run \
              again"
         );
-    }
-    if keeps_way_back && is_closed {
-        service_manager::extend_stop();
-        upgrade::write_old_format(&services.node).await;
     }
     if let Some(system) = actix_rt::System::try_current() {
         system.stop();

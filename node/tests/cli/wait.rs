@@ -106,12 +106,6 @@ fn following_resumes_at_another_node() {
 
 #[test]
 fn stdout_and_stderr_are_printed_separately() {
-    // Version 0.1.0 does not know the parameter `format`.
-    let old = FakeNode::new(|_, request| match request.path.as_str() {
-        path if path.contains("format=") => Reply::problem(400, "unknown parameter"),
-        path if path.contains("stream=stdout") => Reply::text("out\n"),
-        _ => Reply::text("err\n"),
-    });
     let new = FakeNode::new(|_, _| {
         Reply::events(
             "event: output\ndata: {\"stream\":\"stderr\",\"attempt\":2,\"offset\":0,\"text\":\"err\\n\"}\n\n\
@@ -119,14 +113,9 @@ fn stdout_and_stderr_are_printed_separately() {
              event: end\ndata: {\"state\":\"failed\"}\n\n",
         )
     });
-    for node in [&old, &new] {
-        let result = run(&[node], &["logs", "0196", "--attempt", "2", "--tail", "100"]);
-        assert_eq!(result, Run { code: 0, out: "out\n".to_owned(), err: "err\n".to_owned() });
-        assert_eq!(node.requests()[0].path, "/v1/jobs/0196/logs?attempt=2&tail=100&format=events");
-    }
-    assert_eq!(old.requests()[1].path, "/v1/jobs/0196/logs?stream=stdout&attempt=2&tail=100");
-    let result = run(&[&old], &["logs", "0196", "--stream", "stderr"]);
-    assert_eq!((result.out.as_str(), result.err.as_str()), ("", "err\n"));
+    let result = run(&[&new], &["logs", "0196", "--attempt", "2", "--tail", "100"]);
+    assert_eq!(result, Run { code: 0, out: "out\n".to_owned(), err: "err\n".to_owned() });
+    assert_eq!(new.requests()[0].path, "/v1/jobs/0196/logs?attempt=2&tail=100&format=events");
 }
 
 #[test]

@@ -207,15 +207,15 @@ fn silence_is_explained(cluster: &Cluster) {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_of_the_released_version_still_answer() {
-    let cluster = Cluster::in_upgrade_from("0.1.0", Options::labelled(3, 8));
+    let cluster = Cluster::in_upgrade_from("0.5.0", Options::labelled(3, 8));
     cluster.await_whole();
     // The released node reads from a new one, and a new one from the released one.
     for (node, reader) in [(1, 2), (2, 0)] {
         let (id, _) = run_interleaved(&cluster, node, reader);
-        let separate = "line 0\nline 2\nline 4\nline 1\nline 3\nline 5\n";
+        let in_order = "line 0\nline 1\nline 2\nline 3\nline 4\nline 5\n";
         let answer = cluster.nodes[reader].ask("GET", &format!("/v1/jobs/{id}/logs"), "").expect("an answer");
-        assert_eq!(answer.text(), separate);
-        assert_eq!(relais_in_one_pipe(&cluster, reader, &["logs", &id]), separate);
-        assert_eq!(relais_in_one_pipe(&cluster, reader, &["logs", "-f", &id]), separate);
+        assert_eq!(answer.text(), in_order);
+        assert_eq!(relais_in_one_pipe(&cluster, reader, &["logs", &id]), in_order);
+        assert_eq!(relais_in_one_pipe(&cluster, reader, &["logs", "-f", &id]), in_order);
     }
 }

@@ -261,33 +261,15 @@ fn the_authority_is_replaced_in_a_running_cluster_despite_failovers() {
 
 #[test]
 #[ignore = "needs the released programs"]
-fn certificates_become_short_once_all_nodes_can_renew_them() {
-    let released = released("0.1.0");
-    let programs = (0..3).map(|node| (node, released.clone())).collect();
+fn the_long_certificates_of_the_first_release_are_replaced() {
+    let programs = (0..3).map(|node| (node, released("0.1.0"))).collect();
     let mut cluster = Cluster::start(3, Options { programs, ..Options::default() });
-    let before: Vec<_> = cluster.nodes.iter().map(|node| identity(node).certificate).collect();
-    for node in 0..3 {
-        assert_eq!(identity(&cluster.nodes[0]).certificate, before[0], "n{} runs the released version", node + 1);
-        cluster.nodes[node].stop(STOP_LIMIT);
-        cluster.nodes[node].program = None;
-        cluster.nodes[node].start();
-        cluster.await_whole();
+    assert!(Validity::of(&identity(&cluster.nodes[0]).certificate.0).map(life_days) > Some(3_000));
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    for node in &mut cluster.nodes {
+        node.program = None;
+        node.start();
     }
-    // A node of the released version could not renew its certificate.
-    let mut old = cluster.plan(3);
-    old.program = Some(released);
-    old.start();
-    let life = cluster.until("the old node to join", |_| {
-        let own = Identity::load(&folder(&old)).ok()?;
-        Validity::of(&own.certificate.0).map(life_days)
-    });
-    assert!(life > 3_000, "{life} days");
-    cluster.nodes.push(old);
     cluster.await_whole();
-    cluster.nodes[3].stop(STOP_LIMIT);
-    cluster.nodes[3].program = None;
-    cluster.nodes[3].start();
-    cluster.await_whole();
-    cluster.retry_until_accepted("POST", "/v1/cluster:finish-upgrade", &Value::Null);
     await_certificates(&cluster, 0);
 }

@@ -144,12 +144,12 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
 
 #[test]
 #[ignore = "needs the released programs"]
-fn only_nodes_that_know_copies_get_them() {
-    let mut cluster = Cluster::in_upgrade_from("0.1.0", Options::labelled(3, 8));
+fn nodes_of_the_last_release_keep_copies() {
+    let mut cluster = Cluster::in_upgrade_from("0.5.0", Options::labelled(3, 8));
     let jobs = cluster.submit_all(&(0..10).map(|_| script(&cluster, 0, "echo hello")).collect::<Vec<_>>());
     for job in &jobs {
         cluster.await_state(job, "succeeded");
-        assert_eq!(await_copy(&cluster, 0, job, ""), 1);
+        await_copy(&cluster, 0, job, "");
     }
     cluster.nodes[0].kill();
     for job in &jobs {

@@ -134,9 +134,9 @@ fn data_opens(version: &str) {
         assert!(includes(&after[part], &before[part]), "{part}: {}\n\nbefore: {}", after[part], before[part]);
     }
     assert!(!cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
-    // It goes back and forth without another node.
+    // It goes back to the last release and forth, without another node.
     let token = client.token;
-    for program in [Some(released(version)), None] {
+    for program in [Some(released("0.5.0")), None] {
         assert!(cluster.nodes[0].stop(LIMIT).success());
         cluster.nodes[0].program = program;
         cluster.nodes[0].start();
@@ -182,65 +182,57 @@ fn hand_over(cluster: &Cluster, to: usize) {
     });
 }
 
-/// In version 0.1.0 an entry moves all due jobs, in this one only some. Every replica must use the same rules.
+/// Each replica must come to the same rows, whichever version dispatches and whichever takes the request.
 #[test]
 #[ignore = "long: replicas are compared once a minute; needs the released programs"]
-fn nodes_of_the_first_release_and_of_this_version_have_equal_ledgers() {
-    let cluster = Cluster::in_upgrade_from("0.1.0", Options::default());
-    let at = cluster.now().plus(3_000).to_string();
-    let due = vec![json!({"kind": "noop", "payload": {}, "run_at": at}); 5_000];
-    for leader in [0, 2] {
+fn nodes_of_the_last_release_and_of_this_version_have_equal_ledgers() {
+    let cluster = Cluster::in_upgrade_from("0.5.0", Options::default());
+    let folder = tempfile::tempdir().expect("a folder");
+    for (round, (leader, asked)) in [(0, 0), (0, 2), (2, 0), (2, 2)].into_iter().enumerate() {
         hand_over(&cluster, leader);
-        let _ = cluster.submit_all(&due);
+        let client = Client { cluster: &cluster, node: asked, token: String::new() };
+        drop(client.use_features_of_the_last_release(&format!("round-{round}"), folder.path()));
     }
-    relais_tests::cluster::wait::until("the end of all of them", LIMIT, || {
-        (cluster.nodes[1].read("/v1/jobs:count")?["groups"]["succeeded"] == 10_000).then_some(())
-    });
     let figure = |name: &str| cluster.nodes[0].figure(name).unwrap_or(0);
+    let before = figure("relais_replicas_compared_total");
     relais_tests::cluster::wait::until("a comparison with both others", LIMIT * 2, || {
         // The dispatcher compares. After a stall of the machine, the released node can take that role back.
         if cluster.view(0)?.dispatcher != Some(0) {
             cluster.retry_until_accepted("POST", "/v1/cluster:handover", &json!({"to": "n1"}));
         }
-        (figure("relais_replicas_compared_total") >= 2).then_some(())
+        (figure("relais_replicas_compared_total") >= before + 2).then_some(())
     });
     assert_eq!(figure("relais_replicas_differ_total"), 0, "a replica came to other rows");
 }
 
-/// Version 0.1.0 can't read the record of a removal.
 #[test]
 #[ignore = "needs the released programs"]
-fn nodes_are_removed_once_all_others_run_this_version() {
-    let mut cluster = Cluster::in_upgrade_from("0.1.0", Options::default());
-    let remove = |cluster: &Cluster, name: &str| {
-        let output = cluster.nodes[0].relais(&["node", "remove", name, "--force"]);
-        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
-    };
-    let (code, said) = remove(&cluster, "n2");
-    assert!(code == Some(1) && said.contains("upgrade `n3` (0.1.0)"), "{said}");
-    let (code, said) = remove(&cluster, "n3");
-    assert!(code == Some(1) && said.contains("--finish"), "{said}");
-    assert!(cluster.nodes[2].stop(LIMIT).success());
-    cluster.until("an upgrade that is finished without the old node", |cluster| {
-        cluster.nodes[0].ask("POST", "/v1/cluster:finish-upgrade", "").filter(|answer| answer.status == 200)
+fn a_cluster_of_the_first_release_is_upgraded_by_stopping_all_nodes() {
+    let programs = (0..3).map(|node| (node, released("0.1.0"))).collect();
+    let mut cluster = Cluster::start(3, Options { programs, ..Options::default() });
+    cluster.retry_until_accepted("POST", "/v1/queues/held:pause", &json!({}));
+    let jobs = cluster.submit_all(&vec![json!({"kind": "noop", "payload": {}, "queue": "held"}); 20]);
+    let refused = cluster.nodes[0].relais(&["cluster", "upgrade", "--finish"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("stop all nodes"), "{refused:?}");
+
+    // A single new node stays apart, and says why.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].program = None;
+    cluster.nodes[0].start();
+    cluster
+        .until("the reason", |cluster| cluster.nodes[0].log().contains("runs relais 0.1.0, which can't").then_some(()));
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    cluster.nodes[1].program = None;
+    cluster.nodes[1].start();
+    // The third node never returns.
+    cluster.retry_until_accepted("PUT", "/v1/secrets/db", &json!({"value": "a value"}));
+    cluster.retry_until_accepted("POST", "/v1/queues/held:resume", &json!({}));
+    jobs.iter().for_each(|id| drop(cluster.await_state(id, "succeeded")));
+    cluster.until("its removal", |cluster| {
+        cluster.nodes[0].relais(&["node", "remove", "n3"]).status.success().then_some(())
     });
-    cluster.nodes[2].start();
-    cluster.await_whole();
-    // Until its first report, the ledger has it as a node that has left.
-    cluster.until("the return of the old node", |cluster| {
-        cluster.nodes[0].read("/v1/nodes/n3").filter(|node| node["status"] == "online")
+    cluster.until("the end of the upgrade", |cluster| {
+        cluster.nodes[0].relais(&["cluster", "upgrade", "--finish"]).status.success().then_some(())
     });
-    let (code, said) = remove(&cluster, "n3");
-    assert!(code == Some(1) && said.contains("stop it first"), "{said}");
-    assert!(cluster.nodes[2].stop(LIMIT).success());
-    for name in ["n3", "n2"] {
-        assert_eq!(remove(&cluster, name), (Some(0), String::new()));
-    }
-    cluster.until("a cluster of one node", |cluster| {
-        cluster.nodes[0].cluster().filter(|view| view["mode"] == "single" && view["status"] == "running")
-    });
-    // The old program does not know why it is refused, but it stays out.
-    cluster.nodes[2].start();
-    cluster.until("the refusal", |cluster| cluster.nodes[0].log().contains("(n3) was removed").then_some(()));
-    assert_eq!(cluster.view(0).map(|view| view.online), Some(1));
+    cluster.retry_until_accepted("POST", "/v1/jobs", &json!({"kind": "noop", "payload": {}, "grace": "1s"}));
 }

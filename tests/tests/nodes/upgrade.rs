@@ -47,17 +47,8 @@ fn replace(
 
 #[test]
 #[ignore = "long: load; needs the released programs"]
-fn the_first_release_and_this_version_replace_each_other_under_load() {
-    replace_each_other(released("0.1.0"));
-}
-
-#[test]
-#[ignore = "long: load; needs the released programs"]
 fn the_last_release_and_this_version_replace_each_other_under_load() {
-    replace_each_other(released("0.5.0"));
-}
-
-fn replace_each_other(released: PathBuf) {
+    let released = released("0.5.0");
     let _turn = TestPermit::exclusive();
     let rounds = std::env::var("RELAIS_UPGRADE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(ROUNDS);
     let programs = (0..3).map(|number| (number, released.clone())).collect();
@@ -65,7 +56,7 @@ fn replace_each_other(released: PathBuf) {
     let load = LoadGenerator::start(&cluster, &plans());
     let (mut outages, mut gaps) = (Vec::new(), Gap::default());
     for round in 1..=rounds {
-        for program in [None, Some(&released)] {
+        for program in [None, Some(&released), None] {
             for number in 0..3 {
                 let (outage, gap) = replace(&mut cluster, &load, number, program);
                 outages.push(outage);
@@ -119,15 +110,11 @@ fn await_online(cluster: &Cluster, version: &str, count: usize) {
 #[test]
 #[ignore = "long: load; needs the released programs"]
 fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
-    let released = released("0.1.0");
+    let released = released("0.5.0");
     let _turn = TestPermit::exclusive();
     let (folder, this) = (tempfile::tempdir().unwrap(), program());
     let cluster = start_with_copy(&released, folder.path());
-    let (old, new) = ((released.to_str().unwrap(), "0.1.0"), (this.to_str().unwrap(), env!("CARGO_PKG_VERSION")));
-    let drill =
-        || cluster.until("the settings", |cluster| cluster.nodes[0].read("/v1/cluster/settings"))["drill"].take();
-    let before = drill();
-    assert_refused(upgrade(&cluster, &["--finish"]), "can't be finished");
+    let (old, new) = ((released.to_str().unwrap(), "0.5.0"), (this.to_str().unwrap(), env!("CARGO_PKG_VERSION")));
     let load = LoadGenerator::start(&cluster, &plans());
     for (binary, version) in [new, old, new] {
         println!("{}", upgrade(&cluster, &["--binary", binary]).unwrap());
@@ -136,10 +123,9 @@ fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
     let sent = load.finish();
     cluster.await_all_ended(0, Duration::from_secs(120));
     LoadReport::of(&sent, &cluster.nodes[0].jobs(), &[]).assert_flawless();
-    assert_eq!(drill(), before);
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2, "the program and the previous one");
 
-    let job = json!({"kind": "exec", "payload": {"command": ["cat", "a"]}, "files": [{"path": "a", "content": "b"}]});
+    let job = json!({"kind": "exec", "payload": {"command": ["true"]}, "grace": "1s"});
     let submit = || cluster.nodes[0].ask("POST", "/v1/jobs", &job.to_string()).unwrap();
     assert!(submit().text().contains("relais cluster upgrade --finish"));
     cluster.until("the time at which it finishes", |cluster| {
@@ -147,7 +133,7 @@ fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
     });
     assert_eq!(upgrade(&cluster, &["--finish"]).unwrap(), "the upgrade is finished\n");
     assert_eq!(submit().status, 201);
-    assert_refused(upgrade(&cluster, &["--binary", old.0]), "can't go back to version 0.1.0");
+    assert_refused(upgrade(&cluster, &["--binary", old.0]), "can't go back to version 0.5.0");
     await_online(&cluster, new.1, 3);
 }
 

@@ -53,8 +53,8 @@ impl NewCheckpoint {
 
 /// Has the secrets and checkpoints of jobs.
 pub trait InputSource: Send + Sync {
-    /// Returns the input of an attempt. Unless `is_sealed` is set, its payload is complete already.
-    fn input(&self, job: JobId, fence: Fence, is_sealed: bool) -> BoxFuture<'_, Result<AttemptInput, InputError>>;
+    /// Returns the input of an attempt.
+    fn input(&self, job: JobId, fence: Fence) -> BoxFuture<'_, Result<AttemptInput, InputError>>;
 
     /// Takes a checkpoint of a running attempt. Must not block.
     fn save(&self, checkpoint: NewCheckpoint);
@@ -73,7 +73,7 @@ async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> R
     tokio::select! {
         biased;
         reason = wait_for_stop(&mut stop, None) => Err(AttemptStatus::stopped(reason)),
-        input = source.input(task.job, task.fence, is_sealed) => input.map_err(|error| match error {
+        input = source.input(task.job, task.fence) => input.map_err(|error| match error {
             InputError::Refused(why) => AttemptStatus::failed(ErrorType::Spawn, why),
             InputError::Unavailable(why) => AttemptStatus::node_fault(why),
         }),

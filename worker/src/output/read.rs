@@ -26,7 +26,7 @@ pub struct Chunk {
     /// Whether any part of the output in this view is no longer stored.
     pub truncated: bool,
     /// The number of bytes from the start of this read to the end of the view that are no longer stored. It is unknown
-    /// if the read continues another one, and for nodes of version 0.1.0.
+    /// if the read continues another one.
     pub dropped: Option<u64>,
 }
 

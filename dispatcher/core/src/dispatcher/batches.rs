@@ -318,7 +318,7 @@ impl DispatcherCore {
         }
         let rules = ledger.rules();
         if rules < RULES {
-            self.batches.reject_too_new(|record| ledger.allows(rules, record), effects);
+            self.batches.reject_too_new(|record| Ledger::allows(rules, record), effects);
         }
         while let Some(records) = self.batches.next(self.config.overlap_records) {
             self.proof.batch_proposed(now.mono);

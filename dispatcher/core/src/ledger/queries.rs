@@ -204,10 +204,9 @@ impl Ledger {
     /// Returns the order to start an attempt, or `None` if it is not running.
     #[must_use]
     pub fn start_order(&self, id: JobId, fence: Fence) -> Option<StartOrder> {
-        let (job, node) = self.running_job(id, fence)?;
+        let (job, _) = self.running_job(id, fence)?;
         let options = job.spec.options();
-        let knows_limits = |node| self.node(node).is_some_and(|row| Feature::JobLimits.is_known_by(&row.facts.version));
-        let limits = options.requires.limits().filter(|_| job.spec.kind == "exec" && knows_limits(node));
+        let limits = options.requires.limits().filter(|_| job.spec.kind == "exec");
         let mut order = StartOrder {
             job: id,
             fence,

@@ -3,11 +3,10 @@
 //! A dispatcher that finds nodes of an earlier version stores which rules all nodes know. The cluster uses no newer ones
 //! until the upgrade is finished. So it can go back, even when all nodes run the new version.
 //!
-//! The state is in the table of the settings, under names that nobody can set. Nodes of earlier versions store it too, and
-//! ignore it.
+//! The state is in the table of the settings, under names that nobody can set, because the earlier version reads it there.
 
 use super::{Ledger, NodeRow};
-use relais_protocol::feature::{Feature, RULES, rules_of, version_of};
+use relais_protocol::feature::{Feature, OLDEST_PEER_RULES, RULES, rules_of, version_of};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
@@ -36,7 +35,7 @@ impl Ledger {
     /// missed. Nodes that are away for longer start from a snapshot.
     #[must_use]
     pub fn rules(&self) -> u16 {
-        let known = self.expected_nodes(self.head.now).map(|row| rules_of(&row.facts.version)).min();
+        let known = self.expected_rules(self.head.now).map(|(_, rules)| rules).min();
         known.unwrap_or(RULES).min(self.allowed_rules().unwrap_or(RULES))
     }
 
@@ -62,14 +61,8 @@ impl Ledger {
 
     /// Returns whether an entry with these rules may have this record.
     #[must_use]
-    pub fn allows(&self, rules: u16, record: &Record) -> bool {
-        match record {
-            // The node itself never gets this record. It may be the last one of an old version.
-            Record::NodeRemoved(node) => {
-                self.check_rules_without(Feature::NodeRemoval.rules(), self.head.now, |row| row.id == *node).is_ok()
-            }
-            _ => record.feature().is_none_or(|feature| feature.is_in(rules)),
-        }
+    pub fn allows(rules: u16, record: &Record) -> bool {
+        record.feature().is_none_or(|feature| feature.is_in(rules))
     }
 
     /// Checks that the cluster may use a feature.
@@ -82,6 +75,10 @@ impl Ledger {
 
     /// Returns the rules that the last upgrade allows; `None` if there was none.
     fn allowed_rules(&self) -> Option<u16> {
+        self.stored_rules().map(|rules| rules.max(OLDEST_PEER_RULES))
+    }
+
+    fn stored_rules(&self) -> Option<u16> {
         self.settings.get(RULES_KEY)?.value.parse().ok()
     }
 
@@ -89,9 +86,11 @@ impl Ledger {
         self.settings.get(READY_KEY)?.value.parse().ok().map(UnixMs)
     }
 
-    /// Returns the record with which a new dispatcher begins the first upgrade, if there are nodes of an earlier version.
+    /// Returns the record with which a new dispatcher begins the first upgrade, if there are nodes of an earlier version. It
+    /// also ends the way back to a version that is older than [`OLDEST_PEER_RULES`].
     pub(crate) fn begin_upgrade(&self) -> Option<Record> {
-        (self.allowed_rules().is_none() && self.rules() < RULES).then(|| setting(RULES_KEY, self.rules().to_string()))
+        let is_stored = self.stored_rules().is_some_and(|rules| rules >= OLDEST_PEER_RULES);
+        (!is_stored && self.rules() < RULES).then(|| setting(RULES_KEY, self.rules().to_string()))
     }
 
     /// Returns the record that finishes the upgrade, if all running nodes know newer rules. The others may never return,
@@ -120,9 +119,17 @@ impl Ledger {
         }
     }
 
-    /// Returns the nodes that are there at `now`, or may return with their journal.
-    fn expected_nodes(&self, now: UnixMs) -> impl Iterator<Item = &NodeRow> {
-        self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS)
+    /// Returns the nodes that are there at `now` or may return with their journal, and the rules that each of them knows.
+    ///
+    /// This version refuses nodes before [`OLDEST_PEER_RULES`]. Such a node can only return with a later version, unless a
+    /// node of the version in between lets it in.
+    fn expected_rules(&self, now: UnixMs) -> impl Iterator<Item = (&NodeRow, u16)> {
+        let expected = move || self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS);
+        let is_let_in = move || expected().any(|row| rules_of(&row.facts.version) == OLDEST_PEER_RULES);
+        expected().map(move |row| match rules_of(&row.facts.version) {
+            rules if rules < OLDEST_PEER_RULES && !is_let_in() => (row, OLDEST_PEER_RULES),
+            rules => (row, rules),
+        })
     }
 
     /// Checks that version `rules` may be used. This works on a node without a replica, too, which knows no ledger time:
@@ -131,21 +138,8 @@ impl Ledger {
     /// # Errors
     /// A node does not know these rules, or the cluster may go back to a version that does not. The text says what to do.
     pub fn check_rules(&self, rules: u16, now: UnixMs) -> Result<(), String> {
-        self.check_rules_without(rules, now, |_| false)
-    }
-
-    /// Like [`Ledger::check_rules`], but leaves out some nodes.
-    ///
-    /// # Errors
-    /// See there.
-    pub fn check_rules_without(
-        &self,
-        rules: u16,
-        now: UnixMs,
-        is_left_out: impl Fn(&NodeRow) -> bool,
-    ) -> Result<(), String> {
-        let old = self.expected_nodes(now).filter(|row| rules_of(&row.facts.version) < rules && !is_left_out(row));
-        let old: Vec<String> = old.map(|row| format!("`{}` ({})", row.name, row.facts.version)).collect();
+        let old = self.expected_rules(now).filter(|(_, known)| *known < rules);
+        let old: Vec<String> = old.map(|(row, _)| format!("`{}` ({})", row.name, row.facts.version)).collect();
         if !old.is_empty() {
             return Err(format!(
                 "all nodes must run version {} or later; upgrade {}",

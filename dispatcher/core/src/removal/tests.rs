@@ -59,7 +59,7 @@ impl Fixture {
     }
 
     fn try_begin(&self, request: Request) -> Result<Option<Removal>, Refusal> {
-        Removal::begin(request, &mut Reconciler::default(), &self.facts, &self.ledger, UnixMs(1))
+        Removal::begin(request, &mut Reconciler::default(), &self.facts, &self.ledger)
     }
 
     fn begin(&self, request: Request) -> Removal {
@@ -133,11 +133,4 @@ fn a_refusal_names_the_node_that_is_in_the_way() {
     fixture.facts.connected.remove(&NodeId(2));
     let refusal = fixture.try_begin(FORCE).unwrap_err().to_string();
     assert!(refusal.contains("no majority, because n2 can't be reached"), "{refusal}");
-    fixture.leave_journal();
-    fixture.start(N3, "0.4.0");
-    let mut removal = fixture.begin(FORCE);
-    let too_old = Err(Refusal::TooOld { name: "n3".into(), version: "0.4.0".into() });
-    assert_eq!([0, 0].map(|ms| fixture.after(ms, &mut removal)), [Ok(Step::Release), too_old]);
-    fixture.start(NodeId(2), "0.4.0");
-    assert!(matches!(fixture.try_begin(FORCE), Err(Refusal::OthersTooOld(text)) if text.contains("`n2` (0.4.0)")));
 }

@@ -34,9 +34,9 @@ use std::sync::Arc;
 /// The key space of the frames.
 pub(super) const FRAMES: KeySpace = KeySpace { main: b'l', overflow: b'L' };
 /// The key of the entry before the first one.
-pub(super) const BASE_KEY: &[u8] = b"m.base";
+const BASE_KEY: &[u8] = b"m.base";
 /// The key of the last log id that was known to be committed.
-pub(super) const COMMITTED_KEY: &[u8] = b"m.committed";
+const COMMITTED_KEY: &[u8] = b"m.committed";
 /// The name for the copy of the log's database.
 const LOG_COPY: &str = "log.old";
 /// The size of the frames to write at a time.

@@ -1,12 +1,11 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{check_feature, commit_all, wait_until_applied};
+use crate::commit::{commit_all, wait_until_applied};
 use crate::http::json;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::settings::{SettingError, Settings};
 use serde_json::{Map, Value};
@@ -44,9 +43,6 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await;
     let mut settings = api.backend.ledger().settings().clone();
     let keys = apply(&mut settings, &changes)?;
-    if settings.refuse_plain_http && keys.contains(&"plain_http") {
-        check_feature(api, Feature::Https, "/plain_http")?;
-    }
     let records: Vec<Record> = keys
         .iter()
         .map(|key| Record::Setting { key: (*key).to_owned(), value: settings.text(key).unwrap_or_default() })

@@ -1,14 +1,13 @@
 //! `/v1/secrets`: sets and lists secrets. No route returns a value.
 
 use super::{Change, DefinitionView, parse_queues};
-use crate::commit::{check_feature, unexpected_reply};
+use crate::commit::unexpected_reply;
 use crate::http::json::{self, EmptyBody};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_protocol::definition::DefinitionKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
 use relais_protocol::spec::Labels;
@@ -84,7 +83,6 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
 pub(crate) async fn rotate_key(api: &Api, request: &Request) -> HandlerResult {
     request.query.allow_only(&[])?;
     json::read_optional::<EmptyBody>(&request.body)?;
-    check_feature(api, Feature::Definitions, "")?;
     match api.backend.ask_dispatcher(Call::RotateKey).await? {
         Reply::KeyRotated(secrets) => Response::json(&KeyRotation { secrets }),
         _ => Err(unexpected_reply()),

@@ -62,7 +62,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
             let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
             Box::new(move |job| Record::Cancel { job, reason: reason.clone() })
         }
-        BulkAction::Retry => Box::new(RetryBody::read(api, &request.body)?),
+        BulkAction::Retry => Box::new(RetryBody::read(&request.body)?),
     };
     // An empty value is often an unset variable, and would select all jobs.
     let has_filter = FILTER_PARAMETERS.iter().any(|name| query.all(name).any(|value| !value.is_empty()));

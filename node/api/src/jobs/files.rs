@@ -7,7 +7,6 @@ use crate::commit::{check_feature, commit_all};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
 use crate::jobs::spec::NewFile;
-use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::old_form;
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
@@ -46,9 +45,6 @@ pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewF
 }
 
 async fn commit_allowed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
-    if records.iter().filter_map(Record::new_job).any(JobSpec::names_user) {
-        check_feature(api, Feature::JobLimits, "/payload/user")?;
-    }
     let jobs = records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up);
     for field in jobs.flat_map(|spec| spec.fields.iter()).filter(|field| !old_form::holds(field)) {
         check_feature(api, field.feature(), &format!("/{}", field.name()))?;
@@ -56,7 +52,6 @@ async fn commit_allowed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> R
     if files.is_empty() {
         return commit_all(api, records).await;
     }
-    check_feature(api, Feature::Files, "/files")?;
     // A node without a ledger does not know which files are stored. The first attempt to commit the jobs tells.
     if api.backend.has_ledger() {
         store(api, files, false).await?;

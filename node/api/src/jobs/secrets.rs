@@ -69,7 +69,6 @@ impl<'a> Names<'a> {
     }
 
     fn check_copy(&self, spec: &mut JobSpec) -> Result<(), Problem> {
-        check_feature(self.api, Feature::Definitions, "/kind")?;
         let copy = match Payload::parse(&spec.payload).map_err(invalid)? {
             Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
             Payload::Copy(copy) => copy,
@@ -118,7 +117,6 @@ impl<'a> Names<'a> {
 
     /// Returns the labels and the settings of a definition, if the job may use it.
     fn find(&self, spec: &JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
-        check_feature(self.api, Feature::Definitions, pointer)?;
         let ledger = self.api.backend.ledger();
         let Some((_, definition)) = ledger.definition(id) else {
             let problem = Problem::invalid_field(pointer, self.missing(&ledger, id));
@@ -173,7 +171,7 @@ fn forbidden(pointer: &str, detail: String) -> Problem {
     Problem::with_field_errors(ProblemKind::Forbidden, vec![FieldError { pointer: pointer.to_owned(), detail }])
 }
 
-/// Seals the private values of all new jobs. They stay in clear while some node could not open them.
+/// Seals the private values of all new jobs.
 pub(crate) async fn seal(api: &Api, records: &mut [Record]) -> Result<(), Problem> {
     let mut values = Vec::new();
     let mut collect = |value| {
@@ -181,7 +179,7 @@ pub(crate) async fn seal(api: &Api, records: &mut [Record]) -> Result<(), Proble
         None
     };
     records.iter_mut().filter_map(Record::new_job_mut).for_each(|spec| spec.seal(&mut collect));
-    if values.is_empty() || check_feature(api, Feature::Definitions, "").is_err() {
+    if values.is_empty() {
         return Ok(());
     }
     let count = values.len();

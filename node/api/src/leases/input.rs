@@ -18,7 +18,7 @@ use serde_json::Value;
 
 /// Returns the input of a leased attempt. Without one, the attempt is ended, and its worker must not get the job.
 pub(super) async fn of(api: &Api, job: &Job, fence: Fence) -> Option<AttemptInput> {
-    let may_resume = fence.number() > 1 && check_feature(api, Feature::JobCheckpoints, "").is_ok();
+    let may_resume = fence.number() > 1;
     let is_complete = job.spec.fields.sealed().is_none() && !api.backend.ledger().names_secrets(&job.spec);
     if !may_resume && is_complete {
         return Some(AttemptInput::default());
@@ -80,11 +80,11 @@ fn valid_json(masked: String) -> String {
 }
 
 /// Checks the checkpoint of a heartbeat.
-pub(super) fn check_checkpoint(api: &Api, text: &str) -> Result<(), Problem> {
+pub(super) fn check_checkpoint(text: &str) -> Result<(), Problem> {
     if text.len() > CHECKPOINT_BYTES_MAX {
         return Err(Problem::invalid_field("/checkpoint", "is longer than 4 KiB; send only the position of the work"));
     }
-    check_feature(api, Feature::JobCheckpoints, "/checkpoint")
+    Ok(())
 }
 
 /// Passes the checkpoint of a heartbeat to the dispatcher.

@@ -32,7 +32,7 @@ async fn nodes_are_shown_with_their_live_status() {
     assert_eq!((drained.status, &drained.json()["status"]), (200, &json!("draining")));
     let undrained = server.post("/v1/nodes/n1:undrain", "").await;
     assert_eq!(undrained.json()["status"], "online");
-    assert_eq!(server.get("/v1/nodes/n1").await.json()["version"], "0.1.0");
+    assert_eq!(server.get("/v1/nodes/n1").await.json()["version"], env!("CARGO_PKG_VERSION"));
     server.get("/v1/nodes/n2").await.problem(404);
     server.post("/v1/nodes/n2:drain", "").await.problem(404);
 }

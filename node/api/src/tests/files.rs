@@ -11,10 +11,6 @@ fn job(files: &Value) -> Value {
 async fn jobs_show_their_files_without_the_content() {
     let server = TestServer::with_slots(1);
     let files = json!([{"path": "lib/a.py", "content": "abc"}, {"path": "b", "base64": "YWJj\n", "mode": "755"}]);
-    let old = server.post("/v1/jobs", &job(&files).to_string()).await;
-    let detail = old.problem(409)["errors"][0]["detail"].as_str().unwrap().to_owned();
-    assert!(detail.contains("upgrade `n1` (0.1.0)"), "{detail}");
-    server.node.set_version("0.4.0");
     let made = server.post("/v1/jobs", &job(&files).to_string()).await;
     assert_eq!(made.status, 201, "{}", made.text);
     let sha256 = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
@@ -34,19 +30,9 @@ async fn jobs_show_their_files_without_the_content() {
 }
 
 #[actix_web::test]
-async fn a_user_can_be_named_once_all_nodes_know_that_field() {
+async fn a_job_can_name_its_user() {
     let server = TestServer::with_slots(1);
     let named = json!({"kind": "exec", "payload": {"command": ["a"], "user": "backup"}});
-    let schedule = json!({"cron": "0 0 3 * * *", "job": named});
-    let follows = json!({"kind": "noop", "payload": {}, "on_complete": named});
-    server.node.set_version("0.4.0");
-    for job in [&named, &follows] {
-        let refused = server.post("/v1/jobs", &job.to_string()).await;
-        assert_eq!(refused.problem(409)["errors"][0]["pointer"], "/payload/user");
-    }
-    let refused = server.send(server.request("PUT", "/v1/schedules/s").body(schedule.to_string())).await;
-    assert_eq!(refused.problem(409)["errors"][0]["pointer"], "/job/payload/user");
-    server.node.set_version("0.5.0");
     let made = server.post("/v1/jobs", &named.to_string()).await;
     assert_eq!((made.status, &made.json()["payload"]["user"]), (201, &json!("backup")), "{}", made.text);
 }
@@ -54,7 +40,6 @@ async fn a_user_can_be_named_once_all_nodes_know_that_field() {
 #[actix_web::test]
 async fn idempotency_keys_cover_the_contents() {
     let server = TestServer::with_slots(1);
-    server.node.set_version("0.4.0");
     for (content, status) in [("one", 201), ("one", 200), ("two", 422)] {
         let mut job = job(&json!([{"path": "a", "content": content}]));
         job["idempotency_key"] = json!("k");
@@ -65,7 +50,6 @@ async fn idempotency_keys_cover_the_contents() {
 #[actix_web::test]
 async fn invalid_files_are_refused_with_their_pointer() {
     let server = TestServer::with_slots(1);
-    server.node.set_version("0.4.0");
     let at = |path: &str| json!([{"path": path, "content": ""}]);
     let two = |one: &str, other: &str| json!([{"path": one, "content": ""}, {"path": other, "content": ""}]);
     let mut cases: Vec<(Value, &str)> =

@@ -92,7 +92,7 @@ impl TestNode {
             slots,
             cpu_millis: 2_000,
             memory_bytes: 8 << 30,
-            version: "0.1.0".into(),
+            version: env!("CARGO_PKG_VERSION").into(),
             ..NodeFacts::default()
         };
         node.apply(vec![Record::NodeUp { node: NodeId(1), incarnation: Incarnation(1), facts: Box::new(facts) }]);

@@ -5,19 +5,15 @@ mod machine;
 
 use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
+use crate::nodes::post_action;
 use crate::nodes::removal::drain_and_wait;
-use crate::nodes::{path, post_action};
 use crate::output::{Format, Printer};
 use health::retry;
 use machine::Machine;
-use relais_protocol::feature::{Feature, rules_of};
+use relais_protocol::feature::{OLDEST_PEER_RULES, rules_of, version_of};
 use relais_protocol::time::parse_duration_ms;
-use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// Time for a change of the settings to reach a node.
-const SETTING_LIMIT: Duration = Duration::from_secs(10);
 
 /// Replace the program of all nodes, one after the other
 #[derive(clap::Args)]
@@ -50,14 +46,11 @@ pub(super) struct Upgrade {
 
 impl Upgrade {
     pub(super) async fn run(self, printer: Printer, client: &Client) -> Result<(), Failure> {
+        check_running_versions(client).await?;
         if let Some(binary) = &self.binary {
             self.replace_all(printer, client, binary).await?;
         }
         if self.finish {
-            if state(client).await?.is_none() {
-                let reason = "the upgrade can't be finished: the node that responds runs a version before 0.5.0";
-                return Err(Failure::Local(format!("{reason}; upgrade all nodes with --binary first")));
-            }
             client.send(&Request::post("/v1/cluster:finish-upgrade", String::new())).await?;
         }
         let response = client.send(&Request::get("/v1/cluster")).await?;
@@ -109,12 +102,7 @@ impl Upgrade {
             check_version(client, version).await?;
             health::check_all(client, &[]).await?;
             machine.install().await?;
-            if Feature::RestartSignal.is_known_by(node.version.as_deref().unwrap_or_default()) {
-                machine.signal().await?;
-            } else {
-                machine.link_old_path().await?;
-                restart_by_drill(client, name, limit).await?;
-            }
+            machine.signal().await?;
             machine.wait_for_restart(limit).await?;
             health::wait_until_well(client, name, version, limit).await
         };
@@ -136,6 +124,21 @@ async fn state(client: &Client) -> Result<Option<types::Upgrade>, Failure> {
     Ok(client.send(&Request::get("/v1/cluster")).await?.json::<types::Cluster>()?.upgrade)
 }
 
+/// Refuses a cluster with running nodes that can't work together with this version.
+async fn check_running_versions(client: &Client) -> Result<(), Failure> {
+    let nodes = health::nodes(client).await?;
+    let mut versions =
+        nodes.iter().filter(|node| !health::is_absent(node)).filter_map(|node| Some((node, node.version.as_ref()?)));
+    versions.find(|(_, version)| rules_of(version) < OLDEST_PEER_RULES).map_or(Ok(()), |(node, version)| {
+        Err(Failure::Local(format!(
+            "{} runs version {version}, which can't work in one cluster with this version; stop all nodes and start them with \
+             the new program, or first upgrade with the program of version {}",
+            node.name,
+            version_of(OLDEST_PEER_RULES)
+        )))
+    })
+}
+
 /// Refuses a version that can't read the data of the cluster.
 async fn check_version(client: &Client, version: &str) -> Result<(), Failure> {
     match state(client).await? {
@@ -145,19 +148,6 @@ async fn check_version(client: &Client, version: &str) -> Result<(), Failure> {
         ))),
         _ => Ok(()),
     }
-}
-
-/// Earlier versions start again in the same process only for a drill. So drills are allowed for this one request.
-async fn restart_by_drill(client: &Client, name: &str, limit: Duration) -> Result<(), Failure> {
-    let before = client.send(&Request::get("/v1/cluster/settings")).await?.json::<Value>()?["drill"].take();
-    let set = |value: &Value| Request::patch("/v1/cluster/settings", json!({ "drill": value }).to_string());
-    let drill = Request::post(format!("{}:drill", path(name)?), json!({"fault": "restart"}).to_string());
-    client.send(&set(&json!("on"))).await?;
-    let restarted = retry(SETTING_LIMIT, async || client.send(&drill).await).await;
-    retry(limit, async || client.send(&set(&before)).await).await.map_err(|failure| {
-        Failure::Local(format!("{failure}. Drills are still allowed; run `relais cluster set drill=off`"))
-    })?;
-    restarted.map(drop)
 }
 
 /// Says whether the upgrade is finished, and what it waits for.

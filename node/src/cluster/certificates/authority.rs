@@ -6,7 +6,6 @@ use futures::future::join_all;
 use relais_api::backend::{CertificateStatus, RotationStatus};
 use relais_core::rotation::{self, Action, Survey};
 use relais_protocol::authority::{CA_SETTING, CaRotation, RotationStep};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
 use relais_protocol::record::Record;
@@ -93,11 +92,7 @@ impl Certificates {
     /// Returns why it is not possible now, and what to do.
     pub(crate) async fn rotate_here(&self) -> Result<(), String> {
         let _guard = self.rotation.lock().await;
-        let stored = {
-            let ledger = self.node.ledger.read();
-            ledger.check_feature(Feature::CertificateRenewal, self.node.clock.unix())?;
-            ledger.ca_rotation()
-        };
+        let stored = self.node.ledger.read().ca_rotation();
         self.perform(rotation::begin(stored, self.identity().ca.certificate_pem())).await
     }
 

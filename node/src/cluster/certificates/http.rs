@@ -4,7 +4,6 @@ use super::{Certificates, NO_VOTER, is_due, on_disk, text};
 use crate::cluster::certificate_request::CERTIFICATE_DAYS;
 use relais_host::config::StartConfig;
 use relais_host::network::ip_addresses;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
 use relais_protocol::time::UnixMs;
@@ -72,7 +71,7 @@ impl Certificates {
 
     async fn request_http(&self, request: Vec<u8>) -> Result<Vec<u8>, String> {
         let mut refused = NO_VOTER.to_owned();
-        for voter in self.voters(Feature::CertificateRenewal.rules()) {
+        for voter in self.voters() {
             match self.ask(voter, &Control::HttpCertificate(request.clone())).await {
                 Ok(ControlAnswer::HttpCertificate(certificate)) => return Ok(certificate),
                 Ok(_) => {}

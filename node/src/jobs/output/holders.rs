@@ -6,7 +6,6 @@
 
 use crate::base::node::failure_domain;
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::time::UnixMs;
@@ -31,9 +30,7 @@ pub(super) fn holders(ledger: &Ledger, source: NodeId, now: UnixMs) -> Vec<Holde
         NodeState::Offline | NodeState::Left => now.0.saturating_sub(row.since.0) <= patience_ms,
         NodeState::Joining => false,
     };
-    let can_hold = |row: &&NodeRow| {
-        row.id != source && !row.facts.witness && Feature::OutputCopies.is_known_by(&row.facts.version) && stays(row)
-    };
+    let can_hold = |row: &&NodeRow| row.id != source && !row.facts.witness && stays(row);
     let holder = |row: &NodeRow| Holder {
         node: row.id,
         shares_fate: domain == Some(failure_domain(row)),

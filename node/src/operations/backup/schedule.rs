@@ -9,7 +9,6 @@ use relais_core::ledger::{Ledger, NodeRow};
 use relais_host::encryption::{encrypt_file, read_passphrase};
 use relais_host::new_file::NewFile;
 use relais_protocol::backup::{BACKUP_STATE_KEY, BackupState};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{ClusterId, NodeId};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Record;
@@ -70,10 +69,8 @@ pub(crate) fn warning(settings: &Settings, state: &BackupState, now: UnixMs) -> 
 
 /// Returns the voter that writes the scheduled backups: any one but the dispatcher, if possible.
 fn writer<'r>(rows: impl Iterator<Item = &'r NodeRow>, view: &ElectionView) -> Option<NodeId> {
-    let can_write = |row: &&NodeRow| {
-        let is_new = Feature::Backups.is_known_by(&row.facts.version);
-        view.voters.contains(&row.id) && row.node_state == NodeState::Online && !row.facts.witness && is_new
-    };
+    let can_write =
+        |row: &&NodeRow| view.voters.contains(&row.id) && row.node_state == NodeState::Online && !row.facts.witness;
     rows.filter(can_write).map(|row| (view.dispatcher == Some(row.id), row.id)).min().map(|(_, id)| id)
 }
 
@@ -171,11 +168,11 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
     const NOW: UnixMs = UnixMs(1_800_000_000_000);
 
-    fn row(id: u32, version: &str, node_state: NodeState) -> NodeRow {
+    fn row(id: u32, node_state: NodeState) -> NodeRow {
         NodeRow {
             id: NodeId(id),
             name: format!("n{id}"),
-            facts: NodeFacts { version: version.to_owned(), witness: id == 1, ..NodeFacts::default() },
+            facts: NodeFacts { witness: id == 1, ..NodeFacts::default() },
             set: NodeSet::default(),
             incarnation: Incarnation(1),
             node_state,
@@ -194,12 +191,12 @@ mod tests {
             let view = ElectionView { voters, dispatcher: Some(NodeId(dispatcher)), ..ElectionView::default() };
             writer(rows.iter(), &view).map(|id| id.0)
         };
-        let rows = [row(1, "0.5.0", online), row(2, "0.5.0", online), row(3, "0.5.0", online), row(4, "0.5.0", online)];
+        let rows = [row(1, online), row(2, online), row(3, online), row(4, online)];
         assert_eq!(writer_of(&rows, &[1, 2, 3], 2), Some(3), "not the witness, the dispatcher or the non-voter");
         assert_eq!(writer_of(&rows, &[1, 2, 3], 3), Some(2));
         assert_eq!(writer_of(&rows, &[2], 2), Some(2));
-        let rows = [row(2, "0.5.0", online), row(3, "0.4.0", online), row(4, "0.5.0", offline)];
-        assert_eq!(writer_of(&rows, &[2, 3, 4], 2), Some(2), "not an old or a lost one");
+        let rows = [row(2, online), row(4, offline)];
+        assert_eq!(writer_of(&rows, &[2, 3, 4], 2), Some(2), "not a lost one");
     }
 
     #[test]

@@ -77,7 +77,7 @@ async fn nodes_without_a_common_protocol_version_are_refused() {
     let theirs = hello_of(&newer, newer.listen);
     let refused = own.check(&theirs, (cluster.id, NodeId(2)), newer.listen).unwrap_err().to_string();
     assert!(
-        refused.contains("relais 0.1.0, protocol 1-2") && refused.contains("relais 0.9.0, protocol 3-4"),
+        refused.contains("relais 0.5.0, protocol 1-2") && refused.contains("relais 0.9.0, protocol 3-4"),
         "{refused}"
     );
 }

@@ -89,10 +89,10 @@ impl Simulation {
         }
         let plan = due[tries % due.len()];
         (self.removals.tries, self.removals.next_try_at) = (tries + 1, now + PAUSE_MS);
-        let (node, wall) = (plan.node, self.node(id).wall(now));
+        let node = plan.node;
         let request = Request { node, force: plan.force_at <= now, dry_run: false };
         let Some(process) = self.node(id).process.as_deref_mut() else { return };
-        match Removal::begin(request, &mut process.reconciler, facts, &process.ledger, wall) {
+        match Removal::begin(request, &mut process.reconciler, facts, &process.ledger) {
             Ok(steps) => process.removal = Some(RemovalTry { node, steps, until: now + TRY_LIMIT_MS, live_at_check }),
             Err(refusal) => self.trace.line(now, id.0.into(), || format!("does not remove n{node}: {refusal}")),
         }

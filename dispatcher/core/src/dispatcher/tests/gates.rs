@@ -72,23 +72,20 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         Field::Limits(Default::default()),
         Field::Grace(1),
     ];
-    let resumed = Record::JobResumed(JobId(1), Fence(1));
-    for (old, refuses_resumed) in [("0.1.0", true), ("0.5.0", false)] {
-        let mut fixture = Fixture::new();
-        assert!(fixture.lease_of_version(old).is_some());
-        fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
-        assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
-        for record in fields.clone().map(with) {
-            let index = fixture.index;
-            assert_eq!((fixture.rejection_of(record), fixture.index), (Some(Rejection::TooNew), index));
-        }
-        assert_eq!(fixture.rejection_of(resumed.clone()), refuses_resumed.then_some(Rejection::TooNew));
-        assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
-        assert!(fixture.lease_of_version(old).is_some(), "the cluster can still go back");
-
-        fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
-        fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
-        assert_eq!(fields.clone().map(|field| fixture.rejection_of(with(field))), [None; 11]);
-        assert_eq!(fixture.lease_of_version(old), None, "a node that is too old gets no jobs");
+    let mut fixture = Fixture::new();
+    assert!(fixture.lease_of_version("0.5.0").is_some());
+    fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
+    assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
+    let records = fields.map(with);
+    for record in records.clone() {
+        let index = fixture.index;
+        assert_eq!((fixture.rejection_of(record), fixture.index), (Some(Rejection::TooNew), index));
     }
+    assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
+    assert!(fixture.lease_of_version("0.5.0").is_some(), "the cluster can still go back");
+
+    fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
+    fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
+    assert!(records.into_iter().all(|record| fixture.rejection_of(record).is_none()));
+    assert_eq!(fixture.lease_of_version("0.5.0"), None, "a node that is too old gets no jobs");
 }

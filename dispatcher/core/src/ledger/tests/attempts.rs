@@ -157,7 +157,7 @@ fn jobs_fail_when_they_run_out_of_attempt_numbers() {
 fn earlier_rules_reuse_the_last_attempt_number() {
     let mut fixture = with_last_attempt_number();
     fixture.index += 1;
-    let batch = Batch { rules: 2, ..fixture.batch(vec![OFFLINE]) };
+    let batch = Batch { rules: 1, ..fixture.batch(vec![OFFLINE]) };
     fixture.ledger.apply_batch(Index(fixture.index), batch);
     assert_eq!(fixture.state(1), StateName::Queued);
 }

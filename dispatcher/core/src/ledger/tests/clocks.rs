@@ -172,7 +172,7 @@ fn scheduled_times_create_one_job_despite_a_wrong_clock() {
     assert_eq!((log.counts.fired, fired), (7, 7));
 }
 
-/// Replicas with releases 0.1.0 and 0.2.0 depend on this.
+/// The entries of release 0.1.0 are applied like this.
 #[test]
 fn earlier_rules_never_set_the_time_back() {
     let mut fixture = fixture(1);

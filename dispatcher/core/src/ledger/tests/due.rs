@@ -96,18 +96,13 @@ fn expired_keys_are_removed_in_steps() {
     assert!(!fixture.ledger.has_expired_keys(UnixMs(fixture.now)));
 }
 
-/// Release 0.1.0 knows only these rules, so its replicas depend on this.
+/// The entries of release 0.1.0 are applied like this.
 #[test]
 fn the_first_rules_have_no_limit() {
     let mut fixture = limited();
     for id in 0..JOBS {
         fixture.apply(submit(100 + id, JobOptions { start: StartTime::At(UnixMs(5_000)), ..JobOptions::default() }));
     }
-    assert_eq!(fixture.ledger.rules(), RULES);
-    let Record::NodeUp { node, incarnation, mut facts } = up(1, 1, 1) else { unreachable!() };
-    facts.version = "0.1.0".to_owned();
-    fixture.apply(Record::NodeUp { node, incarnation, facts });
-    assert_eq!(fixture.ledger.rules(), 1);
     fixture.now = 5_000;
     fixture.index += 1;
     let batch = Batch { rules: 1, ..fixture.batch(vec![Record::Tick]) };

@@ -15,7 +15,7 @@ fn join(name: &str, key: u8) -> Record {
 }
 
 /// Returns a cluster in which `n2` has joined with the key 2 and runs on two slots.
-fn with_n2() -> Fixture {
+pub(super) fn with_n2() -> Fixture {
     let mut fixture = Fixture::new(1);
     let token = Token {
         id: 1,

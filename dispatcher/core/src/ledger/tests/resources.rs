@@ -110,8 +110,8 @@ impl Fixture {
 }
 
 #[test]
-fn orders_of_exec_jobs_have_their_limits_if_the_node_knows_them() {
-    for (version, kind, is_limited) in [("0.5.0", "exec", true), ("0.4.0", "exec", false), ("0.5.0", "noop", false)] {
+fn orders_of_exec_jobs_have_their_limits() {
+    for (version, kind, is_limited) in [("0.5.0", "exec", true), ("0.6.0", "exec", true), ("0.5.0", "noop", false)] {
         let mut fixture = Fixture::new(0);
         let facts = NodeFacts {
             name: "n1".into(),

@@ -4,17 +4,21 @@ use super::*;
 
 const HOUR: u64 = 3_600_000;
 
-fn run_version(fixture: &mut Fixture, version: &str) {
-    let Record::NodeUp { node, incarnation, mut facts } = up(1, 1, 1) else { unreachable!() };
+pub(super) fn run_version(fixture: &mut Fixture, version: &str) {
+    run_version_on(fixture, 1, version);
+}
+
+fn run_version_on(fixture: &mut Fixture, node: u32, version: &str) {
+    let Record::NodeUp { node, incarnation, mut facts } = up(node, 1, 1) else { unreachable!() };
     version.clone_into(&mut facts.version);
     fixture.apply(Record::NodeUp { node, incarnation, facts });
 }
 
 /// A ledger whose only node has just been upgraded.
-fn upgraded() -> Fixture {
+pub(super) fn upgraded() -> Fixture {
     let mut fixture = Fixture::new(1);
     assert_eq!(fixture.ledger.begin_upgrade(), None);
-    run_version(&mut fixture, "0.1.0");
+    run_version(&mut fixture, "0.5.0");
     fixture.apply(fixture.ledger.begin_upgrade().unwrap());
     assert_eq!(fixture.ledger.finish_upgrade(), None);
     run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
@@ -32,11 +36,11 @@ fn rules_at(fixture: &mut Fixture, now: u64) -> u16 {
 #[test]
 fn an_upgrade_finishes_after_an_hour_without_old_nodes() {
     let mut fixture = upgraded();
-    assert_eq!(rules_at(&mut fixture, HOUR), 1);
-    run_version(&mut fixture, "0.1.0");
-    assert_eq!((rules_at(&mut fixture, 2 * HOUR), fixture.ledger.upgrade_finishes_at()), (1, None));
+    assert_eq!(rules_at(&mut fixture, HOUR), 5);
+    run_version(&mut fixture, "0.5.0");
+    assert_eq!((rules_at(&mut fixture, 2 * HOUR), fixture.ledger.upgrade_finishes_at()), (5, None));
     run_version(&mut fixture, env!("CARGO_PKG_VERSION"));
-    assert_eq!([3 * HOUR, 4 * HOUR - 1].map(|now| rules_at(&mut fixture, now)), [1, 1]);
+    assert_eq!([3 * HOUR, 4 * HOUR - 1].map(|now| rules_at(&mut fixture, now)), [5, 5]);
     assert_eq!(fixture.ledger.upgrade_finishes_at(), Some(UnixMs(4 * HOUR)));
     assert!(fixture.ledger.check_rules(RULES, UnixMs(0)).unwrap_err().contains("--finish"));
     assert_eq!(rules_at(&mut fixture, 4 * HOUR), RULES);
@@ -50,4 +54,18 @@ fn a_late_step_does_not_undo_the_end_of_an_upgrade() {
     fixture.apply(fixture.ledger.finish_upgrade().unwrap());
     fixture.apply(late);
     assert_eq!((fixture.ledger.rules(), fixture.ledger.upgrade_finishes_at()), (RULES, None));
+}
+
+#[test]
+fn a_node_of_the_first_release_counts_only_beside_one_that_lets_it_in() {
+    let mut fixture = removed_nodes::with_n2();
+    run_version_on(&mut fixture, 2, "0.1.0");
+    assert_eq!(fixture.ledger.rules(), 5);
+    run_version(&mut fixture, "0.5.0");
+    assert_eq!(fixture.ledger.rules(), 1);
+    fixture.apply(fixture.ledger.begin_upgrade().unwrap());
+    run_version_on(&mut fixture, 2, "0.5.0");
+    assert_eq!(fixture.ledger.rules(), 5, "this version does not go back to the first one");
+    fixture.apply(fixture.ledger.begin_upgrade().unwrap());
+    assert_eq!(fixture.ledger.begin_upgrade(), None);
 }

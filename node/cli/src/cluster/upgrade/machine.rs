@@ -109,19 +109,14 @@ impl Machine {
         self.step(r#"kill -USR2 "$pid""#).await
     }
 
-    /// Versions before 0.5.0 start again with the path that Linux reports for a program that was replaced.
-    pub(super) async fn link_old_path(&self) -> Result<(), Failure> {
-        self.step(r#"ln -sf "$program" "$program (deleted)""#).await
-    }
-
     /// Waits until the process runs the new program.
     pub(super) async fn wait_for_restart(&self, limit: Duration) -> Result<(), Failure> {
         self.step(&format!("tenths={}{WAIT}", limit.as_millis() / 100)).await
     }
 
-    /// Deletes the temporary files. If some remain, the next upgrade replaces them.
+    /// Deletes the temporary file. If it remains, the next upgrade replaces it.
     pub(super) async fn clean_up(&self) {
-        let _ = self.step(r#"rm -f "$program.incoming" "$program (deleted)""#).await;
+        let _ = self.step(r#"rm -f "$program.incoming""#).await;
     }
 
     async fn step(&self, script: &str) -> Result<(), Failure> {
