@@ -4,13 +4,10 @@
 //!   Distribute ── all nodes trust both ──► Renew ── all have certificates of the new CA ──► Done
 //! ```
 //!
-//! The ledger stores it as a setting that users can't see or change. So it reaches every node, with and without a
+//! The ledger stores it in a document of the cluster's state. So it reaches every node, with and without a
 //! replica of the journal, and the next dispatcher can continue it.
 
 use std::fmt;
-
-/// The name of the setting.
-pub const CA_SETTING: &str = "ca_rotation";
 
 const CERTIFICATE_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
@@ -51,7 +48,7 @@ impl RotationStep {
 }
 
 impl CaRotation {
-    /// Parses the text of the setting.
+    /// Parses the text of the document.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (step, certificates) = text.split_once('\n')?;
@@ -87,7 +84,6 @@ impl fmt::Display for CaRotation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{SETTING_BYTES_MAX, Settings};
 
     #[test]
     fn each_step_is_stored_and_determines_the_trusted_cas() {
@@ -103,13 +99,5 @@ mod tests {
         for wrong in ["", "renew", "renew\n", &format!("renew\n{old}"), &format!("later\n{new}{old}")] {
             assert_eq!(CaRotation::parse(wrong), None, "{wrong}");
         }
-    }
-
-    #[test]
-    fn it_is_no_setting_for_users() {
-        assert!(Settings::default().set(CA_SETTING, "done").is_err());
-        assert!(Settings::default().text(CA_SETTING).is_none());
-        // Two certificates in PEM have about 1,400 bytes.
-        const { assert!(SETTING_BYTES_MAX >= 4_096) };
     }
 }

@@ -1,13 +1,8 @@
 //! The state of the scheduled backups.
-//!
-//! It is stored in the table of the settings, under a name that nobody can set. So nodes of versions without scheduled
-//! backups store it too, and ignore it.
 
 use crate::time::UnixMs;
 use std::fmt;
 
-/// The name of the row with the state.
-pub const BACKUP_STATE_KEY: &str = "backup_state";
 /// The most characters of an error that are stored.
 const ERROR_CHARS_MAX: usize = 500;
 

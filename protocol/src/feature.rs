@@ -27,7 +27,7 @@ pub enum Feature {
     /// Tokens can be limited to queues.
     LimitedTokens,
     /// There are secrets, sealed values, connections and copy jobs.
-    Definitions,
+    Documents,
     /// Jobs have checkpoints.
     JobCheckpoints,
     /// Placement passes over a whole class of jobs that fit nowhere.
@@ -40,6 +40,8 @@ pub enum Feature {
     SealedCheckpoints,
     /// A secret can stand for a URL.
     SecretUrls,
+    /// The cluster keeps its own state and the marks of copies in documents.
+    OwnDocuments,
 }
 
 impl Feature {
@@ -54,10 +56,12 @@ impl Feature {
             | Self::NodeRemoval
             | Self::AuditTrail
             | Self::LimitedTokens
-            | Self::Definitions
+            | Self::Documents
             | Self::JobCheckpoints
             | Self::PlacementByClass => 5,
-            Self::AddedFields | Self::MergeByTime | Self::SealedCheckpoints | Self::SecretUrls => 6,
+            Self::AddedFields | Self::MergeByTime | Self::SealedCheckpoints | Self::SecretUrls | Self::OwnDocuments => {
+                6
+            }
         }
     }
 

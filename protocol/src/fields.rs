@@ -10,6 +10,7 @@ use crate::feature::Feature;
 use crate::file::JobFile;
 use crate::history::Stamp;
 use crate::limits::Limits;
+use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -54,11 +55,11 @@ macro_rules! fields {
 }
 
 fields! {
-    /// Of a setting, queue, schedule, secret or connection: when it was last set, by the ledger's clock.
+    /// Of a setting, queue, schedule or document: when it was last set, by the ledger's clock.
     SetAt(UnixMs), read by set_at, since MergeByTime;
-    /// Of a secret or connection: the change that last set it. A use of it changes its row, but not this.
+    /// Of a document: the change that last set it. A use of it changes its row, but not this.
     SetStamp(Stamp), read by set_stamp, since MergeByTime;
-    /// Of a secret or connection: when its name was first used.
+    /// Of a document: when its name was first used.
     CreatedAt(UnixMs), read by created_at, since AddedFields;
     /// Of a job: `{"secret": …}` in its payload was accepted as the name of a secret.
     NamesSecrets(()), read by names_secrets, since AddedFields;
@@ -78,6 +79,20 @@ fields! {
     OldForm(()), read by old_form, since AddedFields;
     /// Of a job or an order: the time between SIGTERM and SIGKILL, in ms.
     Grace(u64), read by grace, since AddedFields;
+    /// Of a document: the object with which it is deleted.
+    Owner(Owner), read by owner, since OwnDocuments;
+    /// Of a token: the queues that it may use, at least one.
+    Queues(Vec<QueuePattern>), read by queues, since AddedFields;
+    /// Of a retry: the job forgets its checkpoint.
+    FromStart(()), read by from_start, since AddedFields;
+}
+
+/// An object that can own documents.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    /// The schedule with this name.
+    Schedule(String),
 }
 
 /// The optional fields of a struct, in the order of their tags. Declare the member with
@@ -232,8 +247,8 @@ mod tests {
         assert_eq!(decode(FORMAT, &stored, 99), Ok(grown));
         let filled = Grown::<2> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
         assert_eq!(decode(FORMAT, &encode(FORMAT, &filled), 99), Ok(filled));
-        let later = Grown::<3> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
-        assert!(matches!(decode::<Grown<3>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
+        let later = Grown::<4> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
+        assert!(matches!(decode::<Grown<4>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The messages that heal a split pair: the rows that one side changed since the split.
 
 use crate::audit::AuditRow;
-use crate::definition::DefinitionRow;
+use crate::document::DocumentRow;
 use crate::failover::Failover;
 use crate::file::FilePiece;
 use crate::group::{GroupInputs, GroupRow, GroupSpec};
@@ -77,8 +77,9 @@ pub enum MergeRow {
     AuditEntry(Box<AuditRow>),
     /// A token that is limited to queues.
     LimitedToken(LimitedTokenRow),
-    /// A secret or a connection.
-    Definition(Box<DefinitionRow>),
+    /// A document.
+    #[serde(rename = "Definition")]
+    Document(Box<DocumentRow>),
     /// The checkpoint of a job.
     JobCheckpoint(Box<JobCheckpointRow>),
 }

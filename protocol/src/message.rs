@@ -13,6 +13,7 @@ use crate::record::{Finish, Outcomes, Record};
 use crate::secret::{Plaintext, SealedFor};
 use crate::spec::{OnDisconnect, Origin};
 use crate::time::{Mono, UnixMs};
+use crate::webhook::DeliveryProgress;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -348,8 +349,7 @@ pub enum Call {
     /// Continues without these voters, for a manual recovery. The node that is asked has the most complete journal. The
     /// reply is `HandedOver`.
     Recover(Vec<NodeId>),
-    /// Asks for the progress of attempts that run on the node, or of the webhooks that it delivers, see
-    /// [`DELIVERY_FENCE`](crate::webhook::DELIVERY_FENCE).
+    /// Asks for the progress of attempts that run on the node.
     Progress(Vec<(JobId, Fence)>),
     /// An external worker asks for jobs.
     Lease(Box<LeasePoll>),
@@ -397,6 +397,8 @@ pub enum Call {
     JobCheckpoints(Vec<JobCheckpoint>),
     /// Asks the dispatcher how many running jobs use each connection.
     ConnectionUsers,
+    /// Asks the dispatcher for the tries to deliver the webhooks of these jobs.
+    Deliveries(Vec<JobId>),
 }
 
 /// A fault that a failover drill injects into a node.
@@ -499,6 +501,10 @@ pub enum Reply {
     Heard,
     /// To `ConnectionUsers`.
     ConnectionUsers(Vec<(String, u32)>),
+    /// To `Deliveries`: one for each job; `None` if there was no try.
+    Deliveries(Vec<Option<DeliveryProgress>>),
+    /// To `Propose`: nothing was changed, for this reason, and the same records would be refused again.
+    Refused(String),
 }
 
 /// The parts of an attempt that its order does not have.

@@ -11,6 +11,12 @@
 //! Decoding moves the data into fields, so no other module meets this form. It also sets [`Field::OldForm`], and a value with
 //! that field is encoded in the old form again. So stored rows keep their bytes, which replicas of both versions compare.
 //! Until an upgrade is finished, nodes set the field on new jobs and orders, too.
+//!
+//! `records` has the old form of documents, tokens, retries and the tries of webhooks.
+
+mod records;
+
+pub use records::{DELIVERY_FENCE, copy_mark_name, document_in_setting};
 
 use crate::fields::{Field, Fields};
 use crate::file::{JobFile, list_bytes};

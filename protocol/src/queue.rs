@@ -11,6 +11,8 @@ use crate::spec::QueueName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
+pub use crate::queue_name::{QueuePattern, selects};
+
 /// The highest weight. The default is 1.
 pub const WEIGHT_MAX: u32 = 1_000;
 /// The highest limit of jobs that run at the same time.
@@ -25,58 +27,6 @@ pub const PURGE_JOBS_MAX: usize = 1_000;
 pub const PASS_PER_SLOT: u64 = 1 << 20;
 /// The number of intervals that a period is divided into.
 const INTERVALS: u64 = 64;
-
-/// Selects queues: the name of one, or the beginning of names, followed by `*`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct QueuePattern(String);
-
-impl QueuePattern {
-    /// Parses a pattern.
-    ///
-    /// # Errors
-    /// Returns an error message with the allowed forms.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let start = text.strip_suffix('*').unwrap_or(text);
-        if text == "*" || QueueName::parse(start).is_ok() {
-            return Ok(Self(text.to_owned()));
-        }
-        Err("is not the name of a queue, such as `etl`, or the beginning of names and a star, such as `etl-*`"
-            .to_owned())
-    }
-
-    /// Returns the text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
-    /// Returns the only queue that can match, or `None` if the pattern ends with `*`.
-    #[must_use]
-    pub fn queue(&self) -> Option<QueueName> {
-        QueueName::parse(&self.0).ok()
-    }
-
-    /// Returns whether the pattern matches a name.
-    #[must_use]
-    pub fn matches(&self, queue: &str) -> bool {
-        match self.0.strip_suffix('*') {
-            Some(start) => queue.starts_with(start),
-            None => queue == self.0,
-        }
-    }
-}
-
-impl From<QueueName> for QueuePattern {
-    fn from(name: QueueName) -> Self {
-        Self(name.as_str().to_owned())
-    }
-}
-
-/// Returns whether one of the patterns matches a queue. No patterns match all queues.
-#[must_use]
-pub fn selects(patterns: &[QueuePattern], queue: &str) -> bool {
-    patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(queue))
-}
 
 /// A rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,10 @@
 
 use crate::audit::AuditRecord;
 use crate::codec;
-use crate::definition::{DefinitionChange, DefinitionId};
+use crate::document::{DocumentChange, DocumentId, DocumentKind};
 use crate::failover::{Failover, FailoverReport};
 use crate::feature::Feature;
+use crate::fields::Fields;
 use crate::file::FilePiece;
 use crate::group::{GroupId, GroupSubmit};
 use crate::history::Takeover;
@@ -14,7 +15,7 @@ use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId,
 use crate::job::{AttemptOutcome, JobError};
 use crate::job_checkpoint::JobCheckpoint;
 use crate::lease::{LeaseEnd, LeaseRequest};
-use crate::merge::{Merge, Merged};
+use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
 use crate::queue::{Purged, QueueChange};
 use crate::schedule::{DueSchedule, ScheduleName, ScheduleSet};
@@ -88,6 +89,9 @@ pub enum Record {
     Retry {
         /// The job.
         job: JobId,
+        /// Its optional fields.
+        #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+        fields: Fields<3>,
     },
     /// Deletes a finished job.
     Delete {
@@ -218,19 +222,21 @@ pub enum Record {
     NodeRemoved(NodeId),
     /// Adds the request to the audit trail that proposed the records before this one.
     AuditEntry(Box<AuditRecord>),
-    /// Creates a token that is limited to queues.
+    /// The [old form](crate::old_form) of `TokenCreated` for a token that is limited to queues.
     LimitedTokenCreated(Box<LimitedToken>),
-    /// Sets or deletes a secret or a connection.
-    DefinitionChanged(Box<DefinitionChange>),
+    /// Sets or deletes a document.
+    #[serde(rename = "DefinitionChanged")]
+    DocumentChanged(Box<DocumentChange>),
     /// Notes that a job uses a secret or a connection.
-    DefinitionUsed(Box<DefinitionId>, JobId),
+    #[serde(rename = "DefinitionUsed")]
+    DocumentUsed(Box<DocumentId>, JobId),
     /// Replaces the sealed value of a secret by the same value under a newer key, unless it has changed meanwhile.
     SecretResealed(Box<Reseal>),
     /// Stores the checkpoint of a job, unless a newer one is stored.
     JobCheckpoint(Box<JobCheckpoint>),
     /// Notes that this attempt begins with the stored checkpoint. Earlier attempts can't change it any more.
     JobResumed(JobId, Fence),
-    /// Like `Retry`, but forgets the job's checkpoint.
+    /// The [old form](crate::old_form) of a `Retry` that forgets the job's checkpoint.
     RetryFromStart {
         /// The job.
         job: JobId,
@@ -241,7 +247,7 @@ pub enum Record {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reseal {
     /// The secret.
-    pub id: DefinitionId,
+    pub id: DocumentId,
     /// The stored text.
     pub old: String,
     /// The text that replaces it.
@@ -264,6 +270,18 @@ pub fn split(records: Vec<Record>) -> Vec<Vec<Record>> {
 }
 
 impl Record {
+    /// Returns the record that runs a job again from its checkpoint.
+    #[must_use]
+    pub fn retry(job: JobId) -> Self {
+        Self::Retry { job, fields: Fields::default() }
+    }
+
+    /// Returns the record that replaces a document of the cluster's state.
+    #[must_use]
+    pub fn put_state(name: &str, text: String) -> Self {
+        Self::DocumentChanged(Box::new(DocumentChange::put(DocumentKind::State.named(name), text, None)))
+    }
+
     /// Returns the newest feature that a replica must know to apply it; `None` if every version can.
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
@@ -286,7 +304,6 @@ impl Record {
             | Self::Failover(_)
             | Self::Audit
             | Self::Takeover(_)
-            | Self::Merge(_)
             | Self::FailoverReported(_)
             | Self::Forget { .. }
             | Self::Queue(_)
@@ -307,9 +324,12 @@ impl Record {
             Self::NodeRemoved(_) => Some(Feature::NodeRemoval),
             Self::AuditEntry(_) => Some(Feature::AuditTrail),
             Self::LimitedTokenCreated(_) => Some(Feature::LimitedTokens),
-            Self::DefinitionChanged(_) | Self::DefinitionUsed(..) | Self::SecretResealed(_) => {
-                Some(Feature::Definitions)
-            }
+            Self::DocumentChanged(change) => Some(change.id.kind.feature()),
+            Self::DocumentUsed(..) | Self::SecretResealed(_) => Some(Feature::Documents),
+            Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
+                MergeRow::Document(row) => Feature::newer(newest, Some(row.id.kind.feature())),
+                _ => newest,
+            }),
             Self::JobCheckpoint(_) | Self::JobResumed(..) | Self::RetryFromStart { .. } => {
                 Some(Feature::JobCheckpoints)
             }

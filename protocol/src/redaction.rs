@@ -3,7 +3,7 @@
 //!
 //! Other secrets in a job's output or arguments are not detected.
 
-use crate::definition::SecretRef;
+use crate::document::SecretRef;
 use crate::json_text::{self, Token};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;

@@ -9,7 +9,7 @@
 //! All private values of a payload are sealed together, as a JSON array. The rest of the text does not change.
 //! This module has no keys: `relais_host::keyring` seals and opens.
 
-use crate::definition::SecretRef;
+use crate::document::SecretRef;
 use crate::fields::Field;
 use crate::redaction::{PRIVATE, fields_of, private_values, replaced};
 use crate::spec::JobSpec;
@@ -22,8 +22,6 @@ use std::fmt;
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 /// How sealed text begins.
 pub const SEALED_PREFIX: &str = "relais-sealed:";
-/// The name of the setting with the [`CurrentKey`]. Users can't see or change it.
-pub const KEY_SETTING: &str = "secret_key";
 
 /// Text that debug output must not show.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,8 @@ use crate::time::UnixMs;
 use crate::webhook::Webhook;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
+
+pub use crate::queue_name::QueueName;
 
 /// The most bytes in a payload, as JSON text.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -34,48 +35,6 @@ pub type Labels = BTreeMap<String, String>;
 #[must_use]
 pub fn split_label(text: &str) -> Option<(&str, &str)> {
     text.split_once([':', '='])
-}
-
-/// The name of a queue: `^[a-z0-9][a-z0-9._-]{0,63}$`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct QueueName(String);
-
-impl QueueName {
-    /// The queue of jobs that name none.
-    pub const DEFAULT: &'static str = "default";
-
-    /// Parses a name.
-    ///
-    /// # Errors
-    /// Returns an error message with the allowed characters if the name does not match.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-        let first_fits = text.chars().next().is_some_and(plain);
-        let rest_fits = text.chars().all(|c| plain(c) || matches!(c, '.' | '_' | '-'));
-        if first_fits && rest_fits && text.len() <= 64 {
-            Ok(Self(text.to_owned()))
-        } else {
-            Err("a queue name has 1 to 64 characters of a-z 0-9 . _ - and starts with a letter or digit".to_owned())
-        }
-    }
-
-    /// Returns the name.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl Default for QueueName {
-    fn default() -> Self {
-        Self(Self::DEFAULT.to_owned())
-    }
-}
-
-impl fmt::Display for QueueName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
 }
 
 /// A job as a client submitted it.

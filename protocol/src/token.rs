@@ -1,5 +1,6 @@
 //! API tokens.
 
+use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::queue::QueuePattern;
 use crate::time::UnixMs;
@@ -20,6 +21,17 @@ pub struct Token {
     pub created_at: UnixMs,
     /// When it expires.
     pub expires_at: Option<UnixMs>,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<3>,
+}
+
+impl Token {
+    /// Returns the queues that it is limited to; none if it may use all.
+    #[must_use]
+    pub fn queues(&self) -> &[QueuePattern] {
+        self.fields.queues().map_or(&[], Vec::as_slice)
+    }
 }
 
 /// The permissions of a token.
@@ -57,8 +69,7 @@ pub struct TokenRow {
     pub changed: Stamp,
 }
 
-/// An API token that is limited to queues. It is stored apart from the others: a version that does not know the limit
-/// does not know the token either.
+/// The [old form](crate::old_form) of a token that is limited to queues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitedToken {
     /// The token.
@@ -67,7 +78,7 @@ pub struct LimitedToken {
     pub queues: Vec<QueuePattern>,
 }
 
-/// A token that is limited to queues.
+/// The old form of its row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitedTokenRow {
     /// The token and its queues.

@@ -1,7 +1,7 @@
 //! Webhooks that are called when a job ends, and the state of their delivery.
 
 use crate::fields::Fields;
-use crate::ids::{Fence, JobId};
+use crate::ids::JobId;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,10 +10,6 @@ use std::fmt;
 pub const URL_CHARS_MAX: usize = 2_048;
 /// The most characters in its secret.
 pub const SECRET_CHARS_MAX: usize = 256;
-
-/// Stands for the webhook of a job in `Call::Progress`. No attempt has this fencing token. So nodes of earlier versions
-/// answer that there is no progress.
-pub const DELIVERY_FENCE: Fence = Fence(0);
 
 /// A webhook that is called when a job ends.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,8 +74,7 @@ pub struct DeliveryResult {
     pub state: DeliveryState,
 }
 
-/// The tries to deliver a pending webhook. Only the dispatcher knows them. It sends them as JSON text, as the progress
-/// of [`DELIVERY_FENCE`].
+/// The tries to deliver a pending webhook. Only the dispatcher knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryProgress {
     /// The number of tries that have failed since the node became the dispatcher.

@@ -23,8 +23,8 @@ mod audit_trail;
 mod check;
 mod clock;
 mod cluster_metadata;
-mod definitions;
 mod dependencies;
+mod documents;
 mod due;
 pub mod dump;
 mod files;
@@ -38,6 +38,7 @@ mod lineage;
 mod merge;
 mod metrics;
 mod nodes;
+mod old_form;
 mod placement;
 mod queries;
 mod queues;
@@ -76,7 +77,7 @@ use leases::Deadlines;
 use nodes::Nodes;
 use ready_queues::ReadyQueues;
 use relais_protocol::codec::{self, CodecError};
-use relais_protocol::definition::{DefinitionId, DefinitionRow};
+use relais_protocol::document::{DocumentId, DocumentRow};
 use relais_protocol::failover::{Failover, FailoverReport};
 use relais_protocol::feature::{RULES, version_of};
 use relais_protocol::group::GroupId;
@@ -90,7 +91,7 @@ use relais_protocol::schedule::ScheduleName;
 use relais_protocol::settings::{SettingRow, Settings};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{LimitedTokenRow, TokenRow};
+use relais_protocol::token::TokenRow;
 use schedules::Schedules;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -230,9 +231,8 @@ pub struct Ledger {
     removed_nodes: RemovedNodes,
     pending_webhooks: PendingWebhooks,
     tokens: BTreeMap<u64, TokenRow>,
-    limited_tokens: BTreeMap<u64, LimitedTokenRow>,
     audit_trail: AuditTrail,
-    definitions: BTreeMap<DefinitionId, DefinitionRow>,
+    documents: BTreeMap<DocumentId, DocumentRow>,
     /// The jobs that have a checkpoint.
     job_checkpoints: BTreeSet<JobId>,
     settings: BTreeMap<String, SettingRow>,
@@ -270,9 +270,8 @@ impl Ledger {
             removed_nodes: RemovedNodes::default(),
             pending_webhooks: PendingWebhooks::default(),
             tokens: BTreeMap::new(),
-            limited_tokens: BTreeMap::new(),
             audit_trail: AuditTrail::default(),
-            definitions: BTreeMap::new(),
+            documents: BTreeMap::new(),
             job_checkpoints: BTreeSet::new(),
             settings: BTreeMap::new(),
             typed_settings: Settings::default(),
@@ -333,6 +332,7 @@ impl Ledger {
             };
             effects.outcomes.each.push(outcome);
         }
+        self.move_settings_to_documents();
         self.continue_clock_correction();
         self.process_due();
         self.process_follow_ups();
@@ -418,10 +418,9 @@ impl Ledger {
         ledger.nodes = Nodes::load(&*rows)?;
         ledger.removed_nodes = removed_nodes::load(&*rows)?;
         ledger.tokens = tables::load_table(&*rows, tables::TOKEN, |row: &TokenRow| row.token.id)?;
-        ledger.limited_tokens =
-            tables::load_table(&*rows, tables::LIMITED_TOKEN, |row: &LimitedTokenRow| row.limited.token.id)?;
+        ledger.load_old_tokens(&*rows)?;
         ledger.audit_trail = AuditTrail::load(&*rows)?;
-        ledger.definitions = tables::load_table(&*rows, tables::DEFINITION, |row: &DefinitionRow| row.id.clone())?;
+        ledger.documents = tables::load_table(&*rows, tables::DOCUMENT, |row: &DocumentRow| row.id.clone())?;
         tables::each_row(&*rows, tables::JOB_CHECKPOINT, |row: JobCheckpointRow| {
             ledger.job_checkpoints.insert(row.job);
         })?;

@@ -158,13 +158,7 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
     match record {
         Record::Setting { key, value } => Some(format!("{key}={value}")),
         Record::TokenCreated(token) => Some(format!("{:016x} {}", token.id, token.name)),
-        Record::LimitedTokenCreated(limited) => Some(format!("{:016x} {}", limited.token.id, limited.token.name)),
-        Record::Cancel { job, .. }
-        | Record::Retry { job }
-        | Record::RetryFromStart { job }
-        | Record::Delete { job }
-            if !is_filter =>
-        {
+        Record::Cancel { job, .. } | Record::Retry { job, .. } | Record::Delete { job } if !is_filter => {
             Some(job.to_string())
         }
         _ => None,

@@ -37,12 +37,9 @@ use tokio::time::Instant;
 /// How long tokens are cached before the ledger is read again.
 const CACHE_TIME: Duration = Duration::from_millis(100);
 
-/// A token, and the queues that it is limited to.
-type LimitedToken = (Token, Vec<QueuePattern>);
-
 /// The API tokens that were last read from the ledger.
 #[derive(Default)]
-pub(crate) struct TokenCache(parking_lot::Mutex<Option<(Instant, Arc<[LimitedToken]>)>>);
+pub(crate) struct TokenCache(parking_lot::Mutex<Option<(Instant, Arc<[Token]>)>>);
 
 /// What allows the owner of the data directory to manage tokens.
 pub(crate) struct LocalAccess {
@@ -73,7 +70,7 @@ impl TokenCache {
         *self.0.lock() = None;
     }
 
-    fn read(&self, api: &Api, again: bool) -> Arc<[LimitedToken]> {
+    fn read(&self, api: &Api, again: bool) -> Arc<[Token]> {
         let now = Instant::now();
         let mut cached = self.0.lock();
         if let Some((read_at, tokens)) = &*cached
@@ -83,9 +80,7 @@ impl TokenCache {
             return tokens.clone();
         }
         let ledger = api.backend.ledger();
-        let all = ledger.tokens().filter(|token| token.role != TokenRole::Join);
-        let tokens: Arc<[LimitedToken]> =
-            all.map(|token| (token.clone(), ledger.queues_of_token(token.id).to_vec())).collect();
+        let tokens: Arc<[Token]> = ledger.tokens().filter(|token| token.role != TokenRole::Join).cloned().collect();
         drop(ledger);
         *cached = Some((now, tokens.clone()));
         tokens
@@ -110,22 +105,22 @@ pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStat
     token_status_in(&api.tokens.read(api, true), hash, now)
 }
 
-fn token_status_in(tokens: &[LimitedToken], hash: Option<[u8; 32]>, now: UnixMs) -> TokenStatus {
+fn token_status_in(tokens: &[Token], hash: Option<[u8; 32]>, now: UnixMs) -> TokenStatus {
     let is_valid = |token: &Token| token.expires_at.is_none_or(|end| end > now);
     let mut valid = None;
-    for (token, queues) in tokens {
+    for token in tokens {
         let same = hash.is_some_and(|hash| bool::from(token.hash.ct_eq(&hash)));
         if same && is_valid(token) {
-            valid = Some((token, queues));
+            valid = Some(token);
         }
     }
     TokenStatus {
         any_token: !tokens.is_empty(),
-        any_admin: tokens.iter().any(|(token, _)| token.role == TokenRole::Admin && is_valid(token)),
-        token: valid.map(|(token, _)| (token.name.clone(), token.role)),
-        details: valid.map(|(token, queues)| CallerDetails {
+        any_admin: tokens.iter().any(|token| token.role == TokenRole::Admin && is_valid(token)),
+        token: valid.map(|token| (token.name.clone(), token.role)),
+        details: valid.map(|token| CallerDetails {
             token: Some(token.id),
-            queues: queues.clone(),
+            queues: token.queues().to_vec(),
             ..CallerDetails::default()
         }),
     }
@@ -243,9 +238,9 @@ fn invalid_token(api: &Api, peer: IpAddr) -> Problem {
 mod tests {
     use super::*;
 
-    fn token(name: &str, role: TokenRole, expires_at: Option<UnixMs>) -> LimitedToken {
+    fn token(name: &str, role: TokenRole, expires_at: Option<UnixMs>) -> Token {
         let (id, hash, created_at) = (1, hash_of(name), UnixMs(0));
-        (Token { id, name: name.into(), role, hash, created_at, expires_at }, Vec::new())
+        Token { id, name: name.into(), role, hash, created_at, expires_at, fields: Default::default() }
     }
 
     #[test]

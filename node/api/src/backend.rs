@@ -20,6 +20,7 @@ use relais_protocol::record::{Committed, Record};
 use relais_protocol::secret::Plaintext;
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::TokenRole;
+use relais_protocol::webhook::DeliveryProgress;
 use relais_worker::output::{Chunk, Start, View};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -57,6 +58,9 @@ pub enum ProposeFailed {
     /// A record is larger than a journal entry may be. Holds its size in bytes.
     #[error("a record of {0} bytes is larger than a journal entry may be")]
     TooLong(usize),
+    /// The dispatcher has refused the records for this reason. To send them again does not help.
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// A linearizable read failed, because no dispatcher could be asked for the commit index.
@@ -426,6 +430,10 @@ pub trait Backend: Send + Sync + 'static {
     }
     /// The progress of attempts that run on `node`, in the same order. Empty if the node does not answer.
     fn progress(&self, node: NodeId, attempts: Vec<(JobId, Fence)>) -> BoxFuture<'static, Vec<Option<String>>>;
+    /// The tries to deliver the webhooks of these jobs, one item each; none if the dispatcher does not answer at once.
+    fn deliveries(&self, _jobs: Vec<JobId>) -> BoxFuture<'static, Vec<Option<DeliveryProgress>>> {
+        async { Vec::new() }.boxed()
+    }
     /// Returns whether this node is ready to serve requests.
     fn readiness(&self) -> Readiness;
     /// The state of a node's actors; `None` if the node does not answer.

@@ -12,9 +12,7 @@ use crate::{Api, audit, read, spelling};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::Ledger;
-use relais_protocol::definition::{
-    DEFINITIONS_MAX, Definition, DefinitionChange, DefinitionId, DefinitionRow, check_name,
-};
+use relais_protocol::document::{DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentRow, check_name};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
@@ -44,7 +42,7 @@ pub(crate) struct DefinitionView {
 }
 
 impl DefinitionView {
-    fn of((row, definition): (&DefinitionRow, &Definition)) -> Self {
+    fn of((row, definition): (&DocumentRow, &Document)) -> Self {
         Self {
             name: row.id.name.clone(),
             version: row.version,
@@ -58,8 +56,8 @@ impl DefinitionView {
 }
 
 /// Says that a definition does not exist, and what to do.
-pub(crate) fn missing(ledger: &Ledger, id: &DefinitionId) -> String {
-    let names = ledger.definitions(id.kind).map(|(row, _)| row.id.name.as_str());
+pub(crate) fn missing(ledger: &Ledger, id: &DocumentId) -> String {
+    let names = ledger.documents(id.kind).map(|(row, _)| row.id.name.as_str());
     match (check_name(&id.name), id.kind.as_str()) {
         // The text may be the value of a secret, in the wrong place.
         (Err(why), kind) => format!("this is not the name of a {kind}: {why}"),
@@ -91,14 +89,14 @@ fn check_nodes(labels: Labels) -> Result<Labels, Problem> {
 
 /// A change of a definition that is being prepared.
 struct Change {
-    id: DefinitionId,
+    id: DocumentId,
     version: u64,
-    before: Option<Definition>,
+    before: Option<Document>,
 }
 
 impl Change {
     /// Looks up the current version.
-    async fn begin(api: &Api, id: DefinitionId) -> Result<Self, Problem> {
+    async fn begin(api: &Api, id: DocumentId) -> Result<Self, Problem> {
         check_name(&id.name).map_err(|why| Problem::new(ProblemKind::InvalidRequest, why))?;
         if read::refresh(api, false).await.stale_ms.is_some() {
             let detail =
@@ -106,13 +104,13 @@ impl Change {
             return Err(Problem::new(ProblemKind::NoDispatcher, detail));
         }
         let ledger = api.backend.ledger();
-        let before = ledger.definition(&id).map(|(_, definition)| definition.clone());
+        let before = ledger.document(&id).map(|(_, definition)| definition.clone());
         Ok(Self { version: ledger.next_version(&id), id, before })
     }
 
-    async fn commit(&self, api: &Api, content: Option<Definition>) -> Result<(), Problem> {
-        let change = DefinitionChange { id: self.id.clone(), version: self.version, content };
-        let (_, index) = commit(api, Record::DefinitionChanged(Box::new(change))).await?;
+    async fn commit(&self, api: &Api, content: Option<Document>) -> Result<(), Problem> {
+        let change = DocumentChange { id: self.id.clone(), version: self.version, content, fields: Default::default() };
+        let (_, index) = commit(api, Record::DocumentChanged(Box::new(change))).await?;
         wait_until_applied(api, index).await;
         Ok(())
     }
@@ -128,18 +126,16 @@ impl Change {
         nodes: Option<Labels>,
     ) -> Result<(StatusCode, DefinitionView), Problem> {
         let (old_queues, old_nodes) = self.before.clone().map(|old| (old.queues, old.nodes)).unwrap_or_default();
-        let content = Definition { text, queues: queues.unwrap_or(old_queues), nodes: nodes.unwrap_or(old_nodes) };
-        if self.before.is_none() && api.backend.ledger().definitions(self.id.kind).count() >= DEFINITIONS_MAX {
-            let detail = format!(
-                "the cluster has {DEFINITIONS_MAX} {}s, which is the limit; delete some",
-                self.id.kind.as_str()
-            );
+        let content = Document { text, queues: queues.unwrap_or(old_queues), nodes: nodes.unwrap_or(old_nodes) };
+        if self.before.is_none() && api.backend.ledger().documents(self.id.kind).count() >= DOCUMENTS_MAX {
+            let detail =
+                format!("the cluster has {DOCUMENTS_MAX} {}s, which is the limit; delete some", self.id.kind.as_str());
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         self.commit(api, Some(content.clone())).await?;
         let Self { id, version, before } = self;
-        let last_use = api.backend.ledger().definition(&id).and_then(|(row, _)| row.last_use);
-        let row = DefinitionRow {
+        let last_use = api.backend.ledger().document(&id).and_then(|(row, _)| row.last_use);
+        let row = DocumentRow {
             id,
             version,
             content: None,
@@ -153,7 +149,7 @@ impl Change {
 }
 
 /// `DELETE /v1/secrets/{name}` and `DELETE /v1/connections/{name}`.
-pub(crate) async fn delete(api: &Api, request: &Request, id: DefinitionId) -> HandlerResult {
+pub(crate) async fn delete(api: &Api, request: &Request, id: DocumentId) -> HandlerResult {
     request.query.allow_only(&[])?;
     let change = Change::begin(api, id).await?;
     if change.before.is_some() {

@@ -34,6 +34,7 @@ use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
 use relais_protocol::fields::Field;
+use relais_protocol::fields::Field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
@@ -316,9 +317,9 @@ impl RetryBody {
     /// Reads a body, and returns the function that makes the record for a job.
     pub(crate) fn read(body: &[u8]) -> Result<fn(JobId) -> Record, Problem> {
         if json::read_optional::<Self>(body)?.from_start != Some(true) {
-            return Ok(|job| Record::Retry { job });
+            return Ok(Record::retry);
         }
-        Ok(|job| Record::RetryFromStart { job })
+        Ok(|job| Record::Retry { job, fields: [Field::FromStart(())].into_iter().collect() })
     }
 }
 

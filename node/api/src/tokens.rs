@@ -13,11 +13,12 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use bytes::Bytes;
+use relais_protocol::fields::Field;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
 use relais_protocol::time::parse_duration_ms;
-use relais_protocol::token::{LimitedToken, Token, TokenRole};
+use relais_protocol::token::{Token, TokenRole};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -83,8 +84,8 @@ pub(crate) struct TokenPage<'a> {
     tokens: Vec<TokenView<'a>>,
 }
 
-fn view<'a>(token: &'a Token, queues: &'a [QueuePattern]) -> TokenView<'a> {
-    let join = token.role == TokenRole::Join;
+fn view(token: &Token) -> TokenView<'_> {
+    let (join, queues) = (token.role == TokenRole::Join, token.queues());
     TokenView {
         id: id_text(token.id),
         kind: if join { "join" } else { "api" },
@@ -114,7 +115,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let ledger = api.backend.ledger();
     let mut tokens: Vec<&Token> = ledger.tokens().collect();
     tokens.sort_by_key(|token| (token.created_at, token.id));
-    let tokens = tokens.into_iter().map(|token| view(token, ledger.queues_of_token(token.id))).collect();
+    let tokens = tokens.into_iter().map(view).collect();
     let response = Response::json(&TokenPage { tokens })?;
     drop(ledger);
     Ok(response.with_staleness(freshness.stale_ms))
@@ -186,19 +187,15 @@ async fn create_api_token(
     queues: Vec<QueuePattern>,
 ) -> HandlerResult {
     let secret = new_secret(&*api.backend);
-    let token = token(api, role, name, hash_of(&secret), ttl_ms);
+    let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
+    token.fields.extend((!queues.is_empty()).then_some(Field::Queues(queues)));
     let is_first = api.backend.ledger().tokens().all(|other| other.role == TokenRole::Join);
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
-    let record = if queues.is_empty() {
-        Record::TokenCreated(Box::new(token.clone()))
-    } else {
-        Record::LimitedTokenCreated(Box::new(LimitedToken { token: token.clone(), queues: queues.clone() }))
-    };
-    let (_, index) = commit(api, record).await?;
+    let (_, index) = commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     wait_until_applied(api, index).await;
     api.tokens.forget();
-    created(&TokenView { token: Some(&secret), warning: warning.as_deref(), ..view(&token, &queues) })
+    created(&TokenView { token: Some(&secret), warning: warning.as_deref(), ..view(&token) })
 }
 
 async fn create_join_token(api: &Api, name: String, ttl_ms: u64) -> HandlerResult {
@@ -212,7 +209,7 @@ async fn create_join_token(api: &Api, name: String, ttl_ms: u64) -> HandlerResul
     let mut token = token(api, TokenRole::Join, name, hash, Some(ttl_ms));
     token.expires_at = Some(ends_at);
     commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
-    created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token, &[]) })
+    created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token) })
 }
 
 fn token(api: &Api, role: TokenRole, name: String, hash: [u8; 32], ttl_ms: Option<u64>) -> Token {
@@ -220,7 +217,15 @@ fn token(api: &Api, role: TokenRole, name: String, hash: [u8; 32], ttl_ms: Optio
     let id = api.backend.random() as u64;
     // The name is never empty, because jobs show it as `submitted_by`.
     let name = if name.is_empty() { format!("{}-{:08x}", role.as_str(), id >> 32) } else { name };
-    Token { id, name, role, hash, created_at: now, expires_at: ttl_ms.map(|ms| now.plus(ms)) }
+    Token {
+        id,
+        name,
+        role,
+        hash,
+        created_at: now,
+        expires_at: ttl_ms.map(|ms| now.plus(ms)),
+        fields: Default::default(),
+    }
 }
 
 fn created(view: &TokenView<'_>) -> HandlerResult {

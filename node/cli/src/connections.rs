@@ -8,7 +8,7 @@ use crate::jobs::wait::until_ended;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::submit::submit_spec;
-use relais_protocol::definition::DefinitionKind::Connection;
+use relais_protocol::document::DocumentKind::Connection;
 use serde_json::{Map, Value, json};
 
 /// How long a test waits for a free slot on a node, in ms.

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_protocol::definition::{DefinitionKind, check_name};
+use relais_protocol::document::{DocumentKind, check_name};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ fn or_all(items: &[String]) -> String {
 }
 
 /// Prints all definitions of a kind.
-pub(crate) async fn list(printer: Printer, client: &Client, kind: DefinitionKind) -> Result<(), Failure> {
+pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) -> Result<(), Failure> {
     let plural = format!("{}s", kind.as_str());
     let response = client.send(&Request::get(format!("/v1/{plural}"))).await?;
     let rows: Vec<Definition> = response.rows(&plural)?;
@@ -75,7 +75,7 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DefinitionKind
 pub(crate) async fn set(
     printer: Printer,
     client: &Client,
-    kind: DefinitionKind,
+    kind: DocumentKind,
     name: &str,
     body: &Value,
 ) -> Result<(), Failure> {
@@ -91,7 +91,7 @@ pub(crate) async fn set(
 pub(crate) async fn delete(
     printer: Printer,
     client: &Client,
-    kind: DefinitionKind,
+    kind: DocumentKind,
     names: &[String],
 ) -> Result<(), Failure> {
     for name in names {

@@ -5,7 +5,7 @@ use crate::client::Request;
 use crate::definitions;
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
-use relais_protocol::definition::DefinitionKind::Secret;
+use relais_protocol::document::DocumentKind::Secret;
 use relais_protocol::secret::VALUE_BYTES_MAX;
 use relais_worker::mask::VALUE_BYTES_MIN;
 use serde_json::{Value, json};

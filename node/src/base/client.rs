@@ -15,7 +15,6 @@ use relais_protocol::codec;
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::message::{Call, ProposeCall, Reply};
 use relais_protocol::record::{Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal, split};
-use relais_protocol::spec::JobSpec;
 use relais_transport::Purpose;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -86,7 +85,7 @@ impl DispatcherClient {
     /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
     pub(crate) async fn propose(self: Arc<Self>, mut records: Vec<Record>) -> Result<Committed, ProposeFailed> {
         if !self.node.all_read_fields() {
-            records.iter_mut().filter_map(Record::new_job_mut).for_each(JobSpec::use_old_form);
+            records.iter_mut().for_each(Record::use_old_form);
         }
         let parts = split(records);
         // Only a part with a single record, and perhaps its entry in the audit trail, can be too long.
@@ -119,9 +118,12 @@ impl DispatcherClient {
                 () = self.shortages.until_refused(&records) => return Err(ProposeFailed::DiskFull),
             };
             match result {
-                Ok(Some(committed)) => return Ok(committed),
-                Ok(None) if Instant::now() < deadline => sleep(PAUSE).await,
-                Ok(None) => return Err(ProposeFailed::NoDispatcher(self.why_no_dispatcher())),
+                Ok(Some(Reply::Committed { index, outcomes })) if !is_stale(&outcomes) => {
+                    return Ok(Committed { index, outcomes });
+                }
+                Ok(Some(Reply::Refused(why))) => return Err(ProposeFailed::Refused(why)),
+                Ok(_) if Instant::now() < deadline => sleep(PAUSE).await,
+                Ok(_) => return Err(ProposeFailed::NoDispatcher(self.why_no_dispatcher())),
                 Err(_) => return Err(self.why_no_answer()),
             }
         }
@@ -139,40 +141,32 @@ impl DispatcherClient {
     }
 
     /// Sends the records to the current dispatcher once. To repeat it is harmless, because the records have ids.
-    async fn try_propose(self: &Arc<Self>, records: &[Record]) -> Option<Committed> {
+    async fn try_propose(self: &Arc<Self>, records: &[Record]) -> Option<Reply> {
         let dispatcher = self.node.election.view().dispatcher?;
-        let reply = if dispatcher == self.node.id {
-            match self.node.dispatcher.propose(records.to_vec()).await {
-                Ok(committed) => Reply::Committed { index: committed.index, outcomes: committed.outcomes },
-                Err(_) => return None,
-            }
-        } else {
-            self.node.counters.forwarded.fetch_add(1, Ordering::Relaxed);
-            let call = codec::encode_packed(codec::FORMAT, &ProposeCall::Propose(records));
-            self.node.request(dispatcher, Purpose::Records, call.into(), HOLD_LIMIT).await?
-        };
-        match reply {
-            Reply::Committed { index, outcomes } if !is_stale(&outcomes) => Some(Committed { index, outcomes }),
-            _ => None,
+        if dispatcher == self.node.id {
+            return Some(self.propose_here(records.to_vec()).await);
+        }
+        self.node.counters.forwarded.fetch_add(1, Ordering::Relaxed);
+        let call = codec::encode_packed(codec::FORMAT, &ProposeCall::Propose(records));
+        self.node.request(dispatcher, Purpose::Records, call.into(), HOLD_LIMIT).await
+    }
+
+    /// Commits the records of one entry, if this node is the dispatcher.
+    pub(crate) async fn propose_here(&self, records: Vec<Record>) -> Reply {
+        match self.node.dispatcher.propose(records).await {
+            Ok(Committed { index, outcomes }) => Reply::Committed { index, outcomes },
+            Err(rejection) => self.reply_of(rejection),
         }
     }
 
-    /// Commits records that another node has forwarded. Release 0.1.0 may forward more than one entry can hold.
-    pub(crate) async fn propose_here(&self, records: Vec<Record>) -> Reply {
-        let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
-        for part in split(records) {
-            match self.node.dispatcher.propose(part).await {
-                Ok(committed) => append(&mut all, committed),
-                Err(Rejection::NotDispatcher) => return Reply::NotDispatcher(self.node.election.view().dispatcher),
-                Err(Rejection::Unknown) => return Reply::Unknown,
-                Err(Rejection::Full) => {
-                    return Reply::Failed("a majority of the voters has too little disk space left".to_owned());
-                }
-                Err(Rejection::TooLong) => return Reply::Failed("a record is too long for the journal".to_owned()),
-                Err(Rejection::TooNew) => return Reply::Failed(TOO_NEW.to_owned()),
-            }
+    fn reply_of(&self, rejection: Rejection) -> Reply {
+        match rejection {
+            Rejection::NotDispatcher => Reply::NotDispatcher(self.node.election.view().dispatcher),
+            Rejection::Unknown => Reply::Unknown,
+            Rejection::Full => Reply::Failed("a majority of the voters has too little disk space left".to_owned()),
+            Rejection::TooLong => Reply::Refused("a record is too long for the journal".to_owned()),
+            Rejection::TooNew => Reply::Refused(TOO_NEW.to_owned()),
         }
-        Reply::Committed { index: all.index, outcomes: all.outcomes }
     }
 
     /// Waits until the local ledger has everything that was committed before the call.

@@ -53,6 +53,7 @@ fn join_not_committed(error: &ProposeFailed) -> String {
         ProposeFailed::NoDispatcher(_) => "try again when there is one",
         ProposeFailed::TimedOut(_) => "try again",
         ProposeFailed::DiskFull => "free some space (`relais doctor` shows where), and try again",
+        ProposeFailed::Refused(_) => "then try again",
         ProposeFailed::TooLong(_) => "use a shorter --name",
     };
     format!("{error}; {next}")
@@ -256,6 +257,7 @@ impl Admission {
             hash,
             created_at: now,
             expires_at: Some(now.plus(TOKEN_MS)),
+            fields: Default::default(),
         };
         loop {
             self.voters.clone().bootstrap().await;

@@ -13,12 +13,12 @@ use parking_lot::{Mutex, RwLock};
 use relais_host::data_dir::write_atomically;
 use relais_host::keyring::{KEYS_FILE, Keyring, OpenError};
 use relais_journal::Journal;
-use relais_protocol::definition::DefinitionKind;
+use relais_protocol::document::{DocumentKind, SECRET_KEY};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{Record, Reseal};
-use relais_protocol::secret::{CurrentKey, KEY_SETTING, Plaintext, SealedFor};
+use relais_protocol::secret::{CurrentKey, Plaintext, SealedFor};
 use relais_worker::executor::InputError;
 use std::collections::BTreeSet;
 use std::io;
@@ -182,7 +182,7 @@ impl SecretKeys {
     /// The caller must hold [`SecretKeys::change`].
     async fn create_key(self: &Arc<Self>) -> Result<(), String> {
         // The node that asks may not know the versions of the others yet.
-        self.node.ledger.read().check_feature(Feature::Definitions, self.node.clock.unix())?;
+        self.node.ledger.read().check_feature(Feature::Documents, self.node.clock.unix())?;
         if self.node.journal().is_none_or(|journal| journal.status().borrow().is_joint) {
             return Err("the voters are being changed".to_owned());
         }
@@ -191,7 +191,7 @@ impl SecretKeys {
         self.store(new.text()).await?;
         self.spread(self.voters().into_iter().map(RaftId::node).collect()).await?;
         let value = CurrentKey { id, removed_nodes }.to_string();
-        self.node.commit_here(vec![Record::Setting { key: KEY_SETTING.to_owned(), value }]).await?;
+        self.node.commit_here(vec![Record::put_state(SECRET_KEY, value)]).await?;
         tracing::info!("a new key seals the secrets");
         Ok(())
     }
@@ -205,7 +205,7 @@ impl SecretKeys {
         let secrets: Vec<_> = {
             let ledger = self.node.ledger.read();
             ledger
-                .definitions(DefinitionKind::Secret)
+                .documents(DocumentKind::Secret)
                 .map(|(row, secret)| (row.id.clone(), row.version, secret.text.clone()))
                 .collect()
         };

@@ -6,7 +6,7 @@ use crate::jobs::secrets::Access;
 use relais_api::labels_for;
 use relais_copy_spec::{Connection, CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
-use relais_protocol::definition::DefinitionKind;
+use relais_protocol::document::DocumentKind;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
@@ -83,12 +83,12 @@ pub(crate) async fn input(
     for name in payload.connections() {
         if far.as_ref().is_some_and(|far| far.connection == name) != (side == Side::Far) {
             // This is the other engine's connection. Its text has no credentials.
-            let (ledger, id) = (node.ledger.read(), DefinitionKind::Connection.named(name));
-            let stored = ledger.definition(&id).and_then(|(_, stored)| serde_json::from_str(&stored.text).ok());
+            let (ledger, id) = (node.ledger.read(), DocumentKind::Connection.named(name));
+            let stored = ledger.document(&id).and_then(|(_, stored)| serde_json::from_str(&stored.text).ok());
             connections.extend(stored.map(|connection| (name.to_owned(), connection)));
             continue;
         }
-        let (stored, _) = access.definition(DefinitionKind::Connection.named(name))?;
+        let (stored, _) = access.document(DocumentKind::Connection.named(name))?;
         let connection: Value = serde_json::from_str(&stored.text).map_err(refused)?;
         for secret in Connection::parse(&connection).map_err(refused)?.secrets() {
             secrets.insert(secret.to_owned(), access.secret(secret).await?.0);
@@ -125,6 +125,7 @@ pub(crate) async fn input(
                 last_success: None,
                 last_result: None,
                 success_key: None,
+                schedule: None,
             };
             if is_incremental {
                 copy_increments::recall(&node.ledger.read(), job, &mut copy);

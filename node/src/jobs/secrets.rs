@@ -5,7 +5,7 @@ use crate::cluster::secret_keys::SecretKeys;
 use parking_lot::Mutex;
 use relais_host::entropy;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
-use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind};
+use relais_protocol::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::ids::{AuditId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::AttemptInput;
@@ -42,7 +42,7 @@ pub(crate) struct Access<'a> {
     pub(crate) job: &'a Job,
     /// The node that gets the values; `None` if they stay on the dispatcher.
     node: Option<NodeId>,
-    used: BTreeSet<DefinitionId>,
+    used: BTreeSet<DocumentId>,
 }
 
 impl Secrets {
@@ -105,31 +105,31 @@ impl Secrets {
 }
 
 impl Access<'_> {
-    /// Returns a definition and its version, if the job may use it.
-    pub(crate) fn definition(&mut self, id: DefinitionId) -> Result<(Definition, u64), InputError> {
+    /// Returns a document and its version, if the job may use it.
+    pub(crate) fn document(&mut self, id: DocumentId) -> Result<(Document, u64), InputError> {
         let ledger = self.secrets.node.ledger.read();
-        let (row, definition) = ledger.definition(&id).ok_or_else(|| {
+        let (row, document) = ledger.document(&id).ok_or_else(|| {
             let command = format!("relais {}s set {}", id.kind.as_str(), id.name);
             InputError::Refused(format!("the {id} was deleted; create it with `{command}`, and retry the job"))
         })?;
-        definition.check_queue(&id, &self.job.spec.queue).map_err(InputError::Refused)?;
+        document.check_queue(&id, &self.job.spec.queue).map_err(InputError::Refused)?;
         let has_label = |key: &str, value: &String| match self.node {
             None => true,
             Some(NodeId::EXTERNAL_WORKER) => self.job.spec.options().requires.labels.get(key) == Some(value),
             Some(node) => ledger.node(node).and_then(|row| row.label(key)) == Some(value),
         };
-        if let Some((key, value)) = definition.nodes.iter().find(|(key, value)| !has_label(key, value)) {
+        if let Some((key, value)) = document.nodes.iter().find(|(key, value)| !has_label(key, value)) {
             return Err(InputError::Refused(format!(
                 "the {id} is now only for nodes with the label {key}={value}; submit the job or set its schedule again"
             )));
         }
         self.used.insert(id);
-        Ok((definition.clone(), row.version))
+        Ok((document.clone(), row.version))
     }
 
     /// Returns the value of a secret, if the job may use it.
     pub(crate) async fn secret(&mut self, name: &str) -> Result<Plaintext, InputError> {
-        let (secret, version) = self.definition(DefinitionKind::Secret.named(name))?;
+        let (secret, version) = self.document(DocumentKind::Secret.named(name))?;
         self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
     }
 
@@ -161,9 +161,9 @@ impl Access<'_> {
     pub(crate) fn records(self) -> Vec<Record> {
         let mut records = Vec::new();
         for id in self.used {
-            let audit = (id.kind == DefinitionKind::Secret)
-                .then(|| self.secrets.audit_record(&id.name, &self.job.submitted_by));
-            records.push(Record::DefinitionUsed(Box::new(id), self.job.id));
+            let audit =
+                (id.kind == DocumentKind::Secret).then(|| self.secrets.audit_record(&id.name, &self.job.submitted_by));
+            records.push(Record::DocumentUsed(Box::new(id), self.job.id));
             records.extend(audit);
         }
         records

@@ -23,6 +23,7 @@ use relais_protocol::message::{Call, DrillFault, JournalSummary, Reply};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
+use relais_protocol::webhook::DeliveryProgress;
 use relais_worker::executor::InputError;
 use relais_worker::output::{Chunk, Start, View};
 use std::collections::BTreeSet;
@@ -268,6 +269,10 @@ impl Backend for ApiBackend {
     fn progress(&self, node: NodeId, attempts: Vec<(JobId, Fence)>) -> BoxFuture<'static, Vec<Option<String>>> {
         let work = self.on_runtime(self.0.progress.clone().of(node, attempts));
         async move { work.await.unwrap_or_default() }.boxed()
+    }
+
+    fn deliveries(&self, jobs: Vec<JobId>) -> BoxFuture<'static, Vec<Option<DeliveryProgress>>> {
+        self.on_runtime(self.0.progress.clone().of_deliveries(jobs)).map(Option::unwrap_or_default).boxed()
     }
 
     fn readiness(&self) -> Readiness {

@@ -212,6 +212,7 @@ impl Services {
             Call::Heartbeat(heartbeat) => Reply::HeartbeatReply(self.node.dispatcher.heartbeat(heartbeat).await),
             Call::TokenLookup { body, .. } => self.forwarding.token_reply(&body),
             Call::Progress(attempts) => Reply::Progress(self.progress.of_own(&attempts).await),
+            Call::Deliveries(jobs) => Reply::Deliveries(self.progress.of_own_deliveries(&jobs)),
             Call::Actors => self.status.actors_reply(),
             Call::ClusterMetadata { have } => self.replica.metadata_reply(have),
             Call::Known(jobs) => self.output.known_reply(&jobs).await,

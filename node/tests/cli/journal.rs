@@ -44,6 +44,7 @@ async fn write_journal(dir: &DataDir) {
         hash: [201; 32],
         created_at: UnixMs(1),
         expires_at: None,
+        fields: Default::default(),
     };
     for (epoch, record) in [
         (0, Record::Bootstrap { cluster: ClusterId(1), name: "n1".into() }),

@@ -127,7 +127,7 @@ fn lives() -> Vec<Record> {
         Record::Submit(Box::new(submit)),
         Record::Finish(Box::new(finish())),
         Record::Cancel { job: JobId(7), reason: "no more".to_owned() },
-        Record::Retry { job: JobId(7) },
+        Record::retry(JobId(7)),
         Record::Delete { job: JobId(7) },
     ]
 }

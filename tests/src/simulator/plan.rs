@@ -385,6 +385,7 @@ pub(crate) fn initial_entries(plan: &Plan) -> Vec<Entry> {
         hash: [1; 32],
         created_at: UnixMs(0),
         expires_at: None,
+        fields: Default::default(),
     };
     let mut records =
         vec![Record::Bootstrap { cluster: ClusterId(1), name: "n1".into() }, Record::TokenCreated(Box::new(token))];

@@ -403,7 +403,7 @@ fn with_low_disk_space_only_new_jobs_are_rejected() {
     let job = JobId(1);
     fixture.effects.clear();
     fixture.submit(3);
-    fixture.input(Input::Propose(Ticket(4), vec![Record::Delete { job }, Record::Retry { job }]));
+    fixture.input(Input::Propose(Ticket(4), vec![Record::Delete { job }, Record::retry(job)]));
     let refused = |ticket| Effect::Reply(Ticket(ticket), Err(Rejection::Full));
     assert_eq!(fixture.effects, [refused(103), refused(4)], "proposals are accepted or rejected as a whole");
     fixture.report(5, vec![], vec![finish(1, fence)]);

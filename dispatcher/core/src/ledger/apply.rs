@@ -11,7 +11,7 @@ use relais_protocol::job::JobPosition;
 use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::settings::{SettingRow, Settings};
-use relais_protocol::token::{LimitedToken, LimitedTokenRow, Token, TokenRow};
+use relais_protocol::token::{Token, TokenRow};
 
 /// The maximum number of failovers that are kept.
 const FAILOVERS_MAX: usize = 200;
@@ -28,7 +28,8 @@ impl Ledger {
             Record::Submit(submit) => self.submit(position, *submit),
             Record::Finish(finish) => self.finish_attempt(*finish),
             Record::Cancel { job, reason } => self.cancel(job, reason),
-            Record::Retry { job } => self.retry(job),
+            Record::Retry { job, fields } if fields.from_start().is_some() => self.retry_from_start(job),
+            Record::Retry { job, .. } => self.retry(job),
             Record::Delete { job } => self.delete(job),
             Record::Join(join) => self.join(*join),
             Record::NodeUp { node, incarnation, facts } => self.node_up(node, incarnation, *facts),
@@ -62,9 +63,9 @@ impl Ledger {
             Record::FilePiece(piece) => self.store_file_piece(*piece),
             Record::NodeRemoved(node) => self.remove_node(node),
             Record::AuditEntry(record) => self.add_audit_entry(*record, before),
-            Record::LimitedTokenCreated(limited) => self.create_limited_token(*limited),
-            Record::DefinitionChanged(change) => self.change_definition(*change),
-            Record::DefinitionUsed(id, job) => self.note_definition_use(&id, job),
+            Record::LimitedTokenCreated(limited) => self.create_token((*limited).into()),
+            Record::DocumentChanged(change) => self.change_document(*change),
+            Record::DocumentUsed(id, job) => self.note_document_use(&id, job),
             Record::SecretResealed(reseal) => self.reseal_secret(*reseal),
             Record::JobCheckpoint(checkpoint) => self.set_job_checkpoint(*checkpoint),
             Record::JobResumed(job, fence) => self.resume_job(job, fence),
@@ -102,25 +103,11 @@ impl Ledger {
     }
 
     pub(super) fn store_token(&mut self, row: TokenRow) {
-        let key = tables::key(tables::TOKEN, &row.token.id.to_be_bytes());
-        self.overlay.write(key, Some(codec::encode(codec::FORMAT, &row)));
+        self.remove_token(row.token.id);
+        let (table, bytes) =
+            self.old_token_row(&row).unwrap_or_else(|| (tables::TOKEN, codec::encode(codec::FORMAT, &row)));
+        self.overlay.write(tables::key(table, &row.token.id.to_be_bytes()), Some(bytes));
         self.tokens.insert(row.token.id, row);
-    }
-
-    fn create_limited_token(&mut self, limited: LimitedToken) -> Outcome {
-        if self.tombstones.has_token(limited.token.id) {
-            return Outcome::Refused(Refusal::TokenUnknown);
-        }
-        let changed = self.stamp();
-        self.store_limited_token(LimitedTokenRow { limited, changed });
-        Outcome::Done
-    }
-
-    pub(super) fn store_limited_token(&mut self, row: LimitedTokenRow) {
-        let id = row.limited.token.id;
-        self.overlay
-            .write(tables::key(tables::LIMITED_TOKEN, &id.to_be_bytes()), Some(codec::encode(codec::FORMAT, &row)));
-        self.limited_tokens.insert(id, row);
     }
 
     fn revoke_token(&mut self, id: u64) -> Outcome {
@@ -132,11 +119,9 @@ impl Ledger {
     }
 
     pub(super) fn remove_token(&mut self, id: u64) -> bool {
-        if self.limited_tokens.remove(&id).is_some() {
-            self.overlay.write(tables::key(tables::LIMITED_TOKEN, &id.to_be_bytes()), None);
-            return true;
+        for table in [tables::TOKEN, tables::LIMITED_TOKEN] {
+            self.overlay.write(tables::key(table, &id.to_be_bytes()), None);
         }
-        self.overlay.write(tables::key(tables::TOKEN, &id.to_be_bytes()), None);
         self.tokens.remove(&id).is_some()
     }
 

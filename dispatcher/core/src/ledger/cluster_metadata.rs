@@ -15,8 +15,9 @@ impl Ledger {
             dispatcher_term: self.head.dispatcher_term,
             dispatcher: self.head.dispatcher,
             nodes: self.nodes.rows().cloned().collect(),
-            tokens: self.tokens.values().cloned().collect(),
-            settings: self.settings.values().cloned().collect(),
+            // A node without a replica asks another one about a token that it does not know.
+            tokens: self.tokens.values().filter(|row| row.token.queues().is_empty()).cloned().collect(),
+            settings: self.state_as_settings().chain(self.settings.values().cloned()).collect(),
             ..ClusterMetadata::default()
         }
     }

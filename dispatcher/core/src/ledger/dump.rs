@@ -6,7 +6,7 @@ use super::unique_keys::UniqueRow;
 use super::{Head, Ledger, LoadError, Violation, tables};
 use crate::rows::Rows;
 use relais_protocol::audit::AuditRow;
-use relais_protocol::definition::DefinitionRow;
+use relais_protocol::document::DocumentRow;
 use relais_protocol::failover::Failover;
 use relais_protocol::file::FileHash;
 use relais_protocol::group::{GroupInputs, GroupRow, GroupSpec};
@@ -55,7 +55,8 @@ enum Typed {
     File(FileHash, FileRow),
     AuditEntry(Box<AuditRow>),
     LimitedToken(LimitedTokenRow),
-    Definition(Box<DefinitionRow>),
+    #[serde(rename = "definition")]
+    Document(Box<DocumentRow>),
     JobCheckpoint(JobCheckpointRow),
 }
 
@@ -95,7 +96,7 @@ pub fn dump(key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, LoadError> {
         }
         Some(&tables::AUDIT_ENTRY) => Typed::AuditEntry(tables::decode_row(key, row)?),
         Some(&tables::LIMITED_TOKEN) => Typed::LimitedToken(tables::decode_row(key, row)?),
-        Some(&tables::DEFINITION) => Typed::Definition(tables::decode_row(key, row)?),
+        Some(&tables::DOCUMENT) => Typed::Document(tables::decode_row(key, row)?),
         Some(&tables::JOB_CHECKPOINT) => Typed::JobCheckpoint(tables::decode_row(key, row)?),
         _ if key == tables::HEAD => Typed::Head(tables::decode_row(key, row)?),
         _ if key == tables::CLOCK => Typed::Clock(tables::decode_row(key, row)?),

@@ -15,9 +15,7 @@ pub(super) mod join;
 use super::clock::ClockError;
 use super::idempotency::KEY_KEPT_MS;
 use super::{Event, Ledger};
-use join::{
-    end_superseded_attempts, join_jobs, join_keys, join_limited_tokens, join_nodes, join_settings, join_tokens,
-};
+use join::{end_superseded_attempts, join_jobs, join_keys, join_nodes, join_settings, join_tokens};
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::history::{Side, Stamp};
 use relais_protocol::ids::{JobId, NodeId};
@@ -28,7 +26,7 @@ use relais_protocol::record::{Outcome, Refusal};
 use relais_protocol::settings::{SettingRow, Settings};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{LimitedTokenRow, TokenRow};
+use relais_protocol::token::TokenRow;
 
 /// Corrects the times of a row if the clock of its side was ahead. If the row was created during the split, all of its
 /// times are wrong.
@@ -53,7 +51,7 @@ fn correct_merged_row(row: &mut MergeRow, error: ClockError, since: Stamp) {
             correct(&mut schedule.fields);
         }
         MergeRow::AuditEntry(row) => row.at = row.at.min(now),
-        MergeRow::Definition(row) => {
+        MergeRow::Document(row) => {
             row.updated_at = row.updated_at.min(now);
             correct(&mut row.fields);
         }
@@ -93,6 +91,7 @@ impl Ledger {
         if merge.last {
             self.resolve_contested_keys(&mut merged);
             self.finish_healing();
+            self.delete_documents_without_owner();
         }
         self.head.duplicates += u64::from(merged.duplicates);
         if merge.last {
@@ -137,9 +136,9 @@ impl Ledger {
             MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),
             MergeRow::RemovedNode(row) => self.merge_removed_node(row),
             MergeRow::AuditEntry(row) => self.merge_audit_row(*row),
-            MergeRow::Definition(row) => self.merge_definition(*row, since, merged),
+            MergeRow::Document(row) => self.merge_document(*row, since, merged),
             MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
-            MergeRow::LimitedToken(row) => self.merge_limited_token(row, since, merged),
+            MergeRow::LimitedToken(row) => self.merge_token(row.into(), since, merged),
         }
     }
 
@@ -215,22 +214,6 @@ impl Ledger {
         let joined = own.map_or_else(|| row.clone(), |own| join_tokens(own, &row));
         if own != Some(&joined) {
             self.store_token(TokenRow { changed: self.stamp(), ..joined });
-        }
-    }
-
-    fn merge_limited_token(&mut self, row: LimitedTokenRow, since: Stamp, merged: &mut Merged) {
-        let id = row.limited.token.id;
-        if self.tombstones.has_token(id) {
-            return;
-        }
-        let own = self.limited_tokens.get(&id);
-        if own.is_some_and(|own| own.limited == row.limited) {
-            return;
-        }
-        merged.conflicts += u32::from(own.is_some_and(|own| own.changed > since));
-        let joined = own.map_or_else(|| row.clone(), |own| join_limited_tokens(own, &row));
-        if own != Some(&joined) {
-            self.store_limited_token(LimitedTokenRow { changed: self.stamp(), ..joined });
         }
     }
 

@@ -6,6 +6,7 @@
 use super::nodes::{accepts_work, is_match};
 use super::resources::Resources;
 use super::{Event, Ledger};
+use relais_protocol::document::VOTER_IDS;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, Incarnation, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, ExternalWorker, Job};
@@ -23,12 +24,10 @@ pub(super) const ATTEMPTS_KEPT: usize = 50;
 
 /// After this many queues without a job that fits, the others are found by the requirements of their jobs.
 const SKIPPED_MAX: usize = 16;
-/// The internal setting with the ids of the voters.
-const VOTERS_KEY: &str = "voter_ids";
 
 impl Ledger {
     fn noted_voters(&self) -> Vec<NodeId> {
-        let ids = self.settings.get(VOTERS_KEY).into_iter().flat_map(|row| row.value.split(','));
+        let ids = self.state(VOTER_IDS).into_iter().flat_map(|text| text.split(','));
         ids.filter_map(|id| id.parse().ok().map(NodeId)).collect()
     }
 
@@ -37,10 +36,8 @@ impl Ledger {
     pub fn note_voters(&self, voters: &BTreeSet<NodeId>) -> Option<Record> {
         let matters = self.nodes().count() > self.settings().voters;
         let voters: Vec<NodeId> = voters.iter().copied().filter(|_| matters).collect();
-        (voters != self.noted_voters() && Feature::Definitions.is_in(self.rules())).then(|| Record::Setting {
-            key: VOTERS_KEY.to_owned(),
-            value: voters.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(","),
-        })
+        let text = || voters.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",");
+        (voters != self.noted_voters()).then(|| Record::put_state(VOTER_IDS, text()))
     }
 
     /// Lets the selected queues start jobs in fair order. `start` starts a job of a queue, and returns whether there was

@@ -1,8 +1,9 @@
 //! Read access to the ledger: jobs, counts, nodes, tokens, schedules, settings, failovers and start orders.
 
 use super::{JobSearch, Ledger, Resources};
-use relais_protocol::authority::{CA_SETTING, CaRotation};
-use relais_protocol::backup::{BACKUP_STATE_KEY, BackupState};
+use relais_protocol::authority::CaRotation;
+use relais_protocol::backup::BackupState;
+use relais_protocol::document::{BACKUP_STATE, CA_ROTATION};
 use relais_protocol::failover::{Failover, FailoverReport};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
@@ -152,13 +153,7 @@ impl Ledger {
 
     /// Returns all tokens that were not revoked.
     pub fn tokens(&self) -> impl Iterator<Item = &Token> {
-        self.tokens.values().map(|row| &row.token).chain(self.limited_tokens.values().map(|row| &row.limited.token))
-    }
-
-    /// Returns the queues that a token is limited to. Other tokens have none.
-    #[must_use]
-    pub fn queues_of_token(&self, id: u64) -> &[QueuePattern] {
-        self.limited_tokens.get(&id).map_or(&[], |row| &row.limited.queues)
+        self.tokens.values().map(|row| &row.token)
     }
 
     /// Returns all schedules and their logs, by name.
@@ -181,13 +176,13 @@ impl Ledger {
     /// Returns the last or current replacement of the certificate authority.
     #[must_use]
     pub fn ca_rotation(&self) -> Option<CaRotation> {
-        CaRotation::parse(&self.settings.get(CA_SETTING)?.value)
+        CaRotation::parse(self.state(CA_ROTATION)?)
     }
 
     /// Returns what became of the last scheduled backups.
     #[must_use]
     pub fn backup_state(&self) -> BackupState {
-        self.settings.get(BACKUP_STATE_KEY).map(|row| BackupState::parse(&row.value)).unwrap_or_default()
+        self.state(BACKUP_STATE).map(BackupState::parse).unwrap_or_default()
     }
 
     /// Returns the failovers, oldest first.

@@ -187,6 +187,7 @@ impl Ledger {
         };
         self.release_files(&removed.row.schedule.job);
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
+        self.delete_documents_without_owner();
         self.events.push(Event::Schedule(name.clone()));
         Outcome::Done
     }

@@ -55,11 +55,11 @@ pub(super) const GROUP_INPUTS: u8 = b'i';
 pub(super) const FILE: u8 = b'm';
 pub(super) const FILE_PIECE: u8 = b'y';
 pub(super) const FILE_EXPIRY: u8 = b'z';
-/// Entries of the audit trail, by id. Tokens that are limited to queues, by id.
+/// Entries of the audit trail, by id. Tokens that are limited to queues, in their old form, by id.
 pub(super) const AUDIT_ENTRY: u8 = b'A';
 pub(super) const LIMITED_TOKEN: u8 = b'T';
-/// Secrets and connections, by kind and name.
-pub(super) const DEFINITION: u8 = b'D';
+/// Documents, by kind and name.
+pub(super) const DOCUMENT: u8 = b'D';
 /// Checkpoints of jobs, by job.
 pub(super) const JOB_CHECKPOINT: u8 = b'C';
 

@@ -15,8 +15,8 @@ use relais_protocol::state::JobState;
 mod attempts;
 mod audit_trail;
 mod clocks;
-mod definitions;
 mod dependencies;
+mod documents;
 mod due;
 mod files;
 mod groups;
@@ -25,6 +25,7 @@ mod join_laws;
 mod leases;
 mod merge;
 mod metrics;
+mod own_documents;
 mod queues;
 mod reload;
 mod removed_nodes;
@@ -174,7 +175,7 @@ fn failures_and_losses_are_retried_separately() {
     fixture.apply(offline);
     assert_eq!(fixture.state(1), StateName::Failed);
     assert_eq!(fixture.ledger.job(JobId(1)).unwrap().error.unwrap().kind, ErrorKind::LostTooOften);
-    assert_eq!(fixture.apply(Record::Retry { job: JobId(1) }), Outcome::Done);
+    assert_eq!(fixture.apply(Record::retry(JobId(1))), Outcome::Done);
 }
 
 #[test]
@@ -314,7 +315,7 @@ fn record_of(ledger: &Ledger, (what, id, node, number): (u8, u8, u8, u16)) -> Re
         9 => up(node.into(), row.0 + u64::from(number % 5 == 0), 2),
         10 => {
             if number % 2 == 0 {
-                Record::Retry { job: JobId(job) }
+                Record::retry(JobId(job))
             } else {
                 Record::Delete { job: JobId(job) }
             }

@@ -27,7 +27,15 @@ impl Fixture {
         fixture.apply(Record::Bootstrap { cluster: ClusterId(9), name: "n1".into() });
         fixture.apply(Record::Promote { node: NodeId(1), incarnation: Incarnation(1) });
         let (role, hash) = (TokenRole::Join, [9; 32]);
-        let token = Token { id: 1, name: "join".into(), role, hash, created_at: UnixMs(1), expires_at: None };
+        let token = Token {
+            id: 1,
+            name: "join".into(),
+            role,
+            hash,
+            created_at: UnixMs(1),
+            expires_at: None,
+            fields: Default::default(),
+        };
         fixture.apply(Record::TokenCreated(Box::new(token)));
         for node in 2..=3 {
             let join = Join { name: format!("n{node}"), secret_hash: hash, key_hash: [node; 32] };

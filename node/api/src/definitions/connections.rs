@@ -7,7 +7,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_copy_spec::Connection;
-use relais_protocol::definition::{Definition, DefinitionKind, DefinitionRow};
+use relais_protocol::document::{Document, DocumentKind, DocumentRow};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -25,7 +25,7 @@ struct ConnectionView {
 }
 
 impl ConnectionView {
-    fn of(found: (&DefinitionRow, &Definition)) -> Self {
+    fn of(found: (&DocumentRow, &Document)) -> Self {
         Self {
             definition: DefinitionView::of(found),
             settings: serde_json::from_str(&found.1.text).unwrap_or_default(),
@@ -43,7 +43,7 @@ pub(crate) struct ConnectionPage {
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let connections = api.backend.ledger().definitions(DefinitionKind::Connection).map(ConnectionView::of).collect();
+    let connections = api.backend.ledger().documents(DocumentKind::Connection).map(ConnectionView::of).collect();
     Ok(Response::json(&ConnectionPage { connections })?.with_staleness(freshness.stale_ms))
 }
 
@@ -51,9 +51,9 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
     request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let (ledger, id) = (api.backend.ledger(), DefinitionKind::Connection.named(name));
+    let (ledger, id) = (api.backend.ledger(), DocumentKind::Connection.named(name));
     let not_found = || freshness.not_found(Problem::new(ProblemKind::NotFound, missing(&ledger, &id)));
-    let view = ConnectionView::of(ledger.definition(&id).ok_or_else(not_found)?);
+    let view = ConnectionView::of(ledger.document(&id).ok_or_else(not_found)?);
     Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
 }
 
@@ -69,11 +69,11 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
         .map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))?;
     let nodes = settings.remove("nodes").filter(|nodes| !nodes.is_null());
     let nodes = nodes.map(|_| check_nodes(connection.nodes().clone())).transpose()?;
-    let change = Change::begin(api, DefinitionKind::Connection.named(name)).await?;
+    let change = Change::begin(api, DocumentKind::Connection.named(name)).await?;
     for (field, value) in &settings {
         let (ledger, secret) =
-            (api.backend.ledger(), value["secret"].as_str().map(|name| DefinitionKind::Secret.named(name)));
-        if let Some(id) = secret.filter(|id| ledger.definition(id).is_none()) {
+            (api.backend.ledger(), value["secret"].as_str().map(|name| DocumentKind::Secret.named(name)));
+        if let Some(id) = secret.filter(|id| ledger.document(id).is_none()) {
             return Err(Problem::invalid_field(format!("/{field}"), missing(&ledger, &id)));
         }
     }

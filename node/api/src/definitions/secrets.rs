@@ -7,7 +7,7 @@ use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
-use relais_protocol::definition::DefinitionKind;
+use relais_protocol::document::DocumentKind;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
 use relais_protocol::spec::Labels;
@@ -46,7 +46,7 @@ pub(crate) struct KeyRotation {
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let secrets = api.backend.ledger().definitions(DefinitionKind::Secret).map(DefinitionView::of).collect();
+    let secrets = api.backend.ledger().documents(DocumentKind::Secret).map(DefinitionView::of).collect();
     Ok(Response::json(&SecretPage { secrets })?.with_staleness(freshness.stale_ms))
 }
 
@@ -72,7 +72,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     let value = check_value(raw.value).map_err(|why| Problem::invalid_field("/value", why))?;
     let queues = raw.queues.map(parse_queues).transpose()?;
     let nodes = raw.nodes.map(super::check_nodes).transpose()?;
-    let change = Change::begin(api, DefinitionKind::Secret.named(name)).await?;
+    let change = Change::begin(api, DocumentKind::Secret.named(name)).await?;
     let seal = Call::Seal(SealedFor::Secret(name.to_owned(), change.version), vec![value]);
     let Reply::Sealed(sealed) = api.backend.ask_dispatcher(seal).await? else { return Err(unexpected_reply()) };
     let (status, view) = change.set(api, sealed.concat(), queues, nodes).await?;

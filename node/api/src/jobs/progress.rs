@@ -8,27 +8,43 @@ use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
 use relais_protocol::state::JobState;
-use relais_protocol::webhook::{DELIVERY_FENCE, DeliveryState};
+use relais_protocol::webhook::{DeliveryProgress, DeliveryState};
 use std::collections::BTreeMap;
 
+/// How far a job has come.
+pub(crate) enum Progress {
+    /// The text that its running attempt has reported.
+    Attempt(String),
+    /// It has ended, and these are the tries to deliver its webhook.
+    Delivery(DeliveryProgress),
+}
+
 /// The progress of a running job, or of the pending webhook of an ended one; `None` for other jobs.
-pub(crate) async fn of(api: &Api, job: &Job) -> Option<String> {
+pub(crate) async fn of(api: &Api, job: &Job) -> Option<Progress> {
     of_all(api, std::slice::from_ref(job)).await.remove(&job.id)
 }
 
 /// The progress of all jobs that have any.
-pub(crate) async fn of_all(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, String> {
+pub(crate) async fn of_all(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, Progress> {
+    let (mut all, deliveries) = futures::future::join(of_attempts(api, jobs), of_deliveries(api, jobs)).await;
+    all.extend(deliveries);
+    all
+}
+
+async fn of_deliveries(api: &Api, jobs: &[Job]) -> Vec<(JobId, Progress)> {
+    let pending: Vec<JobId> = jobs.iter().filter(|job| has_pending_webhook(job)).map(|job| job.id).collect();
+    if pending.is_empty() {
+        return Vec::new();
+    }
+    let tries = api.backend.deliveries(pending.clone()).await;
+    pending.into_iter().zip(tries).filter_map(|(job, tries)| Some((job, Progress::Delivery(tries?)))).collect()
+}
+
+async fn of_attempts(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, Progress> {
     let mut running: BTreeMap<NodeId, Vec<(JobId, Fence)>> = BTreeMap::new();
-    for job in jobs {
-        match job.state {
-            JobState::Running { node, fence, .. } if reports_progress(job) => {
-                running.entry(node).or_default().push((job.id, fence));
-            }
-            // The dispatcher sends the webhooks. It also answers for external workers.
-            _ if has_pending_webhook(job) => {
-                running.entry(NodeId::EXTERNAL_WORKER).or_default().push((job.id, DELIVERY_FENCE));
-            }
-            _ => {}
+    for job in jobs.iter().filter(|job| reports_progress(job)) {
+        if let JobState::Running { node, fence, .. } = job.state {
+            running.entry(node).or_default().push((job.id, fence));
         }
     }
     if running.is_empty() {
@@ -40,7 +56,7 @@ pub(crate) async fn of_all(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, String> {
         async move { attempts.into_iter().zip(progress.await) }
     });
     let progress = futures::future::join_all(asked).await.into_iter().flatten();
-    progress.filter_map(|((job, _), progress)| Some((job, progress?))).collect()
+    progress.filter_map(|((job, _), progress)| Some((job, Progress::Attempt(progress?)))).collect()
 }
 
 /// Jobs of these kinds report no progress while they run.
@@ -49,7 +65,7 @@ fn reports_progress(job: &Job) -> bool {
 }
 
 fn has_pending_webhook(job: &Job) -> bool {
-    job.notice.as_ref().is_some_and(|delivery| delivery.state == DeliveryState::Pending)
+    job.state.is_terminal() && job.notice.as_ref().is_some_and(|delivery| delivery.state == DeliveryState::Pending)
 }
 
 /// Nodes that are known to be unreachable are not asked.

@@ -7,7 +7,7 @@ use crate::read::{self, Freshness};
 use crate::{Api, definitions};
 use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload};
 use relais_core::ledger::Ledger;
-use relais_protocol::definition::{Definition, DefinitionId, DefinitionKind, check_name};
+use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::message::{Call, Reply};
@@ -47,7 +47,7 @@ impl<'a> Names<'a> {
             if pointer == "/payload/url" {
                 check_feature(self.api, Feature::SecretUrls, pointer)?;
             }
-            self.require(spec, &DefinitionKind::Secret.named(name), pointer)?;
+            self.require(spec, &DocumentKind::Secret.named(name), pointer)?;
         }
         if !named.is_empty() && check_feature(self.api, Feature::AddedFields, "").is_ok() {
             spec.options.get_or_insert_default().fields.set(Field::NamesSecrets(()));
@@ -56,11 +56,11 @@ impl<'a> Names<'a> {
             self.check_copy(spec)?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
-            self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/secret")?;
+            self.find(spec, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.url_secret()) {
             check_feature(self.api, Feature::SecretUrls, "/notify/webhook/url")?;
-            self.find(spec, &DefinitionKind::Secret.named(name), "/notify/webhook/url")?;
+            self.find(spec, &DocumentKind::Secret.named(name), "/notify/webhook/url")?;
         }
         match spec.options.as_mut().and_then(|options| options.on_complete.as_mut()) {
             Some(follows) => self.check(follows).map_err(|problem| problem.with_pointer_prefix("/on_complete")),
@@ -107,28 +107,28 @@ impl<'a> Names<'a> {
 
     /// Requires a connection and its secrets.
     fn connection(&self, spec: &mut JobSpec, name: &str, pointer: &str) -> Result<Connection, Problem> {
-        let stored = self.require(spec, &DefinitionKind::Connection.named(name), pointer)?;
+        let stored = self.require(spec, &DocumentKind::Connection.named(name), pointer)?;
         let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
         for secret in connection.secrets() {
-            self.require(spec, &DefinitionKind::Secret.named(secret), pointer)?;
+            self.require(spec, &DocumentKind::Secret.named(secret), pointer)?;
         }
         Ok(connection)
     }
 
     /// Returns the labels and the settings of a definition, if the job may use it.
-    fn find(&self, spec: &JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
+    fn find(&self, spec: &JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, Problem> {
         let ledger = self.api.backend.ledger();
-        let Some((_, definition)) = ledger.definition(id) else {
+        let Some((_, definition)) = ledger.document(id) else {
             let problem = Problem::invalid_field(pointer, self.missing(&ledger, id));
             return Err(self.freshness.into_iter().fold(problem, |problem, freshness| freshness.not_found(problem)));
         };
         definition.check_queue(id, &spec.queue).map_err(|why| forbidden(pointer, why))?;
         // Nothing here reads the sealed value of a secret. It can be long, and a batch can name it very often.
-        let text = if id.kind == DefinitionKind::Secret { String::new() } else { definition.text.clone() };
-        Ok(Definition { text, queues: Vec::new(), nodes: definition.nodes.clone() })
+        let text = if id.kind == DocumentKind::Secret { String::new() } else { definition.text.clone() };
+        Ok(Document { text, queues: Vec::new(), nodes: definition.nodes.clone() })
     }
 
-    fn missing(&self, ledger: &Ledger, id: &DefinitionId) -> String {
+    fn missing(&self, ledger: &Ledger, id: &DocumentId) -> String {
         let is_late = self.unknown_names.fetch_add(1, Ordering::Relaxed) >= UNKNOWN_NAMES_MAX;
         if is_late && check_name(&id.name).is_ok() {
             format!("there is no {id}")
@@ -138,7 +138,7 @@ impl<'a> Names<'a> {
     }
 
     /// Like [`Names::find`], and adds the labels of the definition to those that the job requires.
-    fn require(&self, spec: &mut JobSpec, id: &DefinitionId, pointer: &str) -> Result<Definition, Problem> {
+    fn require(&self, spec: &mut JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, Problem> {
         let definition = self.find(spec, id, pointer)?;
         for (key, value) in &definition.nodes {
             let labels = &mut spec.options.get_or_insert_default().requires.labels;
@@ -155,11 +155,10 @@ impl<'a> Names<'a> {
 /// Returns the labels that a node needs to use a connection and its secrets.
 #[must_use]
 pub fn labels_for(ledger: &Ledger, connection: &str) -> BTreeMap<String, String> {
-    let find = |id: DefinitionId| ledger.definition(&id).map(|(_, definition)| definition);
-    let stored = find(DefinitionKind::Connection.named(connection));
+    let find = |id: DocumentId| ledger.document(&id).map(|(_, definition)| definition);
+    let stored = find(DocumentKind::Connection.named(connection));
     let parsed = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
-    let secrets =
-        parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DefinitionKind::Secret.named(name)));
+    let secrets = parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DocumentKind::Secret.named(name)));
     stored.into_iter().chain(secrets).flat_map(|definition| definition.nodes.clone()).collect()
 }
 

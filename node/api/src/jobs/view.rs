@@ -7,6 +7,7 @@ pub(crate) use parts::{ConcurrencyView, RequiresView, RetryView, UniqueView, on_
 
 use crate::Api;
 use crate::http::warning::Warning;
+use crate::jobs::progress::Progress;
 use crate::read::NodeNames;
 use crate::schema::{self, Duration, Id, Time};
 use relais_core::ledger::Ledger;
@@ -367,12 +368,12 @@ impl<'a> JobView<'a> {
     }
 
     /// Sets the progress of the running attempt, or of the pending webhook if the job has ended.
-    pub(crate) fn progress(mut self, progress: Option<String>) -> Self {
-        let progress = match &mut self.notify {
-            Some(notify) => notify.take_progress(progress),
-            None => progress,
-        };
-        self.progress = progress.map(Cow::Owned).or(self.progress);
+    pub(crate) fn progress(mut self, progress: Option<Progress>) -> Self {
+        match (progress, &mut self.notify) {
+            (Some(Progress::Attempt(text)), _) => self.progress = Some(Cow::Owned(text)),
+            (Some(Progress::Delivery(tries)), Some(notify)) => notify.add_tries(tries),
+            _ => {}
+        }
         self
     }
 

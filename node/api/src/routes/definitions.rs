@@ -12,7 +12,7 @@ use crate::routes::parameter::CONSISTENCY;
 use crate::routes::type_schema::schema_of;
 use crate::schema::{Connection, ConnectionSpec};
 use futures::FutureExt;
-use relais_protocol::definition::DefinitionKind;
+use relais_protocol::document::DocumentKind;
 
 pub(crate) fn operations() -> Vec<Operation> {
     vec![
@@ -32,7 +32,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[409]),
         operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                definitions::delete(api, request, DefinitionKind::Secret.named(&request.object)).boxed()
+                definitions::delete(api, request, DocumentKind::Secret.named(&request.object)).boxed()
             })
             .no_content("The secret is deleted. Attempts that need it fail.")
             .problems(&[409]),
@@ -62,7 +62,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[409]),
         operation("DELETE", "/v1/connections/{name}", "deleteConnection", "Delete a connection")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                definitions::delete(api, request, DefinitionKind::Connection.named(&request.object)).boxed()
+                definitions::delete(api, request, DocumentKind::Connection.named(&request.object)).boxed()
             })
             .no_content("The connection is deleted. Attempts that need it fail.")
             .problems(&[409]),

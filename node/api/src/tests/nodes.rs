@@ -68,7 +68,15 @@ async fn an_invalid_patch_of_a_node_changes_nothing() {
 
 fn add_n2(server: &TestServer, key: u8) {
     let (hash, created_at) = ([9; 32], UnixMs(1));
-    let token = Token { id: 1, name: "start".into(), role: TokenRole::Join, hash, created_at, expires_at: None };
+    let token = Token {
+        id: 1,
+        name: "start".into(),
+        role: TokenRole::Join,
+        hash,
+        created_at,
+        expires_at: None,
+        fields: Default::default(),
+    };
     let join = Join { name: "n2".into(), secret_hash: hash, key_hash: [key; 32] };
     let facts = Box::new(NodeFacts { name: "n2".into(), slots: 1, ..NodeFacts::default() });
     let node = NodeId(u32::from(key));

@@ -146,11 +146,7 @@ impl DispatcherClient {
     pub(crate) async fn lease_here(&self, poll: LeasePoll) -> Reply {
         match self.node.dispatcher.ask(poll).await {
             Ok(granted) => Reply::LeaseGrant(granted),
-            Err(Rejection::Unknown) => Reply::Unknown,
-            Err(Rejection::NotDispatcher) => Reply::NotDispatcher(self.node.election.view().dispatcher),
-            Err(Rejection::Full) => Reply::Failed("a majority of the voters has too little disk space left".to_owned()),
-            Err(Rejection::TooLong) => Reply::Failed("a record is too long for the journal".to_owned()),
-            Err(Rejection::TooNew) => Reply::Failed(super::TOO_NEW.to_owned()),
+            Err(rejection) => self.reply_of(rejection),
         }
     }
 }

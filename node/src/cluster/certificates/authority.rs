@@ -5,7 +5,8 @@ use super::{Certificates, text};
 use futures::future::join_all;
 use relais_api::backend::{CertificateStatus, RotationStatus};
 use relais_core::rotation::{self, Action, Survey};
-use relais_protocol::authority::{CA_SETTING, CaRotation, RotationStep};
+use relais_protocol::authority::{CaRotation, RotationStep};
+use relais_protocol::document::CA_ROTATION;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
 use relais_protocol::record::Record;
@@ -115,7 +116,7 @@ impl Certificates {
     }
 
     async fn store(&self, rotation: &CaRotation) -> Result<(), String> {
-        let record = Record::Setting { key: CA_SETTING.to_owned(), value: rotation.to_string() };
+        let record = Record::put_state(CA_ROTATION, rotation.to_string());
         let stored = self.node.dispatcher.propose(vec![record]).await;
         stored.map_err(|error| {
             format!("the change of the certificate authority was not stored ({error:?}); try again")

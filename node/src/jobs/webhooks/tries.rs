@@ -62,13 +62,12 @@ impl DeliveryTries {
         }
     }
 
-    /// Describes the tries for a job as JSON text. Returns `None` if there was none.
-    pub(crate) fn progress(&self, job: JobId, clock: &Clock) -> Option<String> {
+    /// Returns the tries for a job, or `None` if there was none.
+    pub(crate) fn progress(&self, job: JobId, clock: &Clock) -> Option<DeliveryProgress> {
         let all = self.0.lock();
         let tries = all.get(&job)?;
         let next_try_at = (!tries.in_progress).then(|| clock.unix().plus(tries.next.since(clock.mono())));
-        let progress = DeliveryProgress { tries: tries.failed, error: tries.error.clone(), next_try_at };
-        serde_json::to_string(&progress).ok()
+        Some(DeliveryProgress { tries: tries.failed, error: tries.error.clone(), next_try_at })
     }
 }
 
@@ -89,11 +88,11 @@ mod tests {
             assert!(!tries.is_due(job, now.plus(pause - 1)));
             now = now.plus(pause);
         }
-        let progress: DeliveryProgress = serde_json::from_str(&tries.progress(job, &clock).unwrap()).unwrap();
+        let progress = tries.progress(job, &clock).unwrap();
         assert_eq!((progress.tries, progress.error.as_deref()), (3, Some("no")));
         assert!(progress.next_try_at.is_some());
         tries.begin(job, 1);
-        let progress: DeliveryProgress = serde_json::from_str(&tries.progress(job, &clock).unwrap()).unwrap();
+        let progress = tries.progress(job, &clock).unwrap();
         assert_eq!(progress, DeliveryProgress::default(), "the job was run again");
     }
 }

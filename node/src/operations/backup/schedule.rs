@@ -8,7 +8,8 @@ use crate::base::election::ElectionView;
 use relais_core::ledger::{Ledger, NodeRow};
 use relais_host::encryption::{encrypt_file, read_passphrase};
 use relais_host::new_file::NewFile;
-use relais_protocol::backup::{BACKUP_STATE_KEY, BackupState};
+use relais_protocol::backup::BackupState;
+use relais_protocol::document::BACKUP_STATE;
 use relais_protocol::ids::{ClusterId, NodeId};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::Record;
@@ -122,7 +123,7 @@ impl Backups {
                     BackupState { error: format!("node `{}`: {error}", self.node.name), ..state }
                 }
             };
-            let record = Record::Setting { key: BACKUP_STATE_KEY.to_owned(), value: state.to_string() };
+            let record = Record::put_state(BACKUP_STATE, state.to_string());
             if let Err(error) = self.client.clone().propose(vec![record]).await {
                 tracing::warn!(%error, "could not store the state of the scheduled backups");
             }

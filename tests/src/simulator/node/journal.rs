@@ -244,7 +244,7 @@ impl Simulation {
                 self.record_action(id, TermActionKind::TookEffect { proposed, in_force: before });
             }
             self.record_limits(index, record, outcome);
-            if let (Record::Retry { job }, Outcome::Done) = (record, outcome) {
+            if let (Record::Retry { job, .. }, Outcome::Done) = (record, outcome) {
                 self.history.reopened.push((Index(index), *job));
             }
         }

@@ -110,7 +110,7 @@ impl Simulation {
 impl ObservedHistory {
     fn note(&mut self, index: Index, record: &Record, outcome: &Outcome, ledger: &Ledger) {
         match (record, outcome) {
-            (Record::Retry { job }, Outcome::Done) => self.reopened.push((index, *job)),
+            (Record::Retry { job, .. }, Outcome::Done) => self.reopened.push((index, *job)),
             (Record::Merge(_), Outcome::Merged(_)) => {
                 self.merges.push(index);
             }

@@ -119,7 +119,7 @@ impl Simulation {
             (0..12, Some(job)) => {
                 Some(bulk(client.with_other_jobs(job), |job| Record::Cancel { job, reason: String::new() }))
             }
-            (12..22, Some(job)) => Some(bulk(client.with_other_jobs(job), |job| Record::Retry { job })),
+            (12..22, Some(job)) => Some(bulk(client.with_other_jobs(job), Record::retry)),
             (22..40, Some(job)) if is_pair => Some(single(Record::Delete { job })),
             _ => {
                 let count = if client.rng.chance(20) { client.rng.range(2, 6) } else { 1 };

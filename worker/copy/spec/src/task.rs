@@ -68,6 +68,8 @@ pub struct CopyTask {
     pub last_result: Option<Value>,
     /// The key under which the node stores the success of this run for the next one.
     pub success_key: Option<String>,
+    /// The schedule that this success belongs to.
+    pub schedule: Option<String>,
 }
 
 /// The test of a connection.

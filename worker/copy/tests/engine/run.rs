@@ -173,6 +173,7 @@ impl Copy {
         let task = CopyTask {
             far: None,
             success_key: None,
+            schedule: None,
             payload: json!({"from": {"connection": "from", "path": from.path}, "to": {"connection": "to", "path": to.path}}),
             connections: BTreeMap::from([
                 ("from".into(), from.connection.clone()),

@@ -1,7 +1,7 @@
 //! What the dispatcher refuses: leases without a majority, records that a node can't read, and nodes that are too old.
 
 use super::*;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Field, Owner};
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::Report;
 use relais_protocol::node::NodeFacts;
@@ -71,12 +71,17 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         Field::SecretName("a".into()),
         Field::Limits(Default::default()),
         Field::Grace(1),
+        Field::Owner(Owner::Schedule("a".into())),
+        Field::Queues(Vec::new()),
+        Field::FromStart(()),
     ];
     let mut fixture = Fixture::new();
     assert!(fixture.lease_of_version("0.5.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
-    let records = fields.map(with);
+    let mut records = fields.map(with).to_vec();
+    records.push(Record::put_state("without an old form", String::new()));
+    assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in records.clone() {
         let index = fixture.index;
         assert_eq!((fixture.rejection_of(record), fixture.index), (Some(Rejection::TooNew), index));

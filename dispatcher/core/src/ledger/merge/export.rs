@@ -12,15 +12,14 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// The order of the tables. Removed nodes come first, so that nothing is placed on them. Nodes come before the attempts
 /// that run on them. Tombstones and keys come before jobs, so that no deleted job or alias is placed. Groups come before
 /// their members, and files before the jobs that need them.
-pub(in crate::ledger) const TABLES: [u8; 18] = [
+pub(in crate::ledger) const TABLES: [u8; 17] = [
     tables::REMOVED_NODE,
     tables::NODE,
     tables::SETTING,
     tables::QUEUE,
     tables::TOKEN,
-    tables::LIMITED_TOKEN,
     tables::AUDIT_ENTRY,
-    tables::DEFINITION,
+    tables::DOCUMENT,
     tables::FAILOVER,
     tables::TOMBSTONE,
     tables::IDEMPOTENCY_KEY,
@@ -119,20 +118,15 @@ impl Ledger {
             tables::TOKEN => {
                 let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(u64::from_be_bytes(bytes)));
                 let rows = self.tokens.range((from, Unbounded)).filter(|(_, row)| row.changed > since);
-                rows.into_iter().all(|(id, row)| chunk.push(id.to_be_bytes().to_vec(), MergeRow::Token(row.clone())))
-            }
-            tables::LIMITED_TOKEN => {
-                let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(u64::from_be_bytes(bytes)));
-                let mut rows = self.limited_tokens.range((from, Unbounded)).filter(|(_, row)| row.changed > since);
-                rows.all(|(id, row)| chunk.push(id.to_be_bytes().to_vec(), MergeRow::LimitedToken(row.clone())))
+                rows.into_iter().all(|(id, row)| chunk.push(id.to_be_bytes().to_vec(), self.exported_token(row)))
             }
             tables::AUDIT_ENTRY => {
                 let after = parse_key(after).map(|bytes| AuditId(u128::from_be_bytes(bytes)));
                 self.export_audit_rows(since, after, |key, row| chunk.push(key, MergeRow::AuditEntry(Box::new(row))))
             }
-            tables::DEFINITION => {
-                let mut rows = self.changed_definitions(since).filter(|(key, _)| Some(key.as_slice()) > after);
-                rows.all(|(key, row)| chunk.push(key, MergeRow::Definition(Box::new(row.clone()))))
+            tables::DOCUMENT => {
+                let mut rows = self.changed_documents(since).filter(|(key, _)| Some(key.as_slice()) > after);
+                rows.all(|(key, row)| chunk.push(key, MergeRow::Document(Box::new(row.clone()))))
             }
             tables::JOB_CHECKPOINT => {
                 let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(JobId(u128::from_be_bytes(bytes))));

@@ -24,7 +24,7 @@ use relais_protocol::schedule::{
 use relais_protocol::settings::SettingRow;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{LimitedTokenRow, TokenRow};
+use relais_protocol::token::TokenRow;
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -206,13 +206,6 @@ pub(in crate::ledger) fn join_queues(a: &QueueRow, b: &QueueRow) -> QueueRow {
 #[must_use]
 pub(in crate::ledger) fn join_tokens(a: &TokenRow, b: &TokenRow) -> TokenRow {
     let order = |row: &TokenRow| (row.changed, codec::encode(codec::FORMAT, row));
-    if order(a) >= order(b) { a.clone() } else { b.clone() }
-}
-
-/// Joins two versions of a token that is limited to queues. The later one wins.
-#[must_use]
-pub(in crate::ledger) fn join_limited_tokens(a: &LimitedTokenRow, b: &LimitedTokenRow) -> LimitedTokenRow {
-    let order = |row: &LimitedTokenRow| (row.changed, codec::encode(codec::FORMAT, row));
     if order(a) >= order(b) { a.clone() } else { b.clone() }
 }
 

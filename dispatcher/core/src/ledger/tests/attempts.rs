@@ -109,7 +109,7 @@ fn retried_jobs_get_all_attempts_again() {
     assert_eq!(fixture.fail_attempt(), Some(1_000));
     fixture.restart_after(1_000);
     assert_eq!((fixture.fail_attempt(), fixture.failures_and_losses()), (None, (2, 1)));
-    fixture.apply(Record::Retry { job: JobId(1) });
+    fixture.apply(Record::retry(JobId(1)));
     assert_eq!((fixture.state(1), fixture.failures_and_losses()), (StateName::Running, (0, 0)));
 }
 
@@ -148,7 +148,7 @@ fn jobs_fail_when_they_run_out_of_attempt_numbers() {
     let message = fixture.only_job().error.unwrap().message;
     assert!(message.contains("65535 attempts"), "{message}");
     fixture.apply(up(1, 1, 1));
-    assert_eq!(fixture.apply(Record::Retry { job: JobId(1) }), Outcome::Done);
+    assert_eq!(fixture.apply(Record::retry(JobId(1))), Outcome::Done);
     assert_eq!(fixture.state(1), StateName::Failed, "nor can it run again by wish");
 }
 

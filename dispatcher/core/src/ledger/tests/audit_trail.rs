@@ -25,7 +25,7 @@ pub(super) fn audited(at_ms: u64, random: u128, part: u64, records: u32) -> Reco
 
 pub(super) fn limited_token(id: u64, queue: &str) -> Record {
     let (name, role, hash, created_at) = (format!("t{id}"), TokenRole::Submit, [1; 32], UnixMs(1));
-    let token = Token { id, name, role, hash, created_at, expires_at: None };
+    let token = Token { id, name, role, hash, created_at, expires_at: None, fields: Default::default() };
     let queues = vec![QueuePattern::parse(queue).unwrap()];
     Record::LimitedTokenCreated(Box::new(LimitedToken { token, queues }))
 }
@@ -117,11 +117,11 @@ fn merges_keep_the_entries_and_limited_tokens_of_both_sides() {
     winner.merge_with(&loser);
     let tokens: Vec<u64> = winner.ledger.tokens().map(|token| token.id).collect();
     assert_eq!(tokens, [2, 3, 4]);
-    assert_eq!(winner.ledger.queues_of_token(3), [QueuePattern::parse("loser").unwrap()]);
+    assert_eq!(winner.ledger.tokens[&3].token.queues(), [QueuePattern::parse("loser").unwrap()]);
     assert_eq!(winner.trail().iter().map(|row| row.entry.id.unix_ms()).collect::<Vec<_>>(), [1_001, 1_000, 900]);
     let before = winner.trail();
     winner.merge_with(&loser);
     assert_eq!(winner.trail(), before, "a second merge changes nothing");
     assert_eq!(winner.apply(Record::TokenRevoked { id: 3 }), Outcome::Done);
-    assert!(winner.ledger.queues_of_token(3).is_empty() && winner.ledger.tokens().count() == 2);
+    assert_eq!(winner.load_snapshot().tokens().map(|token| token.id).collect::<Vec<_>>(), [2, 4]);
 }

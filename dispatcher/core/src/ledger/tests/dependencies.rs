@@ -72,10 +72,10 @@ fn dependents_wait_for_retried_jobs() {
     fixture.apply(submit(1, JobOptions::default()));
     fixture.apply(submit(2, after(&[(1, Condition::Succeeded)])));
     end(&mut fixture, 1, AttemptOutcome::Failed);
-    let refused = fixture.apply(Record::Retry { job: JobId(2) });
+    let refused = fixture.apply(Record::retry(JobId(2)));
     assert_eq!(refused, Outcome::Refused(Refusal::ParentEnded(JobId(1), StateName::Failed)));
-    fixture.apply(Record::Retry { job: JobId(1) });
-    assert_eq!(fixture.apply(Record::Retry { job: JobId(2) }), Outcome::Done);
+    fixture.apply(Record::retry(JobId(1)));
+    assert_eq!(fixture.apply(Record::retry(JobId(2))), Outcome::Done);
     assert_eq!(fixture.state(2), StateName::Blocked);
     end(&mut fixture, 1, AttemptOutcome::Succeeded);
     assert_eq!(fixture.state(2), StateName::Running);
@@ -108,7 +108,7 @@ fn jobs_with_the_same_parents_keep_their_own_conditions_and_fates() {
     assert_eq!((fixture.state(4), fixture.state(5)), (StateName::Blocked, StateName::Cancelled));
     assert_eq!(fixture.apply(Record::Delete { job: JobId(1) }), Outcome::Refused(Refusal::JobNeeded(JobId(4))));
     fixture.apply(submit(6, after(&[first, second])));
-    fixture.apply(Record::Retry { job: JobId(1) });
+    fixture.apply(Record::retry(JobId(1)));
     end(&mut fixture, 2, AttemptOutcome::Succeeded);
     assert_eq!((fixture.state(4), fixture.state(6)), (StateName::Blocked, StateName::Blocked));
     end(&mut fixture, 1, AttemptOutcome::Succeeded);

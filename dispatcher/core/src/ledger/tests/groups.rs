@@ -68,7 +68,7 @@ pub(super) fn step(ledger: &Ledger, side: u128, (kind, a, b): (u8, u8, u8)) -> R
         (3, Some((id, fence))) => finish(id, fence, AttemptOutcome::Failed),
         (4, _) if b > 2 => Record::CancelGroup { group: group(number), reason: format!("by side {side}") },
         (5, _) => match member {
-            Some(job) if b % 3 == 0 => Record::Retry { job: job.id },
+            Some(job) if b % 3 == 0 => Record::retry(job.id),
             Some(job) if b % 3 == 1 => Record::Cancel { job: job.id, reason: String::new() },
             Some(job) => Record::Delete { job: job.id },
             None => Record::Tick,
@@ -202,7 +202,7 @@ fn retried_members_reopen_a_cancelled_group() {
     let follows = completion_of(group(1).as_job());
     let follows = |fixture: &Fixture| fixture.jobs().iter().filter(|job| job.id == follows).count();
     assert_eq!(follows(&fixture), 1);
-    assert_eq!(fixture.apply(Record::Retry { job: group(1).member(3) }), Outcome::Done);
+    assert_eq!(fixture.apply(Record::retry(group(1).member(3))), Outcome::Done);
     assert_eq!(fixture.view(1).state, StateName::Running);
     fixture.run_to_end();
     assert_eq!((fixture.view(1).state, fixture.count(1, StateName::Succeeded)), (StateName::Cancelled, 1));
@@ -269,7 +269,7 @@ fn on_complete_jobs_are_submitted_once() {
     assert_eq!((state(&fixture, 1), state(&fixture, 2)), (None, Some(StateName::Queued)));
     fixture.end_running_jobs(AttemptOutcome::Failed);
     fixture.run_to_end();
-    fixture.apply(Record::Retry { job: JobId(1) });
+    fixture.apply(Record::retry(JobId(1)));
     fixture.run_to_end();
     assert_eq!((state(&fixture, 1), state(&fixture, 2)), (Some(StateName::Succeeded), Some(StateName::Succeeded)));
     assert_eq!(fixture.jobs().len(), 4);

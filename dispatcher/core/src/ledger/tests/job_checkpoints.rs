@@ -38,7 +38,10 @@ fn a_late_checkpoint_changes_nothing() {
     assert!(matches!(fixture.apply(Record::RetryFromStart { job: JOB }), Outcome::Refused(_)));
     assert!(text(&fixture.ledger).is_some());
     fixture.apply(finish(1, second, AttemptOutcome::Failed));
-    fixture.apply(Record::RetryFromStart { job: JOB });
+    fixture.apply(Record::Retry {
+        job: JOB,
+        fields: [relais_protocol::fields::Field::FromStart(())].into_iter().collect(),
+    });
     fixture.apply(checkpoint(second, 9, "late"));
     assert_eq!(text(&fixture.ledger), None);
 

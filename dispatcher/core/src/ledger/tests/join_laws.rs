@@ -70,7 +70,7 @@ impl Fixture {
             (4 | 5, Some(fence)) => finish(id, fence, AttemptOutcome::Succeeded),
             (6, Some(fence)) => finish(id, fence, AttemptOutcome::Failed),
             (7, _) => Record::Cancel { job: JobId(id), reason: format!("by side {side}") },
-            (8, _) => Record::Retry { job: JobId(id) },
+            (8, _) => Record::retry(JobId(id)),
             (9, _) => Record::Delete { job: JobId(id) },
             (10, _) => Record::Setting { key: format!("s{}", a % 3), value: format!("{b} on side {side}") },
             (11, _) => {
@@ -82,6 +82,7 @@ impl Fixture {
                     hash: [0; 32],
                     created_at: UnixMs(1),
                     expires_at: None,
+                    fields: Default::default(),
                 }))
             }
             (12, _) => Record::TokenRevoked { id: u64::from(a % 4) * 10 + u64::from(b % 3) },

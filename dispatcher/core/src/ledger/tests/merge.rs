@@ -275,6 +275,7 @@ fn deletions_cancellations_and_revocations_survive_a_merge() {
             hash: [1; 32],
             created_at: UnixMs(1),
             expires_at: None,
+            fields: Default::default(),
         }))
     };
     let past = |fixture: &mut Fixture| {
@@ -309,7 +310,7 @@ fn retries_survive_a_merge() {
     };
     let (winner, _) = split(
         past,
-        |fixture| drop(fixture.apply(Record::Retry { job: JobId(1) })),
+        |fixture| drop(fixture.apply(Record::retry(JobId(1)))),
         |fixture| {
             fixture.apply(Record::Delete { job: JobId(1) });
         },
@@ -324,7 +325,7 @@ fn attempts_with_a_lower_fencing_token_are_superseded() {
         fixture.apply(submit(1, JobOptions::default()));
         let fence = fixture.fence(1);
         fixture.apply(finish(1, fence, AttemptOutcome::Failed));
-        fixture.apply(Record::Retry { job: JobId(1) });
+        fixture.apply(Record::retry(JobId(1)));
     };
     for winner in [split(|_| {}, once, twice).0, split(|_| {}, twice, once).0] {
         let job = winner.ledger.job(JobId(1)).unwrap();
@@ -359,7 +360,7 @@ fn running_attempts_continue_after_a_merge() {
     assert_eq!((winner.state(1), winner.ledger.running_on(NodeId(1)).count()), (StateName::Running, 1));
     assert!(winner.ledger.dispatcher_term().epoch > before.epoch());
     winner.apply(finish(1, before, AttemptOutcome::Failed));
-    winner.apply(Record::Retry { job: JobId(1) });
+    winner.apply(Record::retry(JobId(1)));
     assert!(winner.fence(1) > before);
 }
 
@@ -373,6 +374,7 @@ fn nodes_with_the_same_name_are_renamed() {
             hash: [9; 32],
             created_at: UnixMs(1),
             expires_at: None,
+            fields: Default::default(),
         };
         fixture.apply(Record::TokenCreated(Box::new(token)));
         let join =

@@ -22,7 +22,7 @@ pub(super) fn tables(ledger: &Ledger) -> Vec<String> {
         format!("{:?}", ledger.head),
         format!("nodes {:?} {:?}", ledger.nodes().collect::<Vec<_>>(), ledger.removed_nodes()),
         format!("running {running:?}"),
-        format!("tokens {:?} {:?}", ledger.tokens, ledger.limited_tokens),
+        format!("tokens {:?}", ledger.tokens),
         format!("audit trail {:?}", ledger.audit_trail),
         format!("settings {:?} {:?}", ledger.settings, ledger.typed_settings),
         format!("tombstones {tombstones:?}"),
@@ -109,6 +109,7 @@ fn token(name: &str) -> Record {
         hash,
         created_at,
         expires_at: None,
+        fields: Default::default(),
     }))
 }
 

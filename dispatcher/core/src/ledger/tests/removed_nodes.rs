@@ -24,6 +24,7 @@ pub(super) fn with_n2() -> Fixture {
         hash: [9; 32],
         created_at: UnixMs(1),
         expires_at: None,
+        fields: Default::default(),
     };
     fixture.apply(Record::TokenCreated(Box::new(token)));
     assert_eq!(fixture.apply(join("n2", 2)), Outcome::Joined { node: NodeId(2) });
@@ -81,7 +82,7 @@ fn jobs_of_a_removed_node_are_lost_or_fail_if_they_can_run_nowhere_else() {
     }
     let retried = fixture.ledger.jobs_between(group(1).as_job(), group(1).last(), 9);
     let failed = retried.iter().find(|job| job.state == JobState::Failed).unwrap().id;
-    assert_eq!(fixture.apply(Record::Retry { job: failed }), Outcome::Done);
+    assert_eq!(fixture.apply(Record::retry(failed)), Outcome::Done);
     assert_eq!(fixture.ledger.job(failed).unwrap().state, JobState::Failed, "its node does not come back");
 }
 

@@ -13,7 +13,7 @@ fn name(text: &str) -> ScheduleName {
     ScheduleName::parse(text).unwrap()
 }
 
-fn set(text: &str, cron: &str, overlap: Overlap) -> Record {
+pub(super) fn set(text: &str, cron: &str, overlap: Overlap) -> Record {
     let schedule = Schedule {
         name: name(text),
         cron: cron.to_owned(),

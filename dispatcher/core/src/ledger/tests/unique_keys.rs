@@ -67,11 +67,11 @@ fn replaced_jobs_are_cancelled() {
     let fence = fixture.fence(1);
     fixture.apply(finish(1, fence, AttemptOutcome::Cancelled));
     assert_eq!(fixture.state(3), StateName::Running);
-    let again = fixture.apply(Record::Retry { job: JobId(2) });
+    let again = fixture.apply(Record::retry(JobId(2)));
     assert_eq!(again, Outcome::Refused(Refusal::UniqueHeld(JobId(3))), "run again it would be a second one");
     let fence = fixture.fence(3);
     fixture.apply(finish(3, fence, AttemptOutcome::Succeeded));
-    assert_eq!(fixture.apply(Record::Retry { job: JobId(2) }), Outcome::Done);
+    assert_eq!(fixture.apply(Record::retry(JobId(2))), Outcome::Done);
     assert_eq!(made(&fixture.apply(submit(4, unique(OnConflict::Return, None)))), Some((2, true)));
 }
 

@@ -46,7 +46,7 @@ fn each_end_creates_one_webhook() {
         (Some(DeliveryState::Delivered { status: 204 }), vec![2])
     );
 
-    fixture.apply(Record::Retry { job: JobId(2) });
+    fixture.apply(Record::retry(JobId(2)));
     assert_eq!((fixture.notice(2), pending(&fixture.ledger)), (None, vec![]));
     fixture.apply(settle(2, 0));
     assert_eq!(fixture.notice(2), None, "what came of the first life's is late");

@@ -3,7 +3,7 @@
 
 use crate::http::warning::Warning;
 use crate::jobs::spec::raw::{RawRequires, RawRetry, RawSpec};
-use relais_protocol::definition::SecretRef;
+use relais_protocol::document::SecretRef;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
 use serde::Deserialize;

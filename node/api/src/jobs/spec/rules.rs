@@ -4,7 +4,7 @@ use crate::http::fields::{FieldErrors, bounded, labels, one_of, push};
 use crate::jobs::spec::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique, Text};
 use crate::jobs::spec::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::webhook_signature::SigningKey;
-use relais_protocol::definition::SecretRef;
+use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::queue::CONCURRENCY_MAX;

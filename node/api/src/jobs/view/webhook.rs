@@ -52,35 +52,18 @@ impl<'a> WebhookUrl<'a> {
     }
 }
 
-/// The state of a delivery that is not finished.
-const PENDING: &str = "pending";
-
-impl WebhookView<'_> {
-    /// Adds the tries so far, from the JSON text of the dispatcher.
-    fn progress(&mut self, progress: Option<&str>) {
-        let Some(progress) = progress.and_then(|text| serde_json::from_str::<DeliveryProgress>(text).ok()) else {
-            return;
-        };
-        self.tries = Some(progress.tries);
-        self.error = progress.error.map(Cow::Owned);
-        self.next_try_at = progress.next_try_at.map(Time);
-    }
-}
-
 impl<'a> NotifyView<'a> {
-    /// Adds the progress of the delivery. Gives the text back if none is pending.
-    pub(super) fn take_progress(&mut self, progress: Option<String>) -> Option<String> {
-        if self.webhook.state != Some(PENDING) {
-            return progress;
-        }
-        self.webhook.progress(progress.as_deref());
-        None
+    /// Adds the tries of a pending delivery.
+    pub(super) fn add_tries(&mut self, progress: DeliveryProgress) {
+        self.webhook.tries = Some(progress.tries);
+        self.webhook.error = progress.error.map(Cow::Owned);
+        self.webhook.next_try_at = progress.next_try_at.map(Time);
     }
 
     pub(crate) fn of(webhook: &'a Webhook, delivery: Option<&'a WebhookDelivery>) -> Self {
         let (state, status, error) = match delivery.map(|delivery| &delivery.state) {
             None => (None, None, None),
-            Some(DeliveryState::Pending) => (Some(PENDING), None, None),
+            Some(DeliveryState::Pending) => (Some("pending"), None, None),
             Some(DeliveryState::Delivered { status }) => (Some("delivered"), Some(*status), None),
             Some(DeliveryState::GivenUp { reason }) => (Some("given_up"), None, Some(Cow::Borrowed(reason.as_str()))),
         };

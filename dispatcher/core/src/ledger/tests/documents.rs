@@ -1,17 +1,22 @@
-//! Secrets and connections.
+//! Documents that an administrator sets.
 
 use super::merge::split_pair;
 use super::*;
-use relais_protocol::definition::{Definition, DefinitionChange, DefinitionKind::Secret};
+use relais_protocol::document::{Document, DocumentChange, DocumentKind::Secret};
 use relais_protocol::record::Reseal;
 
 fn change(name: &str, version: u64, text: Option<&str>) -> Record {
-    let content = text.map(|text| Definition { text: text.to_owned(), queues: Vec::new(), nodes: Default::default() });
-    Record::DefinitionChanged(Box::new(DefinitionChange { id: Secret.named(name), version, content }))
+    let content = text.map(|text| Document { text: text.to_owned(), queues: Vec::new(), nodes: Default::default() });
+    Record::DocumentChanged(Box::new(DocumentChange {
+        id: Secret.named(name),
+        version,
+        content,
+        fields: Default::default(),
+    }))
 }
 
 fn all(ledger: &Ledger) -> Vec<String> {
-    ledger.definitions(Secret).map(|(row, secret)| format!("{}={}", row.id.name, secret.text)).collect()
+    ledger.documents(Secret).map(|(row, secret)| format!("{}={}", row.id.name, secret.text)).collect()
 }
 
 #[test]
@@ -40,7 +45,7 @@ fn a_merge_keeps_the_changes_and_deletions_of_both_sides() {
     });
     loser.apply(change("a", 2, None));
     loser.apply(change("b", 2, Some("new")));
-    loser.apply(Record::DefinitionUsed(Box::new(Secret.named("c")), JobId(1)));
+    loser.apply(Record::DocumentUsed(Box::new(Secret.named("c")), JobId(1)));
     winner.apply(change("c", 2, None));
     winner.apply(change("d", 1, Some("new")));
     winner.merge_with(&loser);
@@ -67,7 +72,7 @@ fn the_change_that_is_later_by_the_clock_wins_on_either_side_and_is_listed() {
         sides[1 - later].apply(change("used", 2, Some("new")));
         sides[later].now += 1_000;
         set_all(&mut sides[later], 2, "later");
-        sides[later].apply(Record::DefinitionUsed(Box::new(Secret.named("used")), JobId(1)));
+        sides[later].apply(Record::DocumentUsed(Box::new(Secret.named("used")), JobId(1)));
         let [loser, mut winner] = sides;
         for _ in 0..2 {
             winner.merge_with(&loser);

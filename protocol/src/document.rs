@@ -1,6 +1,8 @@
-//! Definitions: secrets and connections. An administrator sets them, and jobs refer to them by name.
+//! Documents: named texts in one table of the ledger. An administrator sets secrets and connections, and jobs refer to them by
+//! name. The cluster writes the other kinds itself.
 
-use crate::fields::Fields;
+use crate::feature::Feature;
+use crate::fields::{Field, Fields, Owner};
 use crate::history::Stamp;
 use crate::ids::JobId;
 use crate::queue::{QueuePattern, selects};
@@ -9,36 +11,60 @@ use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The most definitions of one kind in a cluster.
-pub const DEFINITIONS_MAX: usize = 1_000;
+/// The most secrets in a cluster, and the most connections.
+pub const DOCUMENTS_MAX: usize = 1_000;
 
-/// The kinds of definitions. Each has its own names.
+/// The [`DocumentKind::State`] with the [key](crate::secret::CurrentKey) that seals new values.
+pub const SECRET_KEY: &str = "secret_key";
+/// The one with the [replacement of the certificate authority](crate::authority::CaRotation).
+pub const CA_ROTATION: &str = "ca_rotation";
+/// The one with the [state of the scheduled backups](crate::backup::BackupState).
+pub const BACKUP_STATE: &str = "backup_state";
+/// The one with the ids of the voters, for placement.
+pub const VOTER_IDS: &str = "voter_ids";
+
+/// The kinds of documents. Each has its own names. New ones go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum DefinitionKind {
+pub enum DocumentKind {
     /// A value that only attempts get to see.
     Secret,
     /// A store that copy jobs read or write.
     Connection,
+    /// A part of the cluster's own state. Every node gets it, also one without a replica.
+    State,
+    /// How far the incremental copy of a schedule has come.
+    CopyMark,
 }
 
-impl DefinitionKind {
+impl DocumentKind {
     /// Returns the word for it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Secret => "secret",
             Self::Connection => "connection",
+            Self::State => "state",
+            Self::CopyMark => "mark",
         }
     }
 
-    /// Returns the id of the definition with this name.
+    /// Returns the feature that a node must know to read it.
     #[must_use]
-    pub fn named(self, name: &str) -> DefinitionId {
-        DefinitionId { kind: self, name: name.to_owned() }
+    pub fn feature(self) -> Feature {
+        match self {
+            Self::Secret | Self::Connection => Feature::Documents,
+            Self::State | Self::CopyMark => Feature::OwnDocuments,
+        }
+    }
+
+    /// Returns the id of the document with this name.
+    #[must_use]
+    pub fn named(self, name: &str) -> DocumentId {
+        DocumentId { kind: self, name: name.to_owned() }
     }
 }
 
-/// Checks the name of a definition.
+/// Checks the name of a document.
 ///
 /// # Errors
 /// Says which characters a name may have.
@@ -48,25 +74,25 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
     is_valid.then_some(()).ok_or("a name has 1 to 64 characters of A-Z a-z 0-9 . _ - and starts with a letter or digit")
 }
 
-/// Identifies a definition.
+/// Identifies a document.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct DefinitionId {
+pub struct DocumentId {
     /// Its kind.
-    pub kind: DefinitionKind,
+    pub kind: DocumentKind,
     /// Its name.
     pub name: String,
 }
 
-impl fmt::Display for DefinitionId {
+impl fmt::Display for DocumentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} `{}`", self.kind.as_str(), self.name)
     }
 }
 
-/// The content of a definition, and who may use it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Definition {
-    /// The sealed value of a secret, or the JSON text of a connection.
+/// The content of a document, and who may use it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Document {
+    /// Its body, such as the sealed value of a secret, or the JSON text of a connection.
     pub text: String,
     /// The queues whose jobs may use it; empty for all.
     pub queues: Vec<QueuePattern>,
@@ -74,12 +100,12 @@ pub struct Definition {
     pub nodes: Labels,
 }
 
-impl Definition {
+impl Document {
     /// Checks that jobs of this queue may use it.
     ///
     /// # Errors
     /// Names the queues that may.
-    pub fn check_queue(&self, id: &DefinitionId, queue: &QueueName) -> Result<(), String> {
+    pub fn check_queue(&self, id: &DocumentId, queue: &QueueName) -> Result<(), String> {
         if selects(&self.queues, queue.as_str()) {
             return Ok(());
         }
@@ -88,26 +114,39 @@ impl Definition {
     }
 }
 
-/// Sets or deletes a definition. It has no effect if a later version is stored already.
+/// Sets or deletes a document. It has no effect if a later version is stored already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DefinitionChange {
-    /// The definition.
-    pub id: DefinitionId,
-    /// Counts its changes, from 1.
+pub struct DocumentChange {
+    /// The document.
+    pub id: DocumentId,
+    /// Counts its changes, from 1. With 0, the change replaces any version.
     pub version: u64,
     /// The new content; `None` deletes it.
-    pub content: Option<Definition>,
+    pub content: Option<Document>,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<3>,
 }
 
-/// A stored definition. The row of a deleted one stays, so that no merge brings it back and no version repeats.
+impl DocumentChange {
+    /// Returns the change that gives a document this text, whichever version it has.
+    #[must_use]
+    pub fn put(id: DocumentId, text: String, owner: Option<Owner>) -> Self {
+        let content = Some(Document { text, ..Document::default() });
+        Self { id, version: 0, content, fields: owner.map(Field::Owner).into_iter().collect() }
+    }
+}
+
+/// A stored document. The row of a deleted one stays, so that no merge brings it back and no version repeats. Only
+/// the deletion of its owner removes the row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DefinitionRow {
-    /// The definition.
-    pub id: DefinitionId,
+pub struct DocumentRow {
+    /// The document.
+    pub id: DocumentId,
     /// Counts its changes, from 1.
     pub version: u64,
     /// Its content; `None` if it is deleted.
-    pub content: Option<Definition>,
+    pub content: Option<Document>,
     /// When this version was set.
     pub updated_at: UnixMs,
     /// When a job last used it, and which one.

@@ -1,0 +1,154 @@
+//! The table of documents. The ledger has no key, so it knows the values of secrets only in their sealed form.
+
+use super::{Ledger, tables};
+use relais_protocol::codec;
+use relais_protocol::document::{Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, SECRET_KEY};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Field, Fields, Owner};
+use relais_protocol::history::Stamp;
+use relais_protocol::ids::JobId;
+use relais_protocol::merge::Merged;
+use relais_protocol::record::{Outcome, Reseal};
+use relais_protocol::schedule::ScheduleName;
+use relais_protocol::secret::{CurrentKey, PlacedRef, references};
+use relais_protocol::spec::{BUILT_IN_KINDS, JobSpec};
+
+fn row_key(id: &DocumentId) -> Vec<u8> {
+    [&[tables::DOCUMENT, id.kind as u8], id.name.as_bytes()].concat()
+}
+
+impl Ledger {
+    /// Returns a document, unless it is deleted.
+    #[must_use]
+    pub fn document(&self, id: &DocumentId) -> Option<(&DocumentRow, &Document)> {
+        let row = self.documents.get(id)?;
+        Some((row, row.content.as_ref()?))
+    }
+
+    /// Returns the text of a document that the cluster writes itself.
+    #[must_use]
+    pub fn own_document(&self, id: &DocumentId) -> Option<&str> {
+        self.old_document(id).or_else(|| Some(&self.document(id)?.1.text))
+    }
+
+    /// Returns the text of a document of the cluster's state.
+    pub(super) fn state(&self, name: &str) -> Option<&str> {
+        self.own_document(&DocumentKind::State.named(name))
+    }
+
+    /// Returns the documents of a kind that are not deleted, by name.
+    pub fn documents(&self, kind: DocumentKind) -> impl Iterator<Item = (&DocumentRow, &Document)> {
+        let rows = self.documents.values().filter(move |row| row.id.kind == kind);
+        rows.filter_map(|row| Some((row, row.content.as_ref()?)))
+    }
+
+    /// Returns the version for the next change of a document.
+    #[must_use]
+    pub fn next_version(&self, id: &DocumentId) -> u64 {
+        self.documents.get(id).map_or(0, |row| row.version) + 1
+    }
+
+    /// Returns the key that seals new values, if the cluster has needed one yet.
+    #[must_use]
+    pub fn current_key(&self) -> Option<CurrentKey> {
+        CurrentKey::parse(self.state(SECRET_KEY)?)
+    }
+
+    pub(super) fn store_document(&mut self, row: DocumentRow) {
+        let row = DocumentRow { changed: self.stamp(), ..row };
+        self.overlay.write(row_key(&row.id), Some(codec::encode(codec::FORMAT, &row)));
+        self.documents.insert(row.id.clone(), row);
+    }
+
+    pub(super) fn change_document(&mut self, change: DocumentChange) -> Outcome {
+        let DocumentChange { id, version, content, fields: given } = change;
+        let version = if version == 0 { self.next_version(&id) } else { version };
+        let known = self.documents.get(&id);
+        if known.is_none_or(|known| known.version <= version) && !self.lacks_owner(&given) {
+            let last_use = known.and_then(|known| known.last_use).filter(|_| content.is_some());
+            let (updated_at, changed) = (self.head.now, self.stamp());
+            let mut fields = self.set_now(known.map(|known| &known.fields));
+            fields.extend(given.iter().cloned());
+            if self.entry_has(Feature::MergeByTime) {
+                fields.set(Field::SetStamp(changed));
+            }
+            if self.entry_has(Feature::AddedFields) && known.is_none() {
+                fields.set(Field::CreatedAt(updated_at));
+            }
+            self.store_document(DocumentRow { id, version, content, updated_at, last_use, changed, fields });
+        }
+        Outcome::Done
+    }
+
+    fn lacks_owner<const LAYOUT: u8>(&self, fields: &Fields<LAYOUT>) -> bool {
+        fields.owner().is_some_and(|Owner::Schedule(name)| {
+            ScheduleName::parse(name).ok().and_then(|name| self.schedule(&name)).is_none()
+        })
+    }
+
+    /// Must be called when an owner may be gone. In a merge, that is at the end: documents come before their owners.
+    pub(super) fn delete_documents_without_owner(&mut self) {
+        let orphans = self.documents.values().filter(|row| self.lacks_owner(&row.fields));
+        for id in orphans.map(|row| row.id.clone()).collect::<Vec<_>>() {
+            self.overlay.write(row_key(&id), None);
+            self.documents.remove(&id);
+        }
+    }
+
+    pub(super) fn note_document_use(&mut self, id: &DocumentId, job: JobId) -> Outcome {
+        if let Some((row, _)) = self.document(id) {
+            self.store_document(DocumentRow { last_use: Some((self.head.now, job)), ..row.clone() });
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn reseal_secret(&mut self, reseal: Reseal) -> Outcome {
+        if let Some((row, secret)) = self.document(&reseal.id).filter(|(_, secret)| secret.text == reseal.old) {
+            let content = Some(Document { text: reseal.new, ..secret.clone() });
+            self.store_document(DocumentRow { content, ..row.clone() });
+        }
+        Outcome::Done
+    }
+
+    /// Merges a row of the other side of a split. The later change wins. Of rows that don't say when they were set, the
+    /// higher version wins.
+    pub(super) fn merge_document(&mut self, row: DocumentRow, since: Stamp, merged: &mut Merged) {
+        let Some(own) = self.documents.get(&row.id).cloned() else { return self.store_document(row) };
+        let was_set = |row: &DocumentRow| row.fields.set_stamp().copied().filter(|stamp| *stamp > since);
+        let is_conflict =
+            was_set(&own).zip(was_set(&row)).is_some_and(|(ours, theirs)| ours != theirs) && own.content != row.content;
+        let order = |row: &DocumentRow| (row.fields.set_at().copied(), row.version, row.updated_at);
+        let is_newer = (order(&row), &row.content) > (order(&own), &own.content);
+        let (last_use, changed) = (own.last_use.max(row.last_use), own.changed);
+        let joined = DocumentRow { last_use, changed, ..if is_newer { row } else { own.clone() } };
+        // Nobody needs to hear of the documents that the cluster writes itself.
+        if is_conflict && joined.id.kind.feature() != Feature::OwnDocuments {
+            self.note_conflict(&joined.id, &joined.fields, merged);
+        }
+        if joined != own {
+            self.store_document(joined);
+        }
+    }
+
+    /// Returns whether `{"secret": …}` in the payload of a stored job stands for secrets.
+    ///
+    /// Version 0.1.0 had no secrets, so there it was data for the job's worker, and it stays that. Version 0.5.0 did not
+    /// mark its jobs, but it accepted only names of secrets that existed, and the row of a name is never removed.
+    #[must_use]
+    pub fn names_secrets(&self, spec: &JobSpec) -> bool {
+        let is_old = |placed: &PlacedRef<'_>| {
+            let row = self.documents.get(&DocumentKind::Secret.named(&placed.reference.secret));
+            row.is_some_and(|row| row.fields.created_at().is_none())
+        };
+        let named = references(&spec.kind, &spec.payload);
+        // Version 0.1.0 accepted no such value in the payloads that it checked itself.
+        let is_certain =
+            BUILT_IN_KINDS.contains(&spec.kind.as_str()) || spec.options().fields.names_secrets().is_some();
+        !named.is_empty() && (is_certain || named.iter().all(is_old))
+    }
+
+    /// Returns the rows that changed after `since`, in the order of their keys.
+    pub(super) fn changed_documents(&self, since: Stamp) -> impl Iterator<Item = (Vec<u8>, &DocumentRow)> {
+        self.documents.values().filter(move |row| row.changed > since).map(|row| (row_key(&row.id), row))
+    }
+}

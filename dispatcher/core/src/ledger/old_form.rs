@@ -1,0 +1,77 @@
+//! The rows that version 0.5.0 has in [another form](relais_protocol::old_form).
+//!
+//! Until an upgrade is finished, the ledger writes them as that version does, so that the replicas stay equal. The first
+//! entry after that moves the settings into documents. It is an entry like any other, so a power cut can't leave it half done.
+
+use super::{Ledger, LoadError, tables};
+use crate::rows::Rows;
+use relais_protocol::codec;
+use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Field, Owner};
+use relais_protocol::merge::MergeRow;
+use relais_protocol::old_form::{copy_mark_name, document_in_setting};
+use relais_protocol::settings::SettingRow;
+use relais_protocol::spec::COPY;
+use relais_protocol::token::{LimitedTokenRow, TokenRow};
+use std::collections::BTreeMap;
+
+impl Ledger {
+    /// Returns the text of a document that is still in a setting.
+    pub(super) fn old_document(&self, id: &DocumentId) -> Option<&str> {
+        let row = self.settings.get(&id.name)?;
+        (document_in_setting(&row.key).as_ref() == Some(id)).then_some(&row.value)
+    }
+
+    /// Returns the cluster's state as nodes without a replica get it.
+    pub(super) fn state_as_settings(&self) -> impl Iterator<Item = SettingRow> {
+        self.documents(DocumentKind::State).map(|(row, state)| SettingRow {
+            key: row.id.name.clone(),
+            value: state.text.clone(),
+            changed: row.changed,
+            fields: Default::default(),
+        })
+    }
+
+    /// Moves the settings that stand for documents, once the cluster can't go back.
+    pub(super) fn move_settings_to_documents(&mut self) {
+        if !self.entry_has(Feature::OwnDocuments) {
+            return;
+        }
+        let ids: Vec<DocumentId> = self.settings.keys().filter_map(|key| document_in_setting(key)).collect();
+        if ids.is_empty() || !Feature::OwnDocuments.is_in(self.rules()) {
+            return;
+        }
+        // The name of a mark does not tell its schedule. The mark of an earlier payload is kept without an owner.
+        let copies = self.schedules().map(|(row, _)| row).filter(|row| row.schedule.job.kind == COPY);
+        let mut owners: BTreeMap<String, Owner> = copies
+            .map(|row| (copy_mark_name(row, &row.schedule.job.payload), Owner::Schedule(row.schedule.name.to_string())))
+            .collect();
+        for id in ids {
+            let Some(SettingRow { key, value, changed, mut fields }) = self.settings.remove(&id.name) else { continue };
+            self.overlay.write(tables::key(tables::SETTING, key.as_bytes()), None);
+            fields.extend(owners.remove(&key).map(Field::Owner));
+            let (version, content) = (self.next_version(&id), Some(Document { text: value, ..Document::default() }));
+            let updated_at = self.head.now;
+            self.store_document(DocumentRow { id, version, content, updated_at, last_use: None, changed, fields });
+        }
+    }
+
+    pub(super) fn load_old_tokens(&mut self, rows: &dyn Rows) -> Result<(), LoadError> {
+        tables::each_row(rows, tables::LIMITED_TOKEN, |row: LimitedTokenRow| {
+            self.tokens.insert(row.limited.token.id, row.into());
+        })
+    }
+
+    /// Returns the table and the bytes of a token's row, if the entry must write it in the old form.
+    pub(super) fn old_token_row(&self, row: &TokenRow) -> Option<(u8, Vec<u8>)> {
+        let old = row.in_old_form().filter(|_| !self.entry_has(Feature::AddedFields))?;
+        Some((tables::LIMITED_TOKEN, codec::encode(codec::FORMAT, &old)))
+    }
+
+    /// Returns a token for the other side of a split, which may run the old version.
+    pub(super) fn exported_token(&self, row: &TokenRow) -> MergeRow {
+        let old = row.in_old_form().filter(|_| !Feature::AddedFields.is_in(self.rules()));
+        old.map_or_else(|| MergeRow::Token(row.clone()), MergeRow::LimitedToken)
+    }
+}

@@ -1,0 +1,115 @@
+//! Documents that the cluster writes itself, their owners, and their way out of the settings of the last release.
+
+use super::merge::split_pair;
+use super::*;
+use relais_protocol::document::{DocumentChange, DocumentKind, SECRET_KEY};
+use relais_protocol::fields::Owner;
+use relais_protocol::old_form::copy_mark_name;
+use relais_protocol::schedule::Overlap;
+
+fn copy_schedule(name: &str) -> Record {
+    let Record::ScheduleSet(mut set) = schedules::set(name, "0 0 * * *", Overlap::Allow) else { unreachable!() };
+    set.schedule.job.kind = "copy".into();
+    Record::ScheduleSet(set)
+}
+
+fn mark(name: &str, text: &str) -> Record {
+    let id = DocumentKind::CopyMark.named(&format!("copy_success_{name}"));
+    Record::DocumentChanged(Box::new(DocumentChange::put(id, text.into(), Some(Owner::Schedule(name.into())))))
+}
+
+fn removal(name: &str) -> Record {
+    Record::ScheduleRemoved(ScheduleName::parse(name).unwrap())
+}
+
+/// Returns the texts of all marks that have a row.
+fn marks(fixture: &mut Fixture) -> Vec<String> {
+    let rows = fixture.load_snapshot().documents.into_values().filter(|row| row.id.kind == DocumentKind::CopyMark);
+    let mut texts: Vec<String> = rows.map(|row| row.content.unwrap_or_default().text).collect();
+    texts.sort();
+    texts
+}
+
+impl Fixture {
+    /// Applies a record as a dispatcher proposes it now.
+    fn apply_by_rules(&mut self, mut record: Record) {
+        let rules = self.ledger.rules();
+        if rules < RULES {
+            record.use_old_form();
+        }
+        self.index += 1;
+        self.ledger.apply_batch(Index(self.index), Batch { rules, ..self.batch(vec![record]) });
+    }
+}
+
+#[test]
+fn documents_are_deleted_with_their_owner() {
+    let mut fixture = Fixture::new(1);
+    for record in [copy_schedule("a"), copy_schedule("b"), mark("a", "a1"), mark("b", "b1"), mark("a", "a2")] {
+        fixture.apply(record);
+    }
+    assert_eq!(marks(&mut fixture), ["a2", "b1"]);
+    fixture.apply(removal("a"));
+    fixture.apply(mark("a", "of a job that was still running"));
+    assert_eq!(marks(&mut fixture), ["b1"]);
+}
+
+#[test]
+fn a_merge_keeps_the_later_mark_and_none_without_an_owner() {
+    let [mut loser, mut winner] = split_pair(|fixture: &mut Fixture| {
+        for name in ["a", "b", "c"] {
+            fixture.apply(copy_schedule(name));
+            fixture.apply(mark(name, "before"));
+        }
+    });
+    for record in [mark("a", "earlier"), removal("b")] {
+        winner.apply(record);
+    }
+    loser.now = winner.now + 1_000;
+    for record in [mark("a", "later"), mark("b", "orphan"), removal("c"), copy_schedule("d"), mark("d", "new")] {
+        loser.apply(record);
+    }
+    winner.merge_with(&loser);
+    assert_eq!(marks(&mut winner), ["later", "new"]);
+    assert_eq!(winner.ledger.audit_entries(None, 9), [], "no conflict that anybody could resolve");
+}
+
+#[test]
+fn settings_of_the_last_release_become_documents_when_the_upgrade_is_finished() {
+    let mut fixture = upgrade::upgraded();
+    fixture.apply_by_rules(copy_schedule("a"));
+    let (row, _) = fixture.ledger.schedules().next().unwrap();
+    let id = DocumentKind::CopyMark.named(&copy_mark_name(row, &row.schedule.job.payload));
+    fixture.apply_by_rules(Record::DocumentChanged(Box::new(DocumentChange::put(id.clone(), "a1".into(), None))));
+    fixture.apply_by_rules(mark("edited", "of another payload"));
+    fixture.apply_by_rules(Record::put_state(SECRET_KEY, "7 0".into()));
+    let assert_readable = |ledger: &Ledger| {
+        assert_eq!(ledger.own_document(&id), Some("a1"));
+        let without_replica = Ledger::from_cluster_metadata(&ledger.cluster_metadata(), Index(1));
+        assert_eq!([ledger, &without_replica].map(|ledger| ledger.current_key().map(|key| key.id)), [Some(7); 2]);
+    };
+    assert_readable(&fixture.load_snapshot());
+    assert!(fixture.ledger.documents.is_empty(), "the cluster can go back");
+
+    fixture.apply_by_rules(fixture.ledger.finish_upgrade().unwrap());
+    fixture.apply_by_rules(Record::Tick);
+    let loaded = fixture.load_snapshot();
+    assert_readable(&loaded);
+    assert_eq!(loaded.settings.keys().collect::<Vec<_>>(), ["upgrade_rules"]);
+    fixture.apply_by_rules(removal("a"));
+    assert_eq!(marks(&mut fixture), ["of another payload"]);
+}
+
+#[test]
+fn a_token_keeps_its_queues_and_its_revocation_through_an_upgrade() {
+    let mut fixture = upgrade::upgraded();
+    fixture.apply_by_rules(audit_trail::limited_token(1, "old"));
+    assert!(fixture.ledger.overlay.read(&tables::key(tables::LIMITED_TOKEN, &1_u64.to_be_bytes())).is_some());
+    fixture.apply_by_rules(fixture.ledger.finish_upgrade().unwrap());
+    fixture.apply_by_rules(audit_trail::limited_token(2, "new"));
+    let loaded = fixture.load_snapshot();
+    assert_eq!(loaded.tokens().map(|token| token.queues()[0].as_str()).collect::<Vec<_>>(), ["old", "new"]);
+    assert_eq!(loaded.cluster_metadata().tokens, []);
+    [1, 2].into_iter().for_each(|id| fixture.apply_by_rules(Record::TokenRevoked { id }));
+    assert_eq!(fixture.load_snapshot().tokens().count(), 0);
+}
