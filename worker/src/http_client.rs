@@ -82,12 +82,6 @@ impl HttpClient {
     }
 }
 
-/// Returns the certificate authorities of this machine.
-#[must_use]
-pub fn machine_authorities() -> Vec<Certificate> {
-    usable(&rustls_native_certs::load_native_certs().certs).collect()
-}
-
 /// One certificate that rustls refuses would make a whole client fail, and old stores contain some.
 fn usable(certificates: &[CertificateDer<'static>]) -> impl Iterator<Item = Certificate> {
     let is_usable =

@@ -151,7 +151,7 @@ schemas! {
         "description": "Jobs with a higher priority start first."});
     Anything = json!({"type": "object", "description": "Any object, at most 64 KiB."});
     Labels = json!({"type": "object", "maxProperties": 16, "additionalProperties": {"type": "string", "maxLength": 200},
-        "propertyNames": {"minLength": 1, "maxLength": 200}, "example": {"team": "data"},
+        "propertyNames": {"type": "string", "minLength": 1, "maxLength": 200}, "example": {"team": "data"},
         "description": "Labels by key. Keys can't contain `:` or `=`, and neither keys nor values can contain control \
                         characters."});
     Payload = json!({"description": "The input of the job, at most 1 MiB. Its format depends on the kind; kinds of \
@@ -202,7 +202,8 @@ schemas! {
                 "allOf": [{"$ref": "#/components/schemas/TextOrSecret"}]},
             "headers": {"type": ["object", "null"],
                 "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"}},
-            "body": {"description": "A string is sent unchanged, any other value as JSON."}}});
+            "body": {"type": ["string", "object", "array", "number", "boolean", "null"],
+                "description": "A string is sent unchanged, any other value as JSON."}}});
     NoopPayload = json!({"type": "object", "additionalProperties": false,
         "description": "The payload of the kind `noop`, which does nothing. It is useful for tests and benchmarks.",
         "properties": {
@@ -235,7 +236,7 @@ schemas! {
         "properties": {
             "slots": {"type": ["integer", "null"], "minimum": 0, "maximum": 100_000},
             "labels": {"type": ["object", "null"],
-                "propertyNames": {"pattern": "^[a-z0-9][a-z0-9._/-]{0,62}$"},
+                "propertyNames": {"type": "string", "pattern": "^[a-z0-9][a-z0-9._/-]{0,62}$"},
                 "additionalProperties": {"type": ["string", "null"], "maxLength": 200},
                 "description": "Labels to change; null removes a label. A node may have at most 16 labels."}}});
     Settings = settings(false);

@@ -1,13 +1,13 @@
 //! The options that all client commands share, and parsers for the values of options.
 
-use crate::client::contexts::{Context, Contexts};
-use crate::client::trust::{Authority, Trust};
-use crate::client::url::Address;
-use crate::client::{BearerToken, Client};
+use crate::contexts::{Context, Contexts};
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use clap::ValueEnum;
 use jiff::tz::TimeZone;
+use relais_client::trust::{Authority, Trust};
+use relais_client::url::Address;
+use relais_client::{BearerToken, Client};
 use relais_host::clock::Clock;
 use relais_protocol::time::{Day, UnixMs, is_plain_number, parse_duration_ms, parse_local};
 use std::fmt::Display;
@@ -99,7 +99,7 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
             None => default_addresses()?,
         };
         let trust = match (&self.ca, &context) {
-            (Some(file), _) => Trust::Authority(Authority::read(file)?),
+            (Some(file), _) => Trust::Authority(crate::contexts::read_authority(file)?),
             (None, Some(context)) => context.trust()?,
             (None, None) => Trust::Machine,
         };

@@ -1,13 +1,13 @@
 //! `relais audit`: lists and exports the audit trail.
 
 use crate::args::{ClientOptions, past_time};
-use crate::client::url::Query;
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use crate::output::csv;
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::url::Query;
+use relais_client::{Client, Request, types};
 use relais_protocol::time::UnixMs;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -119,7 +119,7 @@ impl Audit {
         cursor: Option<&str>,
         limit: usize,
     ) -> Result<(Page, Option<UnixMs>), Failure> {
-        let mut query = Query::new();
+        let mut query = Query::default();
         query.append_pair("limit", &limit.to_string());
         let filters = [
             ("action", &self.action),
@@ -139,7 +139,7 @@ impl Audit {
 }
 
 fn parse(entry: &RawValue) -> Result<types::AuditEntry, Failure> {
-    serde_json::from_str(entry.get()).map_err(|error| Failure::unexpected_response(&error))
+    serde_json::from_str(entry.get()).map_err(relais_client::Error::from)
 }
 
 /// Returns the values of [`CSV_COLUMNS`].

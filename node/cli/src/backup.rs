@@ -4,11 +4,11 @@
 //! again with the passphrase, which never leaves this machine.
 
 use crate::args::ClientOptions;
-use crate::client::Request;
 use crate::failure::{Failure, one_line};
 use crate::output::Format;
 use crate::output::humanize::format_bytes;
 use bytes::Bytes;
+use relais_client::Request;
 use relais_host::encryption::{TransferKey, decrypt_file, encrypt_file, is_encrypted_file, read_passphrase};
 use relais_host::new_file::NewFile;
 use relais_journal::backup::{BackupReader, Manifest};

@@ -13,13 +13,13 @@ mod clients;
 mod report;
 
 use crate::args::ClientOptions;
-use crate::client::url::Address;
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use crate::output::Printer;
 use crate::output::progress::Progress;
 use crate::signals::StopSignals;
 use clients::LoadClients;
+use relais_client::url::Address;
+use relais_client::{Client, Request, types};
 use report::{Measurements, Report};
 use serde_json::json;
 use std::time::Duration;

@@ -10,11 +10,11 @@ mod upgrade;
 pub(crate) use rotate_ca::describe as describe_rotation;
 
 use crate::args::ClientOptions;
-use crate::client::trust::Authority;
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::trust::Authority;
+use relais_client::{Client, Request, types};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

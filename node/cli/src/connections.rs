@@ -1,13 +1,13 @@
 //! `relais connections`: names the stores that copy jobs read and write.
 
 use crate::args::{ClientOptions, label};
-use crate::client::{Client, Request};
 use crate::definitions::{self, secret_for};
 use crate::failure::Failure;
 use crate::jobs::wait::until_ended;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::submit::submit_spec;
+use relais_client::{Client, Request};
 use relais_protocol::document::DocumentKind::Connection;
 use serde_json::{Map, Value, json};
 

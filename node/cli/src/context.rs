@@ -1,10 +1,10 @@
 //! `relais context`: lists, selects and removes the contexts of `relais login`.
 
-use crate::client::contexts::{Context as Stored, Contexts};
-use crate::client::trust::Authority;
+use crate::contexts::{Context as Stored, Contexts};
 use crate::failure::Failure;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::trust::Authority;
 use serde_json::{Value, json};
 
 /// List, select and remove the clusters that you have logged in to

@@ -4,7 +4,6 @@ mod figures;
 mod tables;
 
 use crate::args::{ClientOptions, label};
-use crate::client::{Client, Request, types};
 use crate::definitions;
 use crate::failure::{Failure, one_line};
 use crate::jobs::show::print_job;
@@ -15,6 +14,7 @@ use crate::schedules::schedule_name;
 use crate::signals::unless_interrupted;
 use crate::submit::submit_spec;
 use futures::future::try_join_all;
+use relais_client::{Client, Request, types};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -1,27 +1,14 @@
 //! The parts that `relais secrets` and `relais connections` have in common.
 
-use crate::client::{Client, Request};
 use crate::failure::Failure;
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::types::Definition;
+use relais_client::{Client, Request};
 use relais_protocol::document::{DocumentKind, check_name};
-use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-
-/// A secret or a connection in a response.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Definition {
-    name: String,
-    version: u64,
-    queues: Vec<String>,
-    nodes: BTreeMap<String, String>,
-    updated_at: Option<String>,
-    last_used_at: Option<String>,
-    last_used_by: Option<String>,
-}
 
 /// Parses the name of a secret or a connection.
 pub(crate) fn name(text: &str) -> Result<String, String> {

@@ -13,10 +13,10 @@ mod faults;
 mod report;
 
 use crate::args::{self, ClientOptions};
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use clients::LoadClients;
 use faults::FaultInjector;
+use relais_client::{Client, Request, types};
 use report::Report;
 use std::time::Duration;
 

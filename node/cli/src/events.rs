@@ -1,12 +1,12 @@
 //! `relais events`: prints the cluster's events, and follows them across failovers and from node to node.
 
 use crate::args::ClientOptions;
-use crate::client::sse::{Event, Parser};
-use crate::client::url::Query;
-use crate::client::{Client, Request};
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
+use relais_client::sse::{Event, Parser};
+use relais_client::url::Query;
+use relais_client::{Client, Request};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -51,7 +51,7 @@ impl Events {
     }
 
     fn path(&self) -> String {
-        let mut query = Query::new();
+        let mut query = Query::default();
         if !self.types.is_empty() {
             query.append_pair("types", &self.types.join(","));
         }
@@ -100,7 +100,7 @@ async fn print_stream(mut response: reqwest::Response, parser: &mut Parser, prin
 
 /// Formats an event as one line: JSON with the event's name added, or text.
 fn format_event(event: &Event, printer: Printer) -> Result<String, Failure> {
-    let mut data: Value = serde_json::from_str(&event.data).map_err(|error| Failure::unexpected_response(&error))?;
+    let mut data: Value = serde_json::from_str(&event.data).map_err(relais_client::Error::from)?;
     if matches!(printer.format, Format::Json | Format::Jsonl) {
         data["event"] = event.name.clone().into();
         return Ok(data.to_string());

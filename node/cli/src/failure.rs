@@ -1,9 +1,9 @@
 //! The reasons why a command fails, with the message and the exit code of each.
 
-use serde::Deserialize;
+use relais_client::Error;
+use relais_client::types::Problem;
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
 
 /// Exit code: the job timed out or expired.
 pub(crate) const EXIT_TIMED_OUT: u8 = 5;
@@ -29,81 +29,20 @@ pub(crate) enum Failure {
     OutputClosed,
 }
 
-/// The problem document (RFC 9457) of a response with an error status.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Problem {
-    /// The HTTP status.
-    pub(crate) status: u16,
-    title: Option<String>,
-    detail: Option<String>,
-    errors: Option<Vec<FieldError>>,
-    /// The ids that begin with the given prefix (409).
-    candidates: Option<Vec<String>>,
-    /// The node's data directory, if only its owner can manage tokens now (401).
-    pub(crate) data_dir: Option<PathBuf>,
-}
-
-/// An invalid field of the request body.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct FieldError {
-    /// A JSON pointer into the body, with or without a leading `#`.
-    pointer: Option<String>,
-    detail: Option<String>,
-}
-
-impl Problem {
-    /// Parses a problem document. Of any other body, the beginning becomes the detail.
-    pub(crate) fn parse(status: u16, body: &[u8]) -> Self {
-        let mut problem = serde_json::from_slice::<Self>(body).unwrap_or_else(|_| Self {
-            detail: Some(String::from_utf8_lossy(body).chars().take(200).collect()),
-            ..Self::default()
-        });
-        problem.status = status;
-        problem
-    }
-
-    /// Returns the cause with all invalid fields, but without the next step.
-    pub(crate) fn cause(&self) -> String {
-        let detail = self.detail.as_deref().unwrap_or_default();
-        let summary = [self.title.as_deref().unwrap_or_default(), detail].map(str::trim);
-        let summary: Vec<&str> = summary.into_iter().filter(|part| !part.is_empty()).collect();
-        let mut parts = Vec::new();
-        parts.push(if summary.is_empty() { format!("HTTP status {}", self.status) } else { summary.join(": ") });
-        for error in self.errors.iter().flatten() {
-            let error_detail = error.detail.as_deref().unwrap_or_default();
-            // If there is only one error, the detail of the problem already has it.
-            if !detail.contains(error_detail) {
-                let pointer = error.pointer.as_deref().unwrap_or_default();
-                parts.push(format!("{}: {error_detail}", pointer.trim_start_matches('#')));
-            }
-        }
-        if self.is_ambiguous() {
-            parts.push(format!("it could be {}", self.candidates.as_deref().unwrap_or_default().join(" or ")));
-        }
-        one_line(&parts.join("; "))
-    }
-
-    fn is_ambiguous(&self) -> bool {
-        self.candidates.as_ref().is_some_and(|ids| !ids.is_empty())
-    }
-
-    fn next_step(&self) -> &'static str {
-        match self.status {
-            400 | 422 => "correct the request and send it again",
-            401 => "set a valid API token in RELAIS_TOKEN or with --token-file",
-            403 => "use an API token whose role allows this (`relais token create --role admin`)",
-            404 => "list what exists with `relais jobs`, `relais nodes`, `relais schedules ls` or `relais token ls`",
-            409 if self.is_ambiguous() => "give more characters of the id",
-            409 => "check the current state with `relais job ID` or `relais cluster status`",
-            413 => "send less at once",
-            429 => "wait a moment and try again",
-            503 => "see `relais cluster status` for the reason, and try again soon",
-            507 => "free disk space on the nodes; `relais nodes` shows which ones are full",
-            500.. => "see the node's log",
-            _ => "see `relais --help`",
-        }
+fn next_step(problem: &Problem) -> &'static str {
+    match problem.status {
+        400 | 422 => "correct the request and send it again",
+        401 => "set a valid API token in RELAIS_TOKEN or with --token-file",
+        403 => "use an API token whose role allows this (`relais token create --role admin`)",
+        404 => "list what exists with `relais jobs`, `relais nodes`, `relais schedules ls` or `relais token ls`",
+        409 if !problem.candidates.is_empty() => "give more characters of the id",
+        409 => "check the current state with `relais job ID` or `relais cluster status`",
+        413 => "send less at once",
+        429 => "wait a moment and try again",
+        503 => "see `relais cluster status` for the reason, and try again soon",
+        507 => "free disk space on the nodes; `relais nodes` shows which ones are full",
+        500.. => "see the node's log",
+        _ => "see `relais --help`",
     }
 }
 
@@ -125,13 +64,15 @@ impl Failure {
             tell!("relais: {self}");
         }
     }
+}
 
-    /// The failure for a response that does not match `node/api/openapi.json`.
-    pub(crate) fn unexpected_response(error: &serde_json::Error) -> Self {
-        Self::Local(format!(
-            "can't parse the response ({error}); check that the address is a Relais node and that its version matches \
-             this program's"
-        ))
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Refused(problem) => Self::Refused(problem),
+            Error::Unreachable(errors) => Self::Unreachable(errors),
+            other => Self::Local(other.to_string()),
+        }
     }
 }
 
@@ -149,7 +90,7 @@ impl fmt::Display for Failure {
         match self {
             Self::Usage(text) | Self::Local(text) => f.write_str(&one_line(text)),
             Self::Refused(problem) => {
-                write!(f, "{} ({}); {}", problem.cause(), problem.status, problem.next_step())
+                write!(f, "{} ({}); {}", one_line(&problem.to_string()), problem.status, next_step(problem))
             }
             Self::Unreachable(errors) => write!(
                 f,
@@ -191,15 +132,15 @@ mod tests {
         assert_eq!(failure.exit_code(), 1);
         let repeated = br##"{"title":"invalid job","detail":"/queue: is bad",
             "errors":[{"pointer":"#/queue","detail":"is bad"}]}"##;
-        assert_eq!(Problem::parse(400, repeated).cause(), "invalid job: /queue: is bad");
+        assert_eq!(Problem::parse(400, repeated).to_string(), "invalid job: /queue: is bad");
     }
 
     #[test]
     fn other_error_bodies_are_shown_as_text() {
         let problem = Problem::parse(502, b"<html>\n\x1b[31mbad gateway</html>");
-        assert_eq!(problem.cause(), "<html> [31mbad gateway</html>");
-        assert_eq!(Problem::parse(500, b"").cause(), "HTTP status 500");
-        assert_eq!(Problem::parse(500, br#"{"title":"disk","detail":null,"errors":null}"#).cause(), "disk");
+        assert_eq!(one_line(&problem.to_string()), "<html> [31mbad gateway</html>");
+        assert_eq!(Problem::parse(500, b"").to_string(), "HTTP status 500");
+        assert_eq!(Problem::parse(500, br#"{"title":"disk","detail":null,"errors":null}"#).to_string(), "disk");
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! `relais leave`: takes the node on this machine out of its cluster, in order and for good.
 
 use crate::args::ClientOptions;
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::nodes::removal::{Removal, drain_and_wait};
 use crate::output::Format;
+use relais_client::{Client, Request, types};
 use relais_host::data_dir::{LockedDataDir, is_data_dir};
 use relais_host::metrics::machine_id;
 use std::path::Path;

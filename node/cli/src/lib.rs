@@ -15,7 +15,6 @@
 mod terminal;
 
 mod args;
-mod client;
 mod definitions;
 mod failure;
 mod output;
@@ -31,6 +30,7 @@ mod completions;
 mod config;
 mod connections;
 mod context;
+mod contexts;
 mod copy;
 mod dev;
 mod doctor;

@@ -1,12 +1,12 @@
 //! `relais login`: stores how to reach a cluster, so that later commands need neither flags nor variables.
 
 use crate::args::{bearer_token, read_token};
-use crate::client::contexts::{Context, Contexts};
-use crate::client::trust::{Authority, Trust};
-use crate::client::url::Address;
-use crate::client::{BearerToken, Client, Request};
+use crate::contexts::{Context, Contexts};
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
+use relais_client::trust::{Authority, Trust};
+use relais_client::url::Address;
+use relais_client::{BearerToken, Client, Request};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl Login {
     async fn authority(&self, printer: Printer) -> Result<Option<Authority>, Failure> {
         let address = &self.addr[0];
         if let Some(file) = &self.ca {
-            return Authority::read(file).map(Some);
+            return crate::contexts::read_authority(file).map(Some);
         }
         if !address.is_encrypted() {
             return Ok(None);

@@ -2,19 +2,18 @@
 //!
 //! [`printer`] says what goes where.
 
-mod events;
 pub(crate) mod follow;
 mod printer;
 mod terminal;
 
 use crate::args::ClientOptions;
-use crate::client::types::Explanation;
-use crate::client::url::Query;
-use crate::client::{Client, Request};
 use crate::failure::{EXIT_INTERRUPTED, Failure};
 use crate::jobs::job_ref::JobRef;
 use crate::signals::unless_interrupted;
 use follow::LogFollower;
+use relais_client::types::Explanation;
+use relais_client::url::Query;
+use relais_client::{Client, Request};
 
 /// Show a job's output
 #[derive(clap::Args)]
@@ -112,7 +111,7 @@ impl Selection {
 
     /// Returns the query string for this selection.
     fn query(&self) -> Query {
-        let mut query = Query::new();
+        let mut query = Query::default();
         if let Some(stream) = &self.stream {
             query.append_pair("stream", stream);
         }

@@ -3,11 +3,11 @@
 pub(crate) mod removal;
 
 use crate::args::ClientOptions;
-use crate::client::{Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::{format_bytes, format_ms};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::{Client, Request, Response, types};
 use relais_host::config::NodeName;
 use serde_json::{Map, Value, json};
 

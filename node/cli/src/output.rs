@@ -5,10 +5,10 @@ pub(crate) mod humanize;
 pub(crate) mod progress;
 pub(crate) mod table;
 
-use crate::client::Response;
 use crate::failure::{Failure, one_line};
 use crate::terminal::{escaped, write_error};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
+use relais_client::Response;
 use serde_json::value::RawValue;
 use std::io::{self, IsTerminal, Write};
 
@@ -156,5 +156,5 @@ fn raw_rows(response: &Response, key: &str) -> Result<Vec<Box<RawValue>>, Failur
     }
     let mut object: std::collections::BTreeMap<String, Box<RawValue>> = response.json()?;
     let rows = object.remove(key).unwrap_or_default();
-    serde_json::from_str(rows.get()).map_err(|error| Failure::unexpected_response(&error))
+    serde_json::from_str(rows.get()).map_err(relais_client::Error::from)
 }

@@ -1,11 +1,11 @@
 //! `relais queues`: lists and configures queues.
 
 use crate::args::ClientOptions;
-use crate::client::{Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::format_ms;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::{Client, Request, Response, types};
 use serde_json::{Map, Value, json};
 
 const PATH: &str = "/v1/queues";

@@ -3,16 +3,16 @@
 mod preview;
 
 use crate::args::ClientOptions;
-use crate::client::{Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::submit::work::Work;
-use serde::Deserialize;
+use relais_client::types::{FieldError, Firing, Schedule};
+use relais_client::{Client, Request, Response, types};
 use serde_json::{Value, json};
 
-/// Run jobs at the times of a cron expression
+/// Firing jobs at the times of a cron expression
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -99,57 +99,6 @@ struct Set {
     work: Work,
 }
 
-/// A schedule of `GET /v1/schedules`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Schedule {
-    name: String,
-    cron: String,
-    time_zone: String,
-    description: String,
-    warnings: Vec<Warning>,
-    missed: String,
-    overlap: String,
-    paused: bool,
-    /// The next times.
-    next: Vec<String>,
-    last: Option<Run>,
-    counts: RunCounts,
-}
-
-/// A part of a cron expression that probably means something else than intended.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Warning {
-    detail: String,
-}
-
-/// The number of runs by their outcome.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct RunCounts {
-    fired: u64,
-    triggered: u64,
-    skipped: u64,
-    missed: u64,
-}
-
-/// A run of a schedule: a row of `GET /v1/schedules/{name}/firings`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Run {
-    #[serde(rename = "slot")]
-    scheduled_at: String,
-    outcome: String,
-    job: Option<String>,
-    /// The job because of which this run was skipped.
-    running: Option<String>,
-    /// The number of missed times that this row stands for.
-    missed: Option<u64>,
-    triggered: bool,
-    triggered_by: Option<String>,
-}
-
 impl Schedules {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
@@ -214,7 +163,7 @@ pub(crate) fn print_set(printer: Printer, name: &str, response: &Response) -> Re
 }
 
 /// Prints warnings to standard error.
-fn print_warnings(printer: Printer, warnings: &[Warning]) -> Result<(), Failure> {
+fn print_warnings(printer: Printer, warnings: &[FieldError]) -> Result<(), Failure> {
     warnings.iter().try_for_each(|warning| {
         let text = format!("relais: warning: {}\n", one_line(&warning.detail));
         printer.error_bytes(text.as_bytes())
@@ -281,7 +230,7 @@ pub(crate) fn schedule_name(text: &str) -> Result<String, String> {
     relais_protocol::schedule::ScheduleName::parse(text).map(|name| name.to_string())
 }
 
-impl Run {
+impl Firing {
     /// Returns the id of the job, or the reason why there is none.
     fn job_or_reason(&self) -> String {
         match (self.outcome.as_str(), &self.job, &self.running, self.missed) {
@@ -320,7 +269,7 @@ fn print_schedules(printer: Printer, response: &Response) -> Result<(), Failure>
     Ok(())
 }
 
-fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Run]) -> Result<(), Failure> {
+fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing]) -> Result<(), Failure> {
     let mut table = Table::key_values(printer);
     table.field("name", &schedule.name);
     table.field("cron", &format!("{} ({})", schedule.cron, schedule.time_zone));

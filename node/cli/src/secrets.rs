@@ -1,10 +1,10 @@
 //! `relais secrets`: stores passwords and keys for jobs.
 
 use crate::args::{ClientOptions, label};
-use crate::client::Request;
 use crate::definitions;
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
+use relais_client::Request;
 use relais_protocol::document::DocumentKind::Secret;
 use relais_protocol::secret::VALUE_BYTES_MAX;
 use relais_worker::mask::VALUE_BYTES_MIN;

@@ -12,7 +12,6 @@ mod warnings;
 pub(crate) mod work;
 
 use crate::args::ClientOptions;
-use crate::client::{Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::jobs::group::{self, SubmittedGroup};
 use crate::jobs::job_ref::{JobRef, Owner};
@@ -26,6 +25,7 @@ use crate::piped_input;
 use crate::signals::unless_interrupted;
 use input::Input;
 use rand::TryRngCore;
+use relais_client::{Client, Request, Response, types};
 use serde_json::{Value, json};
 use std::str::FromStr;
 use warnings::Warnings;

@@ -4,12 +4,12 @@ mod access;
 
 use crate::args;
 use crate::args::ClientOptions;
-use crate::client::{BearerToken, Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use access::Access;
+use relais_client::{BearerToken, Client, Request, Response, types};
 use relais_protocol::time::{UnixMs, duration_text};
 use serde_json::json;
 use std::path::PathBuf;

@@ -3,7 +3,6 @@
 //! It reads local data of the node that responds (`consistency=local`), so that it puts no load on the dispatcher.
 
 use crate::args::{ClientOptions, duration};
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::format_ms;
 use crate::output::{Format, Printer};
@@ -11,6 +10,7 @@ use crate::{jobs, nodes, queues};
 use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::terminal::{self, EnterAlternateScreen, LeaveAlternateScreen};
 use crossterm::{cursor, execute};
+use relais_client::{Client, Request, types};
 use std::io::{self, Write};
 use std::time::Duration;
 use tokio::sync::mpsc;

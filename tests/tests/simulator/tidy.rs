@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The packages, by the folder of their source files.
-const PACKAGES: [&str; 14] = [
+const PACKAGES: [&str; 15] = [
     "protocol/src",
     "dispatcher/core/src",
     "dispatcher/journal/src",
@@ -19,6 +19,7 @@ const PACKAGES: [&str; 14] = [
     "node/api/src",
     "node/cli/src",
     "node/src",
+    "clients/rust/src",
     "tests/src",
     "benches/src",
 ];

@@ -3,11 +3,11 @@
 
 use crate::args::{ClientOptions, TOOL_LABEL};
 use crate::bench::QUEUE;
-use crate::client::url::Address;
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use futures::future::try_join_all;
-use serde::Deserialize;
+use relais_client::types::BatchResults;
+use relais_client::url::Address;
+use relais_client::{Client, Request, types};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -20,18 +20,6 @@ pub(super) struct LoadClients {
     /// The number of idempotency keys that were used.
     keys: Cell<u64>,
     acknowledged: RefCell<Vec<String>>,
-}
-
-/// The response to a batch.
-#[derive(Deserialize)]
-struct BatchResponse {
-    results: Vec<JobResult>,
-}
-
-#[derive(Deserialize)]
-struct JobResult {
-    id: Option<String>,
-    problem: Option<Value>,
 }
 
 impl LoadClients {
@@ -78,7 +66,7 @@ impl LoadClients {
     async fn submit_batch(&self, client: &Client, count: u32) -> Result<(), Failure> {
         let jobs = vec![self.spec(); count as usize];
         let request = Request::post("/v1/jobs:batch", Value::from(jobs).to_string()).idempotency_key(self.key());
-        let response: BatchResponse = client.send(&request).await?.json()?;
+        let response: BatchResults = client.send(&request).await?.json()?;
         for result in response.results {
             match (result.id, result.problem) {
                 (Some(id), None) => self.acknowledged.borrow_mut().push(id),

@@ -2,10 +2,11 @@
 
 use crate::bench::QUEUE;
 use crate::bench::clients::LoadClients;
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::types::JobPage;
+use relais_client::{Client, Request, types};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,18 +52,6 @@ pub(super) struct Report {
     cancelled: u64,
     label: String,
     good: bool,
-}
-
-#[derive(Deserialize)]
-struct JobPage {
-    jobs: Vec<JobRow>,
-    next_cursor: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct JobRow {
-    id: String,
-    state: String,
 }
 
 impl Latency {

@@ -1,11 +1,11 @@
 //! `relais cluster failovers`: the duration of each phase, and the effect on running jobs.
 
-use crate::client::{Client, Request, Response, types};
 use crate::cluster::or_dash;
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::{Client, Request, Response, types};
 
 const COLUMNS: [&str; 13] = [
     "EPOCH",

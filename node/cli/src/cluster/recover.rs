@@ -2,63 +2,22 @@
 //!
 //! Before it changes anything, it shows the state of the remaining journals and the affected jobs, and asks.
 
-use crate::client::{Client, Request, Response};
 use crate::cluster::or_dash;
 use crate::failure::{Failure, one_line};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use serde::Deserialize;
+use relais_client::types::RecoveryPlan;
+use relais_client::{Client, Request, Response};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, IsTerminal, Write};
 
 const PATH: &str = "/v1/cluster:recover";
 
-/// The response to a dry run.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Plan {
-    journals: Vec<Journal>,
-    /// The node with the most complete journal.
-    most_complete: Option<String>,
-    /// The reason why the cluster can't be recovered like this.
-    refused: Option<String>,
-    uncommitted_entries: u64,
-    jobs_in_doubt: Vec<JobInDoubt>,
-    jobs_in_doubt_total: u64,
-}
-
-/// The state of the journal of a remaining voter.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Journal {
-    node: String,
-    generation: Option<u64>,
-    last_log: LogPosition,
-    committed: Option<u64>,
-    applied: Option<u64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct LogPosition {
-    term: u64,
-    index: u64,
-}
-
-/// A job that ran on a lost node.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct JobInDoubt {
-    id: String,
-    node: String,
-    attempt: u64,
-}
-
 /// Recovers the cluster without the voters in `lost`. Shows the plan first, and asks unless `yes` is set.
 pub(super) async fn run(printer: Printer, client: &Client, lost: &[String], yes: bool) -> Result<(), Failure> {
     let request = |dry_run: bool| Request::post(PATH, json!({ "lost": lost, "dry_run": dry_run }).to_string());
     let response = client.send(&request(true)).await?;
-    let plan: Plan = response.json()?;
+    let plan: RecoveryPlan = response.json()?;
     if printer.format == Format::Table {
         print_plan(printer, &plan)?;
     }
@@ -76,7 +35,7 @@ pub(super) async fn run(printer: Printer, client: &Client, lost: &[String], yes:
     print_result(printer, &response)
 }
 
-fn print_plan(printer: Printer, plan: &Plan) -> Result<(), Failure> {
+fn print_plan(printer: Printer, plan: &RecoveryPlan) -> Result<(), Failure> {
     let columns = ["REMAINING NODE", "GENERATION", "TERM", "LAST ENTRY", "COMMITTED", "APPLIED", ""];
     let mut table = Table::new(printer, &columns);
     for journal in &plan.journals {

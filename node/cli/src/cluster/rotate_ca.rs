@@ -1,8 +1,8 @@
 //! `relais cluster rotate-ca`: replaces the certificate authority and waits until all nodes use the new one.
 
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::output::{Format, Printer};
+use relais_client::{Client, Request, types};
 use std::time::Duration;
 
 const POLL_DELAY: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ pub(super) async fn run(printer: Printer, client: &Client, no_wait: bool) -> Res
 }
 
 /// Describes the current step, and what it waits for.
-pub(crate) fn describe(rotation: &types::CaRotation) -> String {
+pub(crate) fn describe(rotation: &types::AuthorityRotation) -> String {
     let step = match rotation.step.as_str() {
         "distribute" => "the nodes learn to trust the new certificate authority",
         _ => "the nodes get certificates of the new authority",

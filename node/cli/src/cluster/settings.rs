@@ -1,9 +1,9 @@
 //! `relais cluster set` and `relais cluster settings`.
 
-use crate::client::{Client, Request, Response};
 use crate::failure::{Failure, one_line};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::{Client, Request, Response};
 use relais_protocol::settings::Settings;
 use serde_json::{Map, Value};
 

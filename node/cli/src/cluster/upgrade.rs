@@ -3,13 +3,13 @@
 mod health;
 mod machine;
 
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::nodes::post_action;
 use crate::nodes::removal::drain_and_wait;
 use crate::output::{Format, Printer};
 use health::retry;
 use machine::Machine;
+use relais_client::{Client, Request, types};
 use relais_protocol::feature::{OLDEST_PEER_RULES, rules_of, version_of};
 use relais_protocol::time::parse_duration_ms;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
 //! Requests to the nodes while the cluster starts: a join token, and whether the cluster is complete.
 
 use crate::args::ClientOptions;
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::token::join_token_body;
+use relais_client::{Client, Request, types};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

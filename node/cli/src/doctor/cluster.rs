@@ -1,8 +1,6 @@
 //! Checks of the cluster. They only use the API.
 
 use crate::args::ClientOptions;
-use crate::client::url::Address;
-use crate::client::{Client, Request, Response, types};
 use crate::cluster::describe_rotation;
 use crate::doctor::{Finding, Level, connections};
 use crate::failure::Failure;
@@ -10,6 +8,8 @@ use crate::output::humanize::{format_ms, relative_time};
 use crate::token::state;
 use futures::stream;
 use futures::stream::StreamExt;
+use relais_client::url::Address;
+use relais_client::{Client, Request, Response, types};
 use relais_host::clock::Clock;
 use relais_protocol::limits::LABEL;
 use relais_protocol::time::UnixMs;
@@ -245,7 +245,7 @@ async fn check_node(
     (node.name.clone(), findings, response.ok().and_then(|response| response.date))
 }
 
-fn check_readiness(subject: &str, readiness: types::Readiness) -> Vec<Finding> {
+fn check_readiness(subject: &str, readiness: types::Fitness) -> Vec<Finding> {
     let warnings = readiness.warnings.into_iter().map(|warning| Finding::warning(subject, warning, ""));
     let unhealthy = readiness.parts.iter().filter(|part| !part.healthy);
     let unhealthy: Vec<String> = unhealthy.map(|part| format!("{}: {}", part.name, part.detail)).collect();

@@ -1,7 +1,7 @@
 //! Finds connections that share a disk with the journal of this machine's node.
 
-use crate::client::{Client, Request};
 use crate::doctor::Finding;
+use relais_client::{Client, Request};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

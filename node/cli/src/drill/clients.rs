@@ -2,9 +2,9 @@
 //! acknowledges it.
 
 use crate::args::{ClientOptions, TOOL_LABEL};
-use crate::client::url::Address;
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
+use relais_client::url::Address;
+use relais_client::{Client, Request, types};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

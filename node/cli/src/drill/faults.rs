@@ -1,11 +1,11 @@
 //! Injects faults one after another. After each, it waits until the cluster is healthy again.
 
-use crate::client::url::Address;
-use crate::client::{Client, Request, types};
 use crate::drill::FaultKind;
 use crate::failure::Failure;
 use crate::output::Printer;
 use crate::output::progress::Progress;
+use relais_client::url::Address;
+use relais_client::{Client, Request, types};
 use relais_protocol::time::duration_text;
 use serde_json::json;
 use std::time::Duration;

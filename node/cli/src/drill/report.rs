@@ -1,12 +1,13 @@
 //! Compares what the clients of a drill observed with the jobs that the cluster has.
 
-use crate::client::{Client, Request};
 use crate::drill::clients::Observations;
 use crate::drill::faults::InjectedFault;
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::format_ms;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::types::JobPage;
+use relais_client::{Client, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,18 +51,6 @@ pub(super) struct Report {
     duplicates: u64,
     good: bool,
     label: String,
-}
-
-/// A page of `GET /v1/jobs`.
-#[derive(Deserialize)]
-struct JobPage {
-    jobs: Vec<JobId>,
-    next_cursor: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct JobId {
-    id: String,
 }
 
 impl Report {

@@ -1,14 +1,14 @@
 //! `relais cancel` and `relais retry`, for jobs given by their ids or by a filter.
 
 use crate::args::ClientOptions;
-use crate::client::url::Query;
-use crate::client::{Client, Request, Response, types};
 use crate::failure::Failure;
 use crate::jobs::filter::{EXACT_NAME, Filter};
 use crate::jobs::group;
 use crate::jobs::job_ref::{JobRef, Owner};
 use crate::output::{Format, Printer};
-use serde::Deserialize;
+use relais_client::types::BulkResult;
+use relais_client::url::Query;
+use relais_client::{Client, Request, Response, types};
 use serde_json::{Value, json};
 
 /// Cancel jobs
@@ -68,14 +68,6 @@ struct BulkSelection {
     /// Do not ask before many jobs are changed
     #[arg(long)]
     yes: bool,
-}
-
-/// The response to a bulk request.
-#[derive(Deserialize)]
-struct BulkResult {
-    matched: usize,
-    changed: usize,
-    refused: usize,
 }
 
 impl Cancel {
@@ -173,7 +165,7 @@ impl BulkSelection {
     /// Sends the request. An old node does not know the filter by exact name and refuses it. Then nothing is changed:
     /// its own filter by name also finds longer names.
     async fn send(&self, client: &Client, action: &str, body: String, dry_run: bool) -> Result<Response, Failure> {
-        let mut query = Query::new();
+        let mut query = Query::default();
         self.filter.append_exact(&mut query);
         for (name, on) in [("all", self.all), ("dry_run", dry_run)] {
             if on {

@@ -1,12 +1,12 @@
 //! `relais explain`: the reason why a job waits or ended, and its events.
 
 use crate::args::ClientOptions;
-use crate::client::{Request, Response};
 use crate::failure::{Failure, one_line};
 use crate::jobs::job_ref::JobRef;
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::{Request, Response};
 use serde_json::Value;
 
 /// Explain why a job waits, or why it ended as it did

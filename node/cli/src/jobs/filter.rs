@@ -1,8 +1,8 @@
 //! The filter options of `relais jobs`, `relais cancel` and `relais retry`.
 
 use crate::args::{label, past_time};
-use crate::client::url::Query;
 use clap::builder::PossibleValuesParser;
+use relais_client::url::Query;
 
 const STATES: [&str; 9] =
     ["blocked", "scheduled", "queued", "running", "retrying", "succeeded", "failed", "cancelled", "expired"];

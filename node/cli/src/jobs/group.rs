@@ -1,12 +1,12 @@
 //! Groups: the jobs of an array, which are submitted, waited for and cancelled together.
 
-use crate::client::{Client, LONG_POLL, Request, Response};
 use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_INTERRUPTED, Failure, one_line};
 use crate::output::progress::Progress;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
+use relais_client::types::{Group, GroupSubmitted};
+use relais_client::{Client, LONG_POLL, Request, Response};
 use relais_protocol::group::GroupId;
-use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -16,36 +16,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// A long poll that took less time than this returned at once.
 const SHORT_POLL: Duration = Duration::from_millis(500);
 
-/// The response to the submit of an array.
-#[derive(Debug, Deserialize)]
-pub(crate) struct SubmittedGroup {
-    /// The group's id.
-    #[serde(rename = "group")]
-    pub(crate) id: String,
-    count: u64,
-    /// The id of the first job.
-    #[serde(default)]
-    pub(crate) first_id: String,
-    #[serde(default)]
-    deduplicated: bool,
-}
-
-/// A group of `GET /v1/groups/{id}`.
-#[derive(Debug, Deserialize)]
-struct Group {
-    id: String,
-    state: String,
-    #[serde(default)]
-    reason: Option<String>,
-    total: u64,
-    #[serde(default)]
-    ended: u64,
-    /// The number of jobs in each state.
-    #[serde(default)]
-    counts: Value,
-}
-
-impl SubmittedGroup {
+impl GroupSubmitted {
     /// Returns `None` if `response` is about a single job.
     pub(crate) fn from_response(response: &Response) -> Option<Self> {
         response.json().ok()

@@ -1,8 +1,8 @@
 //! References to jobs on the command line: an id, the beginning of one, or `last`.
 
-use crate::client::{Client, Request, types};
 use crate::failure::{Failure, one_line};
 use crate::jobs::last_submit::LastSubmit;
+use relais_client::{Client, Request, types};
 use relais_protocol::ids::JobId;
 use std::str::FromStr;
 

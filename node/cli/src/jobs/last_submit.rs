@@ -3,7 +3,7 @@
 //! There is one file for each address of a node, in the user's state folder (XDG base directories). If it can't be
 //! written, the cluster finds the newest job of the same token.
 
-use crate::client::Client;
+use relais_client::Client;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::Write;

@@ -1,13 +1,13 @@
 //! `relais jobs`: lists jobs, newest first.
 
 use crate::args::ClientOptions;
-use crate::client::url::Query;
-use crate::client::{Request, Response, types};
 use crate::failure::Failure;
 use crate::jobs::filter::Filter;
 use crate::output::humanize::{elapsed, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::url::Query;
+use relais_client::{Request, Response, types};
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -73,13 +73,13 @@ impl Jobs {
                 client.send(&Request::get(self.path(limit - all.jobs.len(), Some(cursor)))).await?.json()?;
             all.jobs.extend(next.jobs);
             all.next_cursor = next.next_cursor;
-            response.body = serde_json::to_vec(&all).map_err(|error| Failure::unexpected_response(&error))?.into();
+            response.body = serde_json::to_vec(&all).map_err(relais_client::Error::from)?.into();
         }
         Ok(response)
     }
 
     fn path(&self, limit: usize, cursor: Option<&str>) -> String {
-        let mut query = Query::new();
+        let mut query = Query::default();
         query.append_pair("limit", &limit.to_string());
         self.filter.append(&mut query);
         if let Some(cursor) = cursor {

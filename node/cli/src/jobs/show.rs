@@ -1,12 +1,12 @@
 //! `relais job`: shows a job and its attempts.
 
 use crate::args::ClientOptions;
-use crate::client::{Request, Response, types};
 use crate::failure::Failure;
 use crate::jobs::job_ref::JobRef;
 use crate::output::humanize::{elapsed, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
+use relais_client::{Request, Response, types};
 use relais_protocol::time::UnixMs;
 use serde_json::Value;
 

@@ -1,7 +1,6 @@
 //! `relais wait`, and waiting for a job after `relais submit`.
 
 use crate::args::ClientOptions;
-use crate::client::{Client, LONG_POLL, Request, Response, types};
 use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_INTERRUPTED, EXIT_TIMED_OUT, Failure, one_line};
 use crate::jobs::group;
 use crate::jobs::job_ref::{JobRef, Owner};
@@ -10,6 +9,7 @@ use crate::output::humanize::elapsed;
 use crate::output::progress::Progress;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
+use relais_client::{Client, LONG_POLL, Request, Response, types};
 use serde_json::Value;
 use std::str::FromStr;
 use std::time::Duration;

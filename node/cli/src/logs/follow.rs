@@ -3,13 +3,13 @@
 //! If the connection breaks before the `end` event, the follower reconnects, to another node if there is one, and
 //! resumes after the last complete event. It never prints output twice.
 
-use crate::client::sse::{Event, Parser};
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use crate::logs::Selection;
-use crate::logs::events::{EndEvent, GapEvent, MissingOutputEvent, OutputEvent};
+use crate::logs::events::{LogEnd, LogGap, LogMissing, LogOutput};
 use crate::logs::printer::OutputPrinter;
 use crate::output::{Format, Printer};
+use relais_client::sse::{Event, Parser};
+use relais_client::{Client, Request, types};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -169,10 +169,10 @@ impl LogFollower {
 
     /// Prints an event. If it is the last one, returns the job's state.
     fn handle(&mut self, event: &Event) -> Result<Option<String>, Failure> {
-        let invalid = |error: serde_json::Error| Failure::unexpected_response(&error);
+        let invalid = |error: serde_json::Error| relais_client::Error::from(error).into();
         match event.name.as_str() {
             "output" => {
-                let output: OutputEvent = serde_json::from_str(&event.data).map_err(invalid)?;
+                let output: LogOutput = serde_json::from_str(&event.data).map_err(invalid)?;
                 if let Some(bytes) = self.take_new_bytes(&output)? {
                     match self.output.printer.format {
                         Format::Json | Format::Jsonl if self.follows => self.output.printer.line(&event.data)?,
@@ -182,7 +182,7 @@ impl LogFollower {
                 Ok(None)
             }
             "gap" => {
-                let GapEvent { stream, bytes } = serde_json::from_str(&event.data).map_err(invalid)?;
+                let LogGap { stream, bytes } = serde_json::from_str(&event.data).map_err(invalid)?;
                 let why = match self.is_copy {
                     true => "",
                     false => ": of long output, only the beginning and the end are kept",
@@ -192,7 +192,7 @@ impl LogFollower {
                 Ok(None)
             }
             "missing" => {
-                let missing: MissingOutputEvent = serde_json::from_str(&event.data).map_err(invalid)?;
+                let missing: LogMissing = serde_json::from_str(&event.data).map_err(invalid)?;
                 // There is one event for each stream, but one message is enough.
                 if std::mem::replace(&mut self.missing_reported, missing.attempt) != missing.attempt {
                     let message = format!("output of attempt {} is missing: {}", missing.attempt, missing.reason);
@@ -201,7 +201,7 @@ impl LogFollower {
                 Ok(None)
             }
             "end" => {
-                let end: EndEvent = serde_json::from_str(&event.data).map_err(invalid)?;
+                let end: LogEnd = serde_json::from_str(&event.data).map_err(invalid)?;
                 Ok(Some(end.state))
             }
             // Newer nodes may send other events.
@@ -210,7 +210,7 @@ impl LogFollower {
     }
 
     /// Returns the bytes of an event that were not printed yet, and marks them as printed.
-    fn take_new_bytes(&mut self, event: &OutputEvent) -> Result<Option<Vec<u8>>, Failure> {
+    fn take_new_bytes(&mut self, event: &LogOutput) -> Result<Option<Vec<u8>>, Failure> {
         let Some(mut bytes) = event.bytes() else { return Ok(None) };
         let number = event.attempt;
         if number > self.attempt {
@@ -237,7 +237,7 @@ mod tests {
 
     fn take_new_bytes(follower: &mut LogFollower, stream: &str, offset: u64, text: &str) -> Option<Vec<u8>> {
         let json = serde_json::json!({"stream": stream, "attempt": 1, "offset": offset, "text": text});
-        let event: OutputEvent = serde_json::from_value(json).unwrap();
+        let event: LogOutput = serde_json::from_value(json).unwrap();
         follower.take_new_bytes(&event).unwrap()
     }
 

@@ -1,9 +1,9 @@
 //! Takes nodes out of service: waits until a drained node runs no jobs, and removes a node from the cluster.
 
 use super::{path, post_action};
-use crate::client::{Client, Request, Response, types};
 use crate::failure::{Failure, one_line};
 use crate::output::{Format, Printer};
+use relais_client::{Client, Request, Response, types};
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -1,11 +1,11 @@
 //! `relais schedules preview`: shows what a cron expression means, without setting a schedule.
 
 use super::{Warning, print_warnings};
-use crate::client::{Client, Request};
 use crate::failure::Failure;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use serde::Deserialize;
+use relais_client::types::SchedulePreview;
+use relais_client::{Client, Request};
 use serde_json::json;
 
 #[derive(clap::Args)]
@@ -18,20 +18,11 @@ pub(super) struct Preview {
     time_zone: Option<String>,
 }
 
-/// The response of `POST /v1/schedules:preview`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Meaning {
-    description: String,
-    next: Vec<String>,
-    warnings: Vec<Warning>,
-}
-
 impl Preview {
     pub(super) async fn run(&self, printer: Printer, client: &Client) -> Result<(), Failure> {
         let body = json!({ "cron": self.cron, "time_zone": self.time_zone });
         let response = client.send(&Request::post("/v1/schedules:preview", body.to_string())).await?;
-        let meaning: Meaning = match printer.format {
+        let meaning: SchedulePreview = match printer.format {
             Format::Json | Format::Jsonl => return printer.json(&response),
             Format::Quiet | Format::Table => response.json()?,
         };

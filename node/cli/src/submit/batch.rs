@@ -4,7 +4,6 @@
 //! with the same key creates no duplicates.
 
 use super::warnings::Warnings;
-use crate::client::{Client, Request, Response};
 use crate::failure::{EXIT_INTERRUPTED, Failure, Problem};
 use crate::jobs::last_submit::LastSubmit;
 use crate::jobs::wait;
@@ -12,6 +11,7 @@ use crate::output::progress::Progress;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
 use futures::stream::{self, StreamExt};
+use relais_client::{Client, Request, Response};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -153,7 +153,7 @@ impl Batch {
 impl Results {
     /// Adds the response to a batch whose first job has the index `first`, and prints the refused jobs and the warnings.
     fn add(&mut self, response: &Response, first: usize, printer: Printer) -> Result<(), Failure> {
-        let invalid = |error: serde_json::Error| Failure::unexpected_response(&error);
+        let invalid = |error: serde_json::Error| relais_client::Error::from(error).into();
         let body: BatchResponse<'_> = serde_json::from_slice(&response.body).map_err(invalid)?;
         for (index, row) in body.results.iter().enumerate() {
             let result: JobResult = serde_json::from_str(row.get()).map_err(invalid)?;

@@ -1,6 +1,7 @@
 //! Warnings of the API about an accepted job.
 
 use crate::failure::one_line;
+use relais_client::types::Warning;
 use serde::Deserialize;
 
 /// The part of a response that has the warnings.
@@ -8,14 +9,6 @@ use serde::Deserialize;
 #[serde(default)]
 pub(super) struct Warnings {
     warnings: Vec<Warning>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Warning {
-    /// A JSON pointer to the field, with or without a leading `#`.
-    pointer: String,
-    detail: String,
 }
 
 impl Warnings {

@@ -1,10 +1,10 @@
 //! The right to manage tokens: an admin token, or the secret in the data directory of a node on this machine.
 
 use crate::args::ClientOptions;
-use crate::client::trust::Trust;
-use crate::client::url::Address;
-use crate::client::{BearerToken, Client, Request, Response};
 use crate::failure::Failure;
+use relais_client::trust::Trust;
+use relais_client::url::Address;
+use relais_client::{BearerToken, Client, Request, Response};
 use relais_host::data_dir::LocalAccess;
 use std::path::Path;
 use std::time::Duration;

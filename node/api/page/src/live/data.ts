@@ -4,7 +4,7 @@
 
 import { signal } from "@preact/signals";
 import { ask, Failed, words } from "../api/client";
-import type { Cluster, Counts, NodeRow, Queue, QueuePage } from "../api/types";
+import type { Cluster, JobCounts, NodeRow, Queue, QueuePage } from "../api/types";
 import { where } from "../router";
 import { heard, link, listen, unheard } from "./link";
 
@@ -28,12 +28,12 @@ export const lastFigures = signal<ReadonlyMap<string, { row: NodeRow; at: number
 export const queues = signal<Queue[] | null>(null);
 /** How many queues there are. */
 export const queueCount = signal(0);
-export const counts = signal<Counts | null>(null);
+export const counts = signal<JobCounts | null>(null);
 /** Why the last request failed; `null` when it did not. */
 export const dataError = signal<string | null>(null);
 /** How old at most what is shown is, if it was read without the dispatcher. */
 export const staleMs = signal<number | null>(null);
-/** Counts up with each round, for what is drawn over time. */
+/** JobCounts up with each round, for what is drawn over time. */
 export const round = signal(0);
 
 interface Part {
@@ -81,7 +81,7 @@ const parts: Part[] = [
   part(async () => void (cluster.value = await get<Cluster>("v1/cluster")), ["cluster.", "node.", "reset"]),
   part(async () => takeNodes((await get<{ nodes: NodeRow[] }>("v1/nodes?consistency=local")).nodes), ["cluster.", "node.", "reset"]),
   part(takeQueues, ["job.", "reset"], QUEUES_CALM_MS),
-  part(async () => void (counts.value = await get<Counts>("v1/jobs:count?group_by=state&consistency=local")), ["job.", "reset"]),
+  part(async () => void (counts.value = await get<JobCounts>("v1/jobs:count?group_by=state&consistency=local")), ["job.", "reset"]),
 ];
 
 /** Whether figures of a node in this status are of now. */

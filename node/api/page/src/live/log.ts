@@ -4,7 +4,7 @@
 import { signal } from "@preact/signals";
 import { Failed, send, words } from "../api/client";
 import { follow } from "../api/stream";
-import type { GapEvent, OutputEvent } from "../api/types";
+import type { LogGap, LogOutput } from "../api/types";
 import { bytes } from "../format";
 
 export type LogStream = "merged" | "stdout" | "stderr";
@@ -33,7 +33,7 @@ export function shown(text: string): string {
 }
 
 /** The text of an event. A character may be split between two events, so each stream needs its own decoder. */
-export function textOf(event: OutputEvent, decoder: TextDecoder): string {
+export function textOf(event: LogOutput, decoder: TextDecoder): string {
   if (event.text !== undefined) return event.text;
   const coded = Uint8Array.from(atob(event.base64 ?? ""), (char) => char.charCodeAt(0));
   return decoder.decode(coded, { stream: true });
@@ -120,8 +120,8 @@ export class JobLog {
           onOpen: () => (this.error.value = ""),
           onFrame: (frame) => {
             if (frame.id !== null) this.last = frame.id;
-            if (frame.event === "output") this.take(JSON.parse(frame.data) as OutputEvent);
-            else if (frame.event === "gap") this.skip(JSON.parse(frame.data) as GapEvent);
+            if (frame.event === "output") this.take(JSON.parse(frame.data) as LogOutput);
+            else if (frame.event === "gap") this.skip(JSON.parse(frame.data) as LogGap);
             else if (frame.event === "missing") this.lose((JSON.parse(frame.data) as { reason: string }).reason);
             else if (frame.event === "end") over = true;
           },
@@ -146,7 +146,7 @@ export class JobLog {
     }
   }
 
-  private take(event: OutputEvent): void {
+  private take(event: LogOutput): void {
     if (event.attempt !== this.attemptShown) {
       if (this.attemptShown > 0) this.note(`attempt ${event.attempt}`);
       this.attemptShown = event.attempt;
@@ -167,7 +167,7 @@ export class JobLog {
     this.drawn();
   }
 
-  private skip(gap: GapEvent): void {
+  private skip(gap: LogGap): void {
     this.open[gap.stream] = null;
     this.note(`${bytes(gap.bytes)} of ${gap.stream} are missing here: of long output, only the beginning and the end are kept`);
   }

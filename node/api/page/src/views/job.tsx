@@ -6,7 +6,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { ask, askText, Failed, token, url, words } from "../api/client";
 import { readJob } from "../api/job";
-import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, RETRIABLE, type Story } from "../api/types";
+import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, RETRIABLE, type JobStory } from "../api/types";
 import { curl, relais } from "../commands";
 import { count, instant, many, moment, span } from "../format";
 import { pretty } from "../json";
@@ -37,7 +37,7 @@ function waits(job: JobRow | null): boolean {
 function useJob(id: string) {
   const job = useSignal<ExactJob | null>(null);
   const why = useSignal<Explanation | null>(null);
-  const story = useSignal<Story | null>(null);
+  const story = useSignal<JobStory | null>(null);
   const error = useSignal<Failed | Error | null>(null);
   const again = useSignal(0);
   useEffect(() => {
@@ -49,7 +49,7 @@ function useJob(id: string) {
         const all = await Promise.all([
           askText(pathOf(id), { signal: stop.signal }).then(readJob),
           ask<Explanation>(pathOf(id, "/explain"), { signal: stop.signal }),
-          ask<Story>(pathOf(id, "/events"), { signal: stop.signal }),
+          ask<JobStory>(pathOf(id, "/events"), { signal: stop.signal }),
         ]);
         [job.value, why.value, story.value] = all;
         error.value = null;
@@ -226,9 +226,9 @@ function AttemptRow({ one }: { one: Attempt }) {
   );
 }
 
-function Events({ story }: { story: Story | null }) {
+function Events({ story }: { story: JobStory | null }) {
   if (story === null) return <Loading what="events" />;
-  const rest = (one: Story["events"][number]) =>
+  const rest = (one: JobStory["events"][number]) =>
     [one.attempt && `attempt ${one.attempt}`, (one.node ?? one.worker) && `on ${one.node ?? one.worker}`, one.epoch && `epoch ${one.epoch}`, one.outcome, one.state, one.reason, one.error?.message]
       .filter(Boolean)
       .join(", ");

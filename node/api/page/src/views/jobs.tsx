@@ -5,7 +5,7 @@ import { computed } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import { useSignal } from "@preact/signals";
 import { ask, now, words } from "../api/client";
-import { RETRIABLE, STATES, type JobState, type Tally } from "../api/types";
+import { RETRIABLE, STATES, type JobState, type BulkResult } from "../api/types";
 import { count, durationMs, many, shortId, span } from "../format";
 import { counts, nodes, queueCount, queues, refresh } from "../live/data";
 import { listen } from "../live/link";
@@ -193,7 +193,7 @@ async function bulk(verb: "retry" | "cancel"): Promise<void> {
   if (filter.size === 0) filter.set("all", "true");
   const path = (dry: boolean) => `v1/jobs:${verb}?${new URLSearchParams([...filter, ["dry_run", String(dry)]])}`;
   await done(async () => {
-    const { matched } = await ask<Tally>(path(true), { method: "POST" });
+    const { matched } = await ask<BulkResult>(path(true), { method: "POST" });
     if (matched === 0) return `There is no matching job to ${verb}.`;
     const jobs = many(matched, "job");
     const said = [...filter].filter(([name]) => name !== "all").map(([name, value]) => `${name} ${value}`).join(", ") || "no filter: all jobs";
@@ -203,7 +203,7 @@ async function bulk(verb: "retry" | "cancel"): Promise<void> {
       verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
       danger: verb === "cancel",
       act: async () => {
-        const tally = await ask<Tally>(path(false), { method: "POST" });
+        const tally = await ask<BulkResult>(path(false), { method: "POST" });
         await refresh();
         const rest = tally.refused > 0 ? ` The state of ${many(tally.refused, "job")} had changed meanwhile.` : "";
         return `${many(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or told to stop"}.${rest}`;

@@ -75,7 +75,7 @@ fn all_references_lead_to_a_schema_that_is_not_empty() {
         assert!(document.pointer(pointer).is_some(), "{reference} does not exist");
     }
     for (name, schema) in document.pointer("/components/schemas").unwrap().as_object().unwrap() {
-        assert!(schema.as_object().is_some_and(|schema| !schema.is_empty()), "{name} is empty");
+        assert!(schema.as_object().is_some_and(|schema| schema.len() > 1), "{name} could not be parsed: {schema}");
     }
 }
 

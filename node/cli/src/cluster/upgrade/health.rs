@@ -1,8 +1,8 @@
 //! Decides whether the nodes are well enough for the next step of an upgrade.
 
-use crate::client::{Client, Request, types};
 use crate::failure::Failure;
 use crate::nodes::path;
+use relais_client::{Client, Request, types};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -1,8 +1,8 @@
 //! The steps of an upgrade on the machine of a node. They are shell commands, which run here or over SSH with the rights of
 //! the operator: a node usually may not write to its own program.
 
-use crate::client::types;
 use crate::failure::Failure;
+use relais_client::types;
 use relais_host::metrics::machine_id;
 use std::cell::OnceCell;
 use std::fs::File;

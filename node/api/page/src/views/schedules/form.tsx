@@ -3,7 +3,7 @@
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { ask, askText, Failed, words } from "../../api/client";
-import type { CronPreview, Problem, Schedule } from "../../api/types";
+import type { SchedulePreview, Problem, Schedule } from "../../api/types";
 import { moment } from "../../format";
 import { members, pretty, Raw, write } from "../../json";
 import { preview } from "../../live/preview";
@@ -168,7 +168,7 @@ async function exists(name: string): Promise<boolean> {
 
 /** When the schedule would run, and what is wrong with the expression. */
 function Preview({ cron, timeZone, errors }: { cron: string; timeZone: string; errors: Signal<Errors> }) {
-  const found = useSignal<CronPreview | null>(null);
+  const found = useSignal<SchedulePreview | null>(null);
   useEffect(() => {
     const stop = new AbortController();
     const read = async () => {

@@ -4,16 +4,16 @@ const MAX_LINE_BYTES: usize = 8 << 20;
 
 /// One event of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Event {
+pub struct Event {
     /// The `event:` field, or an empty string.
-    pub(crate) name: String,
+    pub name: String,
     /// The `data:` fields, joined by newlines.
-    pub(crate) data: String,
+    pub data: String,
 }
 
 /// The state of a stream. It also remembers the last event id, with which the next connection resumes the stream.
 #[derive(Debug, Default)]
-pub(crate) struct Parser {
+pub struct Parser {
     line: Vec<u8>,
     event: Event,
     has_data: bool,
@@ -24,16 +24,16 @@ pub(crate) struct Parser {
 /// The stream has a line of more than 8 MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a line of the event stream is longer than 8 MiB")]
-pub(crate) struct LineTooLong;
+pub struct LineTooLong;
 
 impl Parser {
     /// Returns the id of the last complete event that had one.
-    pub(crate) fn last_id(&self) -> Option<&str> {
+    pub fn last_id(&self) -> Option<&str> {
         self.last_id.as_deref()
     }
 
     /// Prepares for a new connection: drops an incomplete event, but keeps [`Parser::last_id`].
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         let last_id = self.last_id.take();
         *self = Self { last_id, ..Self::default() };
     }
@@ -42,7 +42,7 @@ impl Parser {
     ///
     /// # Errors
     /// If a line is longer than 8 MiB. The stream must then be dropped.
-    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Event>, LineTooLong> {
+    pub fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Event>, LineTooLong> {
         let mut events = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.line.extend_from_slice(part);

@@ -2,16 +2,16 @@
 //!
 //! They are in one file in the user's configuration folder (XDG base directories), which only the user can read.
 
-use crate::client::trust::{Authority, Trust};
-use crate::client::url::Address;
 use crate::failure::Failure;
+use relais_client::trust::{Authority, Trust};
+use relais_client::url::Address;
 use relais_host::data_dir::write_atomically;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// All contexts of the user.
 #[derive(Default, Serialize, Deserialize)]
@@ -112,4 +112,18 @@ fn file() -> Result<PathBuf, Failure> {
     let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
     let folder = folder.ok_or_else(|| Failure::Usage("there is no home folder for contexts; set HOME".to_owned()))?;
     Ok(folder.join("relais/contexts.json"))
+}
+
+/// Reads a PEM file that the user has named.
+///
+/// # Errors
+/// If it can't be read, or contains no valid certificate.
+pub(crate) fn read_authority(file: &Path) -> Result<Authority, Failure> {
+    let text = fs::read_to_string(file).map_err(|error| error.to_string());
+    text.and_then(|text| Authority::parse(&text)).map_err(|error| {
+        Failure::Usage(format!(
+            "can't use {}: {error}; give --ca the certificate of the authority, as `relais cluster ca` prints it",
+            file.display()
+        ))
+    })
 }

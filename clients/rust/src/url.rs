@@ -7,32 +7,32 @@ use std::str::FromStr;
 
 /// The base URL of a node's API, without a trailing slash. Users write `HOST:PORT`, or a URL with a path prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address(String);
+pub struct Address(String);
 
 impl Address {
     /// Returns the URL of `path`, which starts with `/`.
-    pub(crate) fn url(&self, path: &str) -> String {
+    pub fn url(&self, path: &str) -> String {
         format!("{}{path}", self.0)
     }
 
     /// Returns the host, without the port.
-    pub(crate) fn host(&self) -> String {
+    pub fn host(&self) -> String {
         Url::parse(&self.0).ok().and_then(|url| url.host_str().map(str::to_owned)).unwrap_or_default()
     }
 
     /// Returns whether only this machine can reach it.
-    pub(crate) fn is_loopback(&self) -> bool {
+    pub fn is_loopback(&self) -> bool {
         let host = self.host();
         host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
     /// Returns the port.
-    pub(crate) fn port(&self) -> Option<u16> {
+    pub fn port(&self) -> Option<u16> {
         Url::parse(&self.0).ok()?.port_or_known_default()
     }
 
     /// Returns whether requests to it are encrypted.
-    pub(crate) fn is_encrypted(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.0.starts_with("https://")
     }
 }
@@ -67,20 +67,22 @@ impl fmt::Display for Address {
 }
 
 /// Builds a query string, with its values escaped.
-pub(crate) struct Query(Url);
+pub struct Query(Url);
 
-impl Query {
-    pub(crate) fn new() -> Self {
+impl Default for Query {
+    fn default() -> Self {
         Self(Url::parse("http://node/").expect("this text is a URL"))
     }
+}
 
+impl Query {
     /// Adds `key=value`.
-    pub(crate) fn append_pair(&mut self, key: &str, value: &str) {
+    pub fn append_pair(&mut self, key: &str, value: &str) {
         self.0.query_pairs_mut().append_pair(key, value);
     }
 
     /// Returns `path` with this query string.
-    pub(crate) fn path(&self, path: &str) -> String {
+    pub fn path(&self, path: &str) -> String {
         match self.0.query() {
             Some(query) => format!("{path}?{query}"),
             None => path.to_owned(),

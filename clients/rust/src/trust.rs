@@ -1,20 +1,20 @@
 //! Which servers the client trusts when it uses HTTPS.
 
-use crate::failure::Failure;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use relais_worker::http_client::machine_authorities;
 use reqwest::{Certificate, ClientBuilder};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use std::path::Path;
+use rustls::{CertificateError, RootCertStore};
+use std::error::Error;
+use std::io;
 
 /// The bytes in a line of PEM text, which make 64 characters.
 const PEM_LINE_BYTES: usize = 48;
 
 /// The servers that the client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
+pub enum Trust {
     /// Those with a certificate of a public authority, or of one in this machine's store.
     Machine,
     /// Only those with a certificate of this authority.
@@ -25,13 +25,13 @@ pub(crate) enum Trust {
 
 /// A certificate authority. While it is being replaced, a cluster has several certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Authority(Vec<CertificateDer<'static>>);
+pub struct Authority(Vec<CertificateDer<'static>>);
 
 impl Trust {
     /// Makes a client verify the certificates of servers accordingly.
-    pub(super) fn apply(&self, client: ClientBuilder) -> ClientBuilder {
+    pub(crate) fn apply(&self, client: ClientBuilder) -> ClientBuilder {
         match self {
-            Self::Machine => machine_authorities().into_iter().fold(client, ClientBuilder::add_root_certificate),
+            Self::Machine => machine_authorities().fold(client, ClientBuilder::add_root_certificate),
             Self::Authority(authority) => {
                 let certificates = authority.0.iter().filter_map(|der| Certificate::from_der(der).ok());
                 certificates.fold(client.tls_built_in_root_certs(false), ClientBuilder::add_root_certificate)
@@ -46,7 +46,7 @@ impl Authority {
     ///
     /// # Errors
     /// If it contains no certificate, or an invalid one.
-    pub(crate) fn parse(pem: &str) -> Result<Self, String> {
+    pub fn parse(pem: &str) -> Result<Self, String> {
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         let certificates = certificates.map_err(|error| error.to_string())?;
         if certificates.is_empty() {
@@ -55,22 +55,8 @@ impl Authority {
         Ok(Self(certificates))
     }
 
-    /// Reads a PEM file that the user has named.
-    ///
-    /// # Errors
-    /// If it can't be read, or contains no valid certificate.
-    pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
-        let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-        text.and_then(|text| Self::parse(&text)).map_err(|error| {
-            Failure::Usage(format!(
-                "can't use {}: {error}; give --ca the certificate of the authority, as `relais cluster ca` prints it",
-                file.display()
-            ))
-        })
-    }
-
     /// Returns the certificates as PEM text.
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         let block = |der: &CertificateDer<'_>| {
             let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
             for line in der.chunks(PEM_LINE_BYTES) {
@@ -82,15 +68,37 @@ impl Authority {
     }
 
     /// Returns the SHA-256 hash of each certificate, in the format of `openssl x509 -fingerprint -sha256`.
-    pub(crate) fn fingerprints(&self) -> Vec<String> {
+    pub fn fingerprints(&self) -> Vec<String> {
         self.0.iter().map(|der| fingerprint(der)).collect()
     }
 
     /// Returns only the certificate with this fingerprint, written with or without colons.
-    pub(crate) fn only(&self, wanted: &str) -> Option<Self> {
+    pub fn only(&self, wanted: &str) -> Option<Self> {
         let plain = |text: &str| text.replace([':', ' '], "").to_ascii_uppercase();
         let found = self.0.iter().find(|der| plain(&fingerprint(der)) == plain(wanted));
         found.map(|der| Self(vec![der.clone()]))
+    }
+}
+
+/// Returns the authorities in this machine's store. One that rustls refuses would make the whole client fail.
+fn machine_authorities() -> impl Iterator<Item = Certificate> {
+    let stored = rustls_native_certs::load_native_certs().certs.into_iter();
+    stored
+        .filter(|der| RootCertStore::empty().add(der.clone()).is_ok())
+        .filter_map(|der| Certificate::from_der(&der).ok())
+}
+
+/// Returns whether a request has failed because the server's authority is not trusted.
+pub(crate) fn is_unknown_authority(error: &(dyn Error + 'static)) -> bool {
+    // An IO error does not name the error inside it as its source.
+    let inside = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    match error.downcast_ref() {
+        // The signature is wrong if an authority was made again with the same name.
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+            true
+        }
+        _ => inside
+            .map_or_else(|| error.source().is_some_and(is_unknown_authority), |inside| is_unknown_authority(inside)),
     }
 }
 

@@ -1,0 +1,334 @@
+//! Sends a request to one node after another until one responds.
+//!
+//! ```text
+//! send ─► try each address ─► response: 2xx ─► Response, otherwise ─► Error
+//!              │ connection failed, or 503 with Retry-After: try the next address
+//!              └ no address left: pause, then try all again until the retry time is over
+//! ```
+//!
+//! A request that a node may have carried out is repeated only if that is safe: reads, idempotent changes, and submits,
+//! which carry an `Idempotency-Key`. The client connects to the nodes directly, never through a proxy.
+
+use crate::error::Error;
+use crate::request::{Request, Response, RetryPolicy};
+use crate::trust::{Trust, is_unknown_authority};
+use crate::types::{self, Problem};
+use crate::url::Address;
+use relais_protocol::time::UnixMs;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The shortest retry time of commands that wait for jobs: they outlast a failover and a restart of all nodes.
+const MIN_RETRY_FOR_WAITING: Duration = Duration::from_secs(60);
+const TIMED_OUT: &str = "no response in time";
+
+/// An API token. Debug output does not show it.
+pub struct BearerToken(HeaderValue);
+
+/// A client of the nodes of one cluster.
+pub struct Client {
+    http: reqwest::Client,
+    addresses: Vec<Address>,
+    /// The index of the address that responded last. The next request goes there first.
+    current: AtomicUsize,
+    token: Option<BearerToken>,
+    retry_for: Duration,
+}
+
+/// The result of one attempt at one node.
+enum Attempt<T> {
+    Answered(T),
+    /// An error status. If `retryable`, another node or a later attempt may succeed.
+    Refused {
+        retryable: bool,
+        failure: Error,
+    },
+}
+
+/// What a request returns: a response with its body, or one whose body is still to be read.
+trait Answer: Sized {
+    async fn read(response: reqwest::Response) -> Result<Self, reqwest::Error>;
+}
+
+impl Answer for Response {
+    async fn read(response: reqwest::Response) -> Result<Self, reqwest::Error> {
+        let date = response.headers().get(DATE).and_then(|value| value.to_str().ok()).and_then(parse_http_date);
+        Ok(Self { status: response.status().as_u16(), body: response.bytes().await?, date })
+    }
+}
+
+impl Answer for reqwest::Response {
+    async fn read(response: reqwest::Response) -> Result<Self, reqwest::Error> {
+        Ok(response)
+    }
+}
+
+/// An attempt that ended without a complete response.
+struct Disconnected {
+    /// The request never reached the node.
+    unsent: bool,
+    cause: String,
+}
+
+/// The reason why no node of a round gave a usable response.
+enum RoundError {
+    /// Another attempt would not help.
+    Final(Error),
+    /// At least one node responded, but the cluster has no dispatcher now.
+    NoDispatcher(Error),
+    /// No node responded.
+    Unreachable(Error),
+}
+
+impl BearerToken {
+    /// Returns `None` if `token` has characters that no header may have.
+    pub fn new(token: &str) -> Option<Self> {
+        let mut value = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
+        value.set_sensitive(true);
+        Some(Self(value))
+    }
+}
+
+impl Client {
+    /// Creates a client of the nodes at `addresses`. It repeats requests for up to `retry_for`.
+    ///
+    /// # Errors
+    /// If there is no address, or TLS can't be set up.
+    pub fn new(
+        addresses: Vec<Address>,
+        token: Option<BearerToken>,
+        trust: &Trust,
+        retry_for: Duration,
+    ) -> Result<Self, Error> {
+        if addresses.is_empty() {
+            return Err(Error::Setup("it has no address of a node".to_owned()));
+        }
+        // This fails if a provider is already installed, which is fine.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let mut http = reqwest::Client::builder()
+            .connect_timeout(CONNECT_TIMEOUT)
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("relais/", env!("CARGO_PKG_VERSION")))
+            .default_headers(trace_headers());
+        if addresses.iter().any(Address::is_encrypted) {
+            http = trust.apply(http);
+        }
+        let http = http.build().map_err(|error| Error::Setup(error.to_string()))?;
+        Ok(Self { http, addresses, current: AtomicUsize::new(0), token, retry_for })
+    }
+
+    /// Returns the addresses of the nodes.
+    pub fn addresses(&self) -> impl Iterator<Item = String> {
+        self.addresses.iter().map(Address::to_string)
+    }
+
+    /// Returns the address of a node for the way in which this client reaches the cluster: an encrypted one if it uses
+    /// HTTPS, so that the token never leaves it.
+    pub fn address_of(&self, node: &types::Node) -> Option<Address> {
+        let is_encrypted = self.addresses[self.current.load(Ordering::Relaxed)].is_encrypted();
+        if is_encrypted { node.https.as_deref() } else { node.http.as_deref() }?.parse().ok()
+    }
+
+    /// Sends another token from now on.
+    pub fn set_token(&mut self, token: BearerToken) {
+        self.token = Some(token);
+    }
+
+    /// Returns how long requests are retried while no node responds.
+    pub fn retry_for(&self) -> Duration {
+        self.retry_for
+    }
+
+    /// Returns how long commands that wait for jobs retry: at least a minute.
+    pub fn retry_for_waiting(&self) -> Duration {
+        self.retry_for.max(MIN_RETRY_FOR_WAITING)
+    }
+
+    /// Sends `request` until a node responds.
+    ///
+    /// # Errors
+    /// If a node refuses the request, or no node responds within the retry time.
+    pub async fn send(&self, request: &Request) -> Result<Response, Error> {
+        self.send_with_retries(request, None).await
+    }
+
+    /// Sends a [`Request::stream`] until a node responds, and returns the response with its body unread.
+    /// The stream continues after the event with the id `last_event`.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn open_stream(&self, request: &Request, last_event: Option<&str>) -> Result<reqwest::Response, Error> {
+        let response = self.send_with_retries(request, last_event).await?;
+        if is_event_stream(&response) { Ok(response) } else { Err(Error::NoEventStream(response.url().to_string())) }
+    }
+
+    /// Sends a [`Request::download`] until a node responds, and returns the response with its body unread.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn download(&self, request: &Request) -> Result<reqwest::Response, Error> {
+        self.send_with_retries(request, None).await
+    }
+
+    /// Makes the next request go to the next address first. For a stream that broke.
+    pub fn switch_node(&self) {
+        self.current.store((self.current.load(Ordering::Relaxed) + 1) % self.addresses.len(), Ordering::Relaxed);
+    }
+
+    async fn send_with_retries<T: Answer>(&self, request: &Request, last_event: Option<&str>) -> Result<T, Error> {
+        let start = Instant::now();
+        let retry_for = request.retry_for.unwrap_or(self.retry_for);
+        let mut delay = FIRST_RETRY_DELAY;
+        loop {
+            let failure = match self.try_each_node(request, last_event).await {
+                Ok(answer) => return Ok(answer),
+                Err(RoundError::Final(failure)) => return Err(failure),
+                Err(RoundError::NoDispatcher(failure)) => failure,
+                Err(RoundError::Unreachable(failure)) if request.retry == RetryPolicy::UntilTimeout => failure,
+                Err(RoundError::Unreachable(failure)) => return Err(failure),
+            };
+            if start.elapsed() + delay > retry_for {
+                return Err(failure);
+            }
+            sleep(delay).await;
+            delay = (delay * 2).min(MAX_RETRY_DELAY);
+        }
+    }
+
+    /// Tries each address once, beginning with the one that responded last.
+    async fn try_each_node<T: Answer>(&self, request: &Request, last_event: Option<&str>) -> Result<T, RoundError> {
+        let mut errors = Vec::new();
+        let mut no_dispatcher = None;
+        let first = self.current.load(Ordering::Relaxed);
+        for offset in 0..self.addresses.len() {
+            let index = (first + offset) % self.addresses.len();
+            // For a stream, the timeout covers only the head of the response.
+            let attempt = timeout(request.response_timeout, self.try_node(request, index, last_event)).await;
+            match attempt.unwrap_or_else(|_| Err(Disconnected { unsent: false, cause: TIMED_OUT.to_owned() })) {
+                Ok(Attempt::Refused { retryable: true, failure }) => no_dispatcher = Some(failure),
+                Ok(Attempt::Refused { retryable: false, failure }) => return Err(RoundError::Final(failure)),
+                Ok(Attempt::Answered(answer)) => {
+                    self.current.store(index, Ordering::Relaxed);
+                    return Ok(answer);
+                }
+                Err(error) if error.unsent || request.retry != RetryPolicy::Never => {
+                    errors.push(format!("{} ({})", self.addresses[index], error.cause));
+                }
+                Err(Disconnected { cause, .. }) => {
+                    return Err(RoundError::Final(Error::OutcomeUnknown {
+                        address: self.addresses[index].to_string(),
+                        cause,
+                    }));
+                }
+            }
+        }
+        Err(match no_dispatcher {
+            Some(failure) => RoundError::NoDispatcher(failure),
+            None => RoundError::Unreachable(Error::Unreachable(errors)),
+        })
+    }
+
+    async fn try_node<T: Answer>(
+        &self,
+        request: &Request,
+        index: usize,
+        last_event: Option<&str>,
+    ) -> Result<Attempt<T>, Disconnected> {
+        let response = self.http_request(request, index, last_event).send().await?;
+        let (code, headers) = (response.status(), response.headers());
+        let status = code.as_u16();
+        if !code.is_success() && !request.accept_any_status {
+            let retryable = status == 503 && headers.contains_key(RETRY_AFTER);
+            let body = response.bytes().await?;
+            let failure = Error::Refused(Box::new(Problem::parse(status, &body)));
+            return Ok(Attempt::Refused { retryable, failure });
+        }
+        Ok(Attempt::Answered(T::read(response).await?))
+    }
+
+    fn http_request(&self, request: &Request, index: usize, last_event: Option<&str>) -> reqwest::RequestBuilder {
+        let mut http = self.http.request(request.method.clone(), self.addresses[index].url(&request.path));
+        if let Some(token) = &self.token {
+            http = http.header(AUTHORIZATION, token.0.clone());
+        }
+        if let Some(key) = &request.idempotency_key {
+            http = http.header("Idempotency-Key", key);
+        }
+        if let Some(body) = &request.body {
+            http = http.header(CONTENT_TYPE, "application/json").body(body.clone());
+        }
+        if request.stream {
+            http = http.header(ACCEPT, "text/event-stream");
+            if let Some(id) = last_event {
+                http = http.header("Last-Event-ID", id);
+            }
+        }
+        http
+    }
+}
+
+impl From<reqwest::Error> for Disconnected {
+    fn from(error: reqwest::Error) -> Self {
+        let cause = match is_unknown_authority(&error) {
+            true => "its certificate is from an unknown authority: `relais login` stores the cluster's, or name one with --ca".to_owned(),
+            false => root_cause(&error),
+        };
+        Self { unsent: error.is_connect(), cause }
+    }
+}
+
+/// Returns whether a response has events, and not the page of a proxy or of another service.
+fn is_event_stream(response: &reqwest::Response) -> bool {
+    let content_type = response.headers().get(reqwest::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    content_type.is_some_and(|value| value.starts_with("text/event-stream"))
+}
+
+/// Returns W3C trace headers from the environment, so that submitted jobs become part of the caller's trace.
+fn trace_headers() -> HeaderMap {
+    let headers = [("traceparent", "TRACEPARENT"), ("tracestate", "TRACESTATE")];
+    let headers = headers.into_iter().filter_map(|(name, variable)| {
+        let value = HeaderValue::from_str(&std::env::var(variable).ok()?).ok()?;
+        Some((HeaderName::from_static(name), value))
+    });
+    headers.collect()
+}
+
+/// Returns the innermost cause of an error. The outer ones only say that a request failed.
+fn root_cause(error: &reqwest::Error) -> String {
+    if error.is_timeout() {
+        return TIMED_OUT.to_owned();
+    }
+    let mut inner: &dyn std::error::Error = error;
+    while let Some(source) = inner.source() {
+        inner = source;
+    }
+    inner.to_string()
+}
+
+/// Parses a `Date` header: `Sun, 22 Nov 2026 02:36:46 GMT`.
+fn parse_http_date(text: &str) -> Option<UnixMs> {
+    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    let mut words = text.split_ascii_whitespace().skip(1);
+    let (day, month, year, time) = (words.next()?, words.next()?, words.next()?, words.next()?);
+    let month = MONTHS.iter().position(|name| *name == month)? + 1;
+    UnixMs::parse_rfc3339(&format!("{year}-{month:02}-{day:0>2}T{time}Z")).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn date_headers_are_parsed() {
+        let time = parse_http_date("Sun, 22 Nov 2026 02:36:46 GMT").unwrap();
+        assert_eq!(time.rfc3339(), "2026-11-22T02:36:46.000Z");
+        assert_eq!(parse_http_date("yesterday"), None);
+        assert_eq!(parse_http_date("Sun, 22 Nov"), None);
+    }
+}
