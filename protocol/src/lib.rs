@@ -8,7 +8,6 @@ pub mod authority;
 pub mod backup;
 pub mod cluster;
 pub mod codec;
-pub mod command;
 pub mod document;
 pub mod failover;
 pub mod feature;

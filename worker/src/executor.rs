@@ -8,6 +8,7 @@ mod exec;
 pub mod handler;
 mod http;
 mod input;
+pub mod kind;
 mod noop;
 pub mod origin;
 pub mod payload;
@@ -261,13 +262,18 @@ impl Executors {
         Self { kinds: BTreeMap::new(), clock, source: None, masks: Masks::default() }
     }
 
-    /// Creates the executors of the built-in kinds: `exec`, `http` and `noop`.
+    /// Creates the executors of the built-in kinds.
+    #[must_use]
+    pub fn built_in(tools: &kind::Tools) -> Self {
+        let executors =
+            kind::BUILT_IN.into_iter().filter_map(|kind| Some((kind.name().to_owned(), kind.executor(tools)?)));
+        Self { kinds: executors.collect(), ..Self::new(tools.clock.clone()) }
+    }
+
+    /// The same without a cluster, and so without copies.
     #[must_use]
     pub fn standard(clock: Clock, spawner: crate::spawner::Spawner) -> Self {
-        Self::new(Arc::clone(&clock))
-            .with("exec", Arc::new(Exec::new(spawner, Arc::clone(&clock))))
-            .with("http", Arc::new(Http::new(Arc::clone(&clock))))
-            .with("noop", Arc::new(Noop::new(clock)))
+        Self::built_in(&kind::Tools { exec: Arc::new(Exec::new(spawner, clock.clone())), clock, copy: None })
     }
 
     /// Sets where attempts get their secrets and checkpoints. Without it, they have none.

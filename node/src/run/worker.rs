@@ -8,11 +8,11 @@ use crate::jobs::files::WorkerFiles;
 use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
-use relais_protocol::spec::COPY;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::core::{Worker, WorkerConfig};
 use relais_worker::executor::handler::Handlers;
+use relais_worker::executor::kind::Tools;
 use relais_worker::executor::{Exec, Executors, JobUsers};
 use relais_worker::spawner::Spawner;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub(super) fn start_worker(
                 tunnels: services.tunnels.clone(),
             });
             let _ = services.tunnels.exec.set((exec.clone(), work_dir.clone()));
-            let standard = Executors::standard(Arc::clone(&clock), spawner.clone()).with("exec", exec).with(COPY, copy);
+            let standard = Executors::built_in(&Tools { clock: clock.clone(), exec, copy: Some(copy) });
             own.fold(standard.with_input(services.inputs.clone()), |all, (kind, executor)| all.with(kind, executor))
         }
         None => Executors::new(clock),

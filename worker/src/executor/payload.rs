@@ -21,20 +21,6 @@ pub struct PayloadError {
     pub message: String,
 }
 
-/// Validates the payload of a job of this kind. Payloads of unknown kinds are accepted, since only their workers know
-/// the format.
-///
-/// # Errors
-/// Returns the first error.
-pub fn check(kind: &str, payload: &Value) -> Result<(), PayloadError> {
-    match kind {
-        "exec" => ExecPayload::parse(payload).map(drop),
-        "http" => HttpPayload::parse(payload).map(drop),
-        "noop" => NoopPayload::parse(payload).map(drop),
-        _ => Ok(()),
-    }
-}
-
 /// The payload of an `exec` job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExecPayload {

@@ -1,6 +1,5 @@
 //! A search for jobs by one text, which can be in the id, the name, a label or the command.
 
-use relais_protocol::command;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 
@@ -9,23 +8,24 @@ const ID_DIGITS_MIN: usize = 4;
 
 /// A text to search for. It finds a job if the id begins with it, or if the name, a label (`KEY=VALUE`) or the command
 /// contains it. Upper and lower case are the same.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct JobSearch {
     text: String,
     /// The text as a part of a label. `KEY:VALUE` means the same as `KEY=VALUE`.
     label: String,
     /// The ids that begin with the text.
     ids: Option<(JobId, JobId)>,
+    describe: fn(&str, &str) -> String,
 }
 
 impl JobSearch {
-    /// Creates a search for `text`.
+    /// Creates a search for `text`. `describe` returns the command of a job from its kind and its payload.
     #[must_use]
-    pub fn new(text: &str) -> Self {
+    pub fn new(text: &str, describe: fn(&str, &str) -> String) -> Self {
         let digits = text.chars().filter(|c| *c != '-').count();
         let text = text.to_lowercase();
         let label = text.replacen(':', "=", 1);
-        Self { ids: JobId::prefix_range(&text).filter(|_| digits >= ID_DIGITS_MIN), text, label }
+        Self { ids: JobId::prefix_range(&text).filter(|_| digits >= ID_DIGITS_MIN), text, label, describe }
     }
 
     /// Returns whether the search finds `job`.
@@ -36,6 +36,6 @@ impl JobSearch {
         self.ids.is_some_and(|(low, high)| low <= job.id && job.id <= high)
             || job.spec.name.to_lowercase().contains(&self.text)
             || job.spec.options().labels.iter().any(has_label)
-            || command::text(&job.spec.kind, &job.spec.payload).to_lowercase().contains(&self.text)
+            || (self.describe)(&job.spec.kind, &job.spec.payload).to_lowercase().contains(&self.text)
     }
 }

@@ -10,7 +10,7 @@ use relais_core::ledger::Ledger;
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::limits;
 use relais_protocol::node::{NodeRow, NodeState};
-use relais_protocol::spec::{COPY, JobOptions, JobSpec, QueueName, Requires, StartTime};
+use relais_protocol::spec::{JobOptions, JobSpec, QueueName, Requires, StartTime};
 use relais_protocol::time::{UnixMs, duration_text};
 
 /// A time that is so much further away is probably a mistake.
@@ -61,7 +61,7 @@ impl<'a> Reviewer<'a> {
     /// Jobs of other kinds than these have no process of their own, so they only reserve their memory on any node.
     fn unenforced_memory(&mut self, spec: &JobSpec) -> Option<Warning> {
         let requires = &spec.options().requires;
-        if requires.memory_bytes == 0 || !["exec", COPY].contains(&spec.kind.as_str()) {
+        if requires.memory_bytes == 0 || !relais_worker::executor::kind::is_process(&spec.kind) {
             return None;
         }
         let could_run = |row: &&NodeRow| {

@@ -9,6 +9,7 @@ use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
 use relais_protocol::state::JobState;
 use relais_protocol::webhook::{DeliveryProgress, DeliveryState};
+use relais_worker::executor::kind::{self, Kind};
 use std::collections::BTreeMap;
 
 /// How far a job has come.
@@ -59,9 +60,8 @@ async fn of_attempts(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, Progress> {
     progress.filter_map(|((job, _), progress)| Some((job, Progress::Attempt(progress?)))).collect()
 }
 
-/// Jobs of these kinds report no progress while they run.
 fn reports_progress(job: &Job) -> bool {
-    !matches!(job.spec.kind.as_str(), "noop" | "http")
+    kind::named(&job.spec.kind).is_none_or(Kind::is_process)
 }
 
 fn has_pending_webhook(job: &Job) -> bool {

@@ -208,19 +208,9 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
             *place = if is_whole_url { "http://localhost/".into() } else { named.reference.prefix.into() };
         }
     }
-    if rules::kind_error(kind).is_none()
-        && let Err(wrong) = relais_worker::executor::payload::check(kind, &value)
-    {
-        push(errors, &wrong.pointer, &wrong.message);
-        return None;
-    }
     let placeholder = relais_protocol::redaction::placeholder_in(&value);
-    // It can take a hundred times the memory of its text, and a copy is parsed once more.
-    drop(value);
-    if kind == relais_protocol::spec::COPY
-        && let Err(wrong) = relais_copy_spec::Payload::parse(text)
-    {
-        push(errors, &format!("/payload{}", wrong.pointer), &wrong.detail);
+    if let Some(Err(wrong)) = relais_worker::executor::kind::named(kind).map(|kind| kind.check(value, text)) {
+        push(errors, &wrong.pointer, &wrong.message);
         return None;
     }
     if let Some(pointer) = placeholder {

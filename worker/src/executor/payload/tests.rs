@@ -3,6 +3,10 @@
 use super::*;
 use serde_json::json;
 
+fn check(kind: &str, payload: &Value) -> Result<(), PayloadError> {
+    crate::executor::kind::named(kind).map_or(Ok(()), |kind| kind.check(payload.clone(), &payload.to_string()))
+}
+
 #[test]
 fn valid_payloads_are_accepted() {
     let right = [

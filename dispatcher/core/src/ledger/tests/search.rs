@@ -14,8 +14,11 @@ fn a_search_finds_ids_names_labels_and_commands() {
         ..spec(JobOptions { labels, ..JobOptions::default() })
     };
     fixture.apply(Record::Submit(Box::new(Submit { id, spec, body_hash: 7, submitted_by: "t".into() })));
+    let describe = |kind: &str, payload: &str| {
+        payload.split('"').skip(3).step_by(2).take(4).filter(|_| kind == "exec").collect::<Vec<_>>().join(" ")
+    };
     let finds = |text: &str| {
-        let filter = JobFilter { search: Some(JobSearch::new(text)), ..JobFilter::default() };
+        let filter = JobFilter { search: Some(JobSearch::new(text, describe)), ..JobFilter::default() };
         !fixture.ledger.list(&filter, None, 10, 10).0.is_empty()
     };
     let digits = &id.to_string()[..9];

@@ -135,7 +135,7 @@ fn timeout(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Option<u64> {
 fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Field> {
     const GRACE_MS_MAX: u64 = 3_600_000;
     let ms = duration(raw.grace.as_ref()?, "/grace", errors)?;
-    if !matches!(raw.kind.as_deref(), Some("exec" | "copy")) {
+    if !raw.kind.as_deref().is_some_and(relais_worker::executor::kind::is_process) {
         push(errors, "/grace", "is only valid for the kinds `exec` and `copy`, which run a process; remove it");
     } else if ms > GRACE_MS_MAX {
         push(errors, "/grace", "must be 1h or less");
