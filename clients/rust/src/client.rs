@@ -132,7 +132,7 @@ impl Client {
     /// HTTPS, so that the token never leaves it.
     pub fn address_of(&self, node: &types::Node) -> Option<Address> {
         let is_encrypted = self.addresses[self.current.load(Ordering::Relaxed)].is_encrypted();
-        if is_encrypted { node.https.as_deref() } else { node.http.as_deref() }?.parse().ok()
+        if is_encrypted { node.https.as_deref() } else { Some(node.http.as_str()) }?.parse().ok()
     }
 
     /// Sends another token from now on.

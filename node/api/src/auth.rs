@@ -22,7 +22,6 @@ use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, CallerDetails};
 use crate::http::route::{Permission, Route};
-use relais_protocol::queue::QueuePattern;
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use ring::digest::{SHA256, digest};

@@ -319,7 +319,7 @@ impl RetryBody {
         if json::read_optional::<Self>(body)?.from_start != Some(true) {
             return Ok(Record::retry);
         }
-        Ok(|job| Record::Retry { job, fields: [Field::FromStart(())].into_iter().collect() })
+        Ok(|job| Record::Retry { job, fields: [relais_protocol::fields::Field::FromStart(())].into_iter().collect() })
     }
 }
 

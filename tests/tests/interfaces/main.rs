@@ -15,6 +15,7 @@ mod log_format;
 mod metrics;
 mod output;
 mod page;
+mod rust_client;
 mod secrets;
 mod siege;
 mod values;

@@ -36,7 +36,7 @@ fn passphrase(folder: &Path, text: &str) -> String {
 }
 
 /// Saves the cluster of a node, and returns the file.
-fn back_up(cluster: &Cluster, node: usize, token: &str) -> PathBuf {
+pub(crate) fn back_up(cluster: &Cluster, node: usize, token: &str) -> PathBuf {
     let file = cluster.folder().join("cluster.backup");
     let passphrase = passphrase(cluster.folder(), "secret");
     let arguments = ["backup", &file.display().to_string(), "--passphrase-file", &passphrase, "-o", "json"];
@@ -54,7 +54,7 @@ fn restore(file: &Path, passphrase: &str, data_dir: &Path, name: &str) -> Output
 }
 
 /// Restores a backup to another folder, and starts the first node of the new cluster there.
-fn restored(cluster: &Cluster, file: &Path, name: &str) -> Node {
+pub(crate) fn restored(cluster: &Cluster, file: &Path, name: &str) -> Node {
     let data_dir = cluster.folder().join("elsewhere").join(name);
     let output = restore(file, &passphrase(cluster.folder(), "secret"), &data_dir, name);
     assert!(output.status.success(), "{}", text(&output.stderr));
@@ -66,7 +66,7 @@ fn restored(cluster: &Cluster, file: &Path, name: &str) -> Node {
 }
 
 /// Sends a request with a token, and returns the answer's status and JSON.
-fn ask(node: &Node, token: &str, method: &str, target: &str, body: &Value) -> Option<(u16, Value)> {
+pub(crate) fn ask(node: &Node, token: &str, method: &str, target: &str, body: &Value) -> Option<(u16, Value)> {
     let bearer = format!("Bearer {token}");
     let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
     let body = if body.is_null() { String::new() } else { body.to_string() };

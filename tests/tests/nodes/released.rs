@@ -1,6 +1,8 @@
 //! Compatibility with the released programs: their data opens completely, and their nodes form one cluster with nodes
 //! of this version. `RELAIS_RELEASED` names the folder that has them.
 
+mod features;
+
 use relais_tests::cluster::http::{Answer, Http};
 use relais_tests::cluster::program::released;
 use relais_tests::cluster::{Cluster, Options};
@@ -13,6 +15,8 @@ const LIMIT: Duration = Duration::from_secs(150);
 
 struct Client<'c> {
     cluster: &'c Cluster,
+    /// The number of the node that it asks.
+    node: usize,
     token: String,
 }
 
@@ -37,7 +41,8 @@ impl Client<'_> {
             headers.push(("Authorization", &token));
         }
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let answer = Http::new(self.cluster.nodes[0].http, LIMIT).send(method, target, &headers, body.as_bytes());
+        let answer =
+            Http::new(self.cluster.nodes[self.node].http, LIMIT).send(method, target, &headers, body.as_bytes());
         let answer = answer.unwrap_or_else(|error| panic!("{method} {target}: {error}"));
         assert!(answer.status < 300, "{method} {target}: {} {}", answer.status, answer.text());
         answer
@@ -84,7 +89,7 @@ fn data_opens(version: &str) {
     let _turn = tier::alone_if_long();
     let options = Options { programs: vec![(0, released(version))], ..Options::default() };
     let mut cluster = Cluster::start(1, options);
-    let mut client = Client { cluster: &cluster, token: String::new() };
+    let mut client = Client { cluster: &cluster, node: 0, token: String::new() };
     let noop = |more: Value| {
         let mut spec = json!({"kind": "noop", "payload": {}, "labels": {"team": "data"}});
         spec.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
@@ -128,7 +133,7 @@ fn data_opens(version: &str) {
     cluster.until("a node that serves", |cluster| {
         cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
     });
-    let client = Client { cluster: &cluster, token };
+    let client = Client { cluster: &cluster, node: 0, token };
     let after = client.stored();
     for part in ["jobs", "counts", "queues", "schedule", "settings", "tokens"] {
         assert!(includes(&after[part], &before[part]), "{part}: {}\n\nbefore: {}", after[part], before[part]);
@@ -143,14 +148,56 @@ fn data_opens(version: &str) {
         cluster.until("a node that serves", |cluster| {
             cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
         });
-        assert!(includes(&Client { cluster: &cluster, token: token.clone() }.stored(), &before));
+        assert!(includes(&Client { cluster: &cluster, node: 0, token: token.clone() }.stored(), &before));
     }
-    let client = Client { cluster: &cluster, token };
+    let client = Client { cluster: &cluster, node: 0, token };
     client.json("POST", "/v1/queues/held:resume", &json!({}));
     cluster.until("the end of all that waited", |_| {
         let counts = client.json("GET", "/v1/jobs:count", &Value::Null);
         (counts["groups"]["succeeded"].as_u64()? >= tier::size(34, 25_034)).then_some(())
     });
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn work_of_the_last_release_continues_after_the_upgrade_and_after_a_restore() {
+    let options = Options { programs: vec![(0, released("0.5.0"))], ..Options::default() };
+    let (mut cluster, folder) = (Cluster::start(1, options), tempfile::tempdir().expect("a folder"));
+    let client = Client { cluster: &cluster, node: 0, token: String::new() };
+    let [during, after, restored] = ["during", "after", "restored"].map(|name| client.begin_work(name, folder.path()));
+    let create = |token: &str, body: Value| {
+        let made = Client { cluster: &cluster, node: 0, token: token.to_owned() }.json("POST", "/v1/tokens", &body);
+        made["token"].as_str().expect("a token").to_owned()
+    };
+    let admin = create("", json!({"role": "admin"}));
+    let limited = create(&admin, json!({"role": "submit", "queues": ["etl-*"]}));
+    let backup = super::backup::back_up(&cluster, 0, &admin);
+    let assert_continues = |cluster: &Cluster, work: &features::Work| {
+        cluster.until("a node that serves", |cluster| {
+            cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
+        });
+        work.continue_at(&Client { cluster, node: 0, token: admin.clone() });
+        for (queue, status) in [("etl-a", 201), ("other", 403)] {
+            let spec = json!({"kind": "noop", "payload": {}, "queue": queue});
+            assert_eq!(
+                super::backup::ask(&cluster.nodes[0], &limited, "POST", "/v1/jobs", &spec).expect("an answer").0,
+                status
+            );
+        }
+    };
+    cluster.nodes[0].kill();
+    cluster.nodes[0].program = None;
+    cluster.nodes[0].start();
+    assert_continues(&cluster, &during);
+    Client { cluster: &cluster, node: 0, token: admin.clone() }.json("POST", "/v1/cluster:finish-upgrade", &json!({}));
+    // The entry that moves the settings is applied again after this kill.
+    Client { cluster: &cluster, node: 0, token: admin.clone() }.json("POST", "/v1/queues/any:pause", &json!({}));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    assert_continues(&cluster, &after);
+    cluster.nodes[0].kill();
+    cluster.nodes[0] = super::backup::restored(&cluster, &backup, "n1");
+    assert_continues(&cluster, &restored);
 }
 
 #[test]
@@ -164,6 +211,9 @@ fn nodes_of_the_last_release_and_of_this_version_work_together() {
             |node| json!({"kind": "exec", "payload": {"command": ["true"]}, "requires": cluster.requires_node(node)});
         ids.extend(cluster.submit_all(&[0, 1, 2].map(on)));
         ids.iter().for_each(|id| drop(cluster.await_state(id, "succeeded")));
+        // One version begins the work, and the other continues it.
+        let [first, second] = [leader, 2 - leader].map(|node| Client { cluster: &cluster, node, token: String::new() });
+        first.begin_work(&format!("of-{leader}"), cluster.folder()).continue_at(&second);
     }
     cluster.fail_over();
     cluster.until("the same jobs in each replica", |cluster| {
@@ -191,7 +241,7 @@ fn nodes_of_the_last_release_and_of_this_version_have_equal_ledgers() {
     for (round, (leader, asked)) in [(0, 0), (0, 2), (2, 0), (2, 2)].into_iter().enumerate() {
         hand_over(&cluster, leader);
         let client = Client { cluster: &cluster, node: asked, token: String::new() };
-        drop(client.use_features_of_the_last_release(&format!("round-{round}"), folder.path()));
+        client.begin_work(&format!("round-{round}"), folder.path()).continue_at(&client);
     }
     let figure = |name: &str| cluster.nodes[0].figure(name).unwrap_or(0);
     let before = figure("relais_replicas_compared_total");

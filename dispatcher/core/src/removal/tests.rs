@@ -7,6 +7,7 @@ use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Incarnation, Index};
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::{Batch, Join, Outcome, Record};
+use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use std::sync::Arc;
 

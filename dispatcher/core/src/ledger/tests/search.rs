@@ -15,7 +15,8 @@ fn a_search_finds_ids_names_labels_and_commands() {
     };
     fixture.apply(Record::Submit(Box::new(Submit { id, spec, body_hash: 7, submitted_by: "t".into() })));
     let describe = |kind: &str, payload: &str| {
-        payload.split('"').skip(3).step_by(2).take(4).filter(|_| kind == "exec").collect::<Vec<_>>().join(" ")
+        assert!(kind == "exec" && payload.contains("report.py"));
+        "python3 report.py --day A".to_owned()
     };
     let finds = |text: &str| {
         let filter = JobFilter { search: Some(JobSearch::new(text, describe)), ..JobFilter::default() };
