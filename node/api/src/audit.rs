@@ -12,12 +12,12 @@ mod list;
 pub(crate) use list::{AuditPage, list};
 
 use crate::Api;
-use crate::backend::ProposeFailed;
 use crate::http::query::Query;
 use crate::http::request::Caller;
 use crate::http::response::HandlerResult;
 use crate::http::route::Route;
 use parking_lot::Mutex;
+use relais_host::failure::ProposeFailed;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;

@@ -34,7 +34,6 @@ use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
 use relais_protocol::fields::Field;
-use relais_protocol::fields::Field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
@@ -319,7 +318,7 @@ impl RetryBody {
         if json::read_optional::<Self>(body)?.from_start != Some(true) {
             return Ok(Record::retry);
         }
-        Ok(|job| Record::Retry { job, fields: [relais_protocol::fields::Field::FromStart(())].into_iter().collect() })
+        Ok(|job| Record::Retry { job, fields: [Field::FromStart(())].into_iter().collect() })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use clap::ValueEnum;
 use jiff::tz::TimeZone;
-use relais_client::trust::{Authority, Trust};
+use relais_client::trust::Trust;
 use relais_client::url::Address;
 use relais_client::{BearerToken, Client};
 use relais_host::clock::Clock;
@@ -65,7 +65,7 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
     /// If a setting or a file that it names is invalid.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let Target { addresses, token, trust } = self.target()?;
-        Client::new(addresses, token, &trust, self.retry_for)
+        Ok(Client::new(addresses, token, &trust, self.retry_for)?)
     }
 
     /// Creates a client of a single node, without retries.
@@ -74,7 +74,7 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
     /// See [`ClientOptions::client`].
     pub(crate) fn client_of(&self, node: Address) -> Result<Client, Failure> {
         let Target { token, trust, .. } = self.target()?;
-        Client::new(vec![node], token, &trust, Duration::ZERO)
+        Ok(Client::new(vec![node], token, &trust, Duration::ZERO)?)
     }
 
     /// Returns the addresses of the cluster.

@@ -139,7 +139,7 @@ impl Audit {
 }
 
 fn parse(entry: &RawValue) -> Result<types::AuditEntry, Failure> {
-    serde_json::from_str(entry.get()).map_err(relais_client::Error::from)
+    Ok(serde_json::from_str(entry.get()).map_err(relais_client::Error::from)?)
 }
 
 /// Returns the values of [`CSV_COLUMNS`].

@@ -133,7 +133,7 @@ async fn running_cluster(client: &Client) -> Result<types::Cluster, Failure> {
     if cluster.status.starts_with("running") {
         return Ok(cluster);
     }
-    let reason = cluster.reason.as_deref().unwrap_or_default();
+    let reason = &cluster.reason;
     Err(Failure::Local(format!("the cluster is `{}` ({reason}); see `relais cluster status`", cluster.status)))
 }
 
@@ -141,7 +141,8 @@ async fn running_cluster(client: &Client) -> Result<types::Cluster, Failure> {
 /// may be deleted, because the report needs them.
 async fn set_retention(client: &Client, age: Option<&str>) -> Result<(), Failure> {
     let body = json!({"weight": 1, "retention": {"age": age}}).to_string();
-    client.send(&Request::put(format!("/v1/queues/{QUEUE}"), body)).await.map(drop)
+    client.send(&Request::put(format!("/v1/queues/{QUEUE}"), body)).await?;
+    Ok(())
 }
 
 /// Returns the number of jobs in the queue that have not ended.

@@ -15,7 +15,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::trust::Authority;
 use relais_client::{Client, Request, types};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::PathBuf;
 
 /// Show, configure and recover the cluster
@@ -152,25 +152,28 @@ async fn status(printer: Printer, client: &Client) -> Result<(), Failure> {
         return printer.line(&one_line(&cluster.status));
     }
     let mut table = Table::key_values(printer);
-    table.field("cluster", cluster.name.as_deref().unwrap_or(&cluster.id));
+    table.field("cluster", if cluster.name.is_empty() { &cluster.id } else { &cluster.name });
     table.field("status", &cluster.status);
-    table.field("reason", cluster.reason.as_deref().unwrap_or_default());
+    table.field("reason", &cluster.reason);
     for warning in &cluster.warnings {
         table.field("warning", warning);
     }
-    if let Some(upgrade) = cluster.upgrade.as_ref().filter(|upgrade| !upgrade.finished) {
+    // Version 0.1.0 says nothing of upgrades.
+    if let Some(upgrade) =
+        Some(&cluster.upgrade).filter(|upgrade| !upgrade.finished && !upgrade.oldest_version.is_empty())
+    {
         table.field("upgrade", &upgrade::describe(upgrade));
     }
     table.field("mode", &cluster.mode);
     table.field("dispatcher", cluster.dispatcher.as_deref().unwrap_or("none"));
-    table.field("epoch", &or_dash(cluster.epoch));
-    table.field("generation", &or_dash(cluster.generation));
+    table.field("epoch", &cluster.epoch.to_string());
+    table.field("generation", &cluster.generation.to_string());
     table.field("nodes online", &format!("{} of {}", cluster.nodes.online, cluster.nodes.registered));
     table.field("high availability", if cluster.high_availability { "yes" } else { "no" });
-    table.field("survives", cluster.survives.as_deref().unwrap_or_default());
+    table.field("survives", &cluster.survives);
     for (index, candidate) in cluster.succession.iter().enumerate() {
         let name = if index == 0 { "next dispatcher" } else { " " };
-        table.field(name, &format!("{}. {}", index + 1, candidate_text(candidate)));
+        table.field(name, &format!("{}. {}: {}", index + 1, candidate.name, candidate.why));
     }
     table.print()
 }
@@ -193,26 +196,6 @@ async fn authority(printer: Printer, client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// Formats a candidate for the dispatcher role. The API has several forms: a name, a name with a reason, or an object.
-fn candidate_text(row: &Value) -> String {
-    if let [Value::String(name), Value::String(reason)] = row.as_array().map(Vec::as_slice).unwrap_or_default() {
-        return format!("{name}: {reason}");
-    }
-    if let Some(name) = row.as_str() {
-        return name.to_owned();
-    }
-    let text = |key: &str| row.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let name = text("name").or(text("node")).unwrap_or("?");
-    let ready = row.get("ready").and_then(Value::as_bool);
-    let reason = text("why").or(text("why_not")).or(text("reason"));
-    match (ready, reason) {
-        (Some(false), Some(reason)) => format!("{name}: not ready, {reason}"),
-        (Some(false), None) => format!("{name}: not ready"),
-        (_, Some(reason)) => format!("{name}: {reason}"),
-        (_, None) => name.to_owned(),
-    }
-}
-
 async fn handover(printer: Printer, client: &Client, to: Option<String>) -> Result<(), Failure> {
     let body = match &to {
         Some(name) => json!({ "to": name }),
@@ -227,12 +210,11 @@ async fn handover(printer: Printer, client: &Client, to: Option<String>) -> Resu
     let dispatcher = cluster.dispatcher.as_deref().map(one_line);
     match dispatcher {
         dispatcher if printer.format == Format::Quiet => printer.line(dispatcher.as_deref().unwrap_or("nobody yet")),
-        Some(name) => printer.line(&format!("the dispatcher is {name}, epoch {}", or_dash(cluster.epoch))),
+        Some(name) => printer.line(&format!("the dispatcher is {name}, epoch {}", cluster.epoch)),
         None => printer.line("no dispatcher is elected yet; see `relais cluster status`"),
     }
 }
 
-/// Formats a number, or a dash if there is none.
 fn or_dash(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }

@@ -115,8 +115,8 @@ impl Set {
         // A node of version 0.5.0 would open the connection to all.
         let before: Value = match client.send(&Request::get(format!("/v1/connections/{}", self.name.name))).await {
             Ok(response) => response.json()?,
-            Err(Failure::Refused(problem)) if problem.status == 404 => return Ok(body),
-            Err(failure) => return Err(failure),
+            Err(relais_client::Error::Refused(problem)) if problem.status == 404 => return Ok(body),
+            Err(error) => return Err(error.into()),
         };
         for field in ["queues", "nodes"] {
             if body.get(field).is_none() {

@@ -188,7 +188,7 @@ async fn show_progress(printer: Printer, client: &Client, ids: &[String]) -> std
                 .send(&Request::get(format!("/v1/jobs/{id}")))
                 .await
                 .and_then(|response| response.json::<types::Job>());
-            reports.extend(job.ok().and_then(|job| serde_json::from_str(job.progress.as_str()?).ok()));
+            reports.extend(job.ok().and_then(|job| serde_json::from_str(&job.progress?).ok()));
         }
         line.message(&figures::progress(&reports));
         tokio::time::sleep(Duration::from_secs(1)).await;

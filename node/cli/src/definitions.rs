@@ -8,7 +8,6 @@ use relais_client::types::Definition;
 use relais_client::{Client, Request};
 use relais_protocol::document::{DocumentKind, check_name};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// Parses the name of a secret or a connection.
 pub(crate) fn name(text: &str) -> Result<String, String> {
@@ -50,7 +49,7 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
             row.version.to_string(),
             or_all(&row.queues),
             or_all(&nodes),
-            relative_time(row.updated_at.as_deref(), response.date),
+            relative_time(Some(&row.updated_at), response.date),
             relative_time(row.last_used_at.as_deref(), response.date),
             row.last_used_by.unwrap_or_else(|| "-".to_owned()),
         ]);

@@ -123,7 +123,7 @@ fn print_cluster(printer: Printer, plan: &Plan, cluster: &StartedCluster) -> Res
     for node in &plan.nodes {
         let row = cluster.nodes.iter().find(|row| row.name == node.name);
         let role = row.map_or("-", |row| row.role.as_str());
-        let pid = row.and_then(|row| row.pid).map_or_else(|| "-".to_owned(), |pid| pid.to_string());
+        let pid = row.map(|row| row.pid).map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         table.row([node.name.as_str(), role, &pid, &format!("http://{}", node.http)]);
     }
     table.print()?;

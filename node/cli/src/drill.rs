@@ -118,7 +118,7 @@ async fn check_cluster(client: &Client) -> Result<types::Cluster, Failure> {
     }
     let cluster: types::Cluster = client.send(&Request::get("/v1/cluster")).await?.json()?;
     if cluster.status != "running" {
-        let reason = cluster.reason.as_deref().unwrap_or_default();
+        let reason = &cluster.reason;
         return Err(Failure::Local(format!(
             "the cluster is `{}` ({reason}), but a drill needs a healthy one; see `relais cluster status`",
             cluster.status

@@ -76,7 +76,7 @@ impl Leave {
 async fn local_node(client: &Client) -> Result<String, Failure> {
     let journal: types::Journal = client.send(&Request::get("/v1/cluster/journal")).await?.json()?;
     let node: types::Node = client.send(&Request::get(format!("/v1/nodes/{}", journal.node))).await?.json()?;
-    if node.machine.as_deref() == Some(&machine_id()) {
+    if node.machine == machine_id() {
         return Ok(node.name);
     }
     Err(Failure::Usage(format!(

@@ -95,7 +95,7 @@ impl Login {
         }
         // The answer proves nothing yet, and the request has no secret.
         let response = self.client(None, &Trust::Anyone)?.send(&Request::get("/v1/cluster/ca")).await;
-        let response = response.map_err(|failure| match failure {
+        let response = response.map_err(|error| match error.into() {
             Failure::Unreachable(errors) => Failure::Local(format!(
                 "can't connect with HTTPS: {}; if the node has no certificate, use http://{}",
                 errors.join(", "),
@@ -129,7 +129,8 @@ impl Login {
     }
 
     async fn responds(&self, trust: &Trust) -> Result<(), Failure> {
-        self.client(None, trust)?.send(&Request::probe("/livez", TIMEOUT)).await.map(drop)
+        self.client(None, trust)?.send(&Request::probe("/livez", TIMEOUT)).await?;
+        Ok(())
     }
 
     /// Returns a valid API token, or `None` if the cluster has none.
@@ -139,8 +140,10 @@ impl Login {
             Some(file) => read_token(file)?,
             None => match self.client(None, trust)?.send(&request).await {
                 Ok(_) => return Ok(None),
-                Err(Failure::Refused(problem)) if problem.status == 401 => printer.ask_secret("API token:")?,
-                Err(failure) => return Err(failure),
+                Err(relais_client::Error::Refused(problem)) if problem.status == 401 => {
+                    printer.ask_secret("API token:")?
+                }
+                Err(error) => return Err(error.into()),
             },
         };
         let token = token.trim().to_owned();
@@ -149,7 +152,7 @@ impl Login {
     }
 
     fn client(&self, token: Option<BearerToken>, trust: &Trust) -> Result<Client, Failure> {
-        Client::new(self.addr.clone(), token, trust, Duration::ZERO)
+        Ok(Client::new(self.addr.clone(), token, trust, Duration::ZERO)?)
     }
 }
 

@@ -100,7 +100,7 @@ impl Logs {
 }
 
 async fn explain(client: &Client, id: &str) -> Result<Explanation, Failure> {
-    client.send(&Request::get(format!("/v1/jobs/{id}/explain"))).await?.json()
+    Ok(client.send(&Request::get(format!("/v1/jobs/{id}/explain"))).await?.json()?)
 }
 
 impl Selection {

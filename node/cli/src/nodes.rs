@@ -161,11 +161,8 @@ pub(crate) fn table(printer: Printer, nodes: &[types::Node]) -> Table {
 
 fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    let rate = |bytes: Option<f64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n))));
-    let running = match (node.running, node.slots) {
-        (Some(running), Some(slots)) => format!("{running} of {slots}"),
-        _ => "-".to_owned(),
-    };
+    let rate = |bytes: Option<u64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n as f64))));
+    let running = format!("{} of {}", node.running, node.slots);
     [
         node.name.clone(),
         node.role.clone(),
@@ -177,7 +174,7 @@ fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
         rate(node.net_out_bytes_per_second),
         or_dash(node.journal_index.map(|n| n.to_string())),
         or_dash(node.last_heard_ms.map(|ms| format!("{} ago", format_ms(ms, true)))),
-        or_dash(node.http.as_deref().map(|url| url.trim_start_matches("http://").to_owned())),
+        node.http.trim_start_matches("http://").to_owned(),
     ]
 }
 
@@ -204,7 +201,7 @@ impl Node {
 }
 
 pub(crate) async fn post_action(client: &Client, name: &str, action: &str) -> Result<Response, Failure> {
-    client.send(&Request::post(format!("{}:{action}", path(name)?), "{}")).await
+    Ok(client.send(&Request::post(format!("{}:{action}", path(name)?), "{}")).await?)
 }
 
 /// Returns the API path of a node. Invalid names are refused here, because they could change the meaning of the path.

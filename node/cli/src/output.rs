@@ -152,9 +152,9 @@ impl Printer {
 
 fn raw_rows(response: &Response, key: &str) -> Result<Vec<Box<RawValue>>, Failure> {
     if response.body.trim_ascii_start().starts_with(b"[") {
-        return response.json();
+        return Ok(response.json()?);
     }
     let mut object: std::collections::BTreeMap<String, Box<RawValue>> = response.json()?;
     let rows = object.remove(key).unwrap_or_default();
-    serde_json::from_str(rows.get()).map_err(relais_client::Error::from)
+    Ok(serde_json::from_str(rows.get()).map_err(relais_client::Error::from)?)
 }

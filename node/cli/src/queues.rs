@@ -140,7 +140,7 @@ fn cells(queue: &types::Queue) -> [String; COLUMNS.len()] {
         or_dash(queue.oldest_age_ms.map(|ms| format_ms(ms, true))),
         or_dash(queue.concurrency.map(|limit| limit.to_string())),
         or_dash(queue.rate.as_ref().map(|rate| format!("{}/{}", rate.count, rate.per))),
-        or_dash(queue.weight.map(|weight| weight.to_string())),
+        queue.weight.to_string(),
     ]
 }
 
@@ -190,7 +190,7 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
 
 /// Returns the settings of a queue as the API accepts them.
 fn settings_of(queue: &types::Queue) -> Map<String, Value> {
-    let retention = if queue.retention.is_object() { queue.retention.clone() } else { json!({}) };
+    let retention = json!({"age": queue.retention.age, "count": queue.retention.count});
     let body = json!({
         "weight": queue.weight,
         "concurrency": queue.concurrency,

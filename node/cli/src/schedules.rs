@@ -8,7 +8,7 @@ use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use crate::submit::work::Work;
-use relais_client::types::{FieldError, Firing, Schedule};
+use relais_client::types::{FieldError, Firing, FiringCounts, Schedule};
 use relais_client::{Client, Request, Response, types};
 use serde_json::{Value, json};
 
@@ -230,15 +230,13 @@ pub(crate) fn schedule_name(text: &str) -> Result<String, String> {
     relais_protocol::schedule::ScheduleName::parse(text).map(|name| name.to_string())
 }
 
-impl Firing {
-    /// Returns the id of the job, or the reason why there is none.
-    fn job_or_reason(&self) -> String {
-        match (self.outcome.as_str(), &self.job, &self.running, self.missed) {
-            ("fired", Some(job), _, _) => job.clone(),
-            ("skipped", _, Some(running), _) => format!("skipped: job {running} had not ended"),
-            ("missed", _, _, Some(count)) => format!("{count} missed: no node could submit the job"),
-            (other, ..) => other.to_owned(),
-        }
+/// Returns the id of the job, or the reason why there is none.
+fn job_or_reason(run: &Firing) -> String {
+    match (run.outcome.as_str(), &run.job, &run.running, run.missed) {
+        ("fired", Some(job), _, _) => job.clone(),
+        ("skipped", _, Some(running), _) => format!("skipped: job {running} had not ended"),
+        ("missed", _, _, Some(count)) => format!("{count} missed: no node could submit the job"),
+        (other, ..) => other.to_owned(),
     }
 }
 
@@ -251,7 +249,7 @@ fn print_schedules(printer: Printer, response: &Response) -> Result<(), Failure>
     let mut table = Table::new(printer, &["NAME", "CRON", "TIME ZONE", "NEXT", "LAST", "RUNS", "MISSED"]);
     for schedule in &schedules {
         let next = if schedule.paused { "paused" } else { schedule.next.first().map_or("never", String::as_str) };
-        let last = schedule.last.as_ref().map(|run| run.scheduled_at.as_str());
+        let last = schedule.last.as_ref().map(|run| run.slot.as_str());
         table.row([
             schedule.name.as_str(),
             &schedule.cron,
@@ -280,7 +278,7 @@ fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing]) -> Res
     table.field("missed", &schedule.missed);
     table.field("overlap", &schedule.overlap);
     table.field("next", &if schedule.paused { "paused".to_owned() } else { schedule.next.join(", ") });
-    let RunCounts { fired, triggered, skipped, missed } = &schedule.counts;
+    let FiringCounts { fired, triggered, skipped, missed, .. } = &schedule.counts;
     table.field("runs", &format!("{fired} on time, {triggered} triggered, {skipped} skipped, {missed} missed"));
     table.print()?;
     if runs.is_empty() {
@@ -290,7 +288,7 @@ fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing]) -> Res
     let mut table = Table::new(printer, &["SCHEDULED AT", "JOB", "TRIGGERED BY"]);
     for run in runs {
         let triggered_by = run.triggered_by.as_deref().unwrap_or(if run.triggered { "a user" } else { "-" });
-        table.row([run.scheduled_at.as_str(), &run.job_or_reason(), triggered_by]);
+        table.row([run.slot.as_str(), &job_or_reason(run), triggered_by]);
     }
     table.print()
 }

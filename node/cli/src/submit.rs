@@ -13,7 +13,7 @@ pub(crate) mod work;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::jobs::group::{self, SubmittedGroup};
+use crate::jobs::group;
 use crate::jobs::job_ref::{JobRef, Owner};
 use crate::jobs::last_submit::LastSubmit;
 use crate::jobs::show::print_job;
@@ -106,13 +106,13 @@ impl Submit {
         if printer.format == Format::Table {
             Warnings::of(&response.body).print(None);
         }
-        if let Some(group) = SubmittedGroup::from_response(&response) {
-            let last = LastSubmit { job: group.first_id.clone(), group: Some(group.id.clone()) };
+        if let Some(group) = group::submitted(&response) {
+            let last = LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) };
             last.remember(&client);
             if !self.waits() || printer.format == Format::Table {
-                group.print(printer, &response)?;
+                group::print_submitted(&group, printer, &response)?;
             }
-            return if self.waits() { group::wait(&client, printer, &group.id, self.progress).await } else { Ok(0) };
+            return if self.waits() { group::wait(&client, printer, &group.group, self.progress).await } else { Ok(0) };
         }
         let id = job_id(&response)?;
         LastSubmit { job: id.clone(), group: None }.remember(&client);
@@ -194,13 +194,13 @@ impl Submit {
 pub(crate) async fn submit_spec(client: &Client, spec: &Value) -> Result<Vec<String>, Failure> {
     let response = client.send(&Request::post("/v1/jobs", spec.to_string()).idempotency_key(random_key()?)).await?;
     Warnings::of(&response.body).print(None);
-    let Some(group) = SubmittedGroup::from_response(&response) else {
+    let Some(group) = group::submitted(&response) else {
         let job = job_id(&response)?;
         LastSubmit { job: job.clone(), group: None }.remember(client);
         return Ok(vec![job]);
     };
-    LastSubmit { job: group.first_id.clone(), group: Some(group.id.clone()) }.remember(client);
-    let members = client.send(&Request::get(format!("/v1/jobs?group={}&limit=500", group.id))).await?;
+    LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) }.remember(client);
+    let members = client.send(&Request::get(format!("/v1/jobs?group={}&limit=500", group.group))).await?;
     Ok(members.rows::<types::Job>("jobs")?.into_iter().rev().map(|job| job.id).collect())
 }
 
@@ -222,9 +222,9 @@ impl FromStr for Dependency {
 }
 
 /// Explains the error of a node whose version does not know files.
-fn files_unknown(failure: Failure) -> Failure {
-    match failure {
-        Failure::Refused(problem) if problem.status == 400 && problem.cause().contains("unknown field `files`") => {
+fn files_unknown(error: relais_client::Error) -> Failure {
+    match error.into() {
+        Failure::Refused(problem) if problem.status == 400 && problem.to_string().contains("unknown field `files`") => {
             Failure::Local(
                 "this node is too old to take files with a job; update the nodes, or put the files where the job can read \
                  them"

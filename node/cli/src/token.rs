@@ -115,9 +115,7 @@ impl Token {
 /// Returns whether the cluster has no API token yet.
 async fn is_first(access: &mut Access) -> Result<bool, Failure> {
     match access.send(&Request::get("/v1/tokens")).await {
-        Ok(response) => {
-            Ok(response.rows::<types::Token>("tokens")?.iter().all(|token| token.kind.as_deref() == Some("join")))
-        }
+        Ok(response) => Ok(response.rows::<types::Token>("tokens")?.iter().all(|token| token.kind == "join")),
         // The request that creates the token will report this.
         Err(Failure::Refused(_)) => Ok(false),
         Err(failure) => Err(failure),
@@ -224,9 +222,9 @@ fn print(printer: Printer, response: &Response) -> Result<(), Failure> {
         let expires = token.expires_at.as_deref();
         table.row([
             token.id.as_str(),
-            token.role.as_deref().or(token.kind.as_deref()).unwrap_or("-"),
+            token.role.as_deref().unwrap_or(&token.kind),
             token.name.as_deref().unwrap_or("-"),
-            &relative_time(token.created_at.as_deref(), response.date),
+            &relative_time(Some(&token.created_at), response.date),
             &expires.map_or_else(|| "never".to_owned(), |time| relative_time(Some(time), response.date)),
             state(token, response.date),
             &token.queues.as_ref().map_or_else(|| "-".to_owned(), |queues| queues.join(", ")),
@@ -239,7 +237,6 @@ fn print(printer: Printer, response: &Response) -> Result<(), Failure> {
 pub(crate) fn state(token: &types::Token, now: Option<UnixMs>) -> &'static str {
     let end = token.expires_at.as_deref().and_then(|text| UnixMs::parse_rfc3339(text).ok());
     match end.zip(now) {
-        _ if token.revoked_at.is_some() => "revoked",
         Some((end, now)) if end <= now => "expired",
         _ => "valid",
     }

@@ -160,14 +160,14 @@ async fn fetch(client: &Client, printer: Printer) -> Result<Vec<String>, Failure
 
 fn heading(cluster: &types::Cluster, queues: &[types::Queue]) -> String {
     let sum = |count: fn(&types::Queue) -> u64| queues.iter().map(count).sum::<u64>();
-    let reason = cluster.reason.as_deref().filter(|reason| !reason.is_empty());
+    let reason = Some(cluster.reason.as_str()).filter(|reason| !reason.is_empty());
     one_line(&format!(
         "{}: {}{}, dispatcher {} (epoch {}), {} of {} nodes online, {} queued, {} running",
-        cluster.name.as_deref().unwrap_or(&cluster.id),
+        if cluster.name.is_empty() { &cluster.id } else { &cluster.name },
         cluster.status,
         reason.map_or_else(String::new, |reason| format!(" ({reason})")),
         cluster.dispatcher.as_deref().unwrap_or("none"),
-        cluster.epoch.unwrap_or(0),
+        cluster.epoch,
         cluster.nodes.online,
         cluster.nodes.registered,
         sum(|queue| queue.queued),

@@ -7,7 +7,7 @@ use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinReque
 use crate::cluster::removal::Removal;
 use crate::cluster::voters::Voters;
 use bytes::Bytes;
-use relais_api::backend::ProposeFailed;
+use relais_host::failure::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
 use relais_protocol::feature::too_old;

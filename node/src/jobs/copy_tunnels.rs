@@ -192,7 +192,7 @@ impl CopyTunnels {
     async fn serve(&self, request: &Request, tunnel: &mut Tunnel) -> Result<(), Failure> {
         let Request { job, fence, from, .. } = *request;
         let (exec, folder) = self.exec.get().ok_or_else(|| Failure::Lost("it runs no jobs".to_owned()))?;
-        let input = match self.inputs.input(job, fence, true).await {
+        let input = match self.inputs.input(job, fence).await {
             Ok(input) => input.in_new_form(COPY),
             Err(InputError::Refused(why)) => return Err(Failure::Refused(why)),
             Err(InputError::Unavailable(why)) => return Err(Failure::Lost(why)),

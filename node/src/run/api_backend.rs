@@ -7,15 +7,15 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use parking_lot::RwLockReadGuard;
 use relais_api::backend::{
-    ActorState, Backend, BackupFailed, CertificateStatus, ClusterStatus, DispatcherUnavailable, ForwardedRequest,
-    ForwardedResponse, OutputCopy, OutputFailed, ProposeFailed, Readiness, RecoveryPlan, RemoveFailed, RemoveOptions,
-    ResponseMetadata,
+    ActorState, Backend, CertificateStatus, ClusterStatus, ForwardedRequest, ForwardedResponse, OutputCopy, Readiness,
+    RecoveryPlan, RemoveOptions, ResponseMetadata,
 };
 use relais_api::exposition::Page;
 use relais_api::samples::Sample;
 use relais_core::ledger::{Event, Ledger};
 use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::entropy;
+use relais_host::failure::{BackupFailed, DispatcherUnavailable, OutputFailed, ProposeFailed, RemoveFailed};
 use relais_journal::Journal;
 use relais_protocol::ids::{Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};

@@ -9,8 +9,8 @@ mod kind;
 
 pub(crate) use kind::ProblemKind;
 
-use crate::backend::{DispatcherUnavailable, ProposeFailed, RemoveFailed};
 use actix_web::http::header::{ALLOW, HeaderName, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
+use relais_host::failure::{DispatcherUnavailable, ProposeFailed, RemoveFailed};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{RECORD_BYTES_MAX, Refusal};
 use serde::Serialize;

@@ -9,7 +9,7 @@ mod frame;
 pub(crate) use follow::StreamEnd;
 pub(crate) use frame::{GapEvent, MissingOutput, OutputEvent};
 
-use crate::backend::{Backend, OutputCopy, OutputFailed};
+use crate::backend::{Backend, OutputCopy};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
@@ -18,6 +18,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::HeaderName;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use relais_host::failure::OutputFailed;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, Job};
 use relais_protocol::time::UnixMs;

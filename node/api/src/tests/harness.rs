@@ -1,9 +1,8 @@
 //! A node with a single ledger, and an HTTP client for its API.
 
 use crate::backend::{
-    Backend, CertificateStatus, ClusterStatus, DispatcherUnavailable, ForwardedHead, ForwardedRequest,
-    ForwardedResponse, NodeStatus, OutputCopy, OutputFailed, ProposeFailed, Readiness, RecoveryPlan, RemoveFailed,
-    RemoveOptions, ResponseMetadata, RotationStatus,
+    Backend, CertificateStatus, ClusterStatus, ForwardedHead, ForwardedRequest, ForwardedResponse, NodeStatus,
+    OutputCopy, Readiness, RecoveryPlan, RemoveOptions, ResponseMetadata, RotationStatus,
 };
 use crate::{Api, CertificateFiles, HttpConfig};
 use base64::Engine;
@@ -14,6 +13,7 @@ use futures::{FutureExt, StreamExt, stream};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::MemoryRows;
+use relais_host::failure::{DispatcherUnavailable, OutputFailed, ProposeFailed, RemoveFailed};
 use relais_protocol::authority::RotationStep;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId, RaftId};

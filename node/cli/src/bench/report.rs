@@ -7,7 +7,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::JobPage;
 use relais_client::{Client, Request, types};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -89,8 +89,8 @@ impl Report {
         Ok(Self {
             nodes: after.nodes.online,
             mode: after.mode,
-            epoch_before: before.epoch.unwrap_or(0),
-            epoch_after: after.epoch.unwrap_or(0),
+            epoch_before: before.epoch,
+            epoch_after: after.epoch,
             batched_submits_per_second: rate(measured.batched_jobs as usize, measured.batches_submitted),
             done_per_second: rate(measured.batched_jobs as usize, measured.batches_finished),
             single_submits_per_second: rate(measured.submit_latencies.len(), measured.singles_submitted),
@@ -151,7 +151,7 @@ impl Report {
 }
 
 /// Returns all jobs with the label.
-async fn stored_jobs(client: &Client, label: &str) -> Result<Vec<JobRow>, Failure> {
+async fn stored_jobs(client: &Client, label: &str) -> Result<Vec<types::Job>, Failure> {
     let (mut jobs, mut cursor) = (Vec::new(), String::new());
     loop {
         let path = format!("/v1/jobs?queue={QUEUE}&label=bench:{label}&limit=500{cursor}");

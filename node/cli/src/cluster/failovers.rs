@@ -1,6 +1,5 @@
 //! `relais cluster failovers`: the duration of each phase, and the effect on running jobs.
 
-use crate::cluster::or_dash;
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
 use crate::output::table::Table;
@@ -34,7 +33,7 @@ pub(super) async fn run(printer: Printer, client: &Client) -> Result<(), Failure
     let failovers: Vec<types::Failover> = response.rows("failovers")?;
     if printer.format == Format::Quiet {
         for failover in failovers {
-            printer.line(&or_dash(failover.epoch))?;
+            printer.line(&failover.epoch.to_string())?;
         }
         return Ok(());
     }
@@ -50,14 +49,14 @@ fn print(printer: Printer, response: &Response, failovers: &[types::Failover]) -
     let ms = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), |ms| format_ms(ms, true));
     let mut table = Table::new(printer, &COLUMNS);
     for failover in failovers {
-        let (phases, jobs) = (failover.phases_ms, failover.jobs);
+        let (phases, jobs) = (&failover.phases_ms, &failover.jobs);
         table.row([
-            or_dash(failover.epoch),
+            failover.epoch.to_string(),
             text(&failover.from),
-            text(&failover.to),
-            text(&failover.cause),
-            relative_time(failover.elected_at.as_deref(), response.date),
-            ms(failover.unavailable_ms),
+            failover.to.clone(),
+            failover.cause.clone(),
+            relative_time(Some(&failover.elected_at), response.date),
+            format_ms(failover.unavailable_ms, true),
             ms(phases.confirmed),
             ms(phases.first_dispatch),
             ms(phases.reconciled),

@@ -31,7 +31,7 @@ pub(super) async fn run(printer: Printer, client: &Client, no_wait: bool) -> Res
         None => format!(
             "all nodes use the new certificate authority, which is valid until {}; join tokens from before are out of \
              date",
-            certificates.authority.expires_at.unwrap_or_default()
+            certificates.authority.expires_at
         ),
     };
     if printer.format == Format::Quiet { Ok(()) } else { printer.line(&one_line(&text)) }

@@ -56,10 +56,8 @@ impl Upgrade {
         let response = client.send(&Request::get("/v1/cluster")).await?;
         match (printer.format, response.json::<types::Cluster>()?.upgrade) {
             (Format::Json | Format::Jsonl, _) => printer.json(&response),
-            (Format::Table, Some(upgrade)) => {
-                printer.line(&one_line(&format!("the upgrade is {}", describe(&upgrade))))
-            }
-            (Format::Table | Format::Quiet, _) => Ok(()),
+            (Format::Table, upgrade) => printer.line(&one_line(&format!("the upgrade is {}", describe(&upgrade)))),
+            (Format::Quiet, _) => Ok(()),
         }
     }
 
@@ -120,16 +118,12 @@ impl Upgrade {
     }
 }
 
-async fn state(client: &Client) -> Result<Option<types::Upgrade>, Failure> {
-    Ok(client.send(&Request::get("/v1/cluster")).await?.json::<types::Cluster>()?.upgrade)
-}
-
 /// Refuses a cluster with running nodes that can't work together with this version.
 async fn check_running_versions(client: &Client) -> Result<(), Failure> {
     let nodes = health::nodes(client).await?;
-    let mut versions =
-        nodes.iter().filter(|node| !health::is_absent(node)).filter_map(|node| Some((node, node.version.as_ref()?)));
-    versions.find(|(_, version)| rules_of(version) < OLDEST_PEER_RULES).map_or(Ok(()), |(node, version)| {
+    let is_old = |node: &&types::Node| !health::is_absent(node) && rules_of(&node.version) < OLDEST_PEER_RULES;
+    nodes.iter().find(is_old).map_or(Ok(()), |node| {
+        let version = &node.version;
         Err(Failure::Local(format!(
             "{} runs version {version}, which can't work in one cluster with this version; stop all nodes and start them with \
              the new program, or first upgrade with the program of version {}",
@@ -141,8 +135,8 @@ async fn check_running_versions(client: &Client) -> Result<(), Failure> {
 
 /// Refuses a version that can't read the data of the cluster.
 async fn check_version(client: &Client, version: &str) -> Result<(), Failure> {
-    match state(client).await? {
-        Some(upgrade) if rules_of(version) < rules_of(&upgrade.oldest_version) => Err(Failure::Local(format!(
+    match client.send(&Request::get("/v1/cluster")).await?.json::<types::Cluster>()?.upgrade {
+        upgrade if rules_of(version) < rules_of(&upgrade.oldest_version) => Err(Failure::Local(format!(
             "the cluster can't go back to version {version}, because it has data of a newer one; use {} or later",
             upgrade.oldest_version
         ))),

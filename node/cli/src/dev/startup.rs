@@ -84,7 +84,7 @@ async fn poll(options: ClientOptions, count: usize) -> Result<StartedCluster, Fa
             "The cluster is {}: {count} of {count} nodes, dispatcher {}, epoch {}, high availability: {}.",
             cluster.status,
             cluster.dispatcher.as_deref().unwrap_or("none"),
-            cluster.epoch.unwrap_or_default(),
+            cluster.epoch,
             if cluster.high_availability { "yes" } else { "no" }
         ),
         Some(problem) => format!("The cluster is not complete after {} s: {problem}.", TIMEOUT.as_secs()),
@@ -99,7 +99,9 @@ async fn find_problem(clients: &[Client], count: usize) -> Result<Option<String>
         let name = format!("n{}", index + 1);
         let cluster: types::Cluster = match client.send(&Request::get("/v1/cluster")).await {
             Ok(response) => response.json()?,
-            Err(failure) if failure.exit_code() == EXIT_DENIED => return Err(failure),
+            Err(relais_client::Error::Refused(problem)) if [401, 403].contains(&problem.status) => {
+                return Err(Failure::Refused(problem));
+            }
             Err(_) => return Ok(Some(format!("{name} does not respond"))),
         };
         if let Some(problem) = cluster_problem(&cluster, count) {
@@ -116,7 +118,7 @@ async fn find_problem(clients: &[Client], count: usize) -> Result<Option<String>
 fn cluster_problem(cluster: &types::Cluster, count: usize) -> Option<String> {
     let online = usize::try_from(cluster.nodes.online).unwrap_or(usize::MAX);
     if cluster.status != "running" || cluster.dispatcher.is_none() {
-        let reason = cluster.reason.as_deref().unwrap_or_default();
+        let reason = &cluster.reason;
         return Some(format!("`{}` {reason}", cluster.status).trim_end().to_owned());
     }
     if online < count {
@@ -139,7 +141,7 @@ mod tests {
         let leaderless = types::Cluster {
             dispatcher: None,
             status: "no dispatcher".to_owned(),
-            reason: Some("no majority".to_owned()),
+            reason: "no majority".to_owned(),
             ..complete.clone()
         };
         assert_eq!(cluster_problem(&leaderless, 3).unwrap(), "`no dispatcher` no majority");

@@ -48,7 +48,7 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
         let client = options.client_of(address.clone())?;
         let version = client.send(&Request::probe("/v1/version", PROBE_TIMEOUT)).await;
         responding += usize::from(version.is_ok());
-        findings.push(check_address(address, version));
+        findings.push(check_address(address, version.map_err(Failure::from)));
     }
     if responding == 0 {
         return Ok(findings);
@@ -79,7 +79,7 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
     if let Ok(response) = client.send(&Request::get("/v1/tokens")).await {
         let tokens: Vec<types::Token> = response.rows("tokens")?;
         findings.push(check_tokens(&tokens, response.date));
-        if tokens.iter().all(|token| token.kind.as_deref() == Some("join")) {
+        if tokens.iter().all(|token| token.kind == "join") {
             findings.extend(check_rows(&client, "/v1/nodes", "nodes", check_open_nodes).await);
         }
     }
@@ -128,7 +128,7 @@ async fn check_rows<T: DeserializeOwned>(
 }
 
 fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
-    let reason = cluster.reason.as_deref().filter(|reason| !reason.is_empty());
+    let reason = Some(cluster.reason.as_str()).filter(|reason| !reason.is_empty());
     let detail = reason.map_or_else(|| cluster.status.clone(), |reason| format!("{}: {reason}", cluster.status));
     let status = match cluster.status.as_str() {
         "running" => Finding::good("cluster", format!("{detail}, mode {}", cluster.mode)),
@@ -139,14 +139,14 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
             Finding::bad("cluster", detail, "start nodes until a majority of the voters is online; see `relais nodes`")
         }
     };
-    let survives = cluster.survives.clone().unwrap_or_default();
+    let survives = cluster.survives.clone();
     let availability = if cluster.high_availability {
         Finding::good("high availability", survives)
     } else {
         Finding::warning("high availability", format!("no. {survives}"), "run three nodes on three machines")
     };
     let dispatcher = match &cluster.dispatcher {
-        Some(name) => Finding::good("dispatcher", format!("{name}, epoch {}", cluster.epoch.unwrap_or(0))),
+        Some(name) => Finding::good("dispatcher", format!("{name}, epoch {}", cluster.epoch)),
         None => Finding::bad("dispatcher", "none", "`relais cluster status` shows the reason"),
     };
     let pair = (cluster.mode == "pair").then(|| {
@@ -215,7 +215,7 @@ async fn check_node(
     let subject = format!("node {}", node.name);
     let Some(address) = client.address_of(node) else {
         let finding = match &node.http {
-            Some(url) if !url.is_empty() => Finding::warning(subject, "serves no HTTPS", "upgrade it"),
+            url if !url.is_empty() => Finding::warning(subject, "serves no HTTPS", "upgrade it"),
             _ => Finding::warning(
                 subject,
                 "has joined, but never connected to the cluster",
@@ -225,7 +225,7 @@ async fn check_node(
         return (node.name.clone(), vec![finding], None);
     };
     let response = match options.client_of(address.clone()) {
-        Ok(client) => client.send(&Request::probe("/readyz?verbose", PROBE_TIMEOUT)).await,
+        Ok(client) => client.send(&Request::probe("/readyz?verbose", PROBE_TIMEOUT)).await.map_err(Failure::from),
         Err(failure) => Err(failure),
     };
     let findings = match &response {
@@ -261,9 +261,7 @@ fn check_versions(nodes: &[types::Node]) -> Finding {
     let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     // A node that never connected to this one has no known version.
     let present = nodes.iter().filter(|node| node.status != "left");
-    for (version, node) in
-        present.filter_map(|node| Some((node.version.as_deref()?, node))).filter(|(v, _)| !v.is_empty())
-    {
+    for (version, node) in present.map(|node| (node.version.as_str(), node)).filter(|(v, _)| !v.is_empty()) {
         versions.entry(version).or_default().push(&node.name);
     }
     let detail: Vec<String> =
@@ -353,7 +351,7 @@ fn jobs_are(count: u64) -> String {
 
 /// Checks whether tokens end soon, and whether there is an admin token.
 fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
-    let tokens: Vec<&types::Token> = tokens.iter().filter(|token| token.kind.as_deref() != Some("join")).collect();
+    let tokens: Vec<&types::Token> = tokens.iter().filter(|token| token.kind != "join").collect();
     if tokens.is_empty() {
         return Finding::good(
             "tokens",
@@ -391,7 +389,7 @@ fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
 /// Finds the nodes of a cluster without tokens that advertise an address for other machines.
 fn check_open_nodes(nodes: &[types::Node], _: Option<UnixMs>) -> Vec<Finding> {
     let warning = |node: &types::Node| {
-        let address = node.http.as_deref()?.parse::<Address>().ok().filter(|address| !address.is_loopback())?;
+        let address = node.http.parse::<Address>().ok().filter(|address| !address.is_loopback())?;
         Some(Finding::warning(
             format!("node {}", node.name),
             format!(
@@ -421,7 +419,7 @@ fn check_certificates(certificates: &types::Certificates, now: Option<UnixMs>) -
             )
         }));
     }
-    let end = &certificates.authority.expires_at;
+    let end = &Some(certificates.authority.expires_at.clone());
     if ends_within(end, AUTHORITY_DAYS) {
         let detail = format!("the certificate authority expires at {}", end.as_deref().unwrap_or_default());
         findings.push(Finding::warning("certificates", detail, "replace it with `relais cluster rotate-ca`"));
@@ -438,10 +436,10 @@ fn check_certificates(certificates: &types::Certificates, now: Option<UnixMs>) -
 
 fn check_failovers(failovers: &[types::Failover], now: Option<UnixMs>) -> Vec<Finding> {
     let recent = failovers.iter().filter(|failover| {
-        let at = failover.elected_at.as_deref().and_then(|text| UnixMs::parse_rfc3339(text).ok());
+        let at = UnixMs::parse_rfc3339(&failover.elected_at).ok();
         at.zip(now).is_some_and(|(at, now)| now.since(at) < DAY_MS)
     });
-    let causes: Vec<&str> = recent.filter_map(|failover| failover.cause.as_deref()).collect();
+    let causes: Vec<&str> = recent.map(|failover| failover.cause.as_str()).collect();
     let unplanned = causes.iter().filter(|cause| !PLANNED_CAUSES.contains(cause)).count();
     let detail = format!("{} in the last day", causes.len());
     let level = if unplanned >= MANY_FAILOVERS { Level::Warning } else { Level::Good };

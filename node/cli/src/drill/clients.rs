@@ -125,8 +125,8 @@ impl LoadClient {
                     }
                     return node;
                 }
-                Ok(Err(Failure::Refused(problem))) if problem.status < 500 && problem.status != 429 => {
-                    self.observations.borrow_mut().refused.push(problem.cause());
+                Ok(Err(relais_client::Error::Refused(problem))) if problem.status < 500 && problem.status != 429 => {
+                    self.observations.borrow_mut().refused.push(crate::failure::one_line(&problem.to_string()));
                     return node;
                 }
                 _ => {

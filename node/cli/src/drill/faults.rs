@@ -188,10 +188,9 @@ impl<'a> FaultInjector<'a> {
         let cluster: types::Cluster = self.client.send(&Request::get("/v1/cluster")).await?.json()?;
         let nodes: Vec<types::Node> = self.client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?;
         let members = nodes.into_iter().filter(|node| node.status != "left");
-        let nodes: Vec<NodeState> = members
-            .map(|node| NodeState { name: node.name, pid: node.pid.unwrap_or(0), status: node.status })
-            .collect();
+        let nodes: Vec<NodeState> =
+            members.map(|node| NodeState { name: node.name, pid: node.pid, status: node.status }).collect();
         let healthy = cluster.status == "running" && nodes.iter().all(|node| node.status == "online");
-        Ok(ClusterState { dispatcher: cluster.dispatcher, epoch: cluster.epoch.unwrap_or(0), healthy, nodes })
+        Ok(ClusterState { dispatcher: cluster.dispatcher, epoch: cluster.epoch, healthy, nodes })
     }
 }

@@ -8,7 +8,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::JobPage;
 use relais_client::{Client, Request};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

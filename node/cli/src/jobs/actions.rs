@@ -173,12 +173,11 @@ impl BulkSelection {
             }
         }
         let result = client.send(&Request::post(query.path(&format!("/v1/jobs:{action}")), body)).await;
-        result.map_err(|failure| match failure {
-            Failure::Refused(problem) if problem.status == 400 && problem.cause().contains(EXACT_NAME) => {
+        result.map_err(|error| match error.into() {
+            Failure::Refused(problem) if problem.status == 400 && problem.to_string().contains(EXACT_NAME) => {
                 Failure::Local(format!(
-                    "this node can't select jobs by their exact name ({}); nothing was changed; give the jobs' ids, or \
-                     update the node",
-                    problem.cause()
+                    "this node can't select jobs by their exact name ({problem}); nothing was changed; give the jobs' ids, or \
+                     update the node"
                 ))
             }
             failure => failure,

@@ -16,27 +16,29 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// A long poll that took less time than this returned at once.
 const SHORT_POLL: Duration = Duration::from_millis(500);
 
-impl GroupSubmitted {
-    /// Returns `None` if `response` is about a single job.
-    pub(crate) fn from_response(response: &Response) -> Option<Self> {
-        response.json().ok()
-    }
+/// Returns `None` if `response` is about a single job.
+pub(crate) fn submitted(response: &Response) -> Option<GroupSubmitted> {
+    response.json().ok().filter(|group: &GroupSubmitted| group.count > 0)
+}
 
-    /// Prints the group's id.
-    ///
-    /// # Errors
-    /// If the output is closed.
-    pub(crate) fn print(&self, printer: Printer, response: &Response) -> Result<(), Failure> {
-        match printer.format {
-            Format::Json | Format::Jsonl => printer.json(response),
-            Format::Table if printer.terminal => {
-                let verb = if self.deduplicated { "was already submitted" } else { "submitted" };
-                printer.line(&one_line(&format!("group {} of {} jobs {verb}", self.id, self.count)))?;
-                printer.note(&format!("relais wait {}", self.id));
-                Ok(())
-            }
-            Format::Quiet | Format::Table => printer.line(&self.id),
+/// Prints the group's id.
+///
+/// # Errors
+/// If the output is closed.
+pub(crate) fn print_submitted(
+    submitted: &GroupSubmitted,
+    printer: Printer,
+    response: &Response,
+) -> Result<(), Failure> {
+    match printer.format {
+        Format::Json | Format::Jsonl => printer.json(response),
+        Format::Table if printer.terminal => {
+            let verb = if submitted.deduplicated { "was already submitted" } else { "submitted" };
+            printer.line(&one_line(&format!("group {} of {} jobs {verb}", submitted.group, submitted.count)))?;
+            printer.note(&format!("relais wait {}", submitted.group));
+            Ok(())
         }
+        Format::Quiet | Format::Table => printer.line(&submitted.group),
     }
 }
 
@@ -59,9 +61,9 @@ pub(crate) async fn wait(client: &Client, printer: Printer, id: &str, progress: 
     let (response, group) = result?;
     match printer.format {
         Format::Json | Format::Jsonl => printer.json(&response)?,
-        Format::Table if printer.terminal => printer.line(&one_line(&group.summary()))?,
+        Format::Table if printer.terminal => printer.line(&one_line(&summary(&group)))?,
         Format::Table | Format::Quiet if group.state != "succeeded" => {
-            tell!("relais: {}", one_line(&group.summary()));
+            tell!("relais: {}", one_line(&summary(&group)));
         }
         Format::Table | Format::Quiet => {}
     }
@@ -87,12 +89,12 @@ async fn until_ended(
         let start = Instant::now();
         let response = client.send(&request).await?;
         let group: Group = response.json()?;
-        if group.has_ended() {
+        if has_ended(&group) {
             return Ok((response, group));
         }
         if show_progress {
             let bar = bar.get_or_insert_with(|| Progress::bar(printer, group.total));
-            bar.update(group.ended, &group.progress_text());
+            bar.update(group.ended, &progress_text(&group));
         }
         if start.elapsed() < SHORT_POLL {
             sleep(SHORT_POLL).await;
@@ -116,38 +118,36 @@ pub(crate) async fn cancel(client: &Client, printer: Printer, id: &str, body: &V
     }
 }
 
-impl Group {
-    fn has_ended(&self) -> bool {
-        matches!(self.state.as_str(), "succeeded" | "failed" | "cancelled")
-    }
+fn has_ended(group: &Group) -> bool {
+    matches!(group.state.as_str(), "succeeded" | "failed" | "cancelled")
+}
 
-    fn count(&self, state: &str) -> u64 {
-        self.counts.get(state).and_then(Value::as_u64).unwrap_or(0)
-    }
+fn count(group: &Group, state: &str) -> u64 {
+    group.counts.get(state).copied().unwrap_or(0)
+}
 
-    fn failed(&self) -> u64 {
-        self.count("failed") + self.count("expired")
-    }
+fn failed(group: &Group) -> u64 {
+    count(group, "failed") + count(group, "expired")
+}
 
-    /// The text beside the progress bar.
-    fn progress_text(&self) -> String {
-        format!("ended, {} running, {} failed", self.count("running"), self.failed())
-    }
+/// The text beside the progress bar.
+fn progress_text(group: &Group) -> String {
+    format!("ended, {} running, {} failed", count(group, "running"), failed(group))
+}
 
-    fn summary(&self) -> String {
-        let reason = self.reason.as_ref().map_or_else(String::new, |reason| format!(" ({reason})"));
-        format!(
-            "group {} {}: {} of {} jobs succeeded, {} failed, {} cancelled{reason}; list them with `relais jobs \
+fn summary(group: &Group) -> String {
+    let reason = group.reason.as_ref().map_or_else(String::new, |reason| format!(" ({reason})"));
+    format!(
+        "group {} {}: {} of {} jobs succeeded, {} failed, {} cancelled{reason}; list them with `relais jobs \
              --group {}`",
-            self.id,
-            self.state,
-            self.count("succeeded"),
-            self.total,
-            self.failed(),
-            self.count("cancelled"),
-            self.id
-        )
-    }
+        group.id,
+        group.state,
+        count(group, "succeeded"),
+        group.total,
+        failed(group),
+        count(group, "cancelled"),
+        group.id
+    )
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
         let group: Group =
             serde_json::from_value(json!({"id": "x", "state": "running", "total": 60, "ended": 33, "counts": counts}))
                 .expect("a group");
-        assert_eq!((group.progress_text().as_str(), group.has_ended()), ("ended, 2 running, 3 failed", false));
+        assert_eq!((progress_text(&group).as_str(), has_ended(&group)), ("ended, 2 running, 3 failed", false));
     }
 
     #[test]

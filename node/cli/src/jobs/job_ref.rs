@@ -69,8 +69,8 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
                 return Ok(Found { job: last.job, group: last.group });
             }
             // It was deleted, or another cluster has this address today.
-            Err(Failure::Refused(problem)) if problem.status == 404 => {}
-            Err(failure) => return Err(failure),
+            Err(relais_client::Error::Refused(problem)) if problem.status == 404 => {}
+            Err(error) => return Err(error.into()),
         }
     }
     let own = match newest(client, "&submitted_by=@me").await {

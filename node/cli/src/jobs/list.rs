@@ -115,8 +115,8 @@ pub(crate) fn table(printer: Printer, jobs: &[types::Job], now: Option<UnixMs>) 
             &job.queue,
             &job.state,
             job.node.as_deref().unwrap_or("-"),
-            &job.attempt.map_or_else(|| "-".to_owned(), |n| n.to_string()),
-            &relative_time(job.created_at.as_deref(), now),
+            &job.attempt.to_string(),
+            &relative_time(Some(&job.created_at), now),
             &elapsed(job.started_at.as_deref(), job.finished_at.as_deref(), now),
         ]);
     }

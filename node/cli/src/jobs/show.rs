@@ -53,12 +53,12 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("kind", &job.kind);
     table.field("state", &job.state);
     table.field("queue", &job.queue);
-    table.field("priority", &job.priority.map(|n| n.to_string()).unwrap_or_default());
+    table.field("priority", &job.priority.to_string());
     let labels: Vec<String> = job.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     table.field("labels", &labels.join(", "));
     table.field("group", job.group.as_deref().unwrap_or_default());
-    table.field("submitted by", &text(&job.submitted_by));
-    table.field("created", &relative_time(job.created_at.as_deref(), now));
+    table.field("submitted by", job.submitted_by.as_deref().unwrap_or_default());
+    table.field("created", &relative_time(Some(&job.created_at), now));
     if job.run_at.is_some() && !job.is_terminal() {
         table.field("due", &relative_time(job.run_at.as_deref(), now));
     }
@@ -72,7 +72,7 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     if job.cancel_requested.is_some() && !job.is_terminal() {
         table.field("cancel", "requested, but the job still runs");
     }
-    table.field("progress", &text(&job.progress));
+    table.field("progress", job.progress.as_deref().unwrap_or_default());
     table.field("checkpoint", job.checkpoint.as_deref().unwrap_or_default().trim());
     table.field("result", &text(&job.result));
     table.field("webhook", &job.notify.as_ref().map(|notify| webhook(&notify.webhook, now)).unwrap_or_default());
@@ -107,11 +107,11 @@ fn print_attempts(printer: Printer, job: &types::Job, response: &Response) -> Re
         let cells = [
             attempt.number.to_string(),
             attempt.node.clone().unwrap_or_else(|| "-".to_owned()),
-            attempt.epoch.map_or_else(|| "-".to_owned(), |n| n.to_string()),
+            attempt.epoch.to_string(),
             attempt.outcome.clone().unwrap_or_else(|| "running".to_owned()),
             exit_status(attempt),
-            relative_time(attempt.started_at.as_deref(), response.date),
-            elapsed(attempt.started_at.as_deref(), attempt.finished_at.as_deref(), response.date),
+            relative_time(Some(&attempt.started_at), response.date),
+            elapsed(Some(&attempt.started_at), attempt.finished_at.as_deref(), response.date),
             attempt.error.as_ref().map(ToString::to_string).unwrap_or_default(),
             attempt.resumed_from.as_deref().unwrap_or("-").trim().to_owned(),
         ];
@@ -123,8 +123,8 @@ fn print_attempts(printer: Printer, job: &types::Job, response: &Response) -> Re
 fn exit_status(attempt: &types::Attempt) -> String {
     match (attempt.exit_code, &attempt.signal) {
         (Some(code), _) => code.to_string(),
-        (None, Value::Null) => "-".to_owned(),
-        (None, signal) => format!("signal {}", text(signal)),
+        (None, None) => "-".to_owned(),
+        (None, Some(signal)) => format!("signal {signal}"),
     }
 }
 

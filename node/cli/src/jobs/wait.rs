@@ -10,8 +10,6 @@ use crate::output::progress::Progress;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
 use relais_client::{Client, LONG_POLL, Request, Response, types};
-use serde_json::Value;
-use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -108,13 +106,12 @@ fn progress_text(job: &types::Job, response: &Response) -> String {
     if let Some(node) = &job.node {
         text += &format!(" on {node} for {}", elapsed(job.started_at.as_deref(), None, response.date));
     }
-    if let Some(attempt) = job.attempt.filter(|n| *n > 1) {
-        text += &format!(", attempt {attempt}");
+    if job.attempt > 1 {
+        text += &format!(", attempt {}", job.attempt);
     }
     match &job.progress {
-        Value::Null => text,
-        Value::String(progress) => format!("{text}: {progress}"),
-        progress => format!("{text}: {progress}"),
+        None => text,
+        Some(progress) => format!("{text}: {progress}"),
     }
 }
 
@@ -142,7 +139,7 @@ pub(crate) fn print_error(job: &types::Job) {
 
 /// Returns the exit code for an ended job, as in `docs/jobs.md#exit-codes`.
 pub(crate) fn exit_code(job: &types::Job) -> u8 {
-    let error = job.error.as_ref().map_or("", |error| error.kind.as_str());
+    let error = job.error.as_ref().map_or("", |error| error.r#type.as_str());
     match (job.state.as_str(), error) {
         ("succeeded", _) => 0,
         ("cancelled", _) => EXIT_CANCELLED,
@@ -154,23 +151,12 @@ pub(crate) fn exit_code(job: &types::Job) -> u8 {
 /// Returns the exit code of the job's process as a shell does: 128 + N if signal N killed it.
 fn process_exit_code(job: &types::Job) -> Option<u8> {
     let last = job.attempts.last();
-    let signal = last.and_then(|attempt| signal_number(&attempt.signal));
+    let signal = last.and_then(|attempt| u8::try_from(attempt.signal?).ok()).filter(|signal| *signal > 0);
     if let Some(signal) = signal {
         return Some(128u8.saturating_add(signal));
     }
     let code = job.exit_code.or_else(|| last.and_then(|attempt| attempt.exit_code))?;
     u8::try_from(code).ok().filter(|code| *code != 0)
-}
-
-fn signal_number(signal: &Value) -> Option<u8> {
-    match signal {
-        Value::Number(number) => number.as_u64().and_then(|n| u8::try_from(n).ok()).filter(|n| *n > 0),
-        Value::String(name) => {
-            let signal = nix::sys::signal::Signal::from_str(name).ok()?;
-            u8::try_from(signal as i32).ok()
-        }
-        _ => None,
-    }
 }
 
 /// Tells the user, who pressed Ctrl-C, that the job still runs. Returns the exit code.

@@ -5,10 +5,10 @@
 
 use crate::failure::Failure;
 use crate::logs::Selection;
-use crate::logs::events::{LogEnd, LogGap, LogMissing, LogOutput};
 use crate::logs::printer::OutputPrinter;
 use crate::output::{Format, Printer};
 use relais_client::sse::{Event, Parser};
+use relais_client::types::{LogEnd, LogGap, LogMissing, LogOutput};
 use relais_client::{Client, Request, types};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -169,7 +169,7 @@ impl LogFollower {
 
     /// Prints an event. If it is the last one, returns the job's state.
     fn handle(&mut self, event: &Event) -> Result<Option<String>, Failure> {
-        let invalid = |error: serde_json::Error| relais_client::Error::from(error).into();
+        let invalid = |error: serde_json::Error| Failure::from(relais_client::Error::from(error));
         match event.name.as_str() {
             "output" => {
                 let output: LogOutput = serde_json::from_str(&event.data).map_err(invalid)?;
@@ -182,7 +182,7 @@ impl LogFollower {
                 Ok(None)
             }
             "gap" => {
-                let LogGap { stream, bytes } = serde_json::from_str(&event.data).map_err(invalid)?;
+                let LogGap { stream, bytes, .. } = serde_json::from_str(&event.data).map_err(invalid)?;
                 let why = match self.is_copy {
                     true => "",
                     false => ": of long output, only the beginning and the end are kept",

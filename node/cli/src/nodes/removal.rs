@@ -17,7 +17,7 @@ pub(crate) async fn drain_and_wait(printer: Printer, client: &Client, name: &str
     loop {
         let response = client.send(&Request::get(path(name)?).long_poll(client.retry_for_waiting())).await?;
         let node: types::Node = response.json()?;
-        let running = node.running.unwrap_or_default();
+        let running = node.running;
         if running == 0 {
             return Ok(response);
         }
@@ -49,7 +49,7 @@ impl Removal<'_> {
         let switches = [("force", self.force), ("purge", self.purge), ("dry_run", self.dry_run)];
         let set: Vec<String> =
             switches.into_iter().filter(|(_, on)| *on).map(|(name, _)| format!("{name}=true")).collect();
-        client.send(&Request::post(format!("{}:remove?{}", path(self.name)?, set.join("&")), "{}")).await
+        Ok(client.send(&Request::post(format!("{}:remove?{}", path(self.name)?, set.join("&")), "{}")).await?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! `relais schedules preview`: shows what a cron expression means, without setting a schedule.
 
-use super::{Warning, print_warnings};
+use super::print_warnings;
 use crate::failure::Failure;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};

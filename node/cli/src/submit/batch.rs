@@ -4,13 +4,14 @@
 //! with the same key creates no duplicates.
 
 use super::warnings::Warnings;
-use crate::failure::{EXIT_INTERRUPTED, Failure, Problem};
+use crate::failure::{EXIT_INTERRUPTED, Failure, one_line};
 use crate::jobs::last_submit::LastSubmit;
 use crate::jobs::wait;
 use crate::output::progress::Progress;
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
 use futures::stream::{self, StreamExt};
+use relais_client::types::Problem;
 use relais_client::{Client, Request, Response};
 use serde::Deserialize;
 use serde_json::Value;
@@ -101,7 +102,7 @@ impl Batch {
         let body = format!("[{}]", self.jobs[batch.clone()].join(","));
         // A large batch takes longer to commit than a single job, so it gets the timeout of a long poll.
         let request = Request::post("/v1/jobs:batch", body).idempotency_key(key).long_poll(client.retry_for());
-        client.send(&request).await
+        Ok(client.send(&request).await?)
     }
 
     fn print_partial_result(&self, results: &Results) {
@@ -153,7 +154,7 @@ impl Batch {
 impl Results {
     /// Adds the response to a batch whose first job has the index `first`, and prints the refused jobs and the warnings.
     fn add(&mut self, response: &Response, first: usize, printer: Printer) -> Result<(), Failure> {
-        let invalid = |error: serde_json::Error| relais_client::Error::from(error).into();
+        let invalid = |error: serde_json::Error| Failure::from(relais_client::Error::from(error));
         let body: BatchResponse<'_> = serde_json::from_slice(&response.body).map_err(invalid)?;
         for (index, row) in body.results.iter().enumerate() {
             let result: JobResult = serde_json::from_str(row.get()).map_err(invalid)?;
@@ -165,7 +166,7 @@ impl Results {
                 _ => {
                     self.refused += 1;
                     let problem = result.problem.unwrap_or(Value::Null).to_string();
-                    let cause = Problem::parse(result.status, problem.as_bytes()).cause();
+                    let cause = one_line(&Problem::parse(result.status, problem.as_bytes()).to_string());
                     tell!("relais: job {} (from 0) was refused: {cause}", first + index);
                 }
             }

@@ -33,16 +33,16 @@ impl Access {
     /// Sends a request. If there is no valid admin token, the node names its data directory, and the request is sent
     /// again with the secret from there.
     pub(super) async fn send(&mut self, request: &Request) -> Result<Response, Failure> {
-        let result = self.client.send(request).await;
+        let result = self.client.send(request).await.map_err(Failure::from);
         let Err(Failure::Refused(problem)) = &result else { return result };
-        let found = problem.data_dir.as_deref().and_then(|dir| LocalAccess::read(dir).ok());
+        let found = problem.data_dir.as_deref().and_then(|dir| LocalAccess::read(dir.as_ref()).ok());
         // At the far end of a tunnel, the same path belongs to another node.
         let is_asked = |access: &LocalAccess| {
             self.addresses.iter().any(|address| address.is_loopback() && address.port() == Some(access.http.port()))
         };
         let Some(access) = found.filter(is_asked) else { return result };
         self.client = owner_client(&access, self.client.retry_for())?;
-        self.client.send(request).await
+        Ok(self.client.send(request).await?)
     }
 }
 
@@ -55,5 +55,5 @@ fn owner_client(access: &LocalAccess, retry_for: Duration) -> Result<Client, Fai
     }
     let addresses = schemes.iter().map(|scheme| format!("{scheme}://{}", access.http).parse());
     let addresses = addresses.collect::<Result<_, _>>().map_err(Failure::Local)?;
-    Client::new(addresses, BearerToken::new(&access.secret), &Trust::Anyone, retry_for)
+    Ok(Client::new(addresses, BearerToken::new(&access.secret), &Trust::Anyone, retry_for)?)
 }

@@ -5,8 +5,8 @@
 //! forgets the requests of a node that died.
 
 use crate::base::client::{DispatcherClient, HOLD_LIMIT, PAUSE};
-use relais_api::backend::ProposeFailed;
-use relais_core::dispatcher::{Rejection, Space};
+use relais_core::dispatcher::Space;
+use relais_host::failure::ProposeFailed;
 use relais_protocol::ids::LeaseRequestId;
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll, LeaseRequest};
 use relais_protocol::message::{Call, Reply};

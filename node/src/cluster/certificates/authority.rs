@@ -43,7 +43,7 @@ impl Certificates {
         }
         drop(guard);
         if self.node.election.view().is_voter && self.lacks_ca_key() {
-            for voter in self.voters(0) {
+            for voter in self.voters() {
                 if let Ok(ControlAnswer::CaKey(keys)) = self.ask(voter, &Control::CaKey).await {
                     self.store_ca_keys(&keys).await?;
                 }

@@ -3,7 +3,6 @@
 //! An event is produced only when the client has read the previous one, so a slow client needs little memory.
 
 use crate::Api;
-use crate::backend::OutputFailed;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -12,6 +11,7 @@ use crate::jobs::logs::{AttemptOutput, OutputRequest, ReadOutput, source};
 use crate::read::current_job;
 use crate::waiters::Waiter;
 use bytes::Bytes;
+use relais_host::failure::OutputFailed;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_worker::output::{Position, Start, View};

@@ -24,7 +24,7 @@ pub(super) async fn retry<T>(limit: Duration, step: impl AsyncFn() -> Result<T, 
 }
 
 pub(super) async fn nodes(client: &Client) -> Result<Vec<types::Node>, Failure> {
-    client.send(&Request::get("/v1/nodes")).await?.rows("nodes")
+    Ok(client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?)
 }
 
 /// Whether a node does not run, and the cluster does not need it.
@@ -69,10 +69,10 @@ pub(super) async fn wait_until_well(
 fn check_node(node: &types::Node, version: &str, index: Option<u64>) -> Result<(), String> {
     check_status(node)?;
     let actors = node.actors.as_ref().ok_or("it does not answer")?;
-    if let Some(problem) = actors.iter().find_map(|actor| actor["ailing"].as_str()) {
+    if let Some(problem) = actors.iter().find_map(|actor| actor.ailing.as_deref()) {
         return Err(format!("a part of it is not well: {problem}"));
     }
-    if node.version.as_deref() != Some(version) {
+    if node.version != version {
         return Err(format!("it has not reported version {version}"));
     }
     if node.voter && node.journal_index < index {

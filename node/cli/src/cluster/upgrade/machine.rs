@@ -60,14 +60,14 @@ impl Machine {
         crate::nodes::path(&name)?;
         let shell = match ssh {
             Some(ssh) => ssh.replace("{node}", &name),
-            None if node.machine.as_deref() == Some(&machine_id()) => "sh -c".to_owned(),
+            None if node.machine == machine_id() => "sh -c".to_owned(),
             None => {
                 return Err(Failure::Usage(format!(
                     "{name} runs on another machine; say how to reach it, for example with --ssh 'ssh root@{{node}}'"
                 )));
             }
         };
-        Ok(Self { name, pid: node.pid.unwrap_or_default(), shell, program: OnceCell::new() })
+        Ok(Self { name, pid: node.pid, shell, program: OnceCell::new() })
     }
 
     pub(super) fn program(&self) -> &str {
