@@ -145,7 +145,7 @@ fn cluster_commands_show_status_and_failovers() {
     let status = json!({"id": "c1", "status": "running", "reason": "", "mode": "quorum", "epoch": 5, "generation": 0,
         "dispatcher": "n2", "nodes": {"online": 3, "registered": 3}, "high_availability": true,
         "survives": "the loss of any one machine",
-        "succession": [{"name": "n1", "why": "newest journal"}, {"name": "n3", "ready": false, "reason": "disk"}]});
+        "succession": [{"name": "n1", "why": "newest journal"}, {"name": "n3", "why": "not ready, disk"}]});
     let node = FakeNode::new(move |_, request| match request.path.as_str() {
         "/v1/cluster" => Reply::json(200, &status),
         "/v1/cluster:handover" => Reply::json(200, json!({})),

@@ -23,7 +23,7 @@ fn the_exit_code_is_that_of_the_job() {
         (0, "succeeded", json!({"exit_code": null})),
         (7, "failed", json!({"exit_code": 7, "error": error("exit")})),
         (137, "failed", json!({"error": error("signal"), "attempts": [{"number": 1, "signal": 9}]})),
-        (143, "failed", json!({"error": error("signal"), "attempts": [{"number": 1, "signal": "SIGTERM"}]})),
+        (143, "failed", json!({"error": error("signal"), "attempts": [{"number": 1, "signal": 15}]})),
         (3, "failed", json!({"error": error("spawn")})),
         (3, "failed", json!({"error": error("lost_too_often")})),
         (4, "cancelled", json!({"exit_code": 143})),

@@ -284,5 +284,9 @@ fn a_cluster_of_the_first_release_is_upgraded_by_stopping_all_nodes() {
     cluster.until("the end of the upgrade", |cluster| {
         cluster.nodes[0].relais(&["cluster", "upgrade", "--finish"]).status.success().then_some(())
     });
-    cluster.retry_until_accepted("POST", "/v1/jobs", &json!({"kind": "noop", "payload": {}, "grace": "1s"}));
+    cluster.retry_until_accepted(
+        "POST",
+        "/v1/jobs",
+        &json!({"kind": "exec", "payload": {"command": ["true"]}, "grace": "1s"}),
+    );
 }

@@ -152,12 +152,10 @@ async fn the_trail_is_paged_filtered_and_exported() {
 }
 
 #[actix_web::test]
-async fn the_trail_begins_when_all_nodes_can_read_it() {
+async fn the_trail_begins_at_once_after_an_upgrade_from_the_first_release() {
     let server = TestServer::with_slots(0);
-    server.post("/v1/nodes/n1:drain", "").await;
-    server.post("/v1/cluster:handover", r#"{"to":"n1"}"#).await;
+    server.node.set_version("0.1.0");
     assert_eq!(server.get("/v1/audit").await.json(), json!({"entries": [], "next_cursor": null}));
-    server.node.set_version("0.5.0");
     server.post("/v1/nodes/n1:undrain", "").await;
     assert_eq!(entries(&server, "", "").await.len(), 1);
 }

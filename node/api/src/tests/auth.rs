@@ -5,7 +5,6 @@ use super::harness::{TestResponse, TestServer, config};
 use crate::auth::{Peer, check_plain_http, identify};
 use crate::http::route::Route;
 use crate::{may_bind, routes};
-use relais_protocol::record::Record;
 use std::net::IpAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -187,10 +186,8 @@ async fn plain_http_from_other_machines_is_reported_or_refused() {
     assert!(check_plain_http(&server.api, far, "n1:1").is_ok());
     assert!(warnings().await.contains("unencrypted requests from 10.0.0.9"));
     assert!(server.get("/readyz?verbose").await.text.contains("unencrypted requests from 10.0.0.9"));
-    // The node of the test has an earlier version, which would go on to serve plain HTTP.
     let patch = server.request("PATCH", "/v1/cluster/settings").header("content-type", "application/json");
-    server.send(patch.body(r#"{"plain_http": "refuse"}"#)).await.problem(409);
-    server.node.apply(vec![Record::Setting { key: "plain_http".into(), value: "refuse".into() }]);
+    assert_eq!(server.send(patch.body(r#"{"plain_http": "refuse"}"#)).await.status, 200);
     assert!(check_plain_http(&server.api, near, "localhost:1").is_ok());
     let problem = check_plain_http(&server.api, far, "n1:1").unwrap_err();
     assert!(problem.status() == 426 && problem.to_json(None).contains("Use https://n1:1;"), "{problem:?}");

@@ -380,7 +380,8 @@ impl Backend for TestNode {
                 values.iter().map(|value| SEALED_PREFIX.to_owned() + &STANDARD.encode(&value.0)).collect(),
             )),
             Call::RotateKey => Ok(Reply::KeyRotated(0)),
-            _ => Err(ProposeFailed::NoDispatcher("this node has no inputs of jobs".to_owned())),
+            Call::AttemptInput(..) => Ok(Reply::AttemptInput(Ok(Box::default()))),
+            _ => Err(ProposeFailed::NoDispatcher("this node does not answer such calls".to_owned())),
         };
         async move { reply }.boxed()
     }

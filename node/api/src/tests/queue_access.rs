@@ -262,11 +262,8 @@ fn hex(token: &str) -> String {
 }
 
 #[actix_web::test]
-async fn only_submit_and_read_tokens_can_be_limited_and_only_in_new_clusters() {
+async fn only_submit_and_read_tokens_can_be_limited() {
     let server = TestServer::with_slots(0);
-    let old = server.post("/v1/tokens", r#"{"role":"submit","queues":["etl"]}"#).await.problem(409);
-    assert_eq!(old["errors"][0]["pointer"], "/queues");
-    server.node.set_version("0.5.0");
     for (body, pointer) in [
         (r#"{"role":"admin","queues":["etl"]}"#, "/queues"),
         (r#"{"kind":"join","queues":["etl"]}"#, "/queues"),

@@ -27,7 +27,7 @@ impl Client<'_> {
         let old = File::create(folder.join("from/old")).expect("a file");
         old.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(1_700_000_000)).expect("a time");
         self.json("PUT", &format!("/v1/secrets/{name}"), &json!({"value": "shared"}));
-        self.json("PUT", &format!("/v1/connections/{name}"), &json!({"type": "file", "root": folder}));
+        self.json("PUT", &format!("/v1/connections/{name}"), &json!({"type": "file", "path": folder}));
 
         let payload = json!({"command": ["sh", "-c", SCRIPT], "env": {"OWN": "private", "NAMED": {"secret": name}}});
         let spec = json!({"kind": "exec", "payload": payload, "files": [{"path": "input", "content": "content"}]});

@@ -132,7 +132,7 @@ fn orders_of_exec_jobs_have_their_limits() {
         let order = fixture.ledger.start_order(JobId(1), fixture.fence(1)).unwrap();
         let limits = order.fields.limits().map(|limits| (limits.cpu_millis, limits.memory_bytes));
         assert_eq!((limits, order.payload), (is_limited.then_some((500, 0)), payload), "{version} {kind}");
-        assert_eq!(order.fields.old_form().is_some(), is_limited, "version {version} reads only that form");
+        assert_eq!(order.fields.old_form().is_some(), is_limited && version == "0.5.0", "{version} {kind}");
     }
 }
 
