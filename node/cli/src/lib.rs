@@ -6,7 +6,7 @@
 //! other commands ──► client ──HTTP──► any node      (see docs/api.md)
 //! ```
 //!
-//! Each command has a module with its options and its code. [`client`] sends requests to the API, [`output`] prints the
+//! Each command has a module with its options and its code. `relais_client` sends requests to the API, [`output`] prints the
 //! results, and [`failure`] has the error messages and exit codes.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]

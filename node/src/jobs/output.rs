@@ -18,7 +18,7 @@ use relais_host::failure::OutputFailed;
 use relais_protocol::codec;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::message::{CONTROL_BYTES_MAX, Call, Reply};
-use relais_transport::{CallError, Purpose};
+use relais_transport::Purpose;
 use relais_worker::output::{Chunk, Output, Start, View};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -103,7 +103,6 @@ impl JobOutput {
             Ok(bytes) => {
                 codec::decode(QUERY_FORMAT, &bytes, OUTPUT_BYTES_MAX).map_err(|e| OutputFailed::Gone(e.to_string()))
             }
-            Err(CallError::Refused(why)) => Err(OutputFailed::Gone(why)),
             Err(_) => Err(OutputFailed::OutOfReach(self.node.name_of(node))),
         }
     }
