@@ -41,9 +41,13 @@ impl Client<'_> {
             headers.push(("Authorization", &token));
         }
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let answer =
-            Http::new(self.cluster.nodes[self.node].http, LIMIT).send(method, target, &headers, body.as_bytes());
-        let answer = answer.unwrap_or_else(|error| panic!("{method} {target}: {error}"));
+        // A released node tolerates no stall, so it can be without a dispatcher for a moment.
+        let answer = self.cluster.until("a node with a dispatcher", |cluster| {
+            let answer =
+                Http::new(cluster.nodes[self.node].http, LIMIT).send(method, target, &headers, body.as_bytes());
+            Some(answer.unwrap_or_else(|error| panic!("{method} {target}: {error}")))
+                .filter(|answer| answer.status != 503)
+        });
         assert!(answer.status < 300, "{method} {target}: {} {}", answer.status, answer.text());
         answer
     }
