@@ -279,7 +279,7 @@ impl From<ProposeFailed> for Problem {
                  /v1/nodes shows the affected nodes) or delete ended jobs, then send the request again. The request \
                  may have been carried out; with an Idempotency-Key, a submit never creates a second job",
             ),
-            ProposeFailed::Refused(why) => Self::new(ProblemKind::Conflict, format!("{why}. Nothing was changed")),
+            ProposeFailed::Refused(why) => Self::new(ProblemKind::Conflict, why),
             ProposeFailed::TooLong(bytes) => Self::new(
                 ProblemKind::TooLarge,
                 format!(
