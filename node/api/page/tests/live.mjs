@@ -47,6 +47,27 @@ async function numbers(page) {
   return words.map((word) => Number(word.slice(5)));
 }
 
+/** On a slow machine, the event of a scroll arrives between drawing new lines and scrolling to them. */
+async function keepsFollowing(page) {
+  const isAtEnd = (log) => log.scrollHeight - log.scrollTop - log.clientHeight < 2;
+  await page.locator(".log").evaluate((log) => {
+    const lines = log.querySelector(".log-lines");
+    lines.style.height = `${lines.offsetHeight + 2_000}px`;
+    log.dispatchEvent(new Event("scroll"));
+  });
+  const shown = (await numbers(page)).at(-1);
+  await until("the log to follow after a late event", async () => (await numbers(page)).at(-1) > shown + 100);
+  await page.locator(".log").hover();
+  await until("a wheel to leave the end", async () => {
+    await page.mouse.wheel(0, -10_000);
+    return (await numbers(page))[0] === 1;
+  });
+  const height = () => page.locator(".log").evaluate((log) => log.scrollHeight);
+  const before = await height();
+  await until("more lines", async () => (await height()) > before + 100);
+  assert.equal(await page.locator(".log").evaluate(isAtEnd), false, "new lines don't scroll away from what is being read");
+}
+
 async function followed(given, page) {
   const command = ["sh", "-c", "i=0; while [ $i -lt 5000 ]; do i=$((i+1)); echo line $i; sleep 0.05; done"];
   const job = await ask(given.nodes[1], "/v1/jobs", { method: "POST", body: { kind: "exec", name: "talks", payload: { command } } });
@@ -65,6 +86,7 @@ async function followed(given, page) {
   assert.equal((await numbers(page)).at(-1), paused, "nothing moves while it is paused");
   await page.getByRole("button", { name: "Go on" }).click();
   await until("what was written meanwhile", async () => (await numbers(page)).at(-1) > paused + 20);
+  await keepsFollowing(page);
   await page.fill("#log-search", `line ${paused + 10}`);
   await until("the line that was written in the pause", async () => (await page.locator(".log-line.goal mark").count()) === 1);
   const around = await numbers(page);

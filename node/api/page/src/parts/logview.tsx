@@ -101,6 +101,7 @@ function useSearch(log: JobLog) {
 function Lines({ log, goal, needle }: { log: JobLog; goal: { line: number; turn: number } | null; needle: string }) {
   const box = useRef<HTMLDivElement>(null);
   const sticks = useRef(true);
+  const lastTop = useRef(0);
   const first = useSignal(0);
   const turn = log.turn.value;
   const lines = log.lines;
@@ -108,12 +109,17 @@ function Lines({ log, goal, needle }: { log: JobLog; goal: { line: number; turn:
     const element = box.current;
     if (element === null) return;
     first.value = Math.max(0, Math.floor(element.scrollTop / LINE_PX) - OVERSCAN);
-    sticks.current = element.scrollHeight - element.scrollTop - element.clientHeight < LINE_PX * 1.5;
+    const isAtEnd = element.scrollHeight - element.scrollTop - element.clientHeight < LINE_PX * 1.5;
+    // The event of a scroll comes a frame late, when there may be more lines. So only scrolling up stops the following.
+    sticks.current = isAtEnd || (sticks.current && element.scrollTop >= lastTop.current);
+    lastTop.current = element.scrollTop;
   };
   useEffect(() => {
     // New lines must not scroll a match out of sight.
     const showsMatch = goal !== null && needle !== "";
-    if (sticks.current && !showsMatch && box.current !== null) box.current.scrollTop = box.current.scrollHeight;
+    if (!sticks.current || showsMatch || box.current === null) return;
+    box.current.scrollTop = box.current.scrollHeight;
+    lastTop.current = box.current.scrollTop;
   }, [turn]);
   useEffect(() => {
     const element = box.current;
