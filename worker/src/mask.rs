@@ -1,16 +1,18 @@
 //! Replaces the values of secrets in the texts and the output of an attempt. This guards against accidents: a job that
 //! wants to reveal its secret can always encode it in another way.
 //!
-//! The work is linear in the output, whatever the size of the secrets. An automaton finds only the first [`HEAD_BYTES`] of
-//! each spelling. From there the mask covers as many bytes as match, so a long secret is also masked if it breaks off.
+//! The work is linear in the output, whatever the size of the secrets. A filter finds the places where a spelling may
+//! begin, and a binary search checks them. The first [`HEAD_BYTES`] of a spelling are enough: from there the mask covers as
+//! many bytes as match, so a long secret is also masked if it breaks off.
 
 mod spellings;
+mod starts;
 
-use aho_corasick::{AhoCorasick, MatchKind};
 use parking_lot::Mutex;
 use relais_protocol::json_text::{self, Replacement, Token};
 use relais_protocol::secret::Plaintext;
 use serde::de::IgnoredAny;
+use starts::Starts;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -29,7 +31,7 @@ const MASKS_KEPT: usize = 32;
 pub struct Mask {
     /// In order, without duplicates.
     spellings: Arc<[String]>,
-    heads: AhoCorasick,
+    starts: Starts,
 }
 
 fn common_len(one: &[u8], other: &[u8]) -> usize {
@@ -45,10 +47,8 @@ impl Mask {
     fn of(values: &[Plaintext]) -> Option<Self> {
         let spellings: BTreeSet<String> = values.iter().flat_map(|value| spellings::of(&value.0)).collect();
         spellings.first()?;
-        let heads: BTreeSet<&[u8]> = spellings.iter().map(|one| &one.as_bytes()[..one.len().min(HEAD_BYTES)]).collect();
-        let heads =
-            AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(heads).expect("heads are short");
-        Some(Self { heads, spellings: spellings.into_iter().collect() })
+        let spellings: Arc<[String]> = spellings.into_iter().collect();
+        Some(Self { starts: Starts::of(&spellings), spellings })
     }
 
     /// Returns how many bytes from the start of `text` are the start of a spelling, and whether that is all of `text` and
@@ -58,6 +58,35 @@ impl Mask {
         let neighbours = &self.spellings[after.saturating_sub(1)..(after + 1).min(self.spellings.len())];
         let len = neighbours.iter().map(|one| common_len(one.as_bytes(), text)).max().unwrap_or(0);
         (len, self.spellings.get(after).is_some_and(|next| next.as_bytes().starts_with(text)))
+    }
+
+    /// Returns the length of the longest secret with which `text` begins.
+    fn secret_len(&self, mut text: &[u8]) -> Option<usize> {
+        let len = self.matching(text).0;
+        if len >= HEAD_BYTES {
+            return Some(len);
+        }
+        text = &text[..len];
+        // A spelling that begins the text also begins every spelling that is sorted between the two.
+        while text.len() >= VALUE_BYTES_MIN {
+            let before = self.spellings[..self.spellings.partition_point(|one| one.as_bytes() <= text)].last()?;
+            text = &text[..common_len(before.as_bytes(), text)];
+            if text.len() == before.len() {
+                return Some(text.len());
+            }
+        }
+        None
+    }
+
+    /// Returns the start and the length of the first secret in `text`, from the byte `at` on.
+    fn find(&self, text: &[u8], mut at: usize) -> Option<(usize, usize)> {
+        loop {
+            at += self.starts.first_in(&text[at..])?;
+            if let Some(len) = self.secret_len(&text[at..]) {
+                return Some((at, len));
+            }
+            at += 1;
+        }
     }
 
     /// Masks a whole text.
@@ -102,15 +131,15 @@ impl Mask {
         let may_continue = |at: usize| !has_ended && self.matching(&pending[at..]).1;
         let tail = pending.len().saturating_sub(HEAD_BYTES);
         let undecided = loop {
-            let found = self.heads.find(&pending[done..]).map(|found| (done + found.start(), found.len()));
+            let found = self.find(pending, done);
             let next = found.map_or(pending.len(), |(start, _)| start);
             if let Some(at) = (done.max(tail)..next).find(|at| may_continue(*at)) {
                 break at;
             }
-            let Some((start, head)) = found.filter(|(start, _)| !may_continue(*start)) else { break next };
+            let Some((start, len)) = found.filter(|(start, _)| !may_continue(*start)) else { break next };
             masked.extend_from_slice(&pending[done..start]);
             masked.extend_from_slice(MARK.as_bytes());
-            done = start + if head < HEAD_BYTES { head } else { self.matching(&pending[start..]).0 };
+            done = start + len;
         };
         masked.extend_from_slice(&pending[done..undecided]);
         pending.drain(..undecided);

@@ -29,6 +29,18 @@ fn a_secret_is_masked_wherever_the_stream_is_cut() {
     }
 }
 
+/// Masks a text by trying every spelling at every place.
+fn plainly(mask: &Mask, mut text: &str) -> String {
+    let mut masked = String::new();
+    while !text.is_empty() {
+        let lens = mask.spellings.iter().map(|one| (common_len(one.as_bytes(), text.as_bytes()), one.len()));
+        let secret = lens.filter(|(common, all)| *common >= HEAD_BYTES.min(*all)).map(|(common, _)| common).max();
+        masked += secret.map_or(&text[..1], |_| MARK);
+        text = &text[secret.unwrap_or(1)..];
+    }
+    masked
+}
+
 proptest! {
     #[test]
     fn pieces_give_the_same_as_the_whole_text_and_no_secret_remains(
@@ -39,6 +51,7 @@ proptest! {
         let mask = mask(&secrets.iter().map(String::as_str).collect::<Vec<_>>());
         let text: String = parts.iter().map(|(gap, at)| format!("{gap}{}", secrets[at % secrets.len()])).collect();
         let whole = mask.text(&text);
+        prop_assert_eq!(&plainly(&mask, &text), &whole);
         prop_assert_eq!(&in_pieces(&mask, &text, size).0, &whole);
         prop_assert!(secrets.iter().all(|secret| !whole.contains(secret)), "{}", whole);
     }
@@ -83,7 +96,6 @@ fn a_long_secret_is_masked_whole_in_lines_and_where_it_breaks_off() {
     assert_eq!(in_pieces(&mask, &format!("<{secret}>"), 4_096).0, "<***>");
     assert_eq!(mask.text(&format!("{} and <{}>", lines[500], &secret[..1_000])), "*** and <***>");
     assert_eq!(mask.cut_text(&format!("at {}", &lines[7][..20])), "at ***");
-    assert!(mask.heads.max_pattern_len() <= HEAD_BYTES, "the bytes that are examined twice don't grow with the secret");
 }
 
 #[test]
