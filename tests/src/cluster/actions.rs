@@ -2,7 +2,11 @@
 //! failovers.
 
 use super::{Cluster, Options};
+use nix::errno::Errno;
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use serde_json::{Value, json};
+use std::fs::File;
 use std::path::PathBuf;
 
 impl Options {
@@ -19,12 +23,22 @@ impl Options {
 pub struct Gate(PathBuf);
 
 impl Gate {
+    /// Returns the named pipe at which jobs wait. Opening it blocks until it has a writer.
+    fn pipe(&self) -> PathBuf {
+        self.0.with_added_extension("pipe")
+    }
+
+    /// Returns a shell command that waits for the gate. It starts no process: the kernel gives each job as much CPU as all
+    /// nodes together, so jobs that poll would starve their cluster.
+    #[must_use]
+    pub fn wait(&self) -> String {
+        format!("until [ -e '{}' ]; do true < '{}' || sleep 1; done", self.0.display(), self.pipe().display())
+    }
+
     /// Returns the payload of an `exec` job that waits for the gate and then runs a shell script.
     #[must_use]
     pub fn payload(&self, then: &str) -> Value {
-        // Each look starts a process, and the kernel gives each job as much CPU as all nodes together. With a shorter pause,
-        // two dozen waiting jobs starve their cluster.
-        let script = format!(": > '{0}.reached'; while [ ! -e '{0}' ]; do sleep 0.25; done; {then}", self.0.display());
+        let script = format!(": > '{}.reached'; {}; {then}", self.0.display(), self.wait());
         json!({"command": ["sh", "-c", script]})
     }
 
@@ -46,14 +60,22 @@ impl Gate {
     /// When the file can't be written.
     pub fn open(&self) {
         std::fs::write(&self.0, "").expect("a gate can be opened");
+        // The writer stays, for a job that has just looked for the file and has not opened the pipe yet.
+        std::mem::forget(File::options().read(true).write(true).open(self.pipe()).expect("the pipe of a gate"));
     }
 }
 
 impl Cluster {
-    /// Returns a closed gate.
+    /// Returns the gate of this name. A new one is closed.
+    ///
+    /// # Panics
+    /// When its pipe can't be made.
     #[must_use]
     pub fn gate(&self, name: &str) -> Gate {
-        Gate(self.folder().join(format!("{name}.gate")))
+        let gate = Gate(self.folder().join(format!("{name}.gate")));
+        let made = mkfifo(&gate.pipe(), Mode::from_bits_truncate(0o644));
+        assert!(matches!(made, Ok(()) | Err(Errno::EEXIST)), "the pipe of a gate: {made:?}");
+        gate
     }
 
     /// Returns the `requires` of a job that may run on one node of [`Options::labelled`] only.

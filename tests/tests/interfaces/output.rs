@@ -64,7 +64,7 @@ fn run_interleaved(cluster: &Cluster, node: usize, reader: usize) -> (String, St
     let gates: Vec<_> = (0..6).map(|number| cluster.gate(&format!("{node}-line-{number}"))).collect();
     let step = |number: usize| {
         let to = if number % 2 == 0 { "" } else { " >&2" };
-        format!("echo line {number}{to}; while [ ! -e '{}' ]; do sleep 0.02; done", gates[number].path())
+        format!("echo line {number}{to}; {}", gates[number].wait())
     };
     let script = (0..6).map(step).collect::<Vec<_>>().join("; ");
     let payload = json!({"command": ["sh", "-c", script]});

@@ -132,7 +132,7 @@ fn secrets_never_appear() {
         secrets.seek(&place, &text, &mut found, &[]);
     }
     secrets.seek("the process list", &processes(), &mut found, &[]);
-    fs::write(cluster.gate("runs").path(), "").expect("a gate");
+    cluster.gate("runs").open();
     let ended = |job: &String| {
         let (_, said) = ask(&cluster, 0, &admin, "GET", &format!("/v1/jobs/{job}"), &Value::Null);
         matches!(body_of(&said)["state"].as_str(), Some("succeeded" | "failed"))
@@ -199,8 +199,7 @@ fn work(cluster: &Cluster, admin: &str, secrets: &mut Secrets) -> (Vec<String>, 
     let later = secrets.add("a variable of a schedule", "f30-schedule-5e7f1a");
     let refused = secrets.add("a variable of a job that was refused", "f30-refused-2a6b8c");
     let url = |path: &str| format!("http://{}{path}", cluster.nodes[0].http);
-    let gate = cluster.gate("runs").path();
-    let script = format!("while [ ! -e '{gate}' ]; do sleep 0.02; done; [ -n \"$DB_PASSWORD\" ]");
+    let script = format!("{}; [ -n \"$DB_PASSWORD\" ]", cluster.gate("runs").wait());
     let env = json!({"DB_PASSWORD": variable, "TZ": "UTC"});
     let notify = json!({"webhook": {"url": url("/livez"), "secret": signed}});
     let exec = json!({"kind": "exec", "payload": {"command": ["sh", "-c", script], "env": env}, "notify": notify,

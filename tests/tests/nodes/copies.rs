@@ -83,7 +83,7 @@ fn the_end_of_running_output_can_be_read_without_its_node() {
     let cluster = Cluster::start(3, Options::labelled(3, 8));
     let (cut_off, reader, _) = worker_and_others(&cluster);
     let gate = cluster.gate("end");
-    let wait = format!("while [ ! -e '{}' ]; do sleep 0.02; done", gate.path());
+    let wait = gate.wait();
     let mut goes_on = script(&cluster, cut_off, &format!("seq 1000 3000; {wait}; echo over"));
     goes_on["on_disconnect"] = json!("continue");
     let mut is_lost = script(&cluster, cut_off, &format!("echo begun; {wait}"));

@@ -77,6 +77,23 @@ fn every_file_has_a_module_comment() {
     assert_none("files without `//!` in the first line", &missing.collect::<Vec<_>>());
 }
 
+/// Cargo takes a second to look for examples in a package, so those that have none say `doctest = false`.
+#[test]
+fn examples_in_comments_are_compiled() {
+    let (sources, mut found) = (sources(), Vec::new());
+    for package in PACKAGES {
+        let manifest = fs::read_to_string(root().join(package).with_file_name("Cargo.toml")).unwrap();
+        let files =
+            sources.iter().filter(|(name, _)| name.starts_with(package) && manifest.contains("doctest = false"));
+        for (name, text) in files {
+            let fences =
+                text.lines().filter_map(|line| line.trim().strip_prefix("//")?.get(1..)?.trim().strip_prefix("```"));
+            found.extend(fences.step_by(2).filter(|language| *language != "text").map(|_| name.clone()));
+        }
+    }
+    assert_none("examples in a package with `doctest = false`", &found);
+}
+
 #[test]
 fn no_work_is_left_open_and_no_lint_is_switched_off() {
     let words = ["TO".to_owned() + "DO", "FIX".to_owned() + "ME", "#[all".to_owned() + "ow("];

@@ -108,11 +108,16 @@ impl Fixture {
     }
 
     fn apply(&mut self, record: Record) -> Outcome {
+        let outcome = self.apply_unchecked(record);
+        self.ledger.check_invariants().unwrap();
+        outcome
+    }
+
+    /// For long preparations: a check reads the whole ledger.
+    fn apply_unchecked(&mut self, record: Record) -> Outcome {
         self.index += 1;
         let batch = self.batch(vec![record]);
-        let mut effects = self.ledger.apply_batch(Index(self.index), batch);
-        self.ledger.check_invariants().unwrap();
-        effects.outcomes.each.remove(0)
+        self.ledger.apply_batch(Index(self.index), batch).outcomes.each.remove(0)
     }
 
     fn state(&self, id: u128) -> StateName {

@@ -5,6 +5,8 @@
 
 use crate::cluster::Gate;
 use crate::history::{At, Execution};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -18,6 +20,8 @@ const PAUSE_S: f64 = 0.2;
 #[derive(Clone, Debug)]
 pub(crate) struct ExecutionMarks {
     file: PathBuf,
+    /// A named pipe to which nobody writes. Jobs pause by reading it, because `sleep` would start a process for each mark.
+    silence: PathBuf,
     /// The system's uptime at the start of the scenario, in ms.
     began: u64,
 }
@@ -34,7 +38,9 @@ fn ms(seconds: &str) -> Option<u64> {
 
 impl ExecutionMarks {
     pub(crate) fn new(folder: &Path) -> Self {
-        Self { file: folder.join("marks"), began: uptime() }
+        let silence = folder.join("marks.silence");
+        mkfifo(&silence, Mode::S_IRWXU).expect("a named pipe");
+        Self { file: folder.join("marks"), silence, began: uptime() }
     }
 
     /// Returns a job that writes marks for about this number of seconds.
@@ -57,8 +63,9 @@ impl ExecutionMarks {
         let mark = format!(
             "m() {{ read up _ < /proc/uptime; echo \"$RELAIS_JOB_ID $RELAIS_FENCE $RELAIS_NODE $up\" >> '{file}'; }}"
         );
-        let script = format!("{mark}; m; i=0; while {condition}; do sleep {PAUSE_S}; m; i=$((i+1)); done");
-        json!({"kind": "exec", "payload": {"command": ["sh", "-c", script]}, "retry": {"max_lost": 100}})
+        let pause = format!("read -t {PAUSE_S} <> '{}'", self.silence.display());
+        let script = format!("{mark}; m; i=0; while {condition}; do {pause}; m; i=$((i+1)); done");
+        json!({"kind": "exec", "payload": {"command": ["bash", "-c", script]}, "retry": {"max_lost": 100}})
     }
 
     /// Returns the executions that left marks. `node` returns the id of a node by its name.

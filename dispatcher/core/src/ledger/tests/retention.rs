@@ -9,10 +9,11 @@ fn ended(count: u128) -> Fixture {
     let mut fixture = Fixture::new(1);
     for id in 1..=count {
         fixture.now += 1_000;
-        fixture.apply(submit(id, JobOptions::default()));
+        fixture.apply_unchecked(submit(id, JobOptions::default()));
         let fence = fixture.fence(id);
-        fixture.apply(finish(id, fence, AttemptOutcome::Succeeded));
+        fixture.apply_unchecked(finish(id, fence, AttemptOutcome::Succeeded));
     }
+    fixture.ledger.check_invariants().unwrap();
     fixture.now += 20_000;
     fixture
 }
