@@ -37,7 +37,7 @@ impl SequentialLatencies {
 #[must_use]
 pub fn job() -> String {
     let job = r#"{"kind":"noop","payload":{},"queue":"bench","name":"a job of about a hundred bytes, as they are"}"#;
-    debug_assert!(job.len().abs_diff(JOB_BYTES) < 10);
+    assert!(job.len().abs_diff(JOB_BYTES) < 10);
     job.to_owned()
 }
 

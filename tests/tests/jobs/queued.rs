@@ -151,7 +151,7 @@ fn a_long_queue_is_fast_and_survives_a_restart() {
     let stall = snapshot(&mut cluster);
     let down = restart(&mut cluster, &mut ids);
     println!("{jobs} queued: submit p99 {empty:?}, then {full:?}; leases stalled {stall:?}; restart {down:?}");
-    let strict = jobs >= MANY && !cfg!(debug_assertions);
+    let strict = jobs >= MANY;
     let slack = Duration::from_millis(if strict { 1 } else { 250 });
     tier::assert_within("a submit to the long queue", full, empty * 2 + slack);
     tier::assert_within("a stall of the leases", stall, if strict { STALL_MAX } else { LEASE });

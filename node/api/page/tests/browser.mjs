@@ -33,6 +33,7 @@ const keys = given.nodes.filter((node) => node.certificate).map((node) => {
   return createHash("sha256").update(key).digest("base64");
 });
 const trusted = keys.length > 0 ? [`--ignore-certificate-errors-spki-list=${keys.join(",")}`] : [];
+// Without a graphics card, Chromium would emulate one, which is slow.
 const browser = await chromium.launch({ executablePath: given.chromium, args: [...sandbox, ...trusted, "--disable-dev-shm-usage", "--disable-gpu"] });
 
 /** A context whose requests, errors and refusals are watched. */

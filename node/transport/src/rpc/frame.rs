@@ -158,7 +158,7 @@ impl FrameDecoder {
 
     /// Adds the next chunk. Call it only after [`FrameDecoder::next`] has returned `None`.
     pub(crate) fn feed(&mut self, chunk: Bytes) {
-        debug_assert!(self.chunk.is_empty(), "the previous chunk is not decoded yet");
+        assert!(self.chunk.is_empty(), "the previous chunk is not decoded yet");
         self.chunk = chunk;
     }
 
