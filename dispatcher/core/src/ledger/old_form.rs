@@ -50,6 +50,10 @@ impl Ledger {
         for id in ids {
             let Some(SettingRow { key, value, changed, mut fields }) = self.settings.remove(&id.name) else { continue };
             self.overlay.write(tables::key(tables::SETTING, key.as_bytes()), None);
+            // The other side of a split may have finished the upgrade first, and changed the document since.
+            if self.documents.get(&id).is_some_and(|known| known.fields.set_at() > fields.set_at()) {
+                continue;
+            }
             fields.extend(owners.remove(&key).map(Field::Owner));
             let (version, content) = (self.next_version(&id), Some(Document { text: value, ..Document::default() }));
             let updated_at = self.head.now;

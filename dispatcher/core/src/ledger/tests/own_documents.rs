@@ -101,6 +101,18 @@ fn settings_of_the_last_release_become_documents_when_the_upgrade_is_finished() 
 }
 
 #[test]
+fn a_setting_from_a_side_that_has_not_finished_the_upgrade_replaces_no_later_document() {
+    let mut fixture = Fixture::new(1);
+    fixture.apply(copy_schedule("a"));
+    fixture.apply(mark("a", "later"));
+    let (key, changed) = ("copy_success_a".to_owned(), fixture.ledger.stamp());
+    fixture.ledger.store_setting(SettingRow { key, value: "earlier".into(), changed, fields: Default::default() });
+    fixture.apply(Record::Tick);
+    assert_eq!(marks(&mut fixture), ["later"]);
+    assert_eq!(fixture.ledger.own_document(&DocumentKind::CopyMark.named("copy_success_a")), Some("later"));
+}
+
+#[test]
 fn a_token_keeps_its_queues_and_its_revocation_through_an_upgrade() {
     let mut fixture = upgrade::upgraded();
     fixture.apply_by_rules(audit_trail::limited_token(1, "old"));
