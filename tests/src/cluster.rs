@@ -127,6 +127,19 @@ impl Cluster {
         cluster
     }
 
+    /// Like [`Cluster::start`], but the first node stores these settings before the others join.
+    ///
+    /// # Panics
+    /// When it does not become whole in time.
+    #[must_use]
+    pub fn with_settings(count: usize, options: Options, settings: &serde_json::Value) -> Self {
+        let mut cluster = Self::first(options);
+        cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", settings);
+        (1..count).for_each(|number| cluster.add(number));
+        cluster.await_whole();
+        cluster
+    }
+
     /// Starts three nodes in the middle of an upgrade: `n3` still runs the released `version`, and the others this one.
     ///
     /// # Panics

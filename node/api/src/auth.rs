@@ -18,10 +18,10 @@ pub(crate) use origin::{allowed_host, allowed_origin};
 pub(crate) use peer::Peer;
 pub(crate) use plain_http::{PlainClients, check_plain_http};
 
-use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, CallerDetails};
 use crate::http::route::{Permission, Route};
+use crate::{Api, read};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use ring::digest::{SHA256, digest};
@@ -128,6 +128,12 @@ fn token_status_in(tokens: &[Token], hash: Option<[u8; 32]>, now: UnixMs) -> Tok
 /// The status of the token, required of another node if this one has no ledger.
 async fn token_status(api: &Api, hash: Option<[u8; 32]>) -> Result<TokenStatus, Problem> {
     if api.backend.has_ledger() {
+        let status = local_token_status(api, hash);
+        if hash.is_none() || status.token.is_some() {
+            return Ok(status);
+        }
+        // The ledger may not have a new token yet. If that is the first one, its holder would pass as a local admin.
+        read::refresh(api, false).await;
         return Ok(local_token_status(api, hash));
     }
     let hex: String = hash.iter().flatten().map(|byte| format!("{byte:02x}")).collect();

@@ -34,8 +34,7 @@ fn assert_runs(cluster: &Cluster, reader: usize, id: &str) {
 
 #[test]
 fn every_node_has_the_files_of_a_job() {
-    let cluster = Cluster::start(NODES, Options::labelled(NODES, 4));
-    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 3}));
+    let cluster = Cluster::with_settings(NODES, Options::labelled(NODES, 4), &json!({"voters": 3}));
     // Three nodes vote, two others follow the journal.
     let has_none = |node: &Node| {
         let ready = node.read("/readyz?verbose")?;

@@ -254,15 +254,16 @@ fn a_stopped_node_gives_its_name_to_a_new_machine() {
 #[test]
 #[ignore = "long: a variant of a removal, with more nodes"]
 fn every_node_learns_of_a_removal_also_without_a_journal() {
-    let mut cluster = Cluster::start(6, Options::default());
-    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 3}));
+    let mut cluster = Cluster::with_settings(6, Options::default(), &json!({"voters": 3}));
     let has_none = |cluster: &Cluster, at: usize| {
         let parts = cluster.nodes[at].read("/readyz?verbose")?["parts"].clone();
         let journal = parts.as_array()?.iter().find(|part| part["name"] == "journal")?.clone();
         Some(journal["detail"].as_str()?.contains("has none"))
     };
-    let spare =
-        cluster.until("a node without a journal", |cluster| (0..6).find(|at| has_none(cluster, *at) == Some(true)));
+    let spare = cluster.until("one node without a journal", |cluster| {
+        let without: Vec<usize> = (0..6).filter(|at| has_none(cluster, *at) != Some(false)).collect();
+        (without.len() == 1).then(|| without[0]).filter(|at| has_none(cluster, *at) == Some(true))
+    });
     let (dispatcher, _) = cluster.dispatcher();
     let removed = cluster.others(dispatcher).into_iter().find(|at| *at != spare).expect("another node");
     let name = cluster.nodes[removed].name.clone();

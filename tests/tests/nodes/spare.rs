@@ -31,8 +31,9 @@ fn spare(cluster: &Cluster, among: &[usize]) -> usize {
 }
 
 fn six() -> (Cluster, usize) {
-    let cluster = Cluster::start(NODES, Options::labelled(NODES, 4));
-    cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 3, "replace_after": "2s"}));
+    // A voter that is no longer needed is without a replica for a moment, so there are never more than three.
+    let settings = json!({"voters": 3, "replace_after": "2s"});
+    let cluster = Cluster::with_settings(NODES, Options::labelled(NODES, 4), &settings);
     let spare = spare(&cluster, &(0..NODES).collect::<Vec<_>>());
     (cluster, spare)
 }

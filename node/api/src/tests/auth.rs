@@ -2,9 +2,12 @@
 
 use super::NOOP;
 use super::harness::{TestResponse, TestServer, config};
-use crate::auth::{Peer, check_plain_http, identify};
+use crate::auth::{Peer, check_plain_http, hash_of, identify};
 use crate::http::route::Route;
 use crate::{may_bind, routes};
+use relais_protocol::record::Record;
+use relais_protocol::time::UnixMs;
+use relais_protocol::token::{Token, TokenRole};
 use std::net::IpAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -79,6 +82,18 @@ async fn each_role_has_its_permissions() {
     }
     let basic = server.request("GET", "/v1/jobs").basic_auth("a", Some(&admin));
     server.send(basic).await.problem(401);
+}
+
+#[actix_web::test]
+async fn a_new_token_has_its_role_at_a_node_that_lags() {
+    let server = TestServer::with_slots(0);
+    for (id, role, status) in [(1, TokenRole::Read, 403), (2, TokenRole::Submit, 201)] {
+        let name = role.as_str().to_owned();
+        let (hash, fields) = (hash_of(&name), Default::default());
+        let token = Token { id, name, role, hash, created_at: UnixMs(1), expires_at: None, fields };
+        server.node.unapplied.lock().push(Record::TokenCreated(Box::new(token)));
+        assert_eq!(with(&server, role.as_str(), "POST", "/v1/jobs", NOOP).await.status, status, "{role:?}");
+    }
 }
 
 #[actix_web::test]

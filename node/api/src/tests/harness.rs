@@ -54,6 +54,8 @@ pub(crate) struct TestNode {
     pub(crate) lease_gate: Arc<tokio::sync::Mutex<()>>,
     /// Records that are applied just after the next grant of leases.
     pub(crate) after_grant: Mutex<Vec<Record>>,
+    /// Records that the cluster has committed. This node applies them when it waits until it is current.
+    pub(crate) unapplied: Mutex<Vec<Record>>,
     is_rotating: AtomicBool,
     events: broadcast::Sender<Arc<(Index, Vec<Event>)>>,
     pub(crate) outputs: Mutex<Outputs>,
@@ -78,6 +80,7 @@ impl TestNode {
             repeats_proposals: AtomicBool::new(false),
             lease_gate: Arc::default(),
             after_grant: Mutex::default(),
+            unapplied: Mutex::default(),
             is_rotating: AtomicBool::new(false),
             events: broadcast::channel(64).0,
             outputs: Mutex::default(),
@@ -301,6 +304,9 @@ impl Backend for TestNode {
     }
 
     fn wait_until_current(&self) -> BoxFuture<'static, Result<(), DispatcherUnavailable>> {
+        for record in std::mem::take(&mut *self.unapplied.lock()) {
+            self.apply(vec![record]);
+        }
         let answer = self.no_dispatcher().map_or(Ok(()), |why| Err(DispatcherUnavailable(why)));
         async move { answer }.boxed()
     }
