@@ -97,8 +97,9 @@ fn a_shutdown_waits_for_jobs_until_its_limit_or_a_second_signal() {
     cluster.nodes[0].start();
     assert_eq!(outcomes(&cluster.await_state(&id, "succeeded")), ["succeeded"]);
 
-    let id = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": {"command": ["sleep", "600"]}}));
-    cluster.until("the job's process", |cluster| (!processes(&cluster.nodes[0]).2.is_empty()).then_some(()));
+    let never = cluster.gate("never");
+    let id = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": never.payload("exit 0")}));
+    cluster.until("the job's process", |_| never.is_reached().then_some(()));
     let before = waits(&cluster);
     cluster.nodes[0].signal(Signal::SIGTERM);
     cluster.until("a word of what it waits for", |cluster| (waits(cluster) > before).then_some(()));
