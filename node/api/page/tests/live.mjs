@@ -47,15 +47,15 @@ async function numbers(page) {
   return words.map((word) => Number(word.slice(5)));
 }
 
-/** On a slow machine, the event of a scroll arrives between drawing new lines and scrolling to them. */
+/** The log follows although it grows without a scroll, and shrinks as it does when old lines are dropped. */
 async function keepsFollowing(page) {
   const isAtEnd = (log) => log.scrollHeight - log.scrollTop - log.clientHeight < 2;
+  const shown = await until("the log", async () => (await numbers(page)).at(-1));
   await page.locator(".log").evaluate((log) => {
     const lines = log.querySelector(".log-lines");
     lines.style.height = `${lines.offsetHeight + 2_000}px`;
     log.dispatchEvent(new Event("scroll"));
   });
-  const shown = (await numbers(page)).at(-1);
   await until("the log to follow after a late event", async () => (await numbers(page)).at(-1) > shown + 100);
   await page.locator(".log").hover();
   await until("a wheel to leave the end", async () => {

@@ -90,6 +90,8 @@ export class JobLog {
 
   pause(): void {
     this.stop?.abort();
+    // What has arrived is drawn now, so that nothing moves after the pause.
+    this.turn.value += 1;
     this.state.value = "paused";
   }
 

@@ -1,7 +1,7 @@
 // The output of a job: followed, paused, searched, downloaded.
 
 import { useComputed, useSignal } from "@preact/signals";
-import { useEffect, useMemo, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { send } from "../api/client";
 import { JobLog, type LogLine, type LogState, type LogStream, shown } from "../live/log";
 import { bytes, count } from "../format";
@@ -114,13 +114,14 @@ function Lines({ log, goal, needle }: { log: JobLog; goal: { line: number; turn:
     sticks.current = isAtEnd || (sticks.current && element.scrollTop >= lastTop.current);
     lastTop.current = element.scrollTop;
   };
-  useEffect(() => {
+  // In the same step as the drawing: when old lines are dropped, the browser scrolls up, which must not pass for the reader.
+  useLayoutEffect(() => {
     // New lines must not scroll a match out of sight.
     const showsMatch = goal !== null && needle !== "";
     if (!sticks.current || showsMatch || box.current === null) return;
     box.current.scrollTop = box.current.scrollHeight;
-    lastTop.current = box.current.scrollTop;
-  }, [turn]);
+    look();
+  }, [turn, lines.length]);
   useEffect(() => {
     const element = box.current;
     if (goal === null || element === null) return;
