@@ -32,6 +32,8 @@ use tokio::sync::{oneshot, watch};
 const TICK_INTERVAL: Duration = Duration::from_millis(25);
 /// The tick interval of an idle worker, which only sends heartbeats.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a caller reads the status while it waits for a change.
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// After this many ticks with unsettled results, the results are saved in a file.
 const SAVE_AFTER_TICKS: u32 = 4;
 
@@ -70,6 +72,8 @@ pub struct WorkerStatus {
     pub running: usize,
     /// The number of results that the dispatcher has not confirmed yet.
     pub unsettled: usize,
+    /// Whether the worker asks for no more attempts.
+    pub is_finishing: bool,
     /// When the actor last processed its inbox, by the monotonic clock.
     pub last_active_at: Mono,
     /// Counters for metrics.
@@ -109,7 +113,15 @@ impl WorkerHandle {
         self.put(InboxItem::Input(input));
     }
 
-    /// Returns the worker's status.
+    /// Makes the worker ask for no more attempts. Returns when [`Self::state`] counts all that it has begun.
+    pub async fn finish(&self) {
+        self.input(Input::Finish);
+        while !self.state().is_finishing {
+            tokio::time::sleep(STATUS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the worker's status as of the last time that it processed its inbox.
     #[must_use]
     pub fn state(&self) -> WorkerStatus {
         *self.state.lock()
@@ -249,6 +261,7 @@ impl WorkerActor {
         *self.handle.state.lock() = WorkerStatus {
             running: self.parts.core.running(),
             unsettled: self.parts.core.unsettled().len(),
+            is_finishing: self.parts.core.is_finishing(),
             counts: self.parts.core.counts(),
             last_active_at: self.parts.context.now(),
         };

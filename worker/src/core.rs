@@ -277,6 +277,12 @@ impl Worker {
         self.alone || self.lease_until.is_some_and(|until| now.plus(self.config.margin_ms) < until)
     }
 
+    /// Returns whether the worker asks for no more attempts.
+    #[must_use]
+    pub fn is_finishing(&self) -> bool {
+        self.finishing
+    }
+
     /// Returns whether this node is the whole cluster.
     #[must_use]
     pub fn is_alone(&self) -> bool {

@@ -58,7 +58,7 @@ impl Departure {
     /// Accepts no more jobs, and waits until all running ones have ended and their results are committed.
     pub(crate) async fn wait_for_jobs(self: Arc<Self>) {
         self.node.election.set_ready(false);
-        self.node.worker.input(Input::Finish);
+        self.node.worker.finish().await;
         loop {
             let state = self.node.worker.state();
             if state.running == 0 && state.unsettled == 0 {

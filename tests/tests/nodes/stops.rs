@@ -82,7 +82,7 @@ fn a_shutdown_waits_for_jobs_until_its_limit_or_a_second_signal() {
     let mut cluster = Cluster::start(1, Options { env, ..Options::default() });
     let gate = cluster.gate("end");
     let id = cluster.nodes[0].submit(&json!({"kind": "exec", "payload": gate.payload("exit 0")}));
-    cluster.await_state(&id, "running");
+    cluster.until("the job's process", |_| gate.is_reached().then_some(()));
     let waits = |cluster: &Cluster| {
         let log = cluster.nodes[0].log();
         log.lines().filter(|line| line.contains("waiting for running jobs")).count()

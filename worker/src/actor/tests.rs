@@ -1,4 +1,4 @@
-//! Tests of the actor with a disk that does not respond: only orders that depend on it must wait.
+//! Tests of the actor, with a disk and a dispatcher that the test controls.
 
 use super::*;
 use crate::core::WorkerConfig;
@@ -77,6 +77,15 @@ fn orders(epoch: u64) -> Orders {
     }
 }
 
+fn node() -> Arc<Node> {
+    Arc::new(Node {
+        now: AtomicU64::new(0),
+        reports: AtomicU64::new(0),
+        persisted_term: Mutex::default(),
+        disk: watch::channel(dispatcher_term(1)).0,
+    })
+}
+
 fn started(node: Arc<Node>, folder: &std::path::Path) -> WorkerHandle {
     let handle = WorkerHandle::default();
     let parts = WorkerParts {
@@ -109,12 +118,7 @@ fn orders_wait_until_their_term_is_on_disk_but_reports_do_not() {
     let folder = tempfile::tempdir().expect("a folder");
     System::new().block_on(async {
         tokio::time::pause();
-        let node = Arc::new(Node {
-            now: AtomicU64::new(0),
-            reports: AtomicU64::new(0),
-            persisted_term: Mutex::default(),
-            disk: watch::channel(dispatcher_term(1)).0,
-        });
+        let node = node();
         let handle = started(node.clone(), folder.path());
         let reports = || node.reports.load(Ordering::Relaxed);
         // The first term is learned from a heartbeat, the second one from its first orders.
@@ -134,5 +138,22 @@ fn orders_wait_until_their_term_is_on_disk_but_reports_do_not() {
         assert_eq!(*node.persisted_term.lock(), [dispatcher_term(2), dispatcher_term(3)]);
         // Terms that are on disk cause no delay, and lower terms are still refused.
         assert_eq!(handle.order(orders(2)).await, Some(OrdersAnswer::StaleTerm(dispatcher_term(3))));
+    });
+}
+
+#[test]
+fn a_worker_that_finishes_counts_the_attempt_that_it_has_just_been_given() {
+    let folder = tempfile::tempdir().expect("a folder");
+    System::new().block_on(async {
+        tokio::time::pause();
+        let node = node();
+        let handle = started(node.clone(), folder.path());
+        handle.input(Input::Heard(dispatcher_term(1), NodeId(2)));
+        eventually("a lease", || node.reports.load(Ordering::Relaxed) > 1).await;
+        // The actor shares this thread, so it has not seen the orders yet.
+        assert!(handle.order(orders(1)).now_or_never().is_none());
+        assert_eq!(handle.state().counts.started, 0);
+        handle.finish().await;
+        assert_eq!(handle.state().counts.started, 1);
     });
 }
