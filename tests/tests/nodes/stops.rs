@@ -11,8 +11,9 @@ use std::time::Duration;
 
 /// How long a part of a test may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
-/// Longer than every lease in this test, plus the second after which an attempt is given up.
-const SLEEP: Duration = Duration::from_secs(6);
+/// Longer than every lease in these tests, plus the second after which an attempt is given up. A new cluster may still
+/// have the lease of a pair, which is six seconds.
+const SLEEP: Duration = Duration::from_secs(8);
 
 /// Returns the children of a process.
 fn children(pid: i32) -> Vec<i32> {
