@@ -6,10 +6,11 @@
 
 use relais_tests::fuzz::{Mutator, Outcome, TARGETS, Target};
 use relais_tests::tier;
-use std::alloc::{GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tikv_jemallocator::Jemalloc;
 use tokio::time::Instant;
 
 /// Set for the child process that runs the targets.
@@ -17,7 +18,7 @@ const CHILD: &str = "RELAIS_FUZZ_CHILD";
 /// The size limit of the corpus in the tree.
 const CORPUS_BYTES_MAX: u64 = 200 << 10;
 
-/// The system's allocator, which records the largest allocation.
+/// The allocator of the program, wrapped to record the largest allocation.
 struct Watched;
 
 static LARGEST: AtomicUsize = AtomicUsize::new(0);
@@ -33,21 +34,21 @@ fn note(size: usize) {
 unsafe impl GlobalAlloc for Watched {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         note(layout.size());
-        unsafe { System.alloc(layout) }
+        unsafe { Jemalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         note(layout.size());
-        unsafe { System.alloc_zeroed(layout) }
+        unsafe { Jemalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         note(size);
-        unsafe { System.realloc(block, layout, size) }
+        unsafe { Jemalloc.realloc(block, layout, size) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        unsafe { System.dealloc(block, layout) }
+        unsafe { Jemalloc.dealloc(block, layout) }
     }
 }
 
