@@ -38,7 +38,6 @@ install_real_parts() {
     install curl curl
     install jq jq
     install strace strace
-    install chromium chromium
     install promtool prometheus
     install node nodejs npm
     install mkfs.xfs xfsprogs
