@@ -145,17 +145,21 @@ async function servedDies(given, page) {
   await page.goto(new URL("/jobs?state=failed&name=bulk-", own.url).href);
   await until("the page to be live", () => isLive(page));
   await until("the node table", async () => (await page.locator("#filter-search").count()) === 1 && (await page.locator("select option").count()) > 3);
-  const said = new Set();
+  // The page says it only until it leaves, so a poll could miss it.
+  const said = [];
+  await page.exposeFunction("linkSays", (words) => void said.push(words));
+  await page.evaluate(() => {
+    const tell = () => window.linkSays(document.querySelector("#link").textContent);
+    new MutationObserver(tell).observe(document.body, { subtree: true, childList: true, characterData: true });
+  });
   const began = Date.now();
   await given.act("kill", own.name);
-  await until("another node", async () => {
+  await until("another node", () => {
     const url = new URL(page.url());
-    const link = await page.textContent("#link", { timeout: 500 }).catch(() => "");
-    if (/reconnecting, \d+ s old/.test(link)) said.add("reconnecting");
     return url.origin !== new URL(own.url).origin && given.nodes.some((node) => new URL(node.url).origin === url.origin);
   });
   const took = Date.now() - began;
-  assert.ok(said.has("reconnecting"), "it said that it is reconnecting, and how old what it shows is");
+  assert.match(said.join("\n"), /reconnecting, \d+ s old/, "it said that it is reconnecting, and how old what it shows is");
   assert.equal(new URL(page.url()).search, "?state=failed&name=bulk-", "at the same address");
   await until("five jobs there", async () => (await page.locator("[data-row]").count()) === 5);
   await until("the page to be live there", () => isLive(page));
