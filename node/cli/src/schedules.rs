@@ -12,7 +12,7 @@ use relais_client::types::{FieldError, Firing, FiringCounts, Schedule};
 use relais_client::{Client, Request, Response, types};
 use serde_json::{Value, json};
 
-/// Firing jobs at the times of a cron expression
+/// Run jobs at the times of a cron expression
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
