@@ -255,7 +255,8 @@ impl Election {
             && matches!(self.phase, Phase::Leading | Phase::Promoting | Phase::Resigned)
         {
             effects.push(Effect::Resign("a higher dispatcher term was heard"));
-        } else if self.phase == Phase::Leading {
+        } else if matches!(self.phase, Phase::Leading | Phase::Promoting) {
+            // The sender has not noticed yet that this node leads the journal.
             return;
         }
         self.dispatcher_term = heartbeat.dispatcher_term;

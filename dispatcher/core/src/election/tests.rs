@@ -267,6 +267,33 @@ fn a_late_request_to_take_the_role_starts_no_second_election() {
 }
 
 #[test]
+fn a_late_heartbeat_of_the_old_dispatcher_causes_no_second_promotion() {
+    let mut world = World::new();
+    world.run(1_000);
+    let (now, last_log, dispatcher_term) = (Mono(world.now), world.log(NodeId(2)), world.dispatcher_term);
+    let successor = world.nodes.get_mut(&NodeId(2)).unwrap();
+    let elected = JournalView { leads: true, term: world.term + 1, ..successor.journal.clone() };
+    assert_eq!(successor.handle(now, Input::Journal(elected)), [Effect::Promote]);
+    let late = Heartbeat {
+        from: NodeId(3),
+        incarnation: Incarnation(1),
+        dispatcher_term,
+        dispatcher: true,
+        goodbye: false,
+        voter: true,
+        ready: true,
+        last_log,
+        hears: Some(NodeId(3)),
+    };
+    assert_eq!(successor.handle(now, Input::Heartbeat(late)), []);
+    let slow_commit = now.plus(2_000);
+    assert_eq!(successor.handle(slow_commit, Input::Tick), []);
+    let dispatcher_term = DispatcherTerm { epoch: Epoch(dispatcher_term.epoch.0 + 1), ..dispatcher_term };
+    successor.handle(slow_commit, Input::Promoted { dispatcher_term, node: NodeId(2), ours: true });
+    assert!(successor.leads());
+}
+
+#[test]
 fn promotions_from_earlier_runs_are_ignored() {
     let mut world = World::new();
     world.run(1_000);
