@@ -168,11 +168,15 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
     assert_eq!(shown(&cluster), set, "after the dispatcher was killed");
     cluster.nodes[old].start();
     cluster.await_whole();
+    let attempts = |cluster: &Cluster| cluster.nodes[2].jobs().iter().map(|job| job.attempts.len()).sum::<usize>();
+    let before = attempts(&cluster);
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
     cluster.await_whole();
     assert_eq!(shown(&cluster), set, "after it was started again, with --slots 8");
-    until("all of its jobs to run again", LIMIT, || (running(&cluster) == 10).then_some(()));
+    // The old attempts count as running until the restarted node has reported.
+    until("its 11 jobs to run again", LIMIT, || (attempts(&cluster) >= before + 11).then_some(()));
+    assert_eq!(running(&cluster), 10);
     let said = relais(&cluster, 0, "node show n2");
     assert!(
         said.contains("11 of 11 in use (from `relais node set`; started with 8)") && said.contains("gpu=yes"),
