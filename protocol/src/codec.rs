@@ -115,7 +115,7 @@ fn is_readable(version_byte: u8, version: u8) -> bool {
 }
 
 fn write<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(128);
+    let mut bytes = Vec::with_capacity(256);
     bytes.push(version);
     // In memory, bincode fails only for a sequence of unknown length, and the types of this crate have none.
     bincode::DefaultOptions::new()

@@ -42,6 +42,8 @@ pub enum Feature {
     SecretUrls,
     /// The cluster keeps its own state and the marks of copies in documents.
     OwnDocuments,
+    /// The state of a job that has waited is a row of its own.
+    StateRows,
 }
 
 impl Feature {
@@ -59,9 +61,12 @@ impl Feature {
             | Self::Documents
             | Self::JobCheckpoints
             | Self::PlacementByClass => 5,
-            Self::AddedFields | Self::MergeByTime | Self::SealedCheckpoints | Self::SecretUrls | Self::OwnDocuments => {
-                6
-            }
+            Self::AddedFields
+            | Self::MergeByTime
+            | Self::SealedCheckpoints
+            | Self::SecretUrls
+            | Self::OwnDocuments
+            | Self::StateRows => 6,
         }
     }
 

@@ -31,6 +31,7 @@ mod files;
 mod groups;
 mod idempotency;
 mod job_checkpoints;
+mod job_rows;
 mod job_table;
 mod jobs;
 mod leases;
@@ -79,7 +80,7 @@ use ready_queues::ReadyQueues;
 use relais_protocol::codec::{self, CodecError};
 use relais_protocol::document::{DocumentId, DocumentRow};
 use relais_protocol::failover::{Failover, FailoverReport};
-use relais_protocol::feature::{RULES, version_of};
+use relais_protocol::feature::{Feature, RULES, version_of};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::{Lineage, Side, Takeover};
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Fence, Incarnation, Index, JobId, NodeId};
@@ -318,6 +319,7 @@ impl Ledger {
         if !self.corrects_time() || proposed == self.head.dispatcher_term || batch.records.iter().any(starts_term) {
             self.advance_time(batch.stamp);
         }
+        self.jobs.begin_entry(self.head.now, self.entry_has(Feature::StateRows));
         // A merge can raise the epoch in the middle of its batch. The records after it are still valid.
         let mut merges = false;
         for (position, record) in batch.records.into_iter().enumerate() {
@@ -434,12 +436,12 @@ impl Ledger {
         ledger.groups = Groups::load(&*rows)?;
         tables::each_row(&*rows, tables::LINEAGE, |row: Lineage| ledger.lineage.push(row))?;
         ledger.load_queues(&*rows)?;
-        ledger.load_jobs(&*rows)?;
+        let blocked = ledger.load_jobs(&*rows)?;
         if crate::planted::is_planted("notices-in-memory") {
             ledger.pending_webhooks = PendingWebhooks::default();
         }
         ledger.load_queue_flows(&*rows)?;
-        ledger.load_blocked(&*rows)?;
+        ledger.load_blocked(&blocked);
         ledger.groups.find_due();
         Ok(ledger)
     }

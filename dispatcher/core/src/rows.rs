@@ -11,7 +11,8 @@ use std::sync::Arc;
 pub trait Rows: Send + Sync {
     /// Returns the value of `key`.
     fn read(&self, key: &[u8]) -> Option<Vec<u8>>;
-    /// Calls `visit` for all rows with `from <= key < to`, in order or in reverse, until it returns `false`.
+    /// Calls `visit` for all rows with `from <= key < to`, in order or in reverse, until it returns `false`. `visit`
+    /// may read other rows.
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool);
 }
 
@@ -59,11 +60,11 @@ impl MemoryRows {
 
 impl Rows for MemoryRows {
     fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.0.read().get(key).cloned()
+        self.0.read_recursive().get(key).cloned()
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
-        let rows = self.0.read();
+        let rows = self.0.read_recursive();
         let range = rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
         let _ = if reverse {
             range.rev().try_for_each(|(k, v)| visit(k, v).then_some(()))
@@ -152,6 +153,16 @@ impl Overlay {
                 going = visit(key, value);
             }
         }
+    }
+}
+
+impl Rows for Overlay {
+    fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.read(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
+        self.scan(from, to, reverse, visit);
     }
 }
 

@@ -212,7 +212,7 @@ impl Inspection {
         self.for_each_entry(|raw| entry(dump_entry(raw, committed))).await?;
         let mut failed = None;
         self.checkpoints.scan(&[], &[], false, &mut |key, bytes| {
-            let shown = match dump::dump(key, bytes) {
+            let shown = match dump::dump(&*self.checkpoints, key, bytes) {
                 Ok(Some(shown)) => row(shown),
                 Ok(None) => Ok(()),
                 Err(e) => Err(InspectError::Damaged(e.to_string()).into()),

@@ -13,8 +13,7 @@
 
 mod index;
 
-use super::{Ledger, LoadError};
-use crate::rows::Rows;
+use super::Ledger;
 use index::parents_of;
 pub(super) use index::{Dependencies, ParentCounts};
 use relais_protocol::ids::JobId;
@@ -132,19 +131,10 @@ impl Ledger {
     }
 
     /// Builds the index. All rows must be loaded before, because a parent may come after its children.
-    pub(super) fn load_blocked(&mut self, rows: &dyn Rows) -> Result<(), LoadError> {
+    pub(super) fn load_blocked(&mut self, blocked: &[Job]) {
         // This way, only the jobs that need not wait any longer are marked as ready.
         self.dependencies.begin(true);
-        let mut blocked = Vec::new();
-        super::tables::each_row(rows, super::tables::JOB, |job: Job| {
-            if job.state == JobState::Blocked {
-                blocked.push(job);
-            }
-        })?;
-        for job in blocked {
-            self.block(&job);
-        }
-        Ok(())
+        blocked.iter().for_each(|job| self.block(job));
     }
 
     /// Returns up to `limit` unfinished parents of `job`, and their total number.

@@ -3,7 +3,7 @@
 use super::clock::ClockRow;
 use super::files::FileRow;
 use super::unique_keys::UniqueRow;
-use super::{Head, Ledger, LoadError, Violation, tables};
+use super::{Head, Ledger, LoadError, Violation, job_rows, tables};
 use crate::rows::Rows;
 use relais_protocol::audit::AuditRow;
 use relais_protocol::document::DocumentRow;
@@ -60,13 +60,14 @@ enum Typed {
     JobCheckpoint(JobCheckpointRow),
 }
 
-/// Decodes the row under `key`. Returns `None` for rows of an index, and for the contents of files.
+/// Decodes the row under `key`, which is one of `rows`. Returns `None` for rows of an index, for the contents of files, and
+/// for the state of a job, which is shown with the job.
 ///
 /// # Errors
 /// If the row can't be decoded.
-pub fn dump(key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, LoadError> {
+pub fn dump(rows: &dyn Rows, key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, LoadError> {
     let typed = match key.first() {
-        Some(&tables::JOB) => Typed::Job(tables::decode_row(key, row)?),
+        Some(&tables::JOB) => Typed::Job(job_rows::decode(key, row, |id| rows.read(&job_rows::state_key(id)))?.into()),
         Some(&tables::NODE) => Typed::Node(tables::decode_row(key, row)?),
         Some(&tables::REMOVED_NODE) => Typed::RemovedNode(tables::decode_row(key, row)?),
         Some(&tables::IDEMPOTENCY_KEY) => {

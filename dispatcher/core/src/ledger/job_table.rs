@@ -1,7 +1,8 @@
 //! The job table. Running jobs and recent changes are in memory, all other jobs are on disk.
 
+use super::job_rows::{self, StateScan, WAITED_MS, state_key};
 use super::tables::{self, job_key};
-use crate::rows::Overlay;
+use crate::rows::{Overlay, Rows};
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -12,21 +13,47 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The approximate size of a row without its texts, dependencies and attempts, in bytes.
 const ROW_BYTES: usize = 300;
 
+/// The [row](job_rows) that the last change of a job writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Changed {
+    Whole,
+    State,
+}
+
 /// Reads and writes jobs. Keeps a job in memory while it runs, and after a change until the next checkpoint.
 #[derive(Default)]
 pub(super) struct JobTable {
     /// Boxed, because a job has some hundred bytes and the map moves its entries.
     hot: BTreeMap<JobId, Box<Job>>,
-    changed: BTreeSet<JobId>,
+    changed: BTreeMap<JobId, Changed>,
+    /// The whole rows that were not written yet when their jobs got a state row.
+    unwritten: Vec<(JobId, Vec<u8>)>,
+    /// Jobs that were created up to this time have waited. `None` if the current entry may write no state rows.
+    waited_until: Option<UnixMs>,
+    /// Jobs that have waited, as they were when they were taken out.
+    taken: Vec<Job>,
     deleted: BTreeSet<JobId>,
     changed_bytes: usize,
     /// The greatest stored id. Ids begin with a timestamp, so this usually avoids a disk read for new jobs.
     last_stored: Option<JobId>,
+    /// The greatest id with a state row. This avoids the second read for the first job of a queue.
+    last_with_state: Option<JobId>,
     /// The most by which any job was created later than the timestamp of its id, in ms.
     created_later_ms: u64,
 }
 
 impl JobTable {
+    /// Returns the table for these stored rows. Call [`JobTable::note_stored`] for each of their jobs.
+    pub(super) fn over(rows: &dyn Rows) -> Self {
+        Self { last_with_state: job_rows::last_with_state(rows), ..Self::default() }
+    }
+
+    /// Begins an entry at the time `now`.
+    pub(super) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool) {
+        self.waited_until = now.0.checked_sub(WAITED_MS).filter(|_| has_state_rows).map(UnixMs);
+        self.taken.clear();
+    }
+
     /// Returns a copy of the job.
     pub(super) fn read(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
         if let Some(job) = self.hot.get(&id) {
@@ -63,12 +90,25 @@ impl JobTable {
 
     /// Takes the job out to change it. Give it back with [`JobTable::put`] or [`JobTable::put_back`].
     pub(super) fn take(&mut self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        self.hot.remove(&id).map(|job| *job).or_else(|| self.read_cold(overlay, id))
+        let job = self.hot.remove(&id).map(|job| *job).or_else(|| self.read_cold(overlay, id))?;
+        if Some(job.created_at) <= self.waited_until {
+            self.taken.push(job.clone());
+        }
+        Some(job)
+    }
+
+    fn remove_taken(&mut self, id: JobId) -> Option<Job> {
+        self.taken.iter().rposition(|job| job.id == id).map(|at| self.taken.remove(at))
     }
 
     /// Stores a new or changed job.
     pub(super) fn put(&mut self, job: Job) {
-        if self.changed.insert(job.id) {
+        let before = self.remove_taken(job.id).filter(|before| job_rows::only_state_differs(before, &job));
+        let earlier = self.changed.insert(job.id, if before.is_some() { Changed::State } else { Changed::Whole });
+        if let (Some(before), Some(Changed::Whole)) = (before, earlier) {
+            self.unwritten.push((job.id, codec::encode(codec::FORMAT, &before)));
+        }
+        if earlier.is_none() {
             let options = job.spec.options();
             let texts = job.spec.input_bytes() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
             self.changed_bytes += (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on);
@@ -80,13 +120,15 @@ impl JobTable {
 
     /// Gives back a job that did not change.
     pub(super) fn put_back(&mut self, job: Job) {
-        if self.changed.contains(&job.id) || matches!(job.state, JobState::Running { .. }) {
+        self.remove_taken(job.id);
+        if self.changed.contains_key(&job.id) || matches!(job.state, JobState::Running { .. }) {
             self.hot.insert(job.id, Box::new(job));
         }
     }
 
     /// Deletes the job.
     pub(super) fn delete(&mut self, id: JobId) {
+        self.remove_taken(id);
         self.hot.remove(&id);
         self.changed.remove(&id);
         self.deleted.insert(id);
@@ -100,17 +142,36 @@ impl JobTable {
     /// Writes all changed rows to `overlay` and drops the jobs that do not run from memory.
     pub(super) fn write_changed(&mut self, overlay: &mut Overlay) {
         self.changed_bytes = 0;
-        for id in std::mem::take(&mut self.deleted) {
-            overlay.write(job_key(id), None);
+        for (id, row) in std::mem::take(&mut self.unwritten) {
+            overlay.write(job_key(id), Some(row));
         }
-        for id in std::mem::take(&mut self.changed) {
+        for id in std::mem::take(&mut self.deleted) {
+            self.write_whole(overlay, id, None);
+        }
+        for (id, changed) in std::mem::take(&mut self.changed) {
             let Some(job) = self.hot.get(&id) else { continue };
-            overlay.write(job_key(id), Some(codec::encode(codec::FORMAT, &**job)));
+            if changed == Changed::Whole {
+                self.write_whole(overlay, id, Some(codec::encode(codec::FORMAT, &**job)));
+            } else {
+                overlay.write(state_key(id), Some(job_rows::encode_state(job)));
+                self.last_with_state = self.last_with_state.max(Some(id));
+            }
             self.last_stored = self.last_stored.max(Some(id));
             if !matches!(job.state, JobState::Running { .. }) {
                 self.hot.remove(&id);
             }
         }
+    }
+
+    fn write_whole(&self, overlay: &mut Overlay, id: JobId, row: Option<Vec<u8>>) {
+        overlay.write(job_key(id), row);
+        if self.may_have_state_row(id) {
+            overlay.write(state_key(id), None);
+        }
+    }
+
+    fn may_have_state_row(&self, id: JobId) -> bool {
+        Some(id) <= self.last_with_state
     }
 
     /// Calls `visit` for each job with `from <= id <= to`, newest first, until it returns `false`.
@@ -137,7 +198,7 @@ impl JobTable {
         newest_first: bool,
         mut visit: impl FnMut(&Job) -> bool,
     ) {
-        let mut hot = hot.peekable();
+        let (mut hot, mut states) = (hot.peekable(), StateScan::new(overlay, newest_first));
         let mut going = true;
         let comes_before = |hot: JobId, cold: JobId| if newest_first { hot > cold } else { hot < cold };
         let after = job_key(to).into_iter().chain([0]).collect::<Vec<u8>>();
@@ -149,7 +210,7 @@ impl JobTable {
             if !going || self.deleted.contains(&id) || self.hot.contains_key(&id) {
                 return going;
             }
-            match tables::decode_row::<Job>(key, row) {
+            match job_rows::decode(key, row, |id| self.may_have_state_row(id).then(|| states.take(id))?) {
                 Ok(job) => going = visit(&job),
                 Err(error) => tracing::error!(%id, %error, "can't decode a stored job"),
             }
@@ -166,7 +227,7 @@ impl JobTable {
         }
         let key = job_key(id);
         let row = overlay.read(&key)?;
-        tables::decode_row(&key, &row)
+        job_rows::decode(&key, &row, |id| self.may_have_state_row(id).then(|| overlay.read(&state_key(id)))?)
             .inspect_err(|error| tracing::error!(%id, %error, "can't decode a stored job"))
             .ok()
     }

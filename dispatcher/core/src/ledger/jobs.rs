@@ -3,9 +3,10 @@
 //! All state changes go through [`Ledger::change_state`], which keeps the indexes up to date. The start of an attempt
 //! is in [`placement`](super::placement).
 
+use super::job_rows;
+use super::job_table::JobTable;
 use super::nodes::RunningAttempt;
 use super::resources::Resources;
-use super::tables;
 use super::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::Rows;
@@ -257,16 +258,22 @@ impl Ledger {
         }
     }
 
-    pub(super) fn load_jobs(&mut self, rows: &dyn Rows) -> Result<(), LoadError> {
-        tables::each_row(rows, tables::JOB, |job: Job| {
+    /// Indexes all stored jobs. Returns the blocked ones, for [`Ledger::load_blocked`].
+    pub(super) fn load_jobs(&mut self, rows: &dyn Rows) -> Result<Vec<Job>, LoadError> {
+        let mut blocked = Vec::new();
+        self.jobs = JobTable::over(rows);
+        job_rows::each_job(rows, |job| {
             self.jobs.note_stored(&job);
             self.ready_queues.count(&job.spec.queue, None, Some(job.state.name()));
             self.groups.add_member(job.id, job.state.name());
             self.index(&job);
-            if matches!(job.state, JobState::Running { .. }) {
-                self.jobs.put_back(job);
+            match job.state {
+                JobState::Running { .. } => self.jobs.put_back(job),
+                JobState::Blocked => blocked.push(job),
+                _ => {}
             }
-        })
+        })?;
+        Ok(blocked)
     }
 
     /// Ends an attempt with the result that its worker reported. The result is accepted even if the attempt was

@@ -13,6 +13,8 @@ pub(super) const HEAD: &[u8] = b"h";
 pub(super) const CLOCK: &[u8] = b"o";
 /// Jobs, by id.
 pub(super) const JOB: u8 = b'j';
+/// The [newer states](super::job_rows) of jobs that have waited, by id.
+pub(super) const JOB_STATE: u8 = b'S';
 /// Idempotency keys, by key.
 pub(super) const IDEMPOTENCY_KEY: u8 = b'k';
 /// Idempotency keys, by expiry.

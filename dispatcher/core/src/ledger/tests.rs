@@ -35,6 +35,7 @@ mod retention;
 mod schedules;
 mod scheduling_order;
 mod search;
+mod state_rows;
 mod unique_keys;
 mod upgrade;
 mod webhooks;

@@ -22,6 +22,7 @@ use crate::disk::StoreError;
 use rewrite::BlockRewrite;
 use std::collections::VecDeque;
 use std::iter::Peekable;
+use std::ops::Range;
 
 /// The first byte of a block.
 pub(crate) const PACKED: u8 = 2;
@@ -90,8 +91,8 @@ fn decompress(stored: Vec<u8>) -> Result<Vec<u8>, StoreError> {
     if length + 1 == block.len() { Ok(block) } else { Err(damaged()) }
 }
 
-/// Calls `visit` for each row of an uncompressed block until it returns `false`.
-fn each_row(stored: &[u8], mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> Result<(), StoreError> {
+/// Calls `visit` for each row of an uncompressed block.
+fn each_row(stored: &[u8], mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
     let mut rest = stored.get(1..).unwrap_or_default();
     let mut key = Vec::new();
     while !rest.is_empty() {
@@ -104,42 +105,43 @@ fn each_row(stored: &[u8], mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> Resul
         }
         key.truncate(header[0].into());
         key.extend_from_slice(suffix);
-        if !visit(&key, row) {
-            return Ok(());
-        }
+        visit(&key, row);
         rest = after;
     }
     Ok(())
 }
 
-/// Finds the row of `key` in an uncompressed block.
-fn find_row(stored: &[u8], key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut found = None;
-    each_row(stored, |other, row| {
-        if other == key {
-            found = Some(row.to_vec());
-        }
-        other < key
-    })?;
-    Ok(found)
-}
-
-/// Returns the last key of an uncompressed block.
-fn last_key(stored: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let mut last = Vec::new();
-    each_row(stored, |key, _| {
-        key.clone_into(&mut last);
-        true
-    })?;
-    Ok(last)
-}
-
-/// An uncompressed block.
+/// An uncompressed block, with an index of its rows.
 #[derive(Debug)]
 struct CachedBlock {
-    first: Vec<u8>,
-    last: Vec<u8>,
     stored: Vec<u8>,
+    /// All keys, one after the other.
+    keys: Vec<u8>,
+    /// For each row, the place of its key in `keys` and its own place in `stored`.
+    rows: Vec<(Range<usize>, Range<usize>)>,
+}
+
+impl CachedBlock {
+    fn of(stored: Vec<u8>) -> Result<Self, StoreError> {
+        let (mut keys, mut rows) = (Vec::new(), Vec::new());
+        each_row(&stored, |key, row| {
+            let start = row.as_ptr().addr() - stored.as_ptr().addr();
+            rows.push((keys.len()..keys.len() + key.len(), start..start + row.len()));
+            keys.extend_from_slice(key);
+        })?;
+        Ok(Self { stored, keys, rows })
+    }
+
+    /// Returns whether `key` is one of the keys, or between two of them.
+    fn covers(&self, key: &[u8]) -> bool {
+        let Some(((first, _), (last, _))) = self.rows.first().zip(self.rows.last()) else { return false };
+        &self.keys[first.clone()] <= key && key <= &self.keys[last.clone()]
+    }
+
+    fn row(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let found = self.rows.binary_search_by(|(other, _)| self.keys[other.clone()].cmp(key)).ok()?;
+        Some(self.stored[self.rows[found].1.clone()].to_vec())
+    }
 }
 
 /// The blocks that were read last. Reads of neighbouring rows, for example from a queue, then decompress each block
@@ -148,11 +150,6 @@ struct CachedBlock {
 pub(crate) struct BlockCache(VecDeque<CachedBlock>);
 
 impl BlockCache {
-    fn find(&self, key: &[u8]) -> Option<&[u8]> {
-        let block = self.0.iter().find(|block| block.first.as_slice() <= key && key <= block.last.as_slice())?;
-        Some(&block.stored)
-    }
-
     fn put(&mut self, block: CachedBlock) {
         self.0.truncate(CACHED_BLOCKS - 1);
         self.0.push_front(block);
@@ -182,10 +179,7 @@ impl KeySpace {
             return Ok(vec![(key.to_vec(), self.assemble(kv, key, stored)?)]);
         }
         let mut rows: Vec<Row> = Vec::new();
-        each_row(&decompress(stored.to_vec())?, |key, row| {
-            rows.push((key.to_vec(), row.to_vec()));
-            true
-        })?;
+        each_row(&decompress(stored.to_vec())?, |key, row| rows.push((key.to_vec(), row.to_vec())))?;
         let in_order = rows.windows(2).all(|pair| pair[0].0 < pair[1].0);
         if rows.first().is_some_and(|(first, _)| first == key) && in_order { Ok(rows) } else { Err(damaged()) }
     }
@@ -202,17 +196,17 @@ impl KeySpace {
         kv: &KvStore,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(block) = block_cache.find(key) {
-            return find_row(block, key);
+        if let Some(block) = block_cache.0.iter().find(|block| block.covers(key)) {
+            return Ok(block.row(key));
         }
         let Some((kv_key, stored)) = self.find_block(kv, key)? else { return Ok(None) };
         if !is_block(&stored) {
             return if kv_key[1..] == *key { self.assemble(kv, key, &stored).map(Some) } else { Ok(None) };
         }
-        let stored = decompress(stored)?;
-        let (found, last) = (find_row(&stored, key)?, last_key(&stored)?);
-        if key <= last.as_slice() {
-            block_cache.put(CachedBlock { first: kv_key[1..].to_vec(), last, stored });
+        let block = CachedBlock::of(decompress(stored)?)?;
+        let found = block.row(key);
+        if block.covers(key) {
+            block_cache.put(block);
         }
         Ok(found)
     }

@@ -116,7 +116,12 @@ impl Chunk {
 impl CompactSet {
     /// Returns the index of the only chunk that can contain `arrival`.
     fn chunk_of(&self, arrival: Arrival) -> usize {
-        self.chunks.partition_point(|chunk| chunk.first <= arrival).saturating_sub(1)
+        // Nearly all changes are at one of the ends. In a long queue, each step of a search misses the CPU's cache.
+        match (self.chunks.front(), self.chunks.back()) {
+            (Some(front), _) if arrival <= front.last => 0,
+            (_, Some(back)) if back.first <= arrival => self.chunks.len() - 1,
+            _ => self.chunks.partition_point(|chunk| chunk.first <= arrival).saturating_sub(1),
+        }
     }
 
     /// Adds a job. Does nothing if it is already there.

@@ -1,0 +1,148 @@
+//! The stored form of a job: a row with the whole job, and perhaps a small row with its newer state.
+//!
+//! A job that ends soon after its submit has only the first row. Once a job has [waited](WAITED_MS), that row stays as it
+//! is, and each change writes only the state row. So a long payload is not written again, and neither are the rows of its
+//! neighbours in the store.
+
+use super::{LoadError, tables};
+use crate::rows::Rows;
+use relais_protocol::codec;
+use relais_protocol::history::Stamp;
+use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::job::{Attempt, Cancel, Ending, Job, JobError};
+use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
+use relais_protocol::webhook::WebhookDelivery;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+/// The age from which a job gets a state row, in ms. It is a rule of the ledger: replicas write their checkpoints at
+/// different times, so their rows must not depend on what is on disk already.
+pub(super) const WAITED_MS: u64 = 1_000;
+/// A scan reads so many state rows ahead, or so many bytes of them.
+const PAGE_ROWS: usize = 256;
+const PAGE_BYTES: usize = 256 << 10;
+
+macro_rules! state_row {
+    ($($field:ident: $type:ty,)*) => {
+        /// Encodes the state row of a job.
+        pub(super) fn encode_state(job: &Job) -> Vec<u8> {
+            #[derive(Serialize)]
+            struct State<'a> { $($field: &'a $type,)* }
+            codec::encode(codec::FORMAT, &State { $($field: &job.$field,)* })
+        }
+
+        fn decode_state(job: &mut Job, row: &[u8]) -> Result<(), LoadError> {
+            #[derive(Deserialize)]
+            struct State { $($field: $type,)* }
+            let state: State = tables::decode_row(&state_key(job.id), row)?;
+            $(job.$field = state.$field;)*
+            Ok(())
+        }
+
+        /// Returns whether a state row holds all that has changed.
+        pub(super) fn only_state_differs(before: &Job, job: &Job) -> bool {
+            let Job { id, spec, place, submitted_by, body_hash, created_at, submit_stamp, $($field: _,)* } = before;
+            (id, spec, place, submitted_by) == (&job.id, &job.spec, &job.place, &job.submitted_by)
+                && (body_hash, created_at, submit_stamp) == (&job.body_hash, &job.created_at, &job.submit_stamp)
+        }
+    };
+}
+
+state_row! {
+    queued_at: Option<UnixMs>,
+    finished_at: Option<UnixMs>,
+    state: JobState,
+    attempts: Vec<Attempt>,
+    failures: u16,
+    losses: u16,
+    cancel: Option<Cancel>,
+    error: Option<JobError>,
+    result: Option<String>,
+    changed: Stamp,
+    state_stamp: Stamp,
+    ended_by: Option<Fence>,
+    rerun: u16,
+    endings: Vec<Ending>,
+    alias_of: Option<JobId>,
+    replaced_by: Option<JobId>,
+    notice: Option<Box<WebhookDelivery>>,
+}
+
+/// Returns the key of a job's state row.
+pub(super) fn state_key(id: JobId) -> Vec<u8> {
+    tables::key(tables::JOB_STATE, &id.0.to_be_bytes())
+}
+
+/// Decodes the job under `key`. `state_of` returns its state row, if it has one.
+pub(super) fn decode(
+    key: &[u8],
+    row: &[u8],
+    state_of: impl FnOnce(JobId) -> Option<Vec<u8>>,
+) -> Result<Job, LoadError> {
+    let mut job: Job = tables::decode_row(key, row)?;
+    if let Some(state) = state_of(job.id) {
+        decode_state(&mut job, &state)?;
+    }
+    Ok(job)
+}
+
+/// Returns the greatest id of a job with a state row.
+pub(super) fn last_with_state(rows: &dyn Rows) -> Option<JobId> {
+    let mut last = None;
+    rows.scan(&[tables::JOB_STATE], &[tables::JOB_STATE + 1], true, &mut |key, _| {
+        last = tables::job_of(key);
+        false
+    });
+    last
+}
+
+/// Calls `visit` for each stored job, oldest first.
+pub(super) fn each_job(rows: &dyn Rows, mut visit: impl FnMut(Job)) -> Result<(), LoadError> {
+    let (mut states, mut result) = (StateScan::new(rows, false), Ok(()));
+    rows.scan(&[tables::JOB], &[tables::JOB + 1], false, &mut |key, row| {
+        result = decode(key, row, |id| states.take(id)).map(&mut visit);
+        result.is_ok()
+    });
+    result
+}
+
+/// Finds the state rows for a scan of jobs. It reads them in pages, because a lookup for each job would take several times
+/// as long as the scan.
+pub(super) struct StateScan<'a> {
+    rows: &'a dyn Rows,
+    newest_first: bool,
+    page: VecDeque<(JobId, Vec<u8>)>,
+    is_last_page: bool,
+}
+
+impl<'a> StateScan<'a> {
+    pub(super) fn new(rows: &'a dyn Rows, newest_first: bool) -> Self {
+        Self { rows, newest_first, page: VecDeque::new(), is_last_page: false }
+    }
+
+    /// Returns the state row of a job. The ids must come in the order of the scan.
+    pub(super) fn take(&mut self, id: JobId) -> Option<Vec<u8>> {
+        let newest_first = self.newest_first;
+        while self.page.pop_front_if(|(other, _)| if newest_first { *other > id } else { *other < id }).is_some() {}
+        if self.page.is_empty() && !self.is_last_page {
+            self.read_page(id);
+        }
+        self.page.pop_front_if(|(other, _)| *other == id).map(|(_, row)| row)
+    }
+
+    fn read_page(&mut self, first: JobId) {
+        let (from, to) = match self.newest_first {
+            true => (vec![tables::JOB_STATE], [state_key(first), vec![0]].concat()),
+            false => (state_key(first), vec![tables::JOB_STATE + 1]),
+        };
+        let mut bytes = 0;
+        self.is_last_page = true;
+        self.rows.scan(&from, &to, self.newest_first, &mut |key, row| {
+            self.page.extend(tables::job_of(key).map(|id| (id, row.to_vec())));
+            bytes += row.len();
+            self.is_last_page = self.page.len() < PAGE_ROWS && bytes < PAGE_BYTES;
+            self.is_last_page
+        });
+    }
+}

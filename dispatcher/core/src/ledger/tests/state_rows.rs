@@ -1,0 +1,132 @@
+//! The state rows of jobs that have waited.
+
+use super::*;
+use crate::ledger::job_rows::{WAITED_MS, state_key};
+
+fn held() -> JobOptions {
+    JobOptions { start: StartTime::After(WAITED_MS), ..JobOptions::default() }
+}
+
+impl Fixture {
+    fn wait(&mut self) {
+        self.now += WAITED_MS;
+        self.apply(Record::Tick);
+    }
+
+    /// Writes a checkpoint. Returns the tables of jobs in which it has set a row.
+    fn write_job_rows(&mut self) -> Vec<u8> {
+        let changes = self.ledger.drain_changes();
+        self.rows.keep(&changes);
+        self.ledger.kept();
+        let set = changes.iter().filter(|(_, row)| row.is_some()).map(|(key, _)| key[0]);
+        set.filter(|table| [tables::JOB, tables::JOB_STATE].contains(table)).collect()
+    }
+
+    fn stored(&self) -> Ledger {
+        Ledger::load(self.rows.clone(), Index(self.index)).unwrap()
+    }
+}
+
+#[test]
+fn a_job_that_has_waited_writes_only_its_state() {
+    let mut fixture = Fixture::new(1);
+    let Record::Submit(mut large) = submit(1, held()) else { unreachable!() };
+    large.spec.payload = format!("\"{}\"", "x".repeat(100_000));
+    fixture.apply(Record::Submit(large));
+    assert_eq!(fixture.write_job_rows(), [tables::JOB]);
+    fixture.wait();
+    assert_eq!(fixture.write_job_rows(), [tables::JOB_STATE]);
+    assert_eq!(fixture.stored().job(JobId(1)).unwrap().state.name(), StateName::Running);
+    fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Succeeded));
+    let ended = fixture.ledger.job(JobId(1)).unwrap();
+    assert_eq!(fixture.write_job_rows(), [tables::JOB_STATE]);
+    assert!(fixture.rows.read(&state_key(JobId(1))).unwrap().len() < 256);
+    assert_eq!(fixture.stored().job(JobId(1)), Some(ended));
+
+    let key = tables::job_key(JobId(1));
+    let shown = dump::dump(&*fixture.rows, &key, &fixture.rows.read(&key).unwrap()).unwrap();
+    assert!(format!("{shown:?}").contains("state: Succeeded"), "an export has the newest state");
+    fixture.apply(Record::Delete { job: JobId(1) });
+    fixture.write_job_rows();
+    assert_eq!((fixture.rows.read(&key), fixture.rows.read(&state_key(JobId(1)))), (None, None));
+}
+
+#[test]
+fn a_job_that_ends_at_once_has_one_row() {
+    let mut fixture = Fixture::new(1);
+    fixture.apply(submit(1, JobOptions::default()));
+    fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Succeeded));
+    assert_eq!(fixture.write_job_rows(), [tables::JOB]);
+}
+
+#[test]
+fn a_changed_spec_writes_the_whole_job_and_removes_its_state_row() {
+    let mut fixture = Fixture::new(0);
+    let expires_at = Some(UnixMs(fixture.now + WAITED_MS));
+    fixture.apply(submit(1, JobOptions { expires_at, ..JobOptions::default() }));
+    fixture.wait();
+    assert_eq!(fixture.write_job_rows(), [tables::JOB_STATE, tables::JOB]);
+    assert_eq!(fixture.state(1), StateName::Expired);
+    fixture.apply(Record::retry(JobId(1)));
+    assert_eq!(fixture.write_job_rows(), [tables::JOB]);
+    let job = fixture.stored().job(JobId(1)).unwrap();
+    assert_eq!((job.state.name(), job.spec.options().expires_at), (StateName::Queued, None));
+}
+
+#[test]
+fn the_rows_do_not_depend_on_the_times_of_checkpoints() {
+    let digest = |checkpoints: u32| {
+        let mut fixture = Fixture::new(1);
+        let steps: [fn(&mut Fixture); 6] = [
+            |fixture| drop(fixture.apply(submit(1, held()))),
+            Fixture::wait,
+            |fixture| drop(fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Failed))),
+            |fixture| drop(fixture.apply(Record::Delete { job: JobId(1) })),
+            |fixture| drop(fixture.apply(submit(1, held()))),
+            Fixture::wait,
+        ];
+        for (number, step) in steps.iter().enumerate() {
+            step(&mut fixture);
+            if checkpoints >> number & 1 == 1 {
+                fixture.write_job_rows();
+                fixture.ledger = fixture.stored();
+            }
+        }
+        assert_eq!(fixture.state(1), StateName::Running);
+        fixture.ledger.digest()
+    };
+    assert_eq!((0..64).map(digest).collect::<BTreeSet<u128>>().len(), 1);
+}
+
+#[test]
+fn scans_find_each_state_in_both_directions() {
+    let mut fixture = Fixture::new(0);
+    let is_cancelled = |id: u128| id % 3 != 0 && !(400..700).contains(&id);
+    for id in 1..=1_200 {
+        fixture.apply_unchecked(submit(id, JobOptions::default()));
+    }
+    fixture.wait();
+    for id in (1..=1_200).filter(|id| is_cancelled(*id)) {
+        fixture.apply_unchecked(Record::Cancel { job: JobId(id), reason: String::new() });
+    }
+    fixture.write_job_rows();
+    let (ledger, mut seen) = (fixture.stored(), Vec::new());
+    ledger.check_invariants().unwrap();
+    let mut note = |job: &relais_protocol::job::Job| {
+        seen.push((job.id.0, job.state == JobState::Cancelled));
+        true
+    };
+    ledger.jobs.oldest_first(&ledger.overlay, JobId(5), JobId(1_190), &mut note);
+    ledger.jobs.newest_first(&ledger.overlay, JobId(5), JobId(1_190), &mut note);
+    assert_eq!(seen, (5..=1_190).chain((5..=1_190).rev()).map(|id| (id, is_cancelled(id))).collect::<Vec<_>>());
+}
+
+#[test]
+fn there_are_no_state_rows_while_the_cluster_can_go_back() {
+    let mut fixture = Fixture::new(1);
+    fixture.apply(submit(1, held()));
+    fixture.now += WAITED_MS;
+    let batch = Batch { rules: relais_protocol::feature::OLDEST_PEER_RULES, ..fixture.batch(vec![Record::Tick]) };
+    fixture.ledger.apply_batch(Index(fixture.index + 1), batch);
+    assert_eq!((fixture.state(1), fixture.write_job_rows()), (StateName::Running, vec![tables::JOB]));
+}
