@@ -18,9 +18,9 @@
 
 pub use relais_worker::executor::handler::{Call, Handled, HandlerError};
 
-use relais_api::is_valid_kind;
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::spec::BUILT_IN_KINDS;
+use relais_spec::job::is_valid_kind;
 use relais_worker::executor::handler::Handlers;
 use std::process::ExitCode;
 

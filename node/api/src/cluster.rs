@@ -7,13 +7,13 @@ pub(crate) mod recover;
 pub(crate) mod settings;
 pub(crate) mod upgrade;
 
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::NodeNames;
 use crate::{Api, schema};
 use actix_web::http::StatusCode;
+use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

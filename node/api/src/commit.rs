@@ -1,6 +1,6 @@
 //! Committing journal records and waiting until this node has applied them.
 
-use crate::http::problem::{FOREIGN_JOB, FieldError, Problem, ProblemKind};
+use crate::http::problem::{FOREIGN_JOB, Problem, ProblemKind};
 use crate::{Api, audit, queue_access};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Index, JobId};
@@ -59,10 +59,8 @@ pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Commit
 
 /// Refuses the field at `pointer` while the cluster can't use it.
 pub(crate) fn check_feature(api: &Api, feature: Feature, pointer: &str) -> Result<(), Problem> {
-    api.backend.ledger().check_feature(feature, api.backend.now()).map_err(|detail| {
-        let error = FieldError { pointer: pointer.to_owned(), detail };
-        Problem::with_field_errors(ProblemKind::Conflict, vec![error])
-    })
+    let allowed = api.backend.ledger().check_feature(feature, api.backend.now());
+    allowed.map_err(|detail| Problem::of_field(ProblemKind::Conflict, pointer, detail))
 }
 
 /// The job or group id that a submit brings along.

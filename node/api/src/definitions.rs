@@ -8,14 +8,14 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
-use crate::{Api, audit, read, spelling};
+use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
-use relais_core::ledger::Ledger;
 use relais_protocol::document::{DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentRow, check_name};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
+use relais_spec::access::missing;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -55,19 +55,6 @@ impl DefinitionView {
     }
 }
 
-/// Says that a definition does not exist, and what to do.
-pub(crate) fn missing(ledger: &Ledger, id: &DocumentId) -> String {
-    let names = ledger.documents(id.kind).map(|(row, _)| row.id.name.as_str());
-    match (check_name(&id.name), id.kind.as_str()) {
-        // The text may be the value of a secret, in the wrong place.
-        (Err(why), kind) => format!("this is not the name of a {kind}: {why}"),
-        (Ok(()), kind) => match spelling::nearest(&id.name, names) {
-            Some(near) => format!("there is no {id}; did you mean `{near}`?"),
-            None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
-        },
-    }
-}
-
 fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
     if queues.len() > QUEUES_MAX {
         return Err(Problem::invalid_field(
@@ -83,7 +70,7 @@ fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
 
 fn check_nodes(labels: Labels) -> Result<Labels, Problem> {
     let mut errors = Vec::new();
-    let labels = crate::http::fields::labels(Some(labels), "/nodes", &mut errors);
+    let labels = relais_spec::fields::labels(Some(labels), "/nodes", &mut errors);
     if errors.is_empty() { Ok(labels) } else { Err(Problem::invalid_fields(errors)) }
 }
 

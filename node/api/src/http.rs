@@ -2,12 +2,8 @@
 
 pub(crate) mod body;
 pub(crate) mod encoding;
-pub(crate) mod fields;
-pub(crate) mod json;
-pub(crate) mod number;
 pub(crate) mod problem;
 pub(crate) mod query;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod route;
-pub(crate) mod warning;

@@ -5,11 +5,9 @@
 
 use crate::auth::long_requests;
 use crate::commit::commit_all;
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
-use crate::jobs::spec::is_error_type;
 use crate::jobs::view::JobView;
 use crate::read::NodeNames;
 use crate::schema::{self, Id, Time};
@@ -22,6 +20,8 @@ use relais_protocol::lease::{
 };
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::state::StateName;
+use relais_spec::job::is_error_type;
+use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;

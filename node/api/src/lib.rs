@@ -21,7 +21,6 @@
 pub mod backend;
 pub mod exposition;
 pub mod samples;
-pub mod webhook_signature;
 
 mod audit;
 mod auth;
@@ -45,13 +44,10 @@ mod routes;
 mod schedules;
 mod schema;
 mod server;
-mod spelling;
 mod tokens;
 mod waiters;
 
-pub use jobs::batch::parse_job_specs;
-pub use jobs::secrets::labels_for;
-pub use jobs::spec::{is_valid_kind, parse_job_spec};
+pub use jobs::batch::{parse_job_spec, parse_job_specs};
 pub use jobs::webhook::message as webhook_message;
 pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
 pub use server::CertificateFiles;
@@ -184,11 +180,8 @@ impl Api {
 /// Answers a request, or forwards it if it needs a ledger and this node has none. Checks the limits of the caller's token,
 /// and adds changes and refused requests to the audit trail.
 async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
-    // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token, and
-    // whether the secrets of a batch exist.
-    let batch_needs_ledger =
-        || request.route.is_batch && (request.caller.is_limited() || jobs::secrets::may_name_any(&request.body));
-    if !api.backend.has_ledger() && (!request.route.is_local || batch_needs_ledger()) {
+    // Only the ledger shows whether the parents of a batch's jobs are in the queues of a limited token.
+    if !api.backend.has_ledger() && (!request.route.is_local || request.route.is_batch && request.caller.is_limited()) {
         return match forwarding::forward(api, &request).await {
             // This node can still show its own view of the cluster.
             Err(_) if request.route.path == "/v1/cluster" => cluster::show(api, &request),

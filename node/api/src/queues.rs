@@ -4,12 +4,9 @@
 //! omitted fields get their defaults.
 
 use crate::commit::{commit, wait_until_applied};
-use crate::http::json::{self, EmptyBody, Object};
-use crate::http::number::{number, text};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::http::warning::Warning;
 use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
 use crate::{Api, read};
@@ -22,6 +19,9 @@ use relais_protocol::record::{Outcome, Record};
 use relais_protocol::spec::QueueName;
 use relais_protocol::state::StateName;
 use relais_protocol::time::{UnixMs, is_plain_number, parse_duration_ms};
+use relais_spec::Warning;
+use relais_spec::json::{self, EmptyBody, Object};
+use relais_spec::number::{number, text};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use utoipa::ToSchema;

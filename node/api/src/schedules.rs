@@ -1,16 +1,14 @@
 //! Schedules: previewing, setting, showing, triggering, pausing and deleting.
 
-pub(crate) mod spec;
 pub(crate) mod view;
 
 use crate::commit::{commit, only_outcome, wait_until_applied};
-use crate::http::json::{self, EmptyBody};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
-use crate::jobs::secrets::Names;
+use crate::jobs::secrets::Authorizer;
 use crate::jobs::view::JobTemplateView;
 use crate::jobs::{job_response, members};
 use crate::{Api, queue_access, read};
@@ -18,8 +16,10 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use bytes::Bytes;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::redaction::{HIDDEN, replaced};
+use relais_protocol::redaction::replaced;
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
+use relais_spec::json::{self, EmptyBody};
+use relais_spec::schedule as spec;
 use view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 
 /// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found".
@@ -97,7 +97,10 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     let (mut set, files) = spec::check(&body, name, api.backend.now())?;
     queue_access::check_spec(api, &request.caller, &set.schedule.job)
         .map_err(|problem| problem.with_pointer_prefix("/job"))?;
-    Names::of(api, &body).await.check(&mut set.schedule.job).map_err(|problem| problem.with_pointer_prefix("/job"))?;
+    Authorizer::default()
+        .check(api, &mut set.schedule.job)
+        .await
+        .map_err(|problem| problem.with_pointer_prefix("/job"))?;
     let name = set.schedule.name.clone();
     let is_known = api.backend.ledger().schedule(&name).is_some();
     let committed = commit_with_files(api, vec![Record::ScheduleSet(Box::new(set))], &files).await;
@@ -109,7 +112,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
 
 /// Returns the body of a `PUT` with the stored values of the schedule in place of `(left out)`.
 async fn with_hidden_values(api: &Api, request: &Request, name: &str) -> Result<Bytes, NotRestored> {
-    let body = str::from_utf8(&request.body).ok().filter(|body| body.contains(HIDDEN));
+    let body = str::from_utf8(&request.body).ok();
     let job = body.and_then(members::of).and_then(|body| members::find(&body, "job"));
     let (Some(body), Some(job), Ok(name)) = (body, job, parse_name(name)) else { return Ok(request.body.clone()) };
     read::refresh(api, false).await;

@@ -14,6 +14,7 @@ mod grace;
 mod groups;
 pub(crate) mod harness;
 mod job_events;
+mod job_specs;
 mod jobs;
 mod large_input;
 mod leases;

@@ -4,7 +4,6 @@
 use crate::auth::hash_of;
 use crate::backend::Backend;
 use crate::commit::{commit, wait_until_applied};
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -19,6 +18,7 @@ use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
 use relais_protocol::time::parse_duration_ms;
 use relais_protocol::token::{Token, TokenRole};
+use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

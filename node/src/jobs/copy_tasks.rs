@@ -3,7 +3,6 @@
 use crate::base::node::Node;
 use crate::jobs::copy_increments;
 use crate::jobs::secrets::Access;
-use relais_api::labels_for;
 use relais_copy_spec::{Connection, CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentKind;
@@ -14,6 +13,7 @@ use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
 use relais_protocol::spec::{COPY, Origin};
 use relais_protocol::time::UnixMs;
+use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
 use relais_worker::executor::payload::{Background, ExecPayload};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! A server that receives webhooks and checks their signatures.
 
-use relais_api::webhook_signature::SigningKey;
+use relais_spec::webhook_signature::SigningKey;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The packages, by the folder of their source files.
-const PACKAGES: [&str; 15] = [
+const PACKAGES: [&str; 16] = [
     "protocol/src",
     "dispatcher/core/src",
     "dispatcher/journal/src",
@@ -16,6 +16,7 @@ const PACKAGES: [&str; 15] = [
     "worker/copy/spec/src",
     "node/host/src",
     "node/transport/src",
+    "node/spec/src",
     "node/api/src",
     "node/cli/src",
     "node/src",

@@ -1,7 +1,6 @@
 //! Downloads a backup of the whole cluster. [`relais_host::encryption`] explains its encryption.
 
 use crate::forwarding::{forward, parse_hash};
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
@@ -9,6 +8,7 @@ use crate::{Api, schema};
 use actix_web::http::StatusCode;
 use relais_host::encryption::encrypt_transfer;
 use relais_host::failure::BackupFailed;
+use relais_spec::json;
 use serde::Deserialize;
 use utoipa::ToSchema;
 

@@ -2,7 +2,6 @@
 //! from the most complete one. Works without a dispatcher.
 
 use crate::backend::RecoveryPlan;
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -11,6 +10,7 @@ use crate::{Api, audit};
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::JournalSummary;
+use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;

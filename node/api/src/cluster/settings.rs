@@ -1,13 +1,13 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
 use crate::commit::{commit_all, wait_until_applied};
-use crate::http::json;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::settings::{SettingError, Settings};
+use relais_spec::json;
 use serde_json::{Map, Value};
 
 fn view(settings: &Settings) -> Map<String, Value> {

@@ -1,13 +1,13 @@
 //! `/v1/connections`: sets and shows the stores that copy jobs read and write.
 
 use super::{Change, DefinitionView, check_nodes, missing, parse_queues};
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_copy_spec::Connection;
 use relais_protocol::document::{Document, DocumentKind, DocumentRow};
+use relais_spec::json;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;

@@ -2,7 +2,6 @@
 
 use super::{Change, DefinitionView, parse_queues};
 use crate::commit::unexpected_reply;
-use crate::http::json::{self, EmptyBody};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -11,6 +10,7 @@ use relais_protocol::document::DocumentKind;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
 use relais_protocol::spec::Labels;
+use relais_spec::json::{self, EmptyBody};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -8,11 +8,13 @@
 mod kind;
 
 pub(crate) use kind::ProblemKind;
+pub(crate) use relais_spec::FieldError;
 
 use actix_web::http::header::{ALLOW, HeaderName, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
 use relais_host::failure::{DispatcherUnavailable, ProposeFailed, RemoveFailed};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{RECORD_BYTES_MAX, Refusal};
+use relais_spec::{Cause, SpecError};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -39,15 +41,6 @@ struct ProblemData {
     allow: Option<String>,
     authenticate: bool,
     data_dir: Option<String>,
-}
-
-/// An error in one field of a request body.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-pub(crate) struct FieldError {
-    /// The JSON pointer of the field.
-    pub(crate) pointer: String,
-    /// The error, or the expected value.
-    pub(crate) detail: String,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -101,7 +94,7 @@ impl Problem {
 
     /// A problem of the given kind with field errors.
     pub(crate) fn with_field_errors(kind: ProblemKind, mut errors: Vec<FieldError>) -> Self {
-        errors.iter_mut().for_each(|error| error.shorten(TEXT_BYTES_MAX));
+        errors.iter_mut().for_each(|error| shorten(error, TEXT_BYTES_MAX));
         let detail = match errors.as_slice() {
             [one] => format!("{}: {}", pointer_text(&one.pointer), one.detail),
             many => format!("{} fields are invalid; see `errors`", many.len()),
@@ -113,7 +106,12 @@ impl Problem {
 
     /// A body with one invalid field.
     pub(crate) fn invalid_field(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
-        Self::invalid_fields(vec![FieldError { pointer: pointer.into(), detail: detail.into() }])
+        Self::of_field(ProblemKind::InvalidBody, pointer, detail)
+    }
+
+    /// A problem of the given kind with one field error.
+    pub(crate) fn of_field(kind: ProblemKind, pointer: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self::with_field_errors(kind, vec![FieldError { pointer: pointer.into(), detail: detail.into() }])
     }
 
     pub(crate) fn no_such_job(id: &str) -> Self {
@@ -131,14 +129,6 @@ impl Problem {
         )
     }
 
-    /// The field errors. A problem without field errors becomes one error for the whole body.
-    pub(crate) fn into_errors(self) -> Vec<FieldError> {
-        if self.0.errors.is_empty() {
-            return vec![FieldError { pointer: String::new(), detail: self.0.detail }];
-        }
-        self.0.errors
-    }
-
     /// Forgets the errors that the document would not list. Returns the number of the others.
     pub(crate) fn keep_listed_errors(&mut self) -> usize {
         self.keep_errors(ERRORS_MAX);
@@ -148,7 +138,7 @@ impl Problem {
     /// Keeps only the first error and short texts, for a response with many problems.
     pub(crate) fn make_brief(&mut self) {
         self.keep_errors(1);
-        self.0.errors.iter_mut().for_each(|error| error.shorten(SHORT_TEXT_BYTES_MAX));
+        self.0.errors.iter_mut().for_each(|error| shorten(error, SHORT_TEXT_BYTES_MAX));
         self.0.detail = shortened(std::mem::take(&mut self.0.detail), SHORT_TEXT_BYTES_MAX);
     }
 
@@ -234,11 +224,9 @@ impl Problem {
     }
 }
 
-impl FieldError {
-    fn shorten(&mut self, detail_bytes_max: usize) {
-        self.pointer = shortened(std::mem::take(&mut self.pointer), SHORT_TEXT_BYTES_MAX);
-        self.detail = shortened(std::mem::take(&mut self.detail), detail_bytes_max);
-    }
+fn shorten(error: &mut FieldError, detail_bytes_max: usize) {
+    error.pointer = shortened(std::mem::take(&mut error.pointer), SHORT_TEXT_BYTES_MAX);
+    error.detail = shortened(std::mem::take(&mut error.detail), detail_bytes_max);
 }
 
 /// Removes the middle of a long text. Its end usually says what to do.
@@ -261,6 +249,19 @@ fn retry_after_s(kind: ProblemKind) -> Option<u64> {
 
 fn pointer_text(pointer: &str) -> &str {
     if pointer.is_empty() { "the body" } else { pointer }
+}
+
+impl From<SpecError> for Problem {
+    fn from(error: SpecError) -> Self {
+        match error {
+            SpecError::Malformed(detail) => Self::new(ProblemKind::Malformed, detail),
+            SpecError::TooLarge(detail) => Self::new(ProblemKind::TooLarge, detail),
+            SpecError::Fields(Cause::Invalid | Cause::Missing, errors) => Self::invalid_fields(errors),
+            SpecError::Fields(Cause::TooLarge, errors) => Self::with_field_errors(ProblemKind::TooLarge, errors),
+            SpecError::Fields(Cause::Forbidden, errors) => Self::with_field_errors(ProblemKind::Forbidden, errors),
+            SpecError::Fields(Cause::TooNew, errors) => Self::with_field_errors(ProblemKind::Conflict, errors),
+        }
+    }
 }
 
 impl From<ProposeFailed> for Problem {
@@ -344,12 +345,10 @@ impl From<Refusal> for Problem {
                 ProblemKind::KeyReused,
                 format!("the idempotency key was already used for job {job}, with a different body. Use another key"),
             ),
-            Refusal::NoSuchParent(job) => Self::with_field_errors(
+            Refusal::NoSuchParent(job) => Self::of_field(
                 ProblemKind::NoSuchParent,
-                vec![FieldError {
-                    pointer: "/depends_on".to_owned(),
-                    detail: format!("there is no job {job}. Submit it first, or in the same batch with a `ref`"),
-                }],
+                "/depends_on",
+                format!("there is no job {job}. Submit it first, or in the same batch with a `ref`"),
             ),
             Refusal::ParentEnded(job, state) => conflict(format!(
                 "this job depends on job {job}, which is {}, so it could never run. Retry job {job} first",
@@ -358,14 +357,10 @@ impl From<Refusal> for Problem {
             Refusal::JobNeeded(child) => {
                 conflict(format!("job {child} depends on this job and has not ended. Delete this job after that"))
             }
-            Refusal::UniqueHeld(job) => Self::with_field_errors(
+            Refusal::UniqueHeld(job) => Self::of_field(
                 ProblemKind::Conflict,
-                vec![FieldError {
-                    pointer: "/unique/key".to_owned(),
-                    detail: format!(
-                        "job {job} already has this unique key. Wait until it ends, cancel it, or use another key"
-                    ),
-                }],
+                "/unique/key",
+                format!("job {job} already has this unique key. Wait until it ends, cancel it, or use another key"),
             ),
             Refusal::LeaseOver => {
                 conflict("the lease has ended. Stop working on the job and request another lease".to_owned())
@@ -388,14 +383,11 @@ impl From<Refusal> for Problem {
                 ProblemKind::NoDispatcher,
                 "the dispatcher changed during the request. Nothing was changed; send the request again",
             ),
-            Refusal::FileMissing => Self::with_field_errors(
+            Refusal::FileMissing => Self::of_field(
                 ProblemKind::Conflict,
-                vec![FieldError {
-                    pointer: "/files".to_owned(),
-                    detail: "the content of a file is not stored, or was deleted with its last job. Send the request \
-                             again, with `content` or `base64` for each file"
-                        .to_owned(),
-                }],
+                "/files",
+                "the content of a file is not stored, or was deleted with its last job. Send the request \
+                             again, with `content` or `base64` for each file",
             ),
             Refusal::NoSuchSchedule => {
                 Self::new(ProblemKind::NotFound, "there is no such schedule; GET /v1/schedules lists all schedules")

@@ -3,8 +3,6 @@
 
 use crate::Api;
 use crate::http::request::Caller;
-use crate::http::warning::Warning;
-use crate::spelling::{is_misspelt, nearest};
 use parking_lot::RwLockReadGuard;
 use relais_core::ledger::Ledger;
 use relais_protocol::lease::EXTERNAL;
@@ -12,6 +10,8 @@ use relais_protocol::limits;
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::spec::{JobOptions, JobSpec, QueueName, Requires, StartTime};
 use relais_protocol::time::{UnixMs, duration_text};
+use relais_spec::Warning;
+use relais_spec::spelling::{is_misspelt, nearest};
 
 /// A time that is so much further away is probably a mistake.
 const FAR_MS: u64 = 366 * 86_400_000;

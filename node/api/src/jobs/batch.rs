@@ -5,24 +5,25 @@
 mod notes;
 mod references;
 
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
-use crate::http::warning::Warning;
 use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_sealed;
-use crate::jobs::secrets::{self, Names};
-use crate::jobs::spec::{self, BatchReferences, NewFile, ValidSpec};
+use crate::jobs::secrets::{self, Authorizer};
 use crate::jobs::submit::record;
 use crate::jobs::trace;
-use crate::{Api, queue_access};
+use crate::{Api, forwarding, queue_access};
 use actix_web::http::StatusCode;
 use notes::Notes;
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
+use relais_spec::Warning;
+use relais_spec::access;
+use relais_spec::job::{self as spec, BatchReferences, NewFile, ValidSpec};
+use relais_spec::json;
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
@@ -66,7 +67,7 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
     let jobs_max = if atomic { ATOMIC_JOBS_MAX } else { JOBS_MAX };
-    let mut batch = parse(api, request, &Names::of(api, &request.body).await, jobs_max)?;
+    let Some(mut batch) = parse(api, request, jobs_max).await? else { return forwarding::forward(api, request).await };
     references::resolve(&mut batch);
     batch.review(api, &request.caller);
     secrets::seal(api, &mut batch.records).await?;
@@ -94,22 +95,35 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>, files: &[NewFile]) 
     Err(Problem::new(ProblemKind::Internal, detail))
 }
 
-fn parse(api: &Api, request: &Request, names: &Names<'_>, jobs_max: usize) -> Result<Batch, Problem> {
+/// Returns `None` if a job names a secret or a connection, and this node has no ledger to look it up.
+async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<Batch>, Problem> {
     let items = items(&request.body, request.ndjson, jobs_max)?;
     let (records, indexes) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
     let mut batch = Batch { records, items: indexes, ..Batch::default() };
+    let (mut authorizer, has_ledger) = (Authorizer::default(), api.backend.has_ledger());
     for item in items {
-        let key = item_key(request, batch.items.len());
-        let valid = spec::check(item, key);
+        let valid = spec::check(item, item_key(request, batch.items.len())).map_err(Problem::from);
         let valid = valid.and_then(|valid| queue_access::check_spec(api, &request.caller, &valid.spec).map(|()| valid));
-        let valid = valid.and_then(|mut valid| names.check(&mut valid.spec).map(|()| valid));
+        let valid = match valid {
+            Ok(mut valid) if has_ledger => authorizer.check(api, &mut valid.spec).await.map(|()| valid),
+            Ok(valid) if access::names_any(&valid.spec) => return Ok(None),
+            other => other,
+        };
         batch.push(api, request, valid);
         if batch.files.len() > FILES_MAX {
             let detail = format!("the jobs have more than {FILES_MAX} files together; split them into several batches");
             return Err(Problem::new(ProblemKind::TooLarge, detail));
         }
     }
-    Ok(batch)
+    Ok(Some(batch))
+}
+
+/// Parses a body as `POST /v1/jobs` does.
+///
+/// # Errors
+/// Returns the problem document as JSON text.
+pub fn parse_job_spec(body: &[u8]) -> Result<JobSpec, String> {
+    spec::check_single(body, None).map(|valid| valid.spec).map_err(|error| Problem::from(error).to_json(None))
 }
 
 /// Parses a body as `POST /v1/jobs:batch` does. Returns the spec or the problem document of each item.
@@ -118,7 +132,7 @@ fn parse(api: &Api, request: &Request, names: &Names<'_>, jobs_max: usize) -> Re
 /// Returns the problem document for the whole body, as JSON text.
 pub fn parse_job_specs(body: &[u8], ndjson: bool) -> Result<Vec<Result<JobSpec, String>>, String> {
     let items = items(body, ndjson, JOBS_MAX).map_err(|problem| problem.to_json(None))?;
-    Ok(items.into_iter().map(spec::parse_job_spec).collect())
+    Ok(items.into_iter().map(parse_job_spec).collect())
 }
 
 /// Splits a body into its items, without parsing them.

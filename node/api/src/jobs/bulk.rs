@@ -4,7 +4,6 @@
 //! them. To change all jobs, `all=true` is required; an empty filter is an error.
 
 use crate::commit::{changes_despite_refusal, commit_all};
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -14,6 +13,7 @@ use crate::{Api, audit};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::state::StateName;
+use relais_spec::json;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -4,7 +4,6 @@
 //!   the job as the API shows it ─► the changes ─► its hidden values ─► the checks of every submit
 //! ```
 
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
@@ -16,6 +15,7 @@ use crate::{Api, read};
 use relais_copy_spec::Payload;
 use relais_protocol::spec::{COPY, JobSpec, Origin};
 use relais_protocol::state::StateName;
+use relais_spec::json;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 

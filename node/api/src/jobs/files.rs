@@ -6,11 +6,11 @@ use crate::Api;
 use crate::commit::{check_feature, commit_all};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
-use crate::jobs::spec::NewFile;
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::old_form;
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
+use relais_spec::job::NewFile;
 use std::collections::BTreeMap;
 
 /// Seals and commits records that submit jobs with these files, as [`commit_all`] does.

@@ -1,13 +1,13 @@
 //! Keeps a limited token from the files of other queues.
 
 use super::find_match;
-use super::spec::NewFile;
 use crate::Api;
 use crate::http::problem::Problem;
 use crate::queue_access::limited_caller;
 use relais_core::ledger::JobFilter;
 use relais_protocol::file::FileHash;
 use relais_protocol::spec::JobSpec;
+use relais_spec::job::NewFile;
 use std::collections::BTreeSet;
 
 /// Returns the files that a request names only by their hash, although no job or schedule of the caller's queues has

@@ -1,14 +1,11 @@
 //! Job groups: submitting an array of jobs, and showing, awaiting and cancelling a group.
 
 use crate::commit::{commit, only_outcome, wait_until_applied};
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::http::warning::Warning;
 use crate::jobs::CancelBody;
 use crate::jobs::files::commit_with_files;
-use crate::jobs::spec::{Array, ValidSpec};
 use crate::jobs::view::non_empty;
 use crate::schema::{self, Id, Time};
 use crate::{Api, read};
@@ -19,6 +16,9 @@ use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::state::StateName;
+use relais_spec::Warning;
+use relais_spec::job::{Array, ValidSpec};
+use relais_spec::json;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! Whoever decides what a job does, or where, can make it print its values. So only an admin, who can download all keys
 //! anyway, may change that and keep them.
 
-use crate::http::problem::{FieldError, Problem, ProblemKind};
+use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
 use crate::jobs::members::{self, Members, find, is_same};
@@ -65,10 +65,7 @@ impl Reuse {
             },
         };
         let detail = format!("has a hidden value that only an admin may keep, because {why}; send the real value");
-        Err(Problem::with_field_errors(
-            ProblemKind::Forbidden,
-            vec![FieldError { pointer: format!("/{path}"), detail }],
-        ))
+        Err(Problem::of_field(ProblemKind::Forbidden, format!("/{path}"), detail))
     }
 }
 
@@ -121,7 +118,7 @@ pub(crate) async fn ask_dispatcher(api: &Api, request: &Request) -> HandlerResul
 }
 
 fn has_placeholder(json: &str) -> bool {
-    match json.contains(HIDDEN).then(|| members::value(json)).flatten() {
+    match members::value(json) {
         Some(Value::String(text)) => text == HIDDEN || has_hidden_password(&text),
         Some(payload) => placeholder_in(&payload).is_some() || PRIVATE.iter().any(|field| payload[*field] == HIDDEN),
         None => false,

@@ -2,10 +2,10 @@
 //!
 //! The trace context does not count for idempotency keys, because a repeated request has another span.
 
-use crate::jobs::spec::METADATA_BYTES_MAX;
 use actix_web::http::header::HeaderMap;
 use relais_protocol::spec::JobSpec;
 use relais_protocol::trace::Trace;
+use relais_spec::job::METADATA_BYTES_MAX;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -57,8 +57,8 @@ pub(crate) fn store(spec: &mut JobSpec, trace: Option<&Trace>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::spec::check;
     use actix_web::http::header::{HeaderName, HeaderValue};
+    use relais_spec::job::check;
     use serde_json::Value;
 
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";

@@ -6,7 +6,6 @@ mod webhook;
 pub(crate) use parts::{ConcurrencyView, RequiresView, RetryView, UniqueView, on_disconnect, placement, retry};
 
 use crate::Api;
-use crate::http::warning::Warning;
 use crate::jobs::progress::Progress;
 use crate::read::NodeNames;
 use crate::schema::{self, Duration, Id, Time};
@@ -18,6 +17,7 @@ use relais_protocol::message::AttemptInput;
 use relais_protocol::redaction;
 use relais_protocol::spec::{Dependency, JobSpec, Labels, Origin, StartTime};
 use relais_protocol::state::JobState;
+use relais_spec::Warning;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;

@@ -1,7 +1,5 @@
 //! Validation of the body of `POST /v1/leases`.
 
-use crate::http::fields::{FieldErrors, push};
-use crate::http::json;
 use crate::http::problem::Problem;
 use crate::{Api, schema};
 use relais_protocol::ids::LeaseRequestId;
@@ -9,6 +7,8 @@ use relais_protocol::lease::{EXTERNAL, GRANT_MAX, LEASE_MS, LEASE_MS_MAX, LEASE_
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::spec::{BUILT_IN_KINDS, LABELS_MAX, Labels, QueueName};
 use relais_protocol::time::{duration_text, parse_duration_ms};
+use relais_spec::fields::{FieldErrors, push};
+use relais_spec::json;
 use serde::Deserialize;
 use std::time::Duration;
 use utoipa::ToSchema;

@@ -1,7 +1,6 @@
 //! `POST /v1/nodes/{name}:drill`: makes a node inject a fault into itself, for `relais drill`. This is refused unless
 //! the cluster setting `drill` is on.
 
-use crate::http::json;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -10,6 +9,7 @@ use crate::{Api, audit, schema};
 use actix_web::http::StatusCode;
 use relais_protocol::message::DrillFault;
 use relais_protocol::time::parse_duration_ms;
+use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

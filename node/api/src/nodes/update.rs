@@ -4,7 +4,6 @@
 //! from the start. `null` for a single label removes it.
 
 use crate::commit::{commit, wait_until_applied};
-use crate::http::json::{self, escaped};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
@@ -14,6 +13,7 @@ use relais_host::config::{LABELS_MAX, SLOTS_MAX, check_label};
 use relais_protocol::history::Stamp;
 use relais_protocol::node::{NodeChange, NodeRow};
 use relais_protocol::record::Record;
+use relais_spec::json::{self, escaped};
 use serde_json::{Map, Value};
 
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {

@@ -4,7 +4,6 @@ use crate::definitions::DefinitionView;
 use crate::definitions::connections::ConnectionPage;
 use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage};
 use crate::definitions::{self, connections, secrets};
-use crate::http::json::EmptyBody;
 use crate::http::route::{Permission, QueueAccess};
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
@@ -13,6 +12,7 @@ use crate::routes::type_schema::schema_of;
 use crate::schema::{Connection, ConnectionSpec};
 use futures::FutureExt;
 use relais_protocol::document::DocumentKind;
+use relais_spec::json::EmptyBody;
 
 pub(crate) fn operations() -> Vec<Operation> {
     vec![

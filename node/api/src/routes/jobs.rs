@@ -9,7 +9,6 @@ use crate::jobs::explain::Explanation;
 use crate::jobs::fields::JobFieldsPage;
 use crate::jobs::groups::{GroupDetails, GroupSubmitted};
 use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
-use crate::jobs::spec::RawSpec;
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
 use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
@@ -22,6 +21,7 @@ use crate::routes::parameter::{
 use crate::routes::type_schema::schema_of;
 use crate::schema;
 use futures::FutureExt;
+use relais_spec::job::RawSpec;
 
 pub(crate) fn operations() -> Vec<Operation> {
     [submits(), lists(), changes(), reads(), groups()].into_iter().flatten().collect()

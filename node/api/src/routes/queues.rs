@@ -1,6 +1,5 @@
 //! The routes of queues, schedules and leases.
 
-use crate::http::json::EmptyBody;
 use crate::http::route::{Permission, QueueAccess, Waits};
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
@@ -12,10 +11,11 @@ use crate::queues::{PurgedView, QueuePage, QueueRow, RawQueue};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{CONSISTENCY, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT};
 use crate::routes::type_schema::{TypeSchema, schema_of};
-use crate::schedules::spec::{RawPreview, RawSchedule};
 use crate::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 use crate::{leases, queues, schedules};
 use futures::FutureExt;
+use relais_spec::json::EmptyBody;
+use relais_spec::schedule::{RawPreview, RawSchedule};
 use std::future::ready;
 
 /// A result of 64 KiB and the JSON around it.

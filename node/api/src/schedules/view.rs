@@ -1,12 +1,12 @@
 //! Schedules in responses: the configuration with all defaults, so that it can be sent back, and the next times.
 
-use super::spec::Preview;
 use crate::http::problem::FieldError;
 use crate::jobs::view::{JobTemplateView, non_empty};
 use crate::schema::{self, Id, Time};
 use relais_core::cron::{Cron, CronError};
 use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
 use relais_protocol::time::UnixMs;
+use relais_spec::schedule::Preview;
 use serde::Serialize;
 use utoipa::ToSchema;
 

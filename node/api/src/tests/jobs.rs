@@ -157,7 +157,7 @@ async fn a_short_id_works_if_it_matches_one_job() {
     // Ids from the same millisecond share half of their digits.
     for n in 0..9u128 {
         let id = relais_protocol::ids::JobId::v7(1, n);
-        let spec = crate::jobs::spec::check(NOOP.as_bytes(), None).unwrap().spec;
+        let spec = relais_spec::job::check(NOOP.as_bytes(), None).unwrap().spec;
         let submit = relais_protocol::record::Submit { id, spec, body_hash: 0, submitted_by: String::new() };
         server.node.apply(vec![relais_protocol::record::Record::Submit(Box::new(submit))]);
     }
@@ -189,7 +189,7 @@ async fn the_state_of_a_job_is_explained() {
 #[actix_web::test]
 async fn an_invalid_spec_creates_no_job() {
     let server = TestServer::with_slots(0);
-    for &(field, value, pointer) in crate::jobs::spec::tests::FIELDS {
+    for &(field, value, pointer) in super::job_specs::FIELDS {
         let text = format!(r#"{{"kind":"noop","payload":{{}},"{field}":{value}}}"#);
         let problem = server.post("/v1/jobs", &text).await.problem(400);
         assert_eq!(problem["errors"][0]["pointer"], pointer, "{text}");

@@ -1,9 +1,9 @@
 //! One attempt to deliver a webhook: a POST request. Any 2xx status means success.
 
-use relais_api::webhook_signature::SigningKey;
 use relais_protocol::ids::JobId;
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::Webhook;
+use relais_spec::webhook_signature::SigningKey;
 use relais_worker::http_client::{error_text, url_text};
 use reqwest::header::{HeaderMap, LOCATION, RETRY_AFTER};
 use reqwest::{Response, StatusCode, Url};

@@ -2,7 +2,7 @@
 //! listed in full, and the others are counted.
 
 use crate::http::problem::Problem;
-use crate::http::warning::Warning;
+use relais_spec::Warning;
 use std::collections::HashMap;
 
 /// After this many errors, the problem of each further item has only its first one.

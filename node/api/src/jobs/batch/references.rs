@@ -6,10 +6,10 @@
 use crate::Api;
 use crate::http::problem::{FieldError, Problem};
 use crate::jobs::batch::{self, Batch};
-use crate::jobs::spec::{BatchReferences, NewFile, ref_pointer};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::spec::{Condition, Dependency};
+use relais_spec::job::{BatchReferences, NewFile, ref_pointer};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The parents of each item: the item, the condition, and the index in `depends_on`.

@@ -10,16 +10,15 @@ mod raw;
 mod references;
 mod rules;
 
-pub(crate) use files::NewFile;
-pub(crate) use group::Array;
-pub(crate) use raw::RawSpec;
-pub(crate) use references::{BatchReferences, ref_pointer};
-pub(crate) use rules::is_error_type;
-pub use rules::is_valid_kind;
+pub use files::NewFile;
+pub use group::Array;
+pub use raw::RawSpec;
+pub use references::{BatchReferences, ref_pointer};
+pub use rules::{is_error_type, is_valid_kind};
 
-use crate::http::fields::{FieldErrors, push};
-use crate::http::problem::{FieldError, Problem, ProblemKind};
-use crate::http::warning::Warning;
+use crate::error::{Cause, FieldError, SpecError};
+use crate::fields::{FieldErrors, push};
+use crate::warning::Warning;
 use relais_protocol::codec;
 use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
@@ -28,43 +27,47 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum length of an idempotency key, in characters.
-pub(crate) const KEY_CHARS_MAX: usize = 256;
+pub const KEY_CHARS_MAX: usize = 256;
 /// The maximum size of a job's metadata.
-pub(crate) const METADATA_BYTES_MAX: usize = 64 << 10;
+pub const METADATA_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum size of a spec without its files and its `on_complete` job.
 const PLAIN_BYTES_MAX: usize = 2 << 20;
 
 /// A valid job spec.
 #[derive(Debug)]
-pub(crate) struct ValidSpec {
+pub struct ValidSpec {
     /// The spec, including its idempotency key.
-    pub(crate) spec: JobSpec,
+    pub spec: JobSpec,
     /// A hash of the spec without its idempotency key. It is 0 if there is no key, because it is not needed then.
-    pub(crate) body_hash: u64,
+    pub body_hash: u64,
     /// References to other jobs of the same batch.
-    pub(crate) references: BatchReferences,
+    pub references: BatchReferences,
     /// The group, if the spec creates one.
-    pub(crate) array: Option<Array>,
+    pub array: Option<Array>,
     /// Values that may be mistakes.
-    pub(crate) warnings: Vec<Warning>,
+    pub warnings: Vec<Warning>,
     /// The files of the job and of its `on_complete` job.
-    pub(crate) files: Vec<NewFile>,
+    pub files: Vec<NewFile>,
 }
 
 /// Checks a job spec. `key` is the value of the `Idempotency-Key` header.
 ///
 /// # Errors
-/// A problem with the pointers of all invalid fields.
-pub(crate) fn check(text: &[u8], key: Option<String>) -> Result<ValidSpec, Problem> {
+/// The pointers of all invalid fields.
+pub fn check(text: &[u8], key: Option<String>) -> Result<ValidSpec, SpecError> {
     check_raw(read_raw(text)?, key)
 }
 
 /// Reads the fields of a spec. Its `on_complete` job stays text.
-fn read_raw(text: &[u8]) -> Result<RawSpec<'_>, Problem> {
+fn read_raw(text: &[u8]) -> Result<RawSpec<'_>, SpecError> {
     // Serde would also read the spec from an array of its fields.
     if text.trim_ascii_start().first() == Some(&b'[') {
-        return Err(Problem::invalid_field("", "must be an object; submit an array of jobs with POST /v1/jobs:batch"));
+        return Err(SpecError::field(
+            Cause::Invalid,
+            "",
+            "must be an object; submit an array of jobs with POST /v1/jobs:batch",
+        ));
     }
     check_length(text)?;
     serde_json::from_slice(text).map_err(|_| first_error(text))
@@ -80,7 +83,7 @@ struct LongFields<'a> {
 }
 
 /// Refuses a spec whose other fields are too long, before they take many times their length of memory.
-fn check_length(text: &[u8]) -> Result<(), Problem> {
+fn check_length(text: &[u8]) -> Result<(), SpecError> {
     if text.len() <= PLAIN_BYTES_MAX {
         return Ok(());
     }
@@ -90,22 +93,14 @@ fn check_length(text: &[u8]) -> Result<(), Problem> {
     if text.len() - long <= PLAIN_BYTES_MAX {
         return Ok(());
     }
-    Err(Problem::new(ProblemKind::TooLarge, "the job has more than 2 MiB beside its files"))
-}
-
-/// Parses a body as `POST /v1/jobs` does.
-///
-/// # Errors
-/// Returns the problem document as JSON text.
-pub fn parse_job_spec(body: &[u8]) -> Result<JobSpec, String> {
-    check_single(body, None).map(|valid| valid.spec).map_err(|problem| problem.to_json(None))
+    Err(SpecError::TooLarge("the job has more than 2 MiB beside its files".to_owned()))
 }
 
 /// Checks the spec of a job that is not part of a batch, so that references by `ref` are errors.
 ///
 /// # Errors
 /// As [`check`].
-pub(crate) fn check_single(text: &[u8], key: Option<String>) -> Result<ValidSpec, Problem> {
+pub fn check_single(text: &[u8], key: Option<String>) -> Result<ValidSpec, SpecError> {
     let valid = check(text, key)?;
     let mut errors = Vec::new();
     if valid.references.name.is_some() {
@@ -117,7 +112,7 @@ pub(crate) fn check_single(text: &[u8], key: Option<String>) -> Result<ValidSpec
     if errors.is_empty() { Ok(valid) } else { Err(refused(errors)) }
 }
 
-fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, Problem> {
+fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecError> {
     let mut errors = Vec::new();
     let own_key = raw.idempotency_key.as_ref().map(|key| key.0.to_string());
     let key = match (key, own_key) {
@@ -156,7 +151,7 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, Problem
 }
 
 /// Checks the format of an idempotency key.
-pub(crate) fn check_key(key: &str) -> Result<(), &'static str> {
+pub fn check_key(key: &str) -> Result<(), &'static str> {
     let fits = !key.is_empty() && key.chars().count() <= KEY_CHARS_MAX && !key.chars().any(char::is_control);
     if fits { Ok(()) } else { Err("must have 1 to 256 characters and no control characters") }
 }
@@ -231,20 +226,15 @@ fn unreadable(error: &serde_json::Error) -> String {
     text.split(" at line ").next().unwrap_or_default().to_owned()
 }
 
-fn refused(errors: Vec<FieldError>) -> Problem {
-    if errors.iter().any(|error| [TOO_LONG, files::FILES_TOO_LONG].contains(&error.detail.as_str())) {
-        return Problem::with_field_errors(ProblemKind::TooLarge, errors);
-    }
-    Problem::invalid_fields(errors)
+fn refused(errors: Vec<FieldError>) -> SpecError {
+    let is_too_long = errors.iter().any(|error| [TOO_LONG, files::FILES_TOO_LONG].contains(&error.detail.as_str()));
+    SpecError::Fields(if is_too_long { Cause::TooLarge } else { Cause::Invalid }, errors)
 }
 
 /// Parses the text again with a slower parser that reports where the error is.
-fn first_error(text: &[u8]) -> Problem {
-    match crate::http::json::read::<RawSpec<'_>>(text) {
-        Err(problem) => problem,
-        Ok(_) => Problem::new(ProblemKind::Malformed, "the request body is not a job spec"),
+fn first_error(text: &[u8]) -> SpecError {
+    match crate::json::read::<RawSpec<'_>>(text) {
+        Err(error) => error,
+        Ok(_) => SpecError::Malformed("the request body is not a job spec".to_owned()),
     }
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

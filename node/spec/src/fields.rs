@@ -1,19 +1,19 @@
 //! Checks of single fields, for the validation of request bodies.
 
-use crate::http::json::escaped;
-use crate::http::problem::FieldError;
+use crate::error::FieldError;
+use crate::json::escaped;
 use relais_protocol::spec::{LABELS_MAX, Labels};
 
 /// The errors that the validation of a body has found so far.
-pub(crate) type FieldErrors = Vec<FieldError>;
+pub type FieldErrors = Vec<FieldError>;
 
 /// Adds an error for the field at `pointer`.
-pub(crate) fn push(errors: &mut FieldErrors, pointer: &str, detail: &str) {
+pub fn push(errors: &mut FieldErrors, pointer: &str, detail: &str) {
     errors.push(FieldError { pointer: pointer.to_owned(), detail: detail.to_owned() });
 }
 
 /// Returns an optional integer or its default. Adds an error if it is not between `minimum` and `most`.
-pub(crate) fn bounded(
+pub fn bounded(
     number: Option<i64>,
     pointer: &str,
     minimum: i64,
@@ -29,7 +29,7 @@ pub(crate) fn bounded(
 }
 
 /// Returns the value whose name is `text`, or the default if there is no text. Adds an error if no name matches.
-pub(crate) fn one_of<T: Copy + Default>(
+pub fn one_of<T: Copy + Default>(
     text: Option<&str>,
     pointer: &str,
     known: &[(&str, T)],
@@ -48,7 +48,7 @@ pub(crate) fn one_of<T: Copy + Default>(
 const LABEL_CHARS_MAX: usize = 200;
 
 /// Checks labels.
-pub(crate) fn labels(labels: Option<Labels>, pointer: &str, errors: &mut FieldErrors) -> Labels {
+pub fn labels(labels: Option<Labels>, pointer: &str, errors: &mut FieldErrors) -> Labels {
     let labels = labels.unwrap_or_default();
     if labels.len() > LABELS_MAX {
         push(errors, pointer, "has more than 16 labels");

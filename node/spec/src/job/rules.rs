@@ -1,8 +1,8 @@
 //! Checks of the fields of a job spec, and their defaults.
 
-use crate::http::fields::{FieldErrors, bounded, labels, one_of, push};
-use crate::jobs::spec::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique, Text};
-use crate::jobs::spec::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
+use crate::fields::{FieldErrors, bounded, labels, one_of, push};
+use crate::job::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique, Text};
+use crate::job::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::webhook_signature::SigningKey;
 use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Field, Fields};
@@ -366,7 +366,8 @@ const TYPE_CHARS_MAX: usize = 64;
 
 /// Returns whether `text` is a valid type for an error of an external worker. `non_retryable` refers to it as
 /// `worker:TYPE`.
-pub(crate) fn is_error_type(text: &str) -> bool {
+#[must_use]
+pub fn is_error_type(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     (1..=TYPE_CHARS_MAX).contains(&text.len()) && text.chars().all(plain)
 }

@@ -1,10 +1,10 @@
 //! Validation of schedules: JSON text becomes a [`ScheduleSet`] or a list of all errors with their JSON pointers. Later
 //! code does not check schedules again.
 
-use crate::http::fields::{FieldErrors, one_of, push};
-use crate::http::json;
-use crate::http::problem::{FieldError, Problem};
-use crate::jobs::spec::{self, NewFile, RawSpec};
+use crate::error::{Cause, SpecError};
+use crate::fields::{FieldErrors, one_of, push};
+use crate::job::{self, NewFile, RawSpec};
+use crate::json;
 use crate::schema;
 use relais_core::cron::{Cron, CronError};
 use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = ScheduleSpec)]
-pub(crate) struct RawSchedule<'a> {
+pub struct RawSchedule<'a> {
     #[schema(required = true, value_type = schema::Cron)]
     cron: Option<String>,
     #[schema(value_type = Option<schema::TimeZone>, default = "UTC")]
@@ -45,7 +45,7 @@ pub(crate) struct RawSchedule<'a> {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = SchedulePreviewSpec)]
-pub(crate) struct RawPreview {
+pub struct RawPreview {
     #[schema(required = true, value_type = schema::Cron)]
     cron: Option<String>,
     #[schema(value_type = Option<schema::TimeZone>, default = "UTC")]
@@ -53,23 +53,26 @@ pub(crate) struct RawPreview {
 }
 
 /// A valid expression, as the user wrote it, and its time zone.
-pub(crate) struct Preview {
-    pub(crate) text: String,
-    pub(crate) time_zone: String,
-    pub(crate) cron: Cron,
+pub struct Preview {
+    /// The expression.
+    pub text: String,
+    /// The name of the time zone.
+    pub time_zone: String,
+    /// Both, parsed.
+    pub cron: Cron,
 }
 
 /// Checks the body of a preview like that of a `PUT`.
 ///
 /// # Errors
-/// A problem with the pointers of all invalid fields.
-pub(crate) fn check_preview(text: &[u8], now: UnixMs) -> Result<Preview, Problem> {
+/// The pointers of all invalid fields.
+pub fn check_preview(text: &[u8], now: UnixMs) -> Result<Preview, SpecError> {
     let raw: RawPreview = json::read(text)?;
     let mut errors = Vec::new();
     let time_zone = raw.time_zone.unwrap_or_else(default_time_zone);
     match cron(raw.cron.as_deref(), &time_zone, now, &mut errors) {
         Some(cron) => Ok(Preview { text: raw.cron.unwrap_or_default(), time_zone, cron }),
-        None => Err(Problem::invalid_fields(errors)),
+        None => Err(SpecError::Fields(Cause::Invalid, errors)),
     }
 }
 
@@ -81,8 +84,8 @@ fn default_time_zone() -> String {
 /// will never be due.
 ///
 /// # Errors
-/// A problem with the pointers of all invalid fields. `/name` stands for the name in the path.
-pub(crate) fn check(text: &[u8], name: &str, now: UnixMs) -> Result<(ScheduleSet, Vec<NewFile>), Problem> {
+/// The pointers of all invalid fields. `/name` stands for the name in the path.
+pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<(ScheduleSet, Vec<NewFile>), SpecError> {
     let raw: RawSchedule<'_> = json::read(text)?;
     let mut errors = Vec::new();
     let name = ScheduleName::parse(name).map_err(|why| push(&mut errors, "/name", &why)).ok();
@@ -97,7 +100,7 @@ pub(crate) fn check(text: &[u8], name: &str, now: UnixMs) -> Result<(ScheduleSet
             let schedule = Schedule { name, cron, time_zone, job, missed, overlap };
             Ok((ScheduleSet { schedule, paused: raw.paused }, files))
         }
-        _ => Err(Problem::invalid_fields(errors)),
+        _ => Err(SpecError::Fields(Cause::Invalid, errors)),
     }
 }
 
@@ -127,7 +130,7 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<(JobSpec, Ve
         push(errors, "/job", "is missing; use a job spec, as in POST /v1/jobs");
         return None;
     };
-    let (spec, files) = match spec::check_single(text.get().as_bytes(), None) {
+    let (spec, files) = match job::check_single(text.get().as_bytes(), None) {
         Ok(checked) => {
             if let Some(array) = &checked.array {
                 push(
@@ -138,9 +141,8 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<(JobSpec, Ve
             }
             (checked.spec, checked.files)
         }
-        Err(problem) => {
-            let under_job = |error: FieldError| FieldError { pointer: format!("/job{}", error.pointer), ..error };
-            errors.extend(problem.into_errors().into_iter().map(under_job));
+        Err(error) => {
+            errors.extend(error.errors_under("/job"));
             return None;
         }
     };
@@ -176,9 +178,9 @@ mod tests {
 
     fn pointers(body: &Value) -> Vec<String> {
         let checked = check(body.to_string().as_bytes(), "a", UnixMs(1_795_000_000_000));
-        let Err(problem) = checked else { return Vec::new() };
-        assert_eq!(problem.status(), 400, "{body}");
-        problem.into_errors().into_iter().map(|error| error.pointer).collect()
+        let Err(error) = checked else { return Vec::new() };
+        assert!(matches!(error, SpecError::Fields(Cause::Invalid, _)), "{body}");
+        error.errors_under("").into_iter().map(|error| error.pointer).collect()
     }
 
     fn with(field: &str, value: Value) -> Value {
@@ -234,8 +236,8 @@ mod tests {
         }
         assert!(check(b"[]", "a", UnixMs(0)).is_err() && check(b"", "a", UnixMs(0)).is_err());
         let text = with("paused", json!(true)).to_string();
-        let problem = check(text.as_bytes(), "Bad Name", UnixMs(0)).unwrap_err();
-        assert_eq!(problem.into_errors()[0].pointer, "/name");
+        let error = check(text.as_bytes(), "Bad Name", UnixMs(0)).unwrap_err();
+        assert_eq!(error.errors_under("")[0].pointer, "/name");
     }
 
     #[test]

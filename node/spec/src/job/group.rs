@@ -1,9 +1,8 @@
 //! Specs that create more than one job: `array`, `placement: every`, the `shards` of a copy, and `on_complete`.
 
-use crate::http::fields::{FieldErrors, bounded, push};
-use crate::http::problem::FieldError;
-use crate::jobs::spec::raw::{RawArray, RawSpec};
-use crate::jobs::spec::{ValidSpec, check_raw, read_raw};
+use crate::fields::{FieldErrors, bounded, push};
+use crate::job::raw::{RawArray, RawSpec};
+use crate::job::{ValidSpec, check_raw, read_raw};
 use relais_copy_spec::Payload;
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
 use relais_protocol::spec::{COPY, JobSpec, StartTime};
@@ -15,18 +14,18 @@ const FIRST_MAX: i64 = 1_000_000_000;
 
 /// The group that a spec creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Array {
+pub struct Array {
     /// The number of jobs.
-    pub(crate) size: GroupSize,
+    pub size: GroupSize,
     /// The index of the first job.
-    pub(crate) first: u32,
+    pub first: u32,
     /// The group is cancelled after more failures than this.
-    pub(crate) max_failures: Option<u32>,
+    pub max_failures: Option<u32>,
 }
 
 impl Array {
     /// Returns the JSON pointer of the field that makes a group of this spec.
-    pub(crate) fn pointer(&self, spec: &JobSpec) -> &'static str {
+    pub fn pointer(&self, spec: &JobSpec) -> &'static str {
         match self.size {
             GroupSize::EveryNode => "/placement",
             _ if shards(&spec.kind, &spec.payload).is_some() => "/payload/shards",
@@ -37,7 +36,7 @@ impl Array {
 
 /// The group that the spec creates, if any. Fields that a group can't have are errors. `payload` is `None` if it
 /// is invalid.
-pub(crate) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldErrors) -> Option<Array> {
+pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldErrors) -> Option<Array> {
     let every = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every");
     let shards = payload.and_then(|payload| shards(raw.kind.as_deref()?, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
@@ -126,9 +125,8 @@ fn lines(inputs: &[&str], errors: &mut FieldErrors) -> Option<String> {
 }
 
 /// Checks the follow-up job. It must not have fields that could prevent its submission.
-pub(crate) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<ValidSpec> {
+pub(super) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     let text = raw.on_complete?.get();
-    let under = |error: FieldError| FieldError { pointer: format!("/on_complete{}", error.pointer), ..error };
     let checked = read_raw(text.as_bytes()).and_then(|mut follows| {
         // A further job is taken out unread, so the recursion ends here, however long the chain is.
         if follows.on_complete.take().is_some() {
@@ -138,8 +136,8 @@ pub(crate) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option
     });
     let follows = match checked {
         Ok(checked) => checked,
-        Err(problem) => {
-            errors.extend(problem.into_errors().into_iter().map(under));
+        Err(error) => {
+            errors.extend(error.errors_under("/on_complete"));
             return None;
         }
     };

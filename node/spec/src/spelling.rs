@@ -7,7 +7,7 @@ const WORD_CHARS_MIN: usize = 4;
 
 /// Returns whether `name` is probably a misspelling of `known`: it has one letter more, less or changed, or two swapped.
 /// Names that only differ in digits or in a short word belong to a series.
-pub(crate) fn is_misspelt(name: &str, known: &str) -> bool {
+pub fn is_misspelt(name: &str, known: &str) -> bool {
     if name.len().abs_diff(known.len()) > 1 || osa_distance(name, known) != 1 {
         return false;
     }
@@ -19,7 +19,7 @@ pub(crate) fn is_misspelt(name: &str, known: &str) -> bool {
 }
 
 /// Returns the most similar name, if more than half of it is the same.
-pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     // The comparison takes the product of both lengths, and each letter more or less is an edit.
     let known = known.filter(|known| name.len() < 2 * known.len() && known.len() < 2 * name.len());
     let similar = known.map(|known| (osa_distance(name, known), known));

@@ -1,8 +1,14 @@
 //! Invalid values for every field of a job spec, and the defaults of the fields.
 
-use super::*;
+use crate::http::problem::Problem;
+use relais_protocol::spec::PAYLOAD_BYTES_MAX;
 use relais_protocol::spec::{Jitter, JobOptions, OnConflict, Placement, StartTime};
-use serde_json::json;
+use relais_spec::job::{self, METADATA_BYTES_MAX, ValidSpec};
+use serde_json::{Value, json};
+
+fn check(text: &[u8], key: Option<String>) -> Result<ValidSpec, Problem> {
+    Ok(job::check(text, key)?)
+}
 
 fn pointers(problem: &Problem) -> Vec<String> {
     let problem: Value = serde_json::from_str(&problem.to_json(None)).unwrap();

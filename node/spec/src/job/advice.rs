@@ -1,8 +1,8 @@
-//! Warnings about valid specs, as far as their text shows a likely mistake. [`crate::jobs::advice`] has those that depend
+//! Warnings about valid specs, as far as their text shows a likely mistake. The API adds those that depend
 //! on the time and on the cluster.
 
-use crate::http::warning::Warning;
-use crate::jobs::spec::raw::{RawRequires, RawRetry, RawSpec};
+use crate::job::raw::{RawRequires, RawRetry, RawSpec};
+use crate::warning::Warning;
 use relais_protocol::document::SecretRef;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};

@@ -1,7 +1,7 @@
 //! The files in a job spec: their paths, permissions and contents.
 
-use crate::http::fields::{FieldErrors, push};
-use crate::jobs::spec::raw::{RawFile, RawSpec};
+use crate::fields::{FieldErrors, push};
+use crate::job::raw::{RawFile, RawSpec};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -22,10 +22,11 @@ pub(super) const FILES_TOO_LONG: &str =
 
 /// A file of a new job.
 #[derive(Clone, Debug)]
-pub(crate) struct NewFile {
-    pub(crate) file: JobFile,
+pub struct NewFile {
+    /// Its path, permissions, size and hash.
+    pub file: JobFile,
     /// `None` if the client named a file that is already stored.
-    pub(crate) content: Option<Bytes>,
+    pub content: Option<Bytes>,
 }
 
 /// The part of a payload that can't be combined with files.
@@ -49,7 +50,7 @@ pub(super) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Vec<NewFile> 
                       `cwd` from the payload";
         push(errors, "/files", detail);
     }
-    let read = |(index, file): (usize, &crate::http::json::Object<RawFile<'_>>)| {
+    let read = |(index, file): (usize, &crate::json::Object<RawFile<'_>>)| {
         read_file(&file.0, &format!("/files/{index}"), errors)
     };
     let found: Vec<NewFile> = files.iter().enumerate().filter_map(read).collect();

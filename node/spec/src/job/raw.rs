@@ -1,8 +1,8 @@
 //! The JSON form of a job spec: names and types of its fields, without further checks. Strings borrow from the text
 //! where possible.
 
-use crate::http::json::Object;
-use crate::http::number::{number, text};
+use crate::json::Object;
+use crate::number::{number, text};
 use crate::schema;
 use relais_protocol::file::FILES_MAX;
 use relais_protocol::spec::Labels;
@@ -37,7 +37,7 @@ impl<'a> From<Cow<'a, str>> for Text<'a> {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = JobSpec)]
-pub(crate) struct RawSpec<'a> {
+pub struct RawSpec<'a> {
     #[schema(required = true, value_type = schema::Kind)]
     #[serde(borrow)]
     pub(crate) kind: Option<Text<'a>>,

@@ -11,7 +11,7 @@ use std::marker::PhantomData;
 use std::str::FromStr;
 
 /// A type of numbers.
-pub(crate) trait Number: FromStr {
+pub trait Number: FromStr {
     /// What an error message calls it.
     const NAME: &'static str;
     /// Converts a number without a fraction.
@@ -81,7 +81,7 @@ impl<T: Number> Visitor<'_> for NumberVisitor<T> {
 }
 
 /// Reads an optional number, also from text.
-pub(crate) fn number<'de, D: Deserializer<'de>, T: Number>(input: D) -> Result<Option<T>, D::Error> {
+pub fn number<'de, D: Deserializer<'de>, T: Number>(input: D) -> Result<Option<T>, D::Error> {
     input.deserialize_any(NumberVisitor(PhantomData))
 }
 
@@ -120,7 +120,7 @@ impl<'de, T: From<Cow<'de, str>>> Visitor<'de> for TextVisitor<T> {
 }
 
 /// Reads an optional text, also from a number.
-pub(crate) fn text<'de, D: Deserializer<'de>, T: From<Cow<'de, str>>>(input: D) -> Result<Option<T>, D::Error> {
+pub fn text<'de, D: Deserializer<'de>, T: From<Cow<'de, str>>>(input: D) -> Result<Option<T>, D::Error> {
     input.deserialize_any(TextVisitor(PhantomData))
 }
 

@@ -1,6 +1,6 @@
 //! Parsing of JSON bodies, with the JSON pointer of the first error.
 
-use crate::http::problem::{Problem, ProblemKind};
+use crate::error::{Cause, SpecError};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -15,19 +15,19 @@ use utoipa::ToSchema;
 ///
 /// # Errors
 /// If the JSON is malformed, or a field is invalid.
-pub(crate) fn read<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem> {
+pub fn read<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, SpecError> {
     if text.iter().all(u8::is_ascii_whitespace) {
-        return Err(Problem::new(ProblemKind::Malformed, "the request body is empty; send a JSON object"));
+        return Err(SpecError::Malformed("the request body is empty; send a JSON object".to_owned()));
     }
     // Serde would also read a struct from an array of its fields.
     if text.trim_ascii_start().first() == Some(&b'[') {
-        return Err(Problem::invalid_field("", "must be an object"));
+        return Err(SpecError::field(Cause::Invalid, "", "must be an object"));
     }
     let mut reader = serde_json::Deserializer::from_slice(text);
     let value =
         serde_path_to_error::deserialize(&mut reader).map_err(|error| of_json(text, error.path(), error.inner()))?;
     reader.end().map_err(|error| {
-        Problem::new(ProblemKind::Malformed, format!("unexpected data after the JSON object: {}", why(text, &error)))
+        SpecError::Malformed(format!("unexpected data after the JSON object: {}", why(text, &error)))
     })?;
     Ok(value)
 }
@@ -36,7 +36,7 @@ pub(crate) fn read<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem>
 ///
 /// # Errors
 /// As [`read`].
-pub(crate) fn read_optional<'a, T: Deserialize<'a> + Default>(text: &'a [u8]) -> Result<T, Problem> {
+pub fn read_optional<'a, T: Deserialize<'a> + Default>(text: &'a [u8]) -> Result<T, SpecError> {
     if text.is_empty() { Ok(T::default()) } else { read(text) }
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn read_optional<'a, T: Deserialize<'a> + Default>(text: &'a [u8]) ->
 ///
 /// # Errors
 /// If the text is not a JSON array.
-pub(crate) fn first_items(text: &[u8], count: usize) -> serde_json::Result<Vec<&RawValue>> {
+pub fn first_items(text: &[u8], count: usize) -> serde_json::Result<Vec<&RawValue>> {
     struct First(usize);
 
     impl<'de> Visitor<'de> for First {
@@ -70,17 +70,17 @@ pub(crate) fn first_items(text: &[u8], count: usize) -> serde_json::Result<Vec<&
     reader.end().map(|()| items)
 }
 
-fn of_json(text: &[u8], path: &Path, error: &serde_json::Error) -> Problem {
+fn of_json(text: &[u8], path: &Path, error: &serde_json::Error) -> SpecError {
     match error.classify() {
         Category::Data => {
             let text = error.to_string();
             // The pointer replaces the line and column of the message.
-            Problem::invalid_field(pointer(path), text.split(" at line ").next().unwrap_or_default())
+            SpecError::field(Cause::Invalid, pointer(path), text.split(" at line ").next().unwrap_or_default())
         }
         _ if error.to_string().starts_with("recursion limit") => {
-            Problem::new(ProblemKind::Malformed, "the request body is nested deeper than 128 levels")
+            SpecError::Malformed("the request body is nested deeper than 128 levels".to_owned())
         }
-        _ => Problem::new(ProblemKind::Malformed, format!("the request body is not valid JSON: {}", why(text, error))),
+        _ => SpecError::Malformed(format!("the request body is not valid JSON: {}", why(text, error))),
     }
 }
 
@@ -94,7 +94,7 @@ const HINTS: [(&[&str], &str); 5] = [
 ];
 
 /// Describes a syntax error, with its usual cause.
-pub(crate) fn why(text: &[u8], error: &serde_json::Error) -> String {
+pub fn why(text: &[u8], error: &serde_json::Error) -> String {
     if let Err(invalid) = std::str::from_utf8(text) {
         let byte = text[invalid.valid_up_to()];
         return format!(
@@ -135,13 +135,13 @@ fn pointer(path: &Path) -> String {
 }
 
 /// Escapes a key for a JSON pointer.
-pub(crate) fn escaped(key: &str) -> String {
+pub fn escaped(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
 /// A struct that is only read from a JSON object. Serde alone would also read it from an array of its fields.
 #[derive(Debug)]
-pub(crate) struct Object<T>(pub(crate) T);
+pub struct Object<T>(pub T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
@@ -167,7 +167,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[schema(as = Nothing)]
 #[serde(deny_unknown_fields, expecting = "an empty object")]
-pub(crate) struct EmptyBody {}
+pub struct EmptyBody {}
 
 #[cfg(test)]
 mod tests {
@@ -196,7 +196,7 @@ mod tests {
             (b"{\"a\": 1", "EOF"),
         ];
         for (text, cause) in table {
-            let told = read::<Value>(text).expect_err("an error").to_json(None);
+            let told = read::<Value>(text).expect_err("an error").errors_under("").remove(0).detail;
             assert!(told.contains(cause), "{}: {told}", String::from_utf8_lossy(text));
         }
     }

@@ -1,10 +1,10 @@
 //! Names within a batch: a job's own `ref`, and the `ref`s of jobs that it depends on. They are replaced by ids when
 //! the whole batch has been parsed.
 
-use crate::http::fields::{FieldErrors, one_of, push};
-use crate::http::json::Object;
-use crate::http::problem::FieldError;
-use crate::jobs::spec::raw::{RawDependency, Text};
+use crate::error::FieldError;
+use crate::fields::{FieldErrors, one_of, push};
+use crate::job::raw::{RawDependency, Text};
+use crate::json::Object;
 use relais_protocol::ids::JobId;
 use relais_protocol::spec::{Condition, DEPENDENCIES_MAX, Dependency};
 use serde::Serialize;
@@ -14,22 +14,22 @@ const REF_CHARS_MAX: usize = 100;
 
 /// The names of a batch that a spec uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct BatchReferences {
+pub struct BatchReferences {
     /// The job's own `ref`.
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// The jobs that it depends on: `ref`, condition, and index in `depends_on`.
-    pub(crate) parents: Vec<(String, Condition, usize)>,
+    pub parents: Vec<(String, Condition, usize)>,
 }
 
 impl BatchReferences {
     /// Returns whether the spec uses no names of its batch.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
 /// The JSON pointer of a dependency's `ref`.
-pub(crate) fn ref_pointer(index: usize) -> String {
+pub fn ref_pointer(index: usize) -> String {
     format!("/depends_on/{index}/ref")
 }
 
@@ -42,7 +42,7 @@ fn reference(text: &Text<'_>, pointer: impl FnOnce() -> String, errors: &mut Fie
 }
 
 /// Checks `ref` and `depends_on`. Returns the dependencies by job id and those by `ref`.
-pub(crate) fn read(
+pub(super) fn read(
     own: Option<&Text<'_>>,
     depends_on: Option<&[Object<RawDependency<'_>>]>,
     errors: &mut FieldErrors,

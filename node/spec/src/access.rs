@@ -1,0 +1,180 @@
+//! Decides whether a job may use the secrets and connections that it names, and limits it to the nodes that may.
+
+use crate::error::{Cause, SpecError};
+use crate::spelling;
+use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload};
+use relais_core::ledger::Ledger;
+use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
+use relais_protocol::secret::references;
+use relais_protocol::spec::{COPY, JobSpec};
+use relais_protocol::time::UnixMs;
+use std::collections::BTreeMap;
+
+/// Returns whether a job or its `on_complete` job names a secret or a connection. Only those need [`authorize`].
+#[must_use]
+pub fn names_any(spec: &JobSpec) -> bool {
+    let options = spec.options();
+    let of_webhook =
+        options.notify.as_ref().and_then(|webhook| webhook.fields.secret_name().or(webhook.fields.url_secret()));
+    spec.kind == COPY
+        || of_webhook.is_some()
+        || !references(&spec.kind, &spec.payload).is_empty()
+        || options.on_complete.as_deref().is_some_and(names_any)
+}
+
+/// Checks that a job may use what it names, and adds the labels that its node needs for that. With `suggests`, the error for
+/// an unknown name has the nearest known one.
+///
+/// # Errors
+/// The first name that is unknown or not allowed.
+pub fn authorize(ledger: &Ledger, now: UnixMs, spec: &mut JobSpec, suggests: bool) -> Result<(), SpecError> {
+    Access { ledger, now, suggests }.check(spec)
+}
+
+struct Access<'a> {
+    ledger: &'a Ledger,
+    now: UnixMs,
+    suggests: bool,
+}
+
+impl Access<'_> {
+    fn check(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        let named = references(&spec.kind, &spec.payload).into_iter();
+        let named: Vec<_> = named.map(|one| (one.pointer(), one.reference.secret)).collect();
+        for (pointer, name) in &named {
+            if pointer == "/payload/url" {
+                self.check_secret_url(pointer)?;
+            }
+            self.require(spec, &DocumentKind::Secret.named(name), pointer)?;
+        }
+        if !named.is_empty() && self.ledger.check_feature(Feature::AddedFields, self.now).is_ok() {
+            spec.options.get_or_insert_default().fields.set(Field::NamesSecrets(()));
+        }
+        if spec.kind == COPY {
+            self.check_copy(spec)?;
+        }
+        if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
+            self.find(spec, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
+        }
+        if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.url_secret()) {
+            self.check_secret_url("/notify/webhook/url")?;
+            self.find(spec, &DocumentKind::Secret.named(name), "/notify/webhook/url")?;
+        }
+        match spec.options.as_mut().and_then(|options| options.on_complete.as_mut()).map(|follows| self.check(follows))
+        {
+            Some(Err(error @ SpecError::Fields(cause, _))) => {
+                Err(SpecError::Fields(cause, error.errors_under("/on_complete")))
+            }
+            result => result.unwrap_or(Ok(())),
+        }
+    }
+
+    fn check_secret_url(&self, pointer: &str) -> Result<(), SpecError> {
+        let allowed = self.ledger.check_feature(Feature::SecretUrls, self.now);
+        allowed.map_err(|why| SpecError::field(Cause::TooNew, pointer, why))
+    }
+
+    fn check_copy(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        let copy = match Payload::parse(&spec.payload).map_err(invalid)? {
+            Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
+            Payload::Copy(copy) => copy,
+        };
+        let far = self.far_end(spec, &copy);
+        let mut check = |end: &End, pointer| match end.connection() {
+            // The job's own node does not need its labels.
+            Some(name) if Some(name) == far => {
+                self.connection(&mut JobSpec { options: None, ..spec.clone() }, name, pointer).map(Some)
+            }
+            name => name.map(|name| self.connection(spec, name, pointer)).transpose(),
+        };
+        let (from, to) = (check(&copy.from, "/payload/from/connection")?, check(&copy.to, "/payload/to/connection")?);
+        copy.check_connections(from.as_ref(), to.as_ref()).map_err(invalid)
+    }
+
+    /// Returns the connection that a second node has to serve, if no node that may run the job sees both ends. The job
+    /// runs at its target if it can.
+    fn far_end<'c>(&self, spec: &JobSpec, copy: &'c CopySpec) -> Option<&'c str> {
+        let ledger = self.ledger;
+        let is_seen_by_one = |ends: &[&End]| {
+            let names = ends.iter().filter_map(|end| end.connection());
+            let labels: Vec<_> = names.map(|name| labels_for(ledger, name)).collect();
+            let labels = || labels.iter().flatten().chain(&spec.options().requires.labels);
+            ledger.nodes().any(|row| !row.facts.witness && row.has_labels(labels()))
+        };
+        if is_seen_by_one(&[&copy.from, &copy.to]) {
+            return None;
+        }
+        let choices = [(&copy.to, &copy.from), (&copy.from, &copy.to)].into_iter();
+        let mut names = choices
+            .filter(|(near, far)| copy.may_be_far(far) && is_seen_by_one(&[near]))
+            .filter_map(|(_, far)| far.connection());
+        names.find(|name| ledger.nodes().any(|row| row.has_labels(&labels_for(ledger, name))))
+    }
+
+    /// Requires a connection and its secrets.
+    fn connection(&self, spec: &mut JobSpec, name: &str, pointer: &str) -> Result<Connection, SpecError> {
+        let stored = self.require(spec, &DocumentKind::Connection.named(name), pointer)?;
+        let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
+        for secret in connection.secrets() {
+            self.require(spec, &DocumentKind::Secret.named(secret), pointer)?;
+        }
+        Ok(connection)
+    }
+
+    /// Returns the labels and the settings of a definition, if the job may use it.
+    fn find(&self, spec: &JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
+        let Some((_, definition)) = self.ledger.document(id) else {
+            let is_brief = !self.suggests && check_name(&id.name).is_ok();
+            let detail = if is_brief { format!("there is no {id}") } else { missing(self.ledger, id) };
+            return Err(SpecError::field(Cause::Missing, pointer, detail));
+        };
+        definition.check_queue(id, &spec.queue).map_err(|why| SpecError::field(Cause::Forbidden, pointer, why))?;
+        // Nothing here reads the sealed value of a secret. It can be long, and a batch can name it very often.
+        let text = if id.kind == DocumentKind::Secret { String::new() } else { definition.text.clone() };
+        Ok(Document { text, queues: Vec::new(), nodes: definition.nodes.clone() })
+    }
+
+    /// Like [`Access::find`], and adds the labels of the definition to those that the job requires.
+    fn require(&self, spec: &mut JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
+        let definition = self.find(spec, id, pointer)?;
+        for (key, value) in &definition.nodes {
+            let labels = &mut spec.options.get_or_insert_default().requires.labels;
+            if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| other != value) {
+                let why =
+                    format!("the {id} is only for nodes with {key}={value}, but the job also needs {key}={other}");
+                return Err(SpecError::field(Cause::Forbidden, pointer, why));
+            }
+        }
+        Ok(definition)
+    }
+}
+
+/// Returns the labels that a node needs to use a connection and its secrets.
+#[must_use]
+pub fn labels_for(ledger: &Ledger, connection: &str) -> BTreeMap<String, String> {
+    let find = |id: DocumentId| ledger.document(&id).map(|(_, definition)| definition);
+    let stored = find(DocumentKind::Connection.named(connection));
+    let parsed = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
+    let secrets = parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DocumentKind::Secret.named(name)));
+    stored.into_iter().chain(secrets).flat_map(|definition| definition.nodes.clone()).collect()
+}
+
+fn invalid(wrong: Invalid) -> SpecError {
+    SpecError::field(Cause::Invalid, format!("/payload{}", wrong.pointer), wrong.detail)
+}
+
+/// Says that a definition does not exist, and what to do.
+#[must_use]
+pub fn missing(ledger: &Ledger, id: &DocumentId) -> String {
+    let names = ledger.documents(id.kind).map(|(row, _)| row.id.name.as_str());
+    match (check_name(&id.name), id.kind.as_str()) {
+        // The text may be the value of a secret, in the wrong place.
+        (Err(why), kind) => format!("this is not the name of a {kind}: {why}"),
+        (Ok(()), kind) => match spelling::nearest(&id.name, names) {
+            Some(near) => format!("there is no {id}; did you mean `{near}`?"),
+            None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
+        },
+    }
+}

@@ -1,0 +1,22 @@
+//! Reads and checks what users submit. It knows no HTTP and does no IO.
+//!
+//! ```text
+//!   JSON text ─► job::check ─► access::authorize ─► a JobSpec that later code does not check again
+//!                its fields    the secrets and connections that it names
+//! ```
+
+pub mod access;
+pub mod fields;
+pub mod job;
+pub mod json;
+pub mod number;
+pub mod schedule;
+pub mod schema;
+pub mod spelling;
+pub mod webhook_signature;
+
+mod error;
+mod warning;
+
+pub use error::{Cause, FieldError, SpecError};
+pub use warning::Warning;
