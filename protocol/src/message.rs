@@ -157,7 +157,7 @@ pub enum Control {
     /// Asks for the addresses of all nodes.
     Peers,
     /// Asks for the last count and hash of the ledger's rows.
-    Audit,
+    RowHash,
     /// Asks for the wall-clock time.
     Time,
     /// Asks for a certificate for the sender's HTTP API. The signing request (DER) has its names.
@@ -181,8 +181,8 @@ pub enum ControlAnswer {
     Peers(Vec<(NodeId, String, String)>),
     /// The request failed, for this reason.
     Refused(String),
-    /// To `Audit`: the index, the number of rows, and a hash that does not depend on their order.
-    Audit(Option<(Index, u64, u128)>),
+    /// To `RowHash`: the index, the number of rows, and a hash that does not depend on their order.
+    RowHash(Option<(Index, u64, u128)>),
     /// To `Time`.
     Time(UnixMs),
     /// To `HttpCertificate`: the certificate, DER.
@@ -443,7 +443,7 @@ pub enum Reply {
     NotDispatcher(Option<NodeId>),
     /// The records were proposed, but it is unknown whether they were committed.
     Unknown,
-    /// The call failed, for this reason.
+    /// The call failed for this reason, but may succeed later. Version 0.5.0 also says this in place of `Refused`.
     Failed(String),
     /// To `Drill`: the fault is about to happen.
     FaultAccepted,
@@ -503,7 +503,7 @@ pub enum Reply {
     ConnectionUsers(Vec<(String, u32)>),
     /// To `Deliveries`: one for each job; `None` if there was no try.
     Deliveries(Vec<Option<DeliveryProgress>>),
-    /// To `Propose`: nothing was changed, for this reason, and the same records would be refused again.
+    /// Nothing was changed, for this reason, and the same call would be refused again.
     Refused(String),
 }
 

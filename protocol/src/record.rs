@@ -145,7 +145,8 @@ pub enum Record {
     /// Stores the summary of a failover.
     Failover(Box<Failover>),
     /// Makes every replica count and hash its rows at this index.
-    Audit,
+    #[serde(rename = "Audit")]
+    HashRows,
     /// Starts a new history in which one node continues alone. From a batch with a higher generation than the ledger's,
     /// only this record and the `Promote` after it are applied.
     Takeover(Box<Takeover>),
@@ -302,7 +303,7 @@ impl Record {
             | Self::TokenRevoked { .. }
             | Self::Setting { .. }
             | Self::Failover(_)
-            | Self::Audit
+            | Self::HashRows
             | Self::Takeover(_)
             | Self::FailoverReported(_)
             | Self::Forget { .. }

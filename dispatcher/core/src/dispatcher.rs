@@ -54,7 +54,7 @@ pub struct DispatcherConfig {
     /// How long to wait before an order is repeated that the worker does not seem to have received, in ms.
     pub reorder_ms: u64,
     /// The interval at which all replicas count and hash their rows, in ms.
-    pub audit_every_ms: u64,
+    pub hash_every_ms: u64,
     /// Whether the wall clock is compared with other nodes' clocks. If so, schedules wait for the first
     /// [`Input::Clock`].
     pub clock_compared: bool,
@@ -69,7 +69,7 @@ impl Default for DispatcherConfig {
             lost_after_ms: 1_000,
             suspect_after_ms: 1_500,
             reorder_ms: 1_000,
-            audit_every_ms: 60_000,
+            hash_every_ms: 60_000,
             clock_compared: false,
             overlap_records: 512,
         }
@@ -198,7 +198,7 @@ pub struct DispatcherCore {
     retention: Retention,
     schedules: Schedules,
     trust: ClockTrust,
-    audit_at: Mono,
+    hash_at: Mono,
     timestamps: Timestamps,
     /// When the current term started on this node.
     dispatches_since: Mono,
@@ -236,7 +236,7 @@ impl DispatcherCore {
             retention: Retention::default(),
             schedules: Schedules::default(),
             trust: ClockTrust::new(config.clock_compared),
-            audit_at: Mono(0),
+            hash_at: Mono(0),
             timestamps: Timestamps::default(),
             dispatches_since: Mono(0),
             counts: DispatcherCounters::default(),
@@ -384,7 +384,7 @@ impl DispatcherCore {
                     self.dispatcher_term = Some(*dispatcher_term);
                     self.dispatches_since = now.mono;
                     self.reset_timestamps();
-                    self.audit_at = now.mono.plus(self.config.audit_every_ms);
+                    self.hash_at = now.mono.plus(self.config.hash_every_ms);
                     self.workers.begin(now.mono, self.longer_lease.longest_ms(now.mono), ledger);
                     self.external_workers.begin(now.mono, ledger);
                     self.begin_retention(now.mono);
@@ -435,7 +435,7 @@ impl DispatcherCore {
         let stamp = self.stamp(now, ledger);
         let times = [ledger.next_due(), self.schedules.next_due()].into_iter().flatten().map(|at| at.since(stamp));
         let deadlines = [
-            Some(self.audit_at),
+            Some(self.hash_at),
             self.retention.next_at(),
             self.recorder.next_write_at(),
             self.next_silent_node_at(ledger),
@@ -457,9 +457,9 @@ impl DispatcherCore {
         if let Some(record) = self.recorder.write(now) {
             self.batches.add_own(vec![record]);
         }
-        if now.mono >= self.audit_at {
-            self.audit_at = now.mono.plus(self.config.audit_every_ms);
-            self.batches.add_own(vec![Record::Audit]);
+        if now.mono >= self.hash_at {
+            self.hash_at = now.mono.plus(self.config.hash_every_ms);
+            self.batches.add_own(vec![Record::HashRows]);
         }
         if self.correct_clock(now, ledger) {
             // Schedules must not fire by the wrong time.

@@ -184,7 +184,7 @@ pub struct Effects {
     /// The changes that the entry made.
     pub events: Vec<Event>,
     /// Whether each replica must now count and hash its rows.
-    pub audit: bool,
+    pub hash_rows: bool,
     /// Why this version can't apply the entry. The replica must stop: to skip the entry would lose its changes.
     pub too_new: Option<String>,
 }
@@ -327,7 +327,7 @@ impl Ledger {
             let of_this_term = proposed == self.head.dispatcher_term || merges;
             merges |= of_this_term && matches!(record, Record::Merge(_));
             let outcome = if starts_term || of_this_term || crate::planted::epoch_ignored() {
-                effects.audit |= record == Record::Audit;
+                effects.hash_rows |= record == Record::HashRows;
                 self.apply_record(JobPosition::new(index, position), record, &effects.outcomes.each)
             } else {
                 Outcome::Refused(Refusal::StaleTerm)

@@ -41,14 +41,14 @@ pub(crate) struct CheckpointStore {
 /// Notifications and counters. They outlive the store when a reset replaces it.
 pub(crate) struct StoreStatus {
     checkpoints: watch::Sender<Option<Checkpoint>>,
-    audits: watch::Sender<Option<Checkpoint>>,
+    hashes: watch::Sender<Option<Checkpoint>>,
     /// The counters.
     pub(crate) counters: Arc<Counters>,
 }
 
 impl Default for StoreStatus {
     fn default() -> Self {
-        Self { checkpoints: watch::channel(None).0, audits: watch::channel(None).0, counters: Arc::default() }
+        Self { checkpoints: watch::channel(None).0, hashes: watch::channel(None).0, counters: Arc::default() }
     }
 }
 
@@ -95,16 +95,16 @@ impl CheckpointStore {
         self.status.checkpoints.subscribe()
     }
 
-    /// Returns a receiver for each checkpoint that an audit requested.
-    pub(crate) fn watch_audits(&self) -> watch::Receiver<Option<Checkpoint>> {
-        self.status.audits.subscribe()
+    /// Returns a receiver for each checkpoint whose hash the replicas compare.
+    pub(crate) fn watch_hashes(&self) -> watch::Receiver<Option<Checkpoint>> {
+        self.status.hashes.subscribe()
     }
 
     /// Announces a new checkpoint.
-    pub(crate) fn publish(&self, meta: &CheckpointMeta, audit: bool) {
+    pub(crate) fn publish(&self, meta: &CheckpointMeta, is_compared: bool) {
         self.status.checkpoints.send_replace(meta.checkpoint());
-        if audit {
-            self.status.audits.send_replace(meta.checkpoint());
+        if is_compared {
+            self.status.hashes.send_replace(meta.checkpoint());
         }
     }
 

@@ -260,7 +260,7 @@ pub trait Journal: Send + Sync + 'static {
 
     /// Returns a receiver for the last checkpoint that was requested by [`Applied::checkpoint`]. On all nodes, such
     /// checkpoints must be equal if their index is equal.
-    fn audit(&self) -> watch::Receiver<Option<Checkpoint>>;
+    fn hashed_checkpoint(&self) -> watch::Receiver<Option<Checkpoint>>;
 
     /// Handles a request that `from` has sent with [`Link::call`]. The transport has authenticated the node of `from`;
     /// its journal number comes from the request. Refuses requests for another journal of this node.

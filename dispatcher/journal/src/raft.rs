@@ -268,8 +268,8 @@ impl Journal for RaftJournal {
         self.shared.current.read().store.checkpoints.watch_checkpoints()
     }
 
-    fn audit(&self) -> watch::Receiver<Option<Checkpoint>> {
-        self.shared.current.read().store.checkpoints.watch_audits()
+    fn hashed_checkpoint(&self) -> watch::Receiver<Option<Checkpoint>> {
+        self.shared.current.read().store.checkpoints.watch_hashes()
     }
 
     fn handle_rpc(&self, from: RaftId, request: Bytes) -> BoxFuture<'static, Bytes> {

@@ -71,7 +71,7 @@ impl StateMachine for SharedLedger {
     fn apply(&self, index: Index, payload: &[u8]) -> Applied {
         let effects = self.ledger.write().apply(index, payload);
         (self.sink)(index, effects.events);
-        Applied { outcomes: effects.outcomes, checkpoint: effects.audit, too_new: effects.too_new }
+        Applied { outcomes: effects.outcomes, checkpoint: effects.hash_rows, too_new: effects.too_new }
     }
 
     fn drain_changes(&self) -> Arc<Changes> {

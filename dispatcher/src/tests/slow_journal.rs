@@ -85,7 +85,7 @@ impl Journal for SlowJournal {
         unreachable!("{UNASKED}")
     }
 
-    fn audit(&self) -> watch::Receiver<Option<Checkpoint>> {
+    fn hashed_checkpoint(&self) -> watch::Receiver<Option<Checkpoint>> {
         unreachable!("{UNASKED}")
     }
 

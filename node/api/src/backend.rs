@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::RwLockReadGuard;
 use relais_core::ledger::{Event, Ledger};
 use relais_host::encryption::PUBLIC_KEY_BYTES;
-use relais_host::failure::{BackupFailed, DispatcherUnavailable, OutputFailed, ProposeFailed, RemoveFailed};
+use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_protocol::authority::RotationStep;
 use relais_protocol::ids::{DispatcherTerm, Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
@@ -307,20 +307,20 @@ pub trait Backend: Send + Sync + 'static {
     /// The certificate of the cluster's authority (PEM).
     fn authority(&self) -> String;
     /// Moves the dispatcher role to `to`, or to the best candidate. Returns the new dispatcher.
-    fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'static, Result<NodeId, String>>;
+    fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'static, Result<NodeId, OperationFailed>>;
     /// Removes a node from the cluster for good. If it is this one, returns the folder with its data, and ends the process
     /// shortly after.
     fn remove_node(
         &self,
         node: NodeId,
         options: RemoveOptions,
-    ) -> BoxFuture<'static, Result<Option<PathBuf>, RemoveFailed>>;
+    ) -> BoxFuture<'static, Result<Option<PathBuf>, OperationFailed>>;
     /// The certificate authority, and the certificates of all nodes. Asks each node.
     fn certificates(&self) -> BoxFuture<'static, CertificateStatus>;
     /// Begins to replace the certificate authority, unless that is under way.
-    fn rotate_ca(&self) -> BoxFuture<'static, Result<(), String>>;
+    fn rotate_ca(&self) -> BoxFuture<'static, Result<(), OperationFailed>>;
     /// Makes a node inject `fault` into itself for `for_ms`. Returns shortly before the fault begins.
-    fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), String>>;
+    fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), OperationFailed>>;
     /// Sends a call about secrets or checkpoints to the dispatcher.
     fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>>;
     /// Opens the sealed values of a job, or says why that fails. `None` if this node has no keys: only voters do.
@@ -330,7 +330,7 @@ pub trait Backend: Send + Sync + 'static {
     /// The plan of a recovery without the voters in `lost`. Changes nothing.
     fn plan_recovery(&self, lost: BTreeSet<NodeId>) -> BoxFuture<'static, RecoveryPlan>;
     /// Continues without the voters in `lost`, from the most complete journal. Returns the new dispatcher.
-    fn recover(&self, lost: BTreeSet<NodeId>) -> BoxFuture<'static, Result<NodeId, String>>;
+    fn recover(&self, lost: BTreeSet<NodeId>) -> BoxFuture<'static, Result<NodeId, OperationFailed>>;
     /// Writes a backup that has every change that was acknowledged before the call, and returns it, encrypted for this
     /// public key.
     fn backup(
@@ -374,7 +374,7 @@ pub trait Backend: Send + Sync + 'static {
         async { None }.boxed()
     }
     /// The history of the cluster as this node has recorded it, from `since` on; oldest first.
-    fn history(&self, _since: UnixMs) -> Vec<Sample> {
+    fn samples(&self, _since: UnixMs) -> Vec<Sample> {
         Vec::new()
     }
     /// Adds the metrics of the node to those of the API.

@@ -130,8 +130,8 @@ pub(crate) async fn hand_over(api: &Api, request: &Request) -> HandlerResult {
         }
     };
     let node = api.backend.hand_over(to).await.map_err(|why| {
-        Problem::new(
-            ProblemKind::Conflict,
+        Problem::of_operation(
+            &why,
             format!("the dispatcher role was not moved: {why}. GET /v1/cluster shows the candidates"),
         )
     })?;

@@ -124,7 +124,7 @@ pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
             Some(id.ok_or_else(|| Problem::no_such_node(name))?)
         }
     };
-    let samples = api.backend.history(UnixMs(api.backend.now().0.saturating_sub(range)));
+    let samples = api.backend.samples(UnixMs(api.backend.now().0.saturating_sub(range)));
     Response::json(&view(api.backend.response_metadata().node, &samples, node))
 }
 

@@ -86,14 +86,14 @@ pub fn clamped(number: u64) -> u32 {
 
 /// The samples of a node.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct Samples {
     fine: VecDeque<Sample>,
     coarse: VecDeque<Sample>,
     /// The number of fine samples that are not part of a coarse one yet.
     unmerged: usize,
 }
 
-impl History {
+impl Samples {
     /// Adds a sample, and drops the oldest one if there are too many.
     pub fn add(&mut self, sample: Sample) {
         push(&mut self.fine, sample, FINE_MAX);
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn fine_samples_become_coarse_and_the_oldest_are_dropped() {
-        let mut history = History::default();
+        let mut history = Samples::default();
         assert_eq!(history.since(UnixMs(0)), []);
         let last = 20_000;
         (1..=last).for_each(|number| history.add(sample(number)));

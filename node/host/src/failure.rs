@@ -43,15 +43,28 @@ pub enum BackupFailed {
     Local(String),
 }
 
-/// Why a node was not removed.
+/// Why an operation on the cluster has failed: a handover, a removal, a recovery, a drill or a new certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RemoveFailed {
-    /// No dispatcher carried it out in time. To repeat the request is safe.
+pub enum OperationFailed {
+    /// It was not completed, but trying again can help.
     #[error("{0}")]
     Unavailable(String),
-    /// It must not be removed now. Holds the reason, with the next step.
+    /// It is not allowed in the present state. Holds the reason, with the next step.
     #[error("{0}")]
     Refused(String),
+}
+
+/// Most failures on the way pass. A refusal is always made on purpose.
+impl From<String> for OperationFailed {
+    fn from(why: String) -> Self {
+        Self::Unavailable(why)
+    }
+}
+
+impl From<&str> for OperationFailed {
+    fn from(why: &str) -> Self {
+        why.to_owned().into()
+    }
 }
 
 /// Why output is not available.

@@ -12,17 +12,14 @@
 //! elected.
 
 use crate::base::node::Node;
-use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use relais_core::dispatcher::{ClockStatus, Input, Now};
 use relais_core::ledger::TOLERANCE_MS;
-use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
-use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
+use relais_protocol::message::{Control, ControlAnswer};
 use relais_protocol::time::{Mono, UnixMs, duration_text};
-use relais_transport::Purpose;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -245,12 +242,9 @@ impl Clocks {
     }
 
     async fn ask_time(&self, node: NodeId) {
-        let Some(net) = self.node.transport() else { return };
-        let request = Bytes::from(codec::encode(codec::FORMAT, &Control::Time));
         let asked = self.now();
-        let Ok(answer) = net.call(node, Purpose::Control, request, ASK_LIMIT).await else { return };
-        let now = self.node.clock.mono();
-        if let Ok(ControlAnswer::Time(theirs)) = codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX) {
+        if let Ok(ControlAnswer::Time(theirs)) = self.node.control(node, &Control::Time, ASK_LIMIT).await {
+            let now = self.node.clock.mono();
             self.offsets.record(node, ahead(asked.unix, now.since(asked.mono), theirs), asked);
         }
     }

@@ -19,11 +19,12 @@ use relais_dispatcher::DispatcherHandle;
 use relais_host::clock::Clock;
 use relais_host::config::FAILURE_DOMAIN_LABEL;
 use relais_host::data_dir::Folders;
+use relais_host::failure::OperationFailed;
 use relais_journal::{Journal, RaftJournal, SharedLedger};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Incarnation, Index, NodeId, RaftId};
-use relais_protocol::message::{CALL_BYTES_MAX, Call, Reply};
+use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, Reply};
 use relais_protocol::node::{NodeFacts, NodeRow};
 use relais_protocol::record::{Outcome, Record, Refusal, split};
 use relais_protocol::time::Mono;
@@ -127,7 +128,7 @@ pub(crate) struct Counters {
     /// Requests forwarded to the dispatcher.
     pub forwarded: AtomicU64,
     /// Comparisons of replicas.
-    pub audits: AtomicU64,
+    pub comparisons: AtomicU64,
     /// Bytes that the successful copies of this node have written.
     pub copied_bytes: AtomicU64,
     /// Their files.
@@ -145,7 +146,7 @@ impl Default for Counters {
         Self {
             stale_orders: AtomicU64::default(),
             forwarded: AtomicU64::default(),
-            audits: AtomicU64::default(),
+            comparisons: AtomicU64::default(),
             copied_bytes: AtomicU64::default(),
             copied_files: AtomicU64::default(),
             disagreements: AtomicU64::default(),
@@ -296,6 +297,40 @@ impl Node {
     /// Sends a call to another node. Returns `None` if no answer came.
     pub(crate) async fn call(&self, to: NodeId, call: &Call, limit: Duration) -> Option<Reply> {
         self.request(to, Purpose::Api, codec::encode(codec::FORMAT, call).into(), limit).await
+    }
+
+    /// Asks another node for an operation.
+    pub(crate) async fn ask(&self, to: NodeId, call: &Call, limit: Duration) -> Result<Reply, OperationFailed> {
+        match self.call(to, call, limit).await {
+            Some(Reply::Failed(why)) if self.all_read_fields() => Err(OperationFailed::Unavailable(why)),
+            Some(Reply::Failed(why) | Reply::Refused(why)) => Err(OperationFailed::Refused(why)),
+            Some(reply) => Ok(reply),
+            None => Err(self.no_answer(to)),
+        }
+    }
+
+    /// The failure if a node does not answer as it should.
+    pub(crate) fn no_answer(&self, node: NodeId) -> OperationFailed {
+        format!("node `{}` did not answer; check `relais cluster status` and try again", self.name_of(node)).into()
+    }
+
+    /// Returns the reply to [`Node::ask`]. During an upgrade, the caller may not know `Refused`.
+    pub(crate) fn reply(&self, result: Result<Reply, impl Into<OperationFailed>>) -> Reply {
+        result.unwrap_or_else(|failed| match failed.into() {
+            OperationFailed::Refused(why) if self.all_read_fields() => Reply::Refused(why),
+            failed => Reply::Failed(failed.to_string()),
+        })
+    }
+
+    /// Sends a request about the cluster itself to a connected node.
+    pub(crate) async fn control(
+        &self,
+        to: NodeId,
+        request: &Control,
+        limit: Duration,
+    ) -> Result<ControlAnswer, CallError> {
+        let answer = self.send(to, Purpose::Control, codec::encode(codec::FORMAT, request).into(), limit).await?;
+        codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX).map_err(|error| CallError::Lost(error.to_string()))
     }
 
     /// Sends an encoded call to another node. Returns `None` if no answer came.

@@ -12,10 +12,9 @@ use relais_journal::Journal;
 use relais_protocol::codec;
 use relais_protocol::feature::too_old;
 use relais_protocol::ids::NodeId;
-use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
+use relais_protocol::message::{Control, ControlAnswer};
 use relais_protocol::record::{Join, Outcome, Record, Refusal};
 use relais_protocol::token::{Token, TokenRole};
-use relais_transport::Purpose;
 use relais_transport::identity::{JoinToken, SecretHash, node_of_certificate, public_key_of, sha256};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -119,16 +118,12 @@ impl Admission {
 
     async fn forward(&self, request: Bytes) -> Bytes {
         let refused = |reason: &str| Bytes::from(codec::encode(codec::FORMAT, &JoinReply::Refused(reason.to_owned())));
-        let (Some(net), Some(dispatcher)) = (self.node.transport(), self.node.election.view().dispatcher) else {
+        let Some(dispatcher) = self.node.election.view().dispatcher else {
             return refused("there is no dispatcher at the moment; try again, or join through another node");
         };
-        let control = Bytes::from(codec::encode(codec::FORMAT, &Control::Admit(request.to_vec())));
-        match net.call(dispatcher, Purpose::Control, control, ADMIT_LIMIT).await {
-            Ok(answer) => match codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX) {
-                Ok(ControlAnswer::Admitted(reply)) => reply.into(),
-                _ => refused("the dispatcher's answer can't be decoded"),
-            },
-            Err(_) => refused("the dispatcher did not answer; try again"),
+        match self.node.control(dispatcher, &Control::Admit(request.to_vec()), ADMIT_LIMIT).await {
+            Ok(ControlAnswer::Admitted(reply)) => reply.into(),
+            _ => refused("the dispatcher did not answer; try again"),
         }
     }
 

@@ -18,15 +18,14 @@ use crate::base::clocks::Clocks;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
 use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
-use bytes::Bytes;
 use parking_lot::Mutex;
 use relais_api::exposition::Page;
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
-use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer, NodeCertificates};
+use relais_protocol::message::{Control, ControlAnswer, NodeCertificates};
 use relais_protocol::time::{Mono, UnixMs};
+use relais_transport::JOIN_ANSWER_BYTES_MAX;
 use relais_transport::identity::{HttpCert, Identity, IdentityError, NodeCert, Validity};
-use relais_transport::{JOIN_ANSWER_BYTES_MAX, Purpose};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -234,10 +233,7 @@ impl Certificates {
     }
 
     async fn ask(&self, voter: NodeId, request: &Control) -> Result<ControlAnswer, String> {
-        let net = self.node.transport().ok_or("the transport has not started")?;
-        let request = Bytes::from(codec::encode(codec::FORMAT, request));
-        let answer = net.call(voter, Purpose::Control, request, ANSWER_LIMIT).await.map_err(text)?;
-        match codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX).map_err(text)? {
+        match self.node.control(voter, request, ANSWER_LIMIT).await.map_err(text)? {
             ControlAnswer::Refused(reason) => Err(reason),
             answer => Ok(answer),
         }

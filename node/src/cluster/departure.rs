@@ -89,16 +89,16 @@ impl Departure {
         while Instant::now() < deadline {
             if let Some(dispatcher) = self.node.election.view().dispatcher.filter(|node| *node != self.node.id) {
                 let call = Call::RemoveVoter(self.node.id, self.node.incarnation);
-                match self.node.call(dispatcher, &call, REMOVE_TRY_LIMIT).await {
-                    Some(Reply::VoterRemoved) => return Ok(()),
-                    Some(Reply::Failed(reason)) => why = reason,
-                    _ => {}
+                match self.node.ask(dispatcher, &call, REMOVE_TRY_LIMIT).await {
+                    Ok(Reply::VoterRemoved) => return Ok(()),
+                    Ok(_) => {}
+                    Err(reason) => why = reason.to_string(),
                 }
             } else if self.node.election.view().is_dispatcher
                 && let Err(reason) = self.handover.clone().hand_over_here(None).await
             {
                 // The first handover, before this call, has failed, or the role came back.
-                why = reason;
+                why = reason.to_string();
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -18,7 +18,7 @@ use crate::cluster::failover::handover::Handover;
 use crate::cluster::voters::Voters;
 use relais_api::backend::RemoveOptions;
 use relais_core::removal::{self, Request, Step};
-use relais_host::failure::RemoveFailed;
+use relais_host::failure::OperationFailed;
 use relais_journal::Journal;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Reply};
@@ -95,11 +95,11 @@ impl Removal {
         self: Arc<Self>,
         node: NodeId,
         options: RemoveOptions,
-    ) -> Result<Option<PathBuf>, RemoveFailed> {
+    ) -> Result<Option<PathBuf>, OperationFailed> {
         if node != self.node.id {
             if options.purge {
                 let name = self.node.name_of(node);
-                return Err(RemoveFailed::Refused(format!(
+                return Err(OperationFailed::Refused(format!(
                     "only node `{name}` itself can delete its data; run `relais leave --purge` on its machine"
                 )));
             }
@@ -129,49 +129,46 @@ impl Removal {
     }
 
     /// Asks the dispatcher to remove a node, and the next one if the role moves meanwhile.
-    async fn ask(self: &Arc<Self>, node: NodeId, options: RemoveOptions) -> Result<(), RemoveFailed> {
+    async fn ask(self: &Arc<Self>, node: NodeId, options: RemoveOptions) -> Result<(), OperationFailed> {
         let RemoveOptions { force, dry_run, .. } = options;
         let deadline = Instant::now() + HOLD_LIMIT;
         loop {
-            let dispatcher = self.node.election.view().dispatcher;
-            let reply = match dispatcher {
-                Some(id) if id == self.node.id => Some(self.clone().remove_here(node, force, dry_run).await),
+            let reply = match self.node.election.view().dispatcher {
+                Some(id) if id == self.node.id => self.clone().remove_here(node, force, dry_run).await,
                 Some(id) => {
-                    self.node.call(id, &Call::RemoveNode { node, force, dry_run }, REMOVE_LIMIT + ANSWER_LIMIT).await
+                    self.node.ask(id, &Call::RemoveNode { node, force, dry_run }, REMOVE_LIMIT + ANSWER_LIMIT).await
                 }
-                None => None,
+                None => Err(self.client.why_no_dispatcher().into()),
             };
             match reply {
-                Some(Reply::NodeRemoved) => return Ok(()),
-                Some(Reply::Failed(why)) => return Err(RemoveFailed::Refused(why)),
-                _ if Instant::now() < deadline => sleep(PAUSE).await,
-                _ if dispatcher.is_none() => return Err(RemoveFailed::Unavailable(self.client.why_no_dispatcher())),
-                _ => return Err(RemoveFailed::Unavailable("the dispatcher did not answer".to_owned())),
+                Ok(Reply::NodeRemoved) => return Ok(()),
+                Ok(_) | Err(OperationFailed::Unavailable(_)) if Instant::now() < deadline => sleep(PAUSE).await,
+                Ok(_) => return Err("the dispatcher has changed".into()),
+                Err(failed) => return Err(failed),
             }
         }
     }
 
     /// Removes a node, if this one is the dispatcher. If it is the node to remove, it hands its role over, and the next
     /// dispatcher must be asked.
-    pub(crate) async fn remove_here(self: Arc<Self>, node: NodeId, force: bool, dry_run: bool) -> Reply {
+    pub(crate) async fn remove_here(
+        self: Arc<Self>,
+        node: NodeId,
+        force: bool,
+        dry_run: bool,
+    ) -> Result<Reply, OperationFailed> {
         let removal = self.clone();
         // The removal continues if the requesting node disconnects, which may be the one that is removed.
         let work = self.node.runtime.spawn(async move {
             let _turn = removal.turn.lock().await;
             timeout(REMOVE_LIMIT, removal.try_remove(Request { node, force, dry_run })).await
         });
-        match work.await {
-            Ok(Ok(Ok(reply))) => reply,
-            Ok(Ok(Err(why))) => Reply::Failed(why),
-            Ok(Err(_)) => Reply::Failed(format!(
-                "node `{}` was not removed in time; see `relais cluster status`, and try again",
-                self.node.name_of(node)
-            )),
-            Err(_) => Reply::Unknown,
-        }
+        let late =
+            || format!("node `{}` was not removed in time; see `relais cluster status`", self.node.name_of(node));
+        work.await.ok().and_then(Result::ok).ok_or_else(late)?
     }
 
-    async fn try_remove(&self, request: Request) -> Result<Reply, String> {
+    async fn try_remove(&self, request: Request) -> Result<Reply, OperationFailed> {
         let view = self.node.election.view();
         if !view.is_dispatcher {
             return Ok(Reply::NotDispatcher(view.dispatcher));
@@ -181,19 +178,21 @@ impl Removal {
         let begun = self
             .voters
             .decide(&status(), |voters, facts, ledger| removal::Removal::begin(request, voters, facts, ledger));
-        let Some(mut steps) = begun.map_err(|refusal| refusal.to_string())? else { return Ok(Reply::NodeRemoved) };
+        let Some(mut steps) = begun.map_err(|refusal| OperationFailed::Refused(refusal.to_string()))? else {
+            return Ok(Reply::NodeRemoved);
+        };
         let (node, name) = (request.node, self.node.name_of(request.node));
         let mut _released = None;
         loop {
             let step = self.voters.decide(&status(), |_, facts, ledger| steps.next(facts, ledger));
-            match step.map_err(|refusal| refusal.to_string())? {
+            match step.map_err(|refusal| OperationFailed::Refused(refusal.to_string()))? {
                 Step::Wait => sleep(PAUSE).await,
                 Step::Release => {
                     tracing::warn!(%node, name, force = request.force, "removing a node from the cluster");
                     _released = Some(self.voters.release(node).await?);
                 }
                 Step::Retire => drop(self.node.call(node, &Call::Retire, RETIRE_LIMIT).await),
-                Step::Commit => return self.commit(node, &name).await,
+                Step::Commit => return Ok(self.commit(node, &name).await?),
                 Step::HandOver => {
                     let next = self.handover.clone().hand_over_here(None).await?;
                     return Ok(Reply::NotDispatcher(Some(next)));
@@ -208,12 +207,12 @@ impl Removal {
         let Ok(committed) = self.node.dispatcher.propose(vec![Record::NodeRemoved(node)]).await else {
             return match self.node.election.view().dispatcher.filter(|other| *other != self.node.id) {
                 Some(other) => Ok(Reply::NotDispatcher(Some(other))),
-                None => Err(format!("the removal of node `{name}` could not be stored; try again")),
+                None => Err(format!("the removal of node `{name}` could not be stored")),
             };
         };
         match committed.outcomes.each.first() {
             Some(Outcome::Done) => Ok(Reply::NodeRemoved),
-            other => Err(format!("the removal of node `{name}` was refused ({other:?}); try again")),
+            other => Err(format!("the removal of node `{name}` was refused ({other:?})")),
         }
     }
 

@@ -2,12 +2,9 @@
 //! same index, and the dispatcher compares the results. A difference means damage and is logged as an error.
 
 use crate::base::node::Node;
-use bytes::Bytes;
 use relais_journal::Journal;
-use relais_protocol::codec;
 use relais_protocol::ids::{Index, NodeId};
-use relais_protocol::message::{CONTROL_BYTES_MAX, Control, ControlAnswer};
-use relais_transport::Purpose;
+use relais_protocol::message::{Control, ControlAnswer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,26 +22,26 @@ impl ReplicaCheck {
     }
 }
 
-/// Time for a replica to reach the index of an audit.
+/// Time for a replica to reach the index of the hash.
 const COMPARE_LIMIT: Duration = Duration::from_secs(30);
 /// The pause between two requests.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Index, number of rows, and hash of the rows.
-type Audited = (Index, u64, u128);
+type RowHash = (Index, u64, u128);
 
 impl ReplicaCheck {
-    /// Returns the last audit of the local rows.
-    pub(crate) fn last(&self) -> Option<Audited> {
-        let audit = *self.node.journal()?.audit().borrow();
-        audit.map(|at| (at.index, at.rows, at.hash))
+    /// Returns the last hash of the local rows.
+    pub(crate) fn last(&self) -> Option<RowHash> {
+        let hashed = *self.node.journal()?.hashed_checkpoint().borrow();
+        hashed.map(|at| (at.index, at.rows, at.hash))
     }
 
-    /// Compares the voters after each audit, as long as the node runs.
+    /// Compares the voters after each new hash, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let Some(journal) = self.node.journal() else { return };
-        let mut audits = journal.audit();
-        while audits.changed().await.is_ok() {
+        let mut hashes = journal.hashed_checkpoint();
+        while hashes.changed().await.is_ok() {
             let view = self.node.election.view();
             let Some(own) = self.last().filter(|_| view.is_dispatcher) else { continue };
             for node in view.voters.iter().copied().filter(|node| *node != self.node.id) {
@@ -53,12 +50,12 @@ impl ReplicaCheck {
         }
     }
 
-    async fn compare(&self, node: NodeId, own: Audited) {
+    async fn compare(&self, node: NodeId, own: RowHash) {
         let deadline = tokio::time::Instant::now() + COMPARE_LIMIT;
         while tokio::time::Instant::now() < deadline {
             match self.last_of(node).await {
                 Some(theirs) if theirs.0 == own.0 => {
-                    self.node.counters.audits.fetch_add(1, Ordering::Relaxed);
+                    self.node.counters.comparisons.fetch_add(1, Ordering::Relaxed);
                     if theirs != own {
                         self.node.counters.disagreements.fetch_add(1, Ordering::Relaxed);
                         tracing::error!(%node, index = %own.0, "the rows of this node differ from the dispatcher's at the same index: its journal is damaged; stop it, move its journal folder aside and start it again");
@@ -71,11 +68,9 @@ impl ReplicaCheck {
         }
     }
 
-    async fn last_of(&self, node: NodeId) -> Option<Audited> {
-        let request = Bytes::from(codec::encode(codec::FORMAT, &Control::Audit));
-        let answer = self.node.transport()?.call(node, Purpose::Control, request, PAUSE).await.ok()?;
-        match codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX) {
-            Ok(ControlAnswer::Audit(audit)) => audit,
+    async fn last_of(&self, node: NodeId) -> Option<RowHash> {
+        match self.node.control(node, &Control::RowHash, PAUSE).await {
+            Ok(ControlAnswer::RowHash(hash)) => hash,
             _ => None,
         }
     }

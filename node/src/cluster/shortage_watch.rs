@@ -213,7 +213,7 @@ impl ShortageWatch {
         runtime.spawn(async move {
             match self.handover.clone().hand_over_here(Some(target)).await {
                 Ok(node) => tracing::info!(%node, "handed the dispatcher role over"),
-                Err(reason) => tracing::warn!(reason, "could not hand the dispatcher role over; trying again"),
+                Err(reason) => tracing::warn!(%reason, "could not hand the dispatcher role over; trying again"),
             }
             self.shortages.is_handing_over.store(false, Ordering::Release);
         });

@@ -90,7 +90,7 @@ impl Backups {
         let _alone = self.writing.try_lock().map_err(|_| BackupFailed::Busy)?;
         let journal = self.node.journal().filter(|_| self.node.identity.read().ca.can_sign());
         let journal = journal.ok_or(BackupFailed::NoAuthority)?;
-        let committed = self.client.clone().propose(vec![Record::Audit]).await?;
+        let committed = self.client.clone().propose(vec![Record::HashRows]).await?;
         wait_for_checkpoint(&journal, committed.index).await?;
         self.keys.catch_up().await;
         let backups = self.clone();

@@ -14,8 +14,9 @@ use crate::base::restart;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_api::DRILL_MS_MAX;
+use relais_host::failure::OperationFailed;
 use relais_protocol::ids::NodeId;
-use relais_protocol::message::{Call, DrillFault, Reply};
+use relais_protocol::message::{Call, DrillFault};
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -47,21 +48,23 @@ impl Drills {
     }
 
     /// Injects a fault into `node`, which may be this or another one.
-    pub(crate) async fn start_at(self: Arc<Self>, node: NodeId, fault: DrillFault, for_ms: u64) -> Result<(), String> {
+    pub(crate) async fn start_at(
+        self: Arc<Self>,
+        node: NodeId,
+        fault: DrillFault,
+        for_ms: u64,
+    ) -> Result<(), OperationFailed> {
         if node == self.node.id {
             return self.start(fault, for_ms);
         }
-        match self.node.call(node, &Call::Drill { fault, for_ms }, ACCEPT_LIMIT).await {
-            Some(Reply::FaultAccepted) => Ok(()),
-            Some(Reply::Failed(reason)) => Err(reason),
-            _ => Err("the node did not answer".to_owned()),
-        }
+        self.node.ask(node, &Call::Drill { fault, for_ms }, ACCEPT_LIMIT).await.map(drop)
     }
 
     /// Injects a fault into this node after a short delay, if the cluster's settings allow drills.
-    pub(crate) fn start(self: &Arc<Self>, fault: DrillFault, for_ms: u64) -> Result<(), String> {
+    pub(crate) fn start(self: &Arc<Self>, fault: DrillFault, for_ms: u64) -> Result<(), OperationFailed> {
         if !self.node.ledger.read().settings().drill {
-            return Err("this cluster does not allow drills; allow them with `relais cluster set drill=on`".to_owned());
+            let why = "this cluster does not allow drills; allow them with `relais cluster set drill=on`";
+            return Err(OperationFailed::Refused(why.to_owned()));
         }
         let duration = Duration::from_millis(for_ms.min(DRILL_MS_MAX));
         tracing::warn!(?fault, ?duration, "injecting a fault into this node, for a drill");

@@ -1,8 +1,8 @@
 //! The status of the cluster and of this node, for the API, the command line and the page.
 
 mod actors;
-mod history;
 mod metrics;
+mod samples;
 mod survival;
 
 use crate::base::client::DispatcherClient;
@@ -17,7 +17,7 @@ use crate::jobs::output::JobOutput;
 use crate::operations::backup;
 use parking_lot::Mutex;
 use relais_api::backend::{BackupStatus, ClusterStatus, NodeStatus, Readiness};
-use relais_api::samples::History;
+use relais_api::samples::Samples;
 use relais_core::dispatcher::Space;
 use relais_core::election::{Candidate, CandidateStatus};
 use relais_core::ledger::NodeRow;
@@ -38,7 +38,7 @@ pub(crate) struct Status {
     clocks: Arc<Clocks>,
     client: Arc<DispatcherClient>,
     output: Arc<JobOutput>,
-    history: Mutex<History>,
+    samples: Mutex<Samples>,
 }
 
 impl Status {
@@ -53,7 +53,7 @@ impl Status {
         client: Arc<DispatcherClient>,
         output: Arc<JobOutput>,
     ) -> Arc<Self> {
-        Arc::new(Self { node, shortages, replica, gossip, clocks, client, output, history: Mutex::default() })
+        Arc::new(Self { node, shortages, replica, gossip, clocks, client, output, samples: Mutex::default() })
     }
 }
 

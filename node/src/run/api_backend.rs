@@ -15,7 +15,7 @@ use relais_api::samples::Sample;
 use relais_core::ledger::{Event, Ledger};
 use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::entropy;
-use relais_host::failure::{BackupFailed, DispatcherUnavailable, OutputFailed, ProposeFailed, RemoveFailed};
+use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_journal::Journal;
 use relais_protocol::ids::{Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
@@ -34,17 +34,32 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::task::JoinHandle;
 
+const STOPPING: &str = "the node is stopping";
+
 /// The node, as the HTTP API sees it.
 pub(crate) struct ApiBackend(pub Arc<Services>);
 
 impl ApiBackend {
-    /// Runs a future on the node's runtime, whichever thread calls.
-    fn on_runtime<T: Send + 'static>(
+    /// Runs a future on the node's runtime, whichever thread calls. If the node stops first, the result is the default.
+    fn on_runtime<T: Default + Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> BoxFuture<'static, Option<T>> {
-        let task = self.0.node.runtime.spawn(work);
-        async move { task.await.ok() }.boxed()
+    ) -> BoxFuture<'static, T> {
+        self.0.node.runtime.spawn(work).map(Result::unwrap_or_default).boxed()
+    }
+
+    /// Like [`ApiBackend::on_runtime`]. If the node stops first, `stopping` makes the error.
+    fn try_on_runtime<T: Send + 'static, E: Send + 'static>(
+        &self,
+        stopping: fn(String) -> E,
+        work: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, E>> {
+        self.0
+            .node
+            .runtime
+            .spawn(work)
+            .map(move |result| result.unwrap_or_else(|_| Err(stopping(STOPPING.to_owned()))))
+            .boxed()
     }
 }
 
@@ -94,13 +109,11 @@ impl Backend for ApiBackend {
         request: ForwardedRequest,
     ) -> BoxFuture<'static, Result<ForwardedResponse, DispatcherUnavailable>> {
         let mut work = AbortOnDrop(self.0.node.runtime.spawn(self.0.forwarding.clone().forward(request)));
-        async move { (&mut work.0).await.unwrap_or_else(|_| Err(DispatcherUnavailable("the node is stopping".to_owned()))) }.boxed()
+        async move { (&mut work.0).await.unwrap_or_else(|_| Err(DispatcherUnavailable(STOPPING.to_owned()))) }.boxed()
     }
 
     fn remote_token_status(&self, hex: String) -> BoxFuture<'static, Result<Vec<u8>, DispatcherUnavailable>> {
-        let work = self.on_runtime(self.0.forwarding.clone().token_status(hex));
-        async move { work.await.unwrap_or_else(|| Err(DispatcherUnavailable("the node is stopping".to_owned()))) }
-            .boxed()
+        self.try_on_runtime(DispatcherUnavailable, self.0.forwarding.clone().token_status(hex))
     }
 
     fn propose(&self, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>> {
@@ -109,38 +122,32 @@ impl Backend for ApiBackend {
             // A single record needs no task on another thread: it is only passed on and waited for.
             return client.propose(records).boxed();
         }
-        let work = self.on_runtime(client.propose(records));
-        async move { work.await.unwrap_or_else(|| Err(ProposeFailed::NoDispatcher("the node is stopping".to_owned()))) }
-            .boxed()
+        self.try_on_runtime(ProposeFailed::NoDispatcher, client.propose(records))
     }
 
     fn lease(&self, ask: LeaseRequest, wait: Duration) -> BoxFuture<'static, Result<LeaseGrant, ProposeFailed>> {
         let mut work = AbortOnDrop(self.0.node.runtime.spawn(self.0.client.clone().lease(ask, wait)));
         async move {
-            let stopped = |_| Err(ProposeFailed::NoDispatcher("the node is stopping".to_owned()));
+            let stopped = |_| Err(ProposeFailed::NoDispatcher(STOPPING.to_owned()));
             (&mut work.0).await.unwrap_or_else(stopped)
         }
         .boxed()
     }
 
     fn heartbeat(&self, heartbeat: LeaseHeartbeat) -> BoxFuture<'static, Result<HeartbeatAnswer, ProposeFailed>> {
-        let work = self.on_runtime(self.0.client.clone().heartbeat(heartbeat));
-        async move { work.await.unwrap_or_else(|| Err(ProposeFailed::NoDispatcher("the node is stopping".to_owned()))) }
-            .boxed()
+        self.try_on_runtime(ProposeFailed::NoDispatcher, self.0.client.clone().heartbeat(heartbeat))
     }
 
     fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>> {
         let inputs = self.0.inputs.clone();
-        let work = self.on_runtime(async move { inputs.ask(call).await });
-        async move {
-            work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())).map_err(ProposeFailed::NoDispatcher)
-        }
-        .boxed()
+        self.try_on_runtime(ProposeFailed::NoDispatcher, async move {
+            inputs.ask(call).await.map_err(ProposeFailed::NoDispatcher)
+        })
     }
 
     fn open_sealed(&self, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
         let (keys, is_voter) = (self.0.inputs.secrets.keys.clone(), self.0.node.election.view().is_voter);
-        let work = self.on_runtime(async move {
+        self.on_runtime(async move {
             if !is_voter {
                 return None;
             }
@@ -149,8 +156,7 @@ impl Backend for ApiBackend {
                 Err(InputError::Refused(why)) => Some(Err(why)),
                 Err(InputError::Unavailable(_)) => None,
             }
-        });
-        work.map(Option::flatten).boxed()
+        })
     }
 
     fn durability(&self) -> &'static str {
@@ -158,9 +164,7 @@ impl Backend for ApiBackend {
     }
 
     fn wait_until_current(&self) -> BoxFuture<'static, Result<(), DispatcherUnavailable>> {
-        let work = self.on_runtime(self.0.client.clone().wait_until_fresh());
-        async move { work.await.unwrap_or_else(|| Err(DispatcherUnavailable("the node is stopping".to_owned()))) }
-            .boxed()
+        self.try_on_runtime(DispatcherUnavailable, self.0.client.clone().wait_until_fresh())
     }
 
     fn wait_until_applied(&self, index: Index) -> BoxFuture<'static, ()> {
@@ -186,36 +190,30 @@ impl Backend for ApiBackend {
         self.0.node.identity.read().ca.certificate_pem()
     }
 
-    fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'static, Result<NodeId, String>> {
-        let work = self.on_runtime(self.0.handover.clone().hand_over(to));
-        async move { work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())) }.boxed()
+    fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'static, Result<NodeId, OperationFailed>> {
+        self.try_on_runtime(OperationFailed::Unavailable, self.0.handover.clone().hand_over(to))
     }
 
     fn remove_node(
         &self,
         node: NodeId,
         options: RemoveOptions,
-    ) -> BoxFuture<'static, Result<Option<PathBuf>, RemoveFailed>> {
-        let work = self.on_runtime(self.0.removal.clone().remove(node, options));
-        async move { work.await.unwrap_or_else(|| Err(RemoveFailed::Unavailable("the node is stopping".to_owned()))) }
-            .boxed()
+    ) -> BoxFuture<'static, Result<Option<PathBuf>, OperationFailed>> {
+        self.try_on_runtime(OperationFailed::Unavailable, self.0.removal.clone().remove(node, options))
     }
 
     fn certificates(&self) -> BoxFuture<'static, CertificateStatus> {
         let certificates = self.0.certificates.clone();
-        let work = self.on_runtime(async move { certificates.status().await });
-        async move { work.await.unwrap_or_default() }.boxed()
+        self.on_runtime(async move { certificates.status().await })
     }
 
-    fn rotate_ca(&self) -> BoxFuture<'static, Result<(), String>> {
+    fn rotate_ca(&self) -> BoxFuture<'static, Result<(), OperationFailed>> {
         let certificates = self.0.certificates.clone();
-        let work = self.on_runtime(async move { certificates.rotate().await });
-        async move { work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())) }.boxed()
+        self.try_on_runtime(OperationFailed::Unavailable, async move { certificates.rotate().await })
     }
 
-    fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), String>> {
-        let work = self.on_runtime(self.0.drills.clone().start_at(node, fault, for_ms));
-        async move { work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())) }.boxed()
+    fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), OperationFailed>> {
+        self.try_on_runtime(OperationFailed::Unavailable, self.0.drills.clone().start_at(node, fault, for_ms))
     }
 
     fn holdings(&self) -> JournalSummary {
@@ -223,21 +221,18 @@ impl Backend for ApiBackend {
     }
 
     fn plan_recovery(&self, lost: BTreeSet<NodeId>) -> BoxFuture<'static, RecoveryPlan> {
-        let work = self.on_runtime(self.0.recovery.clone().plan(lost));
-        async move { work.await.unwrap_or_default() }.boxed()
+        self.on_runtime(self.0.recovery.clone().plan(lost))
     }
 
-    fn recover(&self, lost: BTreeSet<NodeId>) -> BoxFuture<'static, Result<NodeId, String>> {
-        let work = self.on_runtime(self.0.recovery.clone().recover(lost));
-        async move { work.await.unwrap_or_else(|| Err("the node is stopping".to_owned())) }.boxed()
+    fn recover(&self, lost: BTreeSet<NodeId>) -> BoxFuture<'static, Result<NodeId, OperationFailed>> {
+        self.try_on_runtime(OperationFailed::Unavailable, self.0.recovery.clone().recover(lost))
     }
 
     fn backup(
         &self,
         public_key: [u8; PUBLIC_KEY_BYTES],
     ) -> BoxFuture<'static, Result<BoxStream<'static, io::Result<Bytes>>, BackupFailed>> {
-        let work = self.on_runtime(self.0.backups.clone().download(public_key));
-        async move { work.await.unwrap_or_else(|| Err(BackupFailed::Local("the node is stopping".to_owned()))) }.boxed()
+        self.try_on_runtime(BackupFailed::Local, self.0.backups.clone().download(public_key))
     }
 
     fn output(
@@ -249,8 +244,7 @@ impl Backend for ApiBackend {
         start: Start,
         bytes_max: usize,
     ) -> BoxFuture<'static, Result<Chunk, OutputFailed>> {
-        let work = self.on_runtime(self.0.output.clone().read(node, job, attempt, view, start, bytes_max));
-        async move { work.await.unwrap_or_else(|| Err(OutputFailed::Gone("the node is stopping".to_owned()))) }.boxed()
+        self.try_on_runtime(OutputFailed::Gone, self.0.output.clone().read(node, job, attempt, view, start, bytes_max))
     }
 
     fn output_copy(
@@ -262,17 +256,15 @@ impl Backend for ApiBackend {
         start: Start,
         bytes_max: usize,
     ) -> BoxFuture<'static, Option<OutputCopy>> {
-        let work = self.on_runtime(self.0.output.clone().read_copy(node, job, attempt, view, start, bytes_max));
-        async move { work.await.flatten() }.boxed()
+        self.on_runtime(self.0.output.clone().read_copy(node, job, attempt, view, start, bytes_max))
     }
 
     fn progress(&self, node: NodeId, attempts: Vec<(JobId, Fence)>) -> BoxFuture<'static, Vec<Option<String>>> {
-        let work = self.on_runtime(self.0.progress.clone().of(node, attempts));
-        async move { work.await.unwrap_or_default() }.boxed()
+        self.on_runtime(self.0.progress.clone().of(node, attempts))
     }
 
     fn deliveries(&self, jobs: Vec<JobId>) -> BoxFuture<'static, Vec<Option<DeliveryProgress>>> {
-        self.on_runtime(self.0.progress.clone().of_deliveries(jobs)).map(Option::unwrap_or_default).boxed()
+        self.on_runtime(self.0.progress.clone().of_deliveries(jobs))
     }
 
     fn readiness(&self) -> Readiness {
@@ -280,12 +272,11 @@ impl Backend for ApiBackend {
     }
 
     fn actors(&self, node: NodeId) -> BoxFuture<'static, Option<Vec<ActorState>>> {
-        let work = self.on_runtime(self.0.status.clone().actors_of(node));
-        async move { work.await.flatten() }.boxed()
+        self.on_runtime(self.0.status.clone().actors_of(node))
     }
 
-    fn history(&self, since: UnixMs) -> Vec<Sample> {
-        self.0.status.history(since)
+    fn samples(&self, since: UnixMs) -> Vec<Sample> {
+        self.0.status.samples(since)
     }
 
     fn metrics(&self, page: &mut Page) {

@@ -149,7 +149,7 @@ impl Services {
                 Err(reason) => ControlAnswer::Refused(reason),
             },
             Control::Time => ControlAnswer::Time(self.node.clock.unix()),
-            Control::Audit => ControlAnswer::Audit(self.replica_check.last()),
+            Control::RowHash => ControlAnswer::RowHash(self.replica_check.last()),
             Control::HttpCertificate(request) => self.certificates.http_reply(from, &request),
             Control::Admit(request) => ControlAnswer::Admitted(
                 self.admission.clone().answer(SocketAddr::from(([0, 0, 0, 0], 0)), request.into()).await.to_vec(),
@@ -180,29 +180,24 @@ impl Services {
 
     /// Answers a call of another node.
     pub(crate) async fn on_call(self: Arc<Self>, from: NodeId, call: Call) -> Reply {
+        let node = &self.node;
         match call {
             Call::Propose(records) => self.client.propose_here(records).await,
             Call::ReadIndex => match self.client.read_index_here().await {
                 Some(index) => Reply::ReadIndex(index),
                 None => Reply::NotDispatcher(self.node.election.view().dispatcher),
             },
-            Call::Handover(to) => match self.handover.clone().hand_over_here(to).await {
-                Ok(node) => Reply::HandedOver(node),
-                Err(reason) => Reply::Failed(reason),
-            },
-            Call::Drill { fault, for_ms } => match self.drills.start(fault, for_ms) {
-                Ok(()) => Reply::FaultAccepted,
-                Err(reason) => Reply::Failed(reason),
-            },
+            Call::Handover(to) => node.reply(self.handover.clone().hand_over_here(to).await.map(Reply::HandedOver)),
+            Call::Drill { fault, for_ms } => {
+                node.reply(self.drills.start(fault, for_ms).map(|()| Reply::FaultAccepted))
+            }
             Call::Lineage => self.replica.lineage_reply(),
-            Call::RemoveVoter(node, incarnation) => match self.voters.remove_voter(node, incarnation).await {
-                Ok(()) => Reply::VoterRemoved,
-                Err(reason) => Reply::Failed(reason),
-            },
-            Call::Recover(lost) => match self.recovery.clone().recover(lost.into_iter().collect()).await {
-                Ok(node) => Reply::HandedOver(node),
-                Err(reason) => Reply::Failed(reason),
-            },
+            Call::RemoveVoter(voter, incarnation) => {
+                node.reply(self.voters.remove_voter(voter, incarnation).await.map(|()| Reply::VoterRemoved))
+            }
+            Call::Recover(lost) => {
+                node.reply(self.recovery.clone().recover(lost.into_iter().collect()).await.map(Reply::HandedOver))
+            }
             Call::JournalSummary => Reply::JournalSummary(Box::new(self.recovery.journal_summary())),
             Call::Lease(poll) => self.client.lease_here(*poll).await,
             Call::Withdraw(ask) => {
@@ -217,7 +212,9 @@ impl Services {
             Call::ClusterMetadata { have } => self.replica.metadata_reply(have),
             Call::Known(jobs) => self.output.known_reply(&jobs).await,
             Call::FilePiece(file, index) => Reply::FilePiece(self.files.own_piece(file, index)),
-            Call::RemoveNode { node, force, dry_run } => self.removal.clone().remove_here(node, force, dry_run).await,
+            Call::RemoveNode { node: other, force, dry_run } => {
+                node.reply(self.removal.clone().remove_here(other, force, dry_run).await)
+            }
             call @ (Call::ExchangeKeys(_)
             | Call::Seal(..)
             | Call::RotateKey
@@ -228,10 +225,7 @@ impl Services {
             Call::Retire => self.removal.clone().retire_here().await,
             Call::RemovedNodes => self.removal.removed_reply(),
             Call::Certificates => Reply::Certificates(Box::new(self.certificates.own())),
-            Call::RotateCa => match self.certificates.rotate_here().await {
-                Ok(()) => Reply::RotatingCa,
-                Err(reason) => Reply::Failed(reason),
-            },
+            Call::RotateCa => node.reply(self.certificates.rotate_here().await.map(|()| Reply::RotatingCa)),
         }
     }
 

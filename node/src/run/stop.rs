@@ -107,7 +107,7 @@ async fn hand_over(node: &Running) {
     if view.is_dispatcher && view.voters.len() > 1 {
         match node.services.handover.clone().hand_over_here(None).await {
             Ok(node) => tracing::info!(%node, "handed the dispatcher role over"),
-            Err(reason) => tracing::warn!(reason, "could not hand the dispatcher role over"),
+            Err(reason) => tracing::warn!(%reason, "could not hand the dispatcher role over"),
         }
     }
 }

@@ -51,13 +51,13 @@ async fn write_journal(dir: &DataDir) {
         (0, Record::Promote { node: NodeId(1), incarnation: Incarnation(1) }),
         (1, Record::Submit(Box::new(submit))),
         (1, Record::TokenCreated(Box::new(token))),
-        (1, Record::Audit),
+        (1, Record::HashRows),
     ] {
         let (generation, epoch, records) = (Generation(0), Epoch(epoch), vec![record]);
         let batch = Batch { rules: RULES, generation, epoch, stamp: UnixMs(5), records };
         journal.propose(codec::encode(codec::FORMAT, &batch).into()).await.unwrap();
     }
-    journal.audit().wait_for(Option::is_some).await.unwrap();
+    journal.hashed_checkpoint().wait_for(Option::is_some).await.unwrap();
     journal.shutdown().await;
 }
 

@@ -134,7 +134,7 @@ fn whole() -> &'static TempDir {
                 let payload = [&number.to_be_bytes()[..], &[9; 200]].concat();
                 journal.propose(Bytes::from(payload)).await.expect("an acknowledged entry");
             }
-            let mut made = journal.audit();
+            let mut made = journal.hashed_checkpoint();
             drop(tokio::time::timeout(LIMIT, made.wait_for(Option::is_some)).await.expect("a checkpoint"));
             journal.shutdown().await;
         });

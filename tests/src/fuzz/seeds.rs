@@ -142,7 +142,7 @@ fn others() -> Vec<Record> {
         Record::Drain { node: NodeId(1), on: true },
         Record::TokenRevoked { id: 4 },
         Record::Setting { key: "takeover".to_owned(), value: "off".to_owned() },
-        Record::Audit,
+        Record::HashRows,
     ]
 }
 

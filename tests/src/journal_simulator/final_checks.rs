@@ -35,10 +35,10 @@ pub(crate) async fn recover(simulation: &Arc<JournalSimulation>, rng: &mut Rng) 
         "not every wanted host is a voter".clone_into(&mut unfinished);
         until(|| voters_are_as_wanted(simulation)).await;
         "the ledgers are not compared".clone_into(&mut unfinished);
-        let audited = audit(simulation).await;
+        let hashed = hash_rows(simulation).await;
         for host in &simulation.hosts {
-            unfinished = format!("{} does not come to index {audited}: {}", host.node, show(host.process()));
-            until(|| host.process().is_some_and(|process| has_applied(&process, audited))).await;
+            unfinished = format!("{} does not come to index {hashed}: {}", host.node, show(host.process()));
+            until(|| host.process().is_some_and(|process| has_applied(&process, hashed))).await;
         }
     });
     if all_right.await.is_err() {
@@ -70,10 +70,10 @@ pub(crate) fn voters_are_as_wanted(simulation: &JournalSimulation) -> bool {
 }
 
 /// Makes every replica hash its rows at one index.
-async fn audit(simulation: &JournalSimulation) -> Index {
+async fn hash_rows(simulation: &JournalSimulation) -> Index {
     loop {
         if let Some(process) = simulation.dispatcher().and_then(|node| simulation.host(node).process())
-            && let Ok(committed) = process.propose(vec![Record::Audit]).await
+            && let Ok(committed) = process.propose(vec![Record::HashRows]).await
         {
             return committed.index;
         }
@@ -83,8 +83,8 @@ async fn audit(simulation: &JournalSimulation) -> Index {
 
 fn has_applied(process: &Process, index: Index) -> bool {
     let applied = process.journal.status().borrow().applied;
-    let audited = process.journal.checkpoint().borrow().is_some_and(|made| made.index >= index);
-    applied >= Some(index) && audited
+    let hashed = process.journal.checkpoint().borrow().is_some_and(|made| made.index >= index);
+    applied >= Some(index) && hashed
 }
 
 /// Records the jobs of the dispatcher, or of the most advanced host.

@@ -80,7 +80,7 @@ impl Process {
         let seed = simulation.seed_of(id, run);
         let actor = Actor::new(simulation.clone(), process.clone(), seed);
         let tasks =
-            [tokio::spawn(actor.run(message)), tokio::spawn(watch_status(process.clone())), watch_audits(&process)];
+            [tokio::spawn(actor.run(message)), tokio::spawn(watch_status(process.clone())), watch_hashes(&process)];
         process.tasks.lock().extend(tasks);
         simulation.network.connect(&process);
         Ok(process)
@@ -156,7 +156,7 @@ async fn watch_status(process: Arc<Process>) {
     }
 }
 
-fn watch_audits(process: &Arc<Process>) -> JoinHandle<()> {
+fn watch_hashes(process: &Arc<Process>) -> JoinHandle<()> {
     let (simulation, node, alive) = (process.simulation.clone(), process.id.node(), process.alive.clone());
     let mut made = process.journal.checkpoint();
     tokio::spawn(async move {

@@ -354,7 +354,7 @@ impl Raft {
             planted("old-term-committed") || self.log().term_at(committed_by_majority) == Some(self.stable.term);
         if committed_by_majority > self.commit && of_this_term {
             self.commit = committed_by_majority;
-            // Tells the others at once, so that reads and audits don't wait for the next heartbeat.
+            // Tells the others at once, so that reads and hashes don't wait for the next heartbeat.
             self.heartbeat(now, out);
             self.finish_change(now, out);
         }

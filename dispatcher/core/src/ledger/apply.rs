@@ -41,7 +41,7 @@ impl Ledger {
             Record::TokenRevoked { id } => self.revoke_token(id),
             Record::Setting { key, value } => self.set_setting(key, value),
             Record::Failover(failover) => self.store_failover(*failover),
-            Record::Audit => self.remove_expired(),
+            Record::HashRows => self.remove_expired(),
             Record::Takeover(takeover) => self.apply_takeover(*takeover),
             Record::Merge(merge) => self.merge(*merge),
             Record::Forget { from, before, surplus } => self.remove_ended_jobs(from, before, surplus),

@@ -154,7 +154,7 @@ fn idempotency_keys_prevent_duplicates_and_reject_other_bodies() {
     other.body_hash = 8;
     assert_eq!(fixture.apply(Record::Submit(other)), Outcome::Refused(Refusal::KeyReused(JobId(1))));
     fixture.now += 25 * 3_600_000;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     let later = fixture.apply(submit(4, keyed));
     assert!(matches!(later, Outcome::Submitted { id: JobId(4), deduplicated: false, .. }));
 }

@@ -40,8 +40,8 @@ pub(crate) struct CheckpointDraft {
     pub(crate) applied: Option<LogId>,
     /// The members at that entry.
     pub(crate) membership: Membership,
-    /// Whether an audit requested the checkpoint.
-    pub(crate) is_audit: bool,
+    /// Whether the replicas compare the hash of this checkpoint.
+    pub(crate) is_compared: bool,
 }
 
 /// A command for the writer. If the store has failed, the channel for the answer is dropped.
@@ -329,7 +329,7 @@ impl CheckpointWriter {
         };
         self.spare = Spare::Outdated(database, draft.changes, batches);
         self.syncer().counters.checkpoints.fetch_add(1, Ordering::Relaxed);
-        self.checkpoints.publish(&meta, draft.is_audit);
+        self.checkpoints.publish(&meta, draft.is_compared);
         Ok(meta)
     }
 

@@ -89,15 +89,15 @@ impl StateMachineAdapter {
     }
 
     /// Returns the changes for a checkpoint at the current index. Readers see them from now on.
-    fn draft(&mut self, is_audit: bool) -> CheckpointDraft {
+    fn draft(&mut self, is_compared: bool) -> CheckpointDraft {
         let changes = self.state_machine.drain_changes();
         self.checkpoints.lock().overlays.push_back(changes.clone());
         self.state_machine.drained();
         self.drafted_next = self.next_index();
-        CheckpointDraft { changes, applied: self.applied, membership: self.membership.clone(), is_audit }
+        CheckpointDraft { changes, applied: self.applied, membership: self.membership.clone(), is_compared }
     }
 
-    async fn checkpoint(&mut self, is_audit: bool) -> Result<(), StorageError> {
+    async fn checkpoint(&mut self, is_compared: bool) -> Result<(), StorageError> {
         // Wait for room in the queue first, because a draft holds all of its changes in memory.
         let mut room = std::pin::pin!(self.writer.clone().reserve());
         let permit = loop {
@@ -106,7 +106,7 @@ impl StateMachineAdapter {
                 Err(_) => tracing::warn!("this node applies no entries until a checkpoint is written; check its disk"),
             }
         };
-        let draft = self.draft(is_audit);
+        let draft = self.draft(is_compared);
         // Nothing waits for this checkpoint.
         drop(permit.send(|done| CheckpointCommand::Checkpoint(draft, done)));
         Ok(())

@@ -49,7 +49,7 @@ impl Running {
 
     /// Writes a backup with everything so far.
     async fn back_up(&self) -> Vec<u8> {
-        let index = self.propose(vec![Record::Audit]).await;
+        let index = self.propose(vec![Record::HashRows]).await;
         self.journal.checkpoint().wait_for(|made| made.is_some_and(|made| made.index >= index)).await.unwrap();
         let snapshot = self.journal.ledger_snapshot().unwrap();
         let manifest = Manifest {

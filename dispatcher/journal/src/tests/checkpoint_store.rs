@@ -51,7 +51,7 @@ impl Fixture {
         let applied = Some(types::LogId::new(CommittedLeaderId::new(1, 1), self.index));
         let changes = Arc::new(changes);
         self.store.checkpoints.lock().overlays.push_back(changes.clone());
-        CheckpointDraft { changes, applied, membership: Membership::default(), is_audit: false }
+        CheckpointDraft { changes, applied, membership: Membership::default(), is_compared: false }
     }
 
     async fn checkpoint(&mut self, count: u64) {

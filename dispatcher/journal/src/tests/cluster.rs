@@ -114,12 +114,12 @@ async fn audit_checkpoints_are_equal_on_all_nodes() {
     nodes[0].propose(set(5, b"")).await;
     let mut seen = Vec::new();
     for node in &nodes {
-        let mut audit = node.journal.audit();
-        let audited = audit.wait_for(|audit| audit.is_some_and(|audit| audit.index == index));
-        seen.push(*tokio::time::timeout(LIMIT, audited).await.unwrap().unwrap());
+        let mut checkpoint = node.journal.hashed_checkpoint();
+        let hashed = checkpoint.wait_for(|checkpoint| checkpoint.is_some_and(|checkpoint| checkpoint.index == index));
+        seen.push(*tokio::time::timeout(LIMIT, hashed).await.unwrap().unwrap());
     }
-    assert_eq!(seen[0].map(|audit| audit.rows), Some(101));
-    assert!(seen.iter().all(|audit| *audit == seen[0]), "{seen:?}");
+    assert_eq!(seen[0].map(|checkpoint| checkpoint.rows), Some(101));
+    assert!(seen.iter().all(|checkpoint| *checkpoint == seen[0]), "{seen:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -36,7 +36,7 @@ pub(super) async fn sample() -> Sample {
         };
         last = node.propose(payload).await.0;
     }
-    let mut checkpoint = node.journal.audit();
+    let mut checkpoint = node.journal.hashed_checkpoint();
     checkpoint.wait_for(|made| made.is_some_and(|made| made.index.0 > 120)).await.unwrap();
     let (rows, term, journal) = (node.state_machine.rows(), node.term(), node.dir.clone());
     node.stop(&network).await;

@@ -44,13 +44,13 @@ async fn stopped(dir: &Path) -> PathBuf {
         (0, vec![Record::Promote { node: NodeId(1), incarnation: Incarnation(1) }]),
     ];
     batches.extend((1..=JOBS).map(|n| (1, vec![submit(n)])));
-    batches.extend([(1, vec![Record::Audit]), (1, vec![Record::Tick])]);
+    batches.extend([(1, vec![Record::HashRows]), (1, vec![Record::Tick])]);
     for (epoch, records) in batches {
         let (generation, epoch) = (Generation(0), Epoch(epoch));
         let batch = Batch { rules: RULES, generation, epoch, stamp: UnixMs(5), records };
         journal.propose(codec::encode(codec::FORMAT, &batch).into()).await.unwrap();
     }
-    journal.audit().wait_for(Option::is_some).await.unwrap();
+    journal.hashed_checkpoint().wait_for(Option::is_some).await.unwrap();
     journal.shutdown().await;
     path
 }

@@ -63,9 +63,9 @@ async fn an_empty_learner_gets_a_snapshot_and_becomes_a_voter() {
         }
     }
     node.propose(set(1, &vec![3; 1 << 20])).await;
-    let (audited, _) = node.propose(Bytes::from_static(b"!audit  it")).await;
+    let (hashed, _) = node.propose(Bytes::from_static(b"!audit  it")).await;
     let mut checkpoint = node.journal.checkpoint();
-    checkpoint.wait_for(|made| made.is_some_and(|made| made.index >= audited)).await.unwrap();
+    checkpoint.wait_for(|made| made.is_some_and(|made| made.index >= hashed)).await.unwrap();
     // Openraft purges a little with each batch of entries.
     let mut purged = false;
     for key in 0..200 {

@@ -71,7 +71,7 @@ pub(crate) async fn show(api: &Api, request: &Request) -> HandlerResult {
 /// `POST /v1/cluster:rotate-ca`. If the authority is being replaced already, nothing changes.
 pub(crate) async fn rotate(api: &Api, request: &Request) -> HandlerResult {
     request.query.allow_only(&[])?;
-    let refused = |why| Problem::new(ProblemKind::Conflict, format!("the authority was not replaced: {why}"));
+    let refused = |why| Problem::of_operation(&why, format!("the authority was not replaced: {why}"));
     api.backend.rotate_ca().await.map_err(refused)?;
     show(api, request).await
 }

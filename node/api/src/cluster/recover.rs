@@ -113,7 +113,7 @@ pub(crate) async fn recover(api: &Api, request: &Request) -> HandlerResult {
         let plan = api.backend.plan_recovery(lost.clone()).await;
         return Response::json(&view(&plan, &lost, &api.backend.ledger()));
     }
-    let node = api.backend.recover(lost).await.map_err(|why| Problem::new(ProblemKind::Conflict, why))?;
+    let node = api.backend.recover(lost).await.map_err(|why| Problem::of_operation(&why, why.to_string()))?;
     let name = NodeNames::of(&api.backend.ledger()).name(node);
     Response::json(&Recovered { dispatcher: name })
 }

@@ -11,7 +11,7 @@ pub(crate) use kind::ProblemKind;
 pub(crate) use relais_spec::FieldError;
 
 use actix_web::http::header::{ALLOW, HeaderName, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
-use relais_host::failure::{DispatcherUnavailable, ProposeFailed, RemoveFailed};
+use relais_host::failure::{DispatcherUnavailable, OperationFailed, ProposeFailed};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{RECORD_BYTES_MAX, Refusal};
 use relais_spec::{Cause, SpecError};
@@ -292,11 +292,18 @@ impl From<ProposeFailed> for Problem {
     }
 }
 
-impl From<RemoveFailed> for Problem {
-    fn from(failed: RemoveFailed) -> Self {
+impl Problem {
+    /// An operation on the cluster that has failed. `Retry-After` says that trying again can help.
+    pub(crate) fn of_operation(failed: &OperationFailed, detail: String) -> Self {
+        let problem = Self::new(ProblemKind::Conflict, detail);
+        if matches!(failed, OperationFailed::Unavailable(_)) { problem.retry_after(1) } else { problem }
+    }
+
+    /// A removal that has failed. It is always safe to repeat, so clients may do that by themselves.
+    pub(crate) fn of_removal(failed: OperationFailed) -> Self {
         match failed {
-            RemoveFailed::Refused(why) => Self::new(ProblemKind::Conflict, format!("{why}. Nothing was removed")),
-            RemoveFailed::Unavailable(why) => Self::new(
+            OperationFailed::Refused(why) => Self::new(ProblemKind::Conflict, format!("{why}. Nothing was removed")),
+            OperationFailed::Unavailable(why) => Self::new(
                 ProblemKind::NoDispatcher,
                 format!("the removal was not completed: {why}. Send the request again, which is always safe"),
             ),

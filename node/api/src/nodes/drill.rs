@@ -80,6 +80,6 @@ pub(crate) async fn start(api: &Api, request: &Request, name: &str) -> HandlerRe
         audit::add_ahead(api).await;
     }
     let started = api.backend.drill(node, fault, for_ms).await;
-    started.map_err(|why| Problem::new(ProblemKind::Conflict, format!("no fault was injected into {name}: {why}")))?;
+    started.map_err(|why| Problem::of_operation(&why, format!("no fault was injected into {name}: {why}")))?;
     Response::json_with_status(StatusCode::ACCEPTED, &DrillStarted { node: name, fault: fault_name, for_ms })
 }

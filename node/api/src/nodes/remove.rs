@@ -32,10 +32,10 @@ pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerR
     if options.dry_run {
         audit::nothing_changed();
     } else if api.backend.response_metadata().node == name {
-        api.backend.remove_node(node, RemoveOptions { dry_run: true, ..options }).await?;
+        api.backend.remove_node(node, RemoveOptions { dry_run: true, ..options }).await.map_err(Problem::of_removal)?;
         audit::add_ahead(api).await;
     }
-    let data_dir = api.backend.remove_node(node, options).await?;
+    let data_dir = api.backend.remove_node(node, options).await.map_err(Problem::of_removal)?;
     let data_dir = data_dir.map(|path| path.display().to_string());
     Response::json(&NodeRemoved { name, id: node.0, data_dir })
 }

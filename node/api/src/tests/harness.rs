@@ -13,7 +13,7 @@ use futures::{FutureExt, StreamExt, stream};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use relais_core::ledger::{Event, Ledger};
 use relais_core::rows::MemoryRows;
-use relais_host::failure::{DispatcherUnavailable, OutputFailed, ProposeFailed, RemoveFailed};
+use relais_host::failure::{DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_protocol::authority::RotationStep;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId, RaftId};
@@ -339,24 +339,25 @@ impl Backend for TestNode {
         "-----BEGIN CERTIFICATE-----\n".to_owned()
     }
 
-    fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'static, Result<NodeId, String>> {
-        async move { to.ok_or_else(|| "no other node is ready".to_owned()) }.boxed()
+    fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'static, Result<NodeId, OperationFailed>> {
+        async move { to.ok_or_else(|| OperationFailed::Refused("no other node is ready".to_owned())) }.boxed()
     }
 
     fn remove_node(
         &self,
         node: NodeId,
         options: RemoveOptions,
-    ) -> BoxFuture<'static, Result<Option<PathBuf>, RemoveFailed>> {
+    ) -> BoxFuture<'static, Result<Option<PathBuf>, OperationFailed>> {
         let is_online = self.ledger.read().node(node).is_some_and(|row| !row.draining);
         if is_online && !options.force {
-            return async { Err(RemoveFailed::Refused("it is online; drain it first".to_owned())) }.boxed();
+            return async { Err(OperationFailed::Refused("it is online; drain it first".to_owned())) }.boxed();
         }
         if options.dry_run {
             return async { Ok(None) }.boxed();
         }
         let committed = self.propose(vec![Record::NodeRemoved(node)]);
-        async move { committed.await.map(|_| None).map_err(|why| RemoveFailed::Unavailable(why.to_string())) }.boxed()
+        async move { committed.await.map(|_| None).map_err(|why| OperationFailed::Unavailable(why.to_string())) }
+            .boxed()
     }
 
     fn certificates(&self) -> BoxFuture<'static, CertificateStatus> {
@@ -397,14 +398,14 @@ impl Backend for TestNode {
         async move { opened }.boxed()
     }
 
-    fn rotate_ca(&self) -> BoxFuture<'static, Result<(), String>> {
+    fn rotate_ca(&self) -> BoxFuture<'static, Result<(), OperationFailed>> {
         let begun = self.no_dispatcher().map_or(Ok(()), Err);
         self.is_rotating.store(begun.is_ok(), Ordering::SeqCst);
-        async move { begun }.boxed()
+        async move { Ok(begun?) }.boxed()
     }
 
-    fn drill(&self, _: NodeId, _: DrillFault, _: u64) -> BoxFuture<'static, Result<(), String>> {
-        async move { Err("this cluster does not allow drills".to_owned()) }.boxed()
+    fn drill(&self, _: NodeId, _: DrillFault, _: u64) -> BoxFuture<'static, Result<(), OperationFailed>> {
+        async move { Err(OperationFailed::Refused("this cluster does not allow drills".to_owned())) }.boxed()
     }
 
     fn holdings(&self) -> JournalSummary {
@@ -428,8 +429,8 @@ impl Backend for TestNode {
         async move { RecoveryPlan { holdings, best: Some(NodeId(1)), refused } }.boxed()
     }
 
-    fn recover(&self, _: BTreeSet<NodeId>) -> BoxFuture<'static, Result<NodeId, String>> {
-        async move { Err("there is a dispatcher, `n1`: nothing is to be recovered".to_owned()) }.boxed()
+    fn recover(&self, _: BTreeSet<NodeId>) -> BoxFuture<'static, Result<NodeId, OperationFailed>> {
+        async move { Err(OperationFailed::Refused("there is a dispatcher, `n1`: nothing is to be recovered".to_owned())) }.boxed()
     }
 
     fn output(

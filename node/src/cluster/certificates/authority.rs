@@ -5,6 +5,7 @@ use super::{Certificates, text};
 use futures::future::join_all;
 use relais_api::backend::{CertificateStatus, RotationStatus};
 use relais_core::rotation::{self, Action, Survey};
+use relais_host::failure::OperationFailed;
 use relais_protocol::authority::{CaRotation, RotationStep};
 use relais_protocol::document::CA_ROTATION;
 use relais_protocol::ids::NodeId;
@@ -176,15 +177,11 @@ impl Certificates {
     }
 
     /// Begins to replace the CA, wherever the dispatcher is.
-    pub(crate) async fn rotate(&self) -> Result<(), String> {
+    pub(crate) async fn rotate(&self) -> Result<(), OperationFailed> {
         let dispatcher = self.node.election.view().dispatcher.ok_or_else(|| self.client.why_no_dispatcher())?;
         if dispatcher == self.node.id {
-            return self.rotate_here().await;
+            return Ok(self.rotate_here().await?);
         }
-        match self.node.call(dispatcher, &Call::RotateCa, super::ANSWER_LIMIT).await {
-            Some(Reply::RotatingCa) => Ok(()),
-            Some(Reply::Failed(reason)) => Err(reason),
-            _ => Err("the dispatcher did not answer; try again".to_owned()),
-        }
+        self.node.ask(dispatcher, &Call::RotateCa, super::ANSWER_LIMIT).await.map(drop)
     }
 }

@@ -6,6 +6,7 @@ use crate::base::node::Node;
 use bytes::Bytes;
 use relais_core::dispatcher::Input;
 use relais_core::election::{CandidateStatus, ElectionConfig};
+use relais_host::failure::OperationFailed::{self, Refused};
 use relais_journal::Journal;
 use relais_protocol::codec;
 use relais_protocol::ids::{NodeId, RaftId};
@@ -56,23 +57,22 @@ async fn wait_until_caught_up(journal: &dyn Journal, target: RaftId) {
 
 impl Handover {
     /// Hands the role over, from this node or from another one.
-    pub(crate) async fn hand_over(self: Arc<Self>, to: Option<NodeId>) -> Result<NodeId, String> {
+    pub(crate) async fn hand_over(self: Arc<Self>, to: Option<NodeId>) -> Result<NodeId, OperationFailed> {
         let view = self.node.election.view();
         match view.dispatcher {
             Some(node) if node == self.node.id => self.hand_over_here(to).await,
-            Some(node) => match self.node.call(node, &Call::Handover(to), STEP_LIMIT * 4).await {
-                Some(Reply::HandedOver(node)) => Ok(node),
-                Some(Reply::Failed(reason)) => Err(reason),
-                _ => Err("the dispatcher did not answer; check `relais cluster status` and try again".to_owned()),
+            Some(node) => match self.node.ask(node, &Call::Handover(to), STEP_LIMIT * 4).await? {
+                Reply::HandedOver(next) => Ok(next),
+                _ => Err(self.node.no_answer(node)),
             },
-            None => Err(format!("there is no dispatcher: {}", self.client.why_no_dispatcher())),
+            None => Err(format!("there is no dispatcher: {}", self.client.why_no_dispatcher()).into()),
         }
     }
 
     /// Hands the role over from this node.
-    pub(crate) async fn hand_over_here(self: Arc<Self>, to: Option<NodeId>) -> Result<NodeId, String> {
+    pub(crate) async fn hand_over_here(self: Arc<Self>, to: Option<NodeId>) -> Result<NodeId, OperationFailed> {
         if !self.wait_until_it_votes_again().await {
-            return Err("this node is no longer the dispatcher; try again".to_owned());
+            return Err("this node is no longer the dispatcher; try again".into());
         }
         if to == Some(self.node.id) {
             return Ok(self.node.id);
@@ -85,7 +85,7 @@ impl Handover {
         let result = self.clone().hand_over_drained(target, drained).await;
         // Release the held records in any case: the current dispatcher gets them.
         self.node.dispatcher.input(Input::Hold(false));
-        result.map(|()| target.node())
+        Ok(result.map(|()| target.node())?)
     }
 
     /// Waits until the local journal votes for others again. A node that was just elected refuses that for a while, and
@@ -112,15 +112,7 @@ impl Handover {
         let journal = self.node.journal().ok_or("the journal has not started")?;
         let voters = journal.status().borrow().voters.clone();
         let target = voters.iter().copied().find(|raft| raft.node() == candidate).ok_or("it is no longer a voter")?;
-        timeout(STEP_LIMIT, wait_until_caught_up(&*journal, target))
-            .await
-            .map_err(|_| "it has not caught up yet".to_owned())?;
-        for attempt in 0..ELECTIONS_MAX {
-            if self.clone().start_election_at(target, ELECTION_LIMIT * (1 << attempt)).await? {
-                return Ok(());
-            }
-        }
-        Err("it was not elected in time".to_owned())
+        self.elect(target).await
     }
 
     async fn hand_over_drained(
@@ -129,6 +121,11 @@ impl Handover {
         drained: impl Future<Output = ()>,
     ) -> Result<(), String> {
         timeout(STEP_LIMIT, drained).await.map_err(|_| "proposals in flight did not end in time".to_owned())?;
+        self.elect(target).await
+    }
+
+    /// Waits until the target has the whole log, and lets it start elections until it has the role.
+    async fn elect(self: Arc<Self>, target: RaftId) -> Result<(), String> {
         let journal = self.node.journal().ok_or("the journal has not started")?;
         timeout(STEP_LIMIT, wait_until_caught_up(&*journal, target))
             .await
@@ -155,7 +152,7 @@ impl Handover {
     }
 
     /// Returns the node to hand over to: the requested one, or the best one that is ready.
-    fn target(&self, to: Option<NodeId>) -> Result<RaftId, String> {
+    fn target(&self, to: Option<NodeId>) -> Result<RaftId, OperationFailed> {
         let journal = self.node.journal().ok_or("the journal has not started")?;
         let voters = journal.status().borrow().voters.clone();
         let connected = self.node.transport().map(|net| net.connected()).unwrap_or_default();
@@ -166,21 +163,17 @@ impl Handover {
             candidates.iter().any(|candidate| candidate.node == node && candidate.claim == CandidateStatus::Ready)
         };
         if let Some(node) = to {
-            let name = self.node.name_of(node);
-            return match raft(node) {
-                None => Err(format!(
-                    "node `{name}` is not a voter; hand over to one that `relais cluster status` lists as ready"
-                )),
-                Some(_) if !is_reachable(&node) => {
-                    Err(format!("node `{name}` can't be reached; hand over to another node"))
+            let why = match raft(node) {
+                None => "is not a voter; hand over to one that `relais cluster status` lists as ready",
+                Some(_) if !is_reachable(&node) => "can't be reached; hand over to another node",
+                Some(_) if !ready(node) => {
+                    "is a witness or not ready (see `relais cluster status`); hand over to another node"
                 }
-                Some(_) if !ready(node) => Err(format!(
-                    "node `{name}` is a witness or not ready (see `relais cluster status`); hand over to another node"
-                )),
-                Some(raft) => Ok(raft),
+                Some(raft) => return Ok(raft),
             };
+            return Err(Refused(format!("node `{}` {why}", self.node.name_of(node))));
         }
         let best = candidates.iter().map(|candidate| candidate.node).find(|node| is_reachable(node) && ready(*node));
-        best.and_then(raft).ok_or_else(|| "no other voter is ready to take the role".to_owned())
+        best.and_then(raft).ok_or_else(|| Refused("no other voter is ready to take the role".to_owned()))
     }
 }

@@ -6,6 +6,7 @@ use crate::base::node::Node;
 use crate::base::replica::Replica;
 use relais_api::backend::RecoveryPlan;
 use relais_core::election::Cause;
+use relais_host::failure::OperationFailed;
 use relais_journal::Journal;
 use relais_protocol::history::{Side, TakeoverCause};
 use relais_protocol::ids::{NodeId, RaftId};
@@ -149,21 +150,20 @@ impl Recovery {
     }
 
     /// Recovers the cluster from the most complete journal, on this node or on another one. Returns the new dispatcher.
-    pub(crate) async fn recover(self: Arc<Self>, lost: BTreeSet<NodeId>) -> Result<NodeId, String> {
+    pub(crate) async fn recover(self: Arc<Self>, lost: BTreeSet<NodeId>) -> Result<NodeId, OperationFailed> {
         let plan = self.clone().plan(lost.clone()).await;
         if let Some(refused) = plan.refused {
-            return Err(refused);
+            return Err(OperationFailed::Refused(refused));
         }
         // All survivors choose the same journal. So the node that gets this call has it, and calls no other node.
         if let Some(best) = plan.best.filter(|best| *best != self.node.id) {
             let call = Call::Recover(lost.into_iter().collect());
-            return match self.node.call(best, &call, ASK_LIMIT + TERM_LIMIT).await {
-                Some(Reply::HandedOver(node)) => Ok(node),
-                Some(Reply::Failed(reason)) => Err(reason),
-                _ => Err("the node with the most complete journal did not answer; try again".to_owned()),
+            return match self.node.ask(best, &call, ASK_LIMIT + TERM_LIMIT).await? {
+                Reply::HandedOver(node) => Ok(node),
+                _ => Err(self.node.no_answer(best)),
             };
         }
-        self.recover_here().await.map(|()| self.node.id)
+        Ok(self.recover_here().await.map(|()| self.node.id)?)
     }
 
     async fn recover_here(&self) -> Result<(), String> {

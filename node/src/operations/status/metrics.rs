@@ -216,7 +216,7 @@ impl Status {
         page.counter(
             "relais_replicas_compared_total",
             "Comparisons of a replica's rows with this dispatcher's.",
-            read(&self.node.counters.audits),
+            read(&self.node.counters.comparisons),
         );
         page.counter(
             "relais_replicas_differ_total",

@@ -82,7 +82,7 @@ pub(crate) struct Actor {
 impl Actor {
     pub(crate) fn new(simulation: Arc<JournalSimulation>, process: Arc<Process>, seed: u64) -> Self {
         let (me, now) = (process.id.node(), Mono(simulation.observer.now().0));
-        let config = DispatcherConfig { audit_every_ms: COMPARE_INTERVAL_MS, ..DispatcherConfig::default() };
+        let config = DispatcherConfig { hash_every_ms: COMPARE_INTERVAL_MS, ..DispatcherConfig::default() };
         Self {
             core: DispatcherCore::new(config, me, process.run),
             dispatcher: DispatcherState::new(now),

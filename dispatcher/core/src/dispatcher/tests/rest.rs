@@ -16,7 +16,7 @@ fn no_tick_has_an_effect_while_the_dispatcher_rests() {
     fixture.ask(21, 2, 2_710, false);
     fixture.input(Input::Propose(Ticket(22), vec![schedules::set("often", "*/17 * * * * *", Missed::Skip)]));
     let (mut rests_until, mut needed, mut with_effect) = (0, 0, 0);
-    // The node falls silent, and two audits pass.
+    // The node falls silent, and the rows are hashed twice.
     for _ in 0..130_000 / TICK_MS {
         fixture.ms += TICK_MS;
         fixture.effects.clear();

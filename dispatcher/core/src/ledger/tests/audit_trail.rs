@@ -95,7 +95,7 @@ fn the_oldest_entries_are_deleted() {
     assert_eq!((kept.len(), kept[0], kept[999]), (1_000, 2_009, 1_010));
     assert_eq!(fixture.ledger.audit_entries(Some(AuditId(JobId::v7(2_008, 0).0)), 2).len(), 2);
     fixture.now = 90 * DAY_MS + 2_005;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert_eq!(ids(&fixture), [2_009, 2_008, 2_007, 2_006, 2_005]);
     let loaded = fixture.load_snapshot();
     assert_eq!(loaded.audit_entries(None, 9), fixture.trail());

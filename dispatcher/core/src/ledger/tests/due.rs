@@ -90,7 +90,7 @@ fn expired_keys_are_removed_in_steps() {
         fixture.ledger.apply_batch(Index(fixture.index), batch);
     }
     fixture.now += 25 * 3_600_000;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert!(fixture.ledger.has_expired_keys(UnixMs(fixture.now)), "some are left");
     fixture.apply(Record::Forget { from: JobId(0), before: UnixMs(0), surplus: 0 });
     assert!(!fixture.ledger.has_expired_keys(UnixMs(fixture.now)));

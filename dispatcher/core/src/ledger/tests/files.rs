@@ -115,10 +115,10 @@ fn files_without_a_user_expire() {
     fixture.apply(store(3));
     fixture.apply(submit_with(1, needs(3)));
     fixture.now += 1_000_000;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert_eq!(stored(&mut fixture).0, [2, 3]);
     fixture.now += 9_000_000;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert_eq!(stored(&mut fixture), (vec![3], 2));
 }
 
@@ -161,7 +161,7 @@ fn groups_schedules_and_follow_up_jobs_keep_their_files() {
     jobs.iter().for_each(|job| assert_eq!(fixture.apply(Record::Delete { job: job.id }), Outcome::Done));
     fixture.apply(Record::ScheduleRemoved(name));
     fixture.now += 9_000_000;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert_eq!(stored(&mut fixture), (vec![], 0));
 }
 

@@ -234,7 +234,7 @@ fn audits_remove_unused_queues() {
     assert!(fixture.ledger.queue(&name("a")).is_none() && fixture.ledger.queues().count() == 0);
     let flows = |fixture: &Fixture| fixture.ledger.ready_queues.queues().count();
     let before = flows(&fixture);
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert!(before > 0 && flows(&fixture) < before, "{before} before, {} after", flows(&fixture));
     fixture = fixture.reloaded();
     fixture.apply(submit_to("a", 50, 9, JobOptions::default()));

@@ -172,7 +172,7 @@ fn deletions_survive_a_snapshot() {
 fn tombstones_are_kept_while_a_merge_is_pending() {
     const HOUR_MS: u64 = 3_600_000;
     let tombstones = |fixture: &mut Fixture| {
-        fixture.apply(Record::Audit);
+        fixture.apply(Record::HashRows);
         fixture.ledger = fixture.load_snapshot();
         fixture.ledger.tombstones.after(None).count()
     };

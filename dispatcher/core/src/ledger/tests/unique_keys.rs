@@ -41,7 +41,7 @@ fn keys_with_a_lifetime_outlive_their_job_unless_it_is_cancelled() {
     fixture.apply(finish(1, fence, AttemptOutcome::Succeeded));
     assert_eq!(made(&fixture.apply(submit(2, hour()))), Some((1, true)));
     fixture.now += 3_600_000;
-    fixture.apply(Record::Audit);
+    fixture.apply(Record::HashRows);
     assert_eq!(made(&fixture.apply(submit(3, hour()))), Some((3, false)));
     fixture.apply(submit(4, JobOptions::default()));
     let fence = fixture.fence(3);

@@ -1,4 +1,4 @@
-//! Records the history of the cluster for the charts of the web page.
+//! Records samples of the cluster for the charts of the web page.
 
 use crate::operations::status::Status;
 use relais_api::samples::{INTERVAL, NODES_MAX, NodeSample, Sample, clamped, new_durations};
@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Status {
-    /// Adds a sample to the history every 10 s, as long as the node runs. Other loops wake at the same times, so this
+    /// Takes a sample every 10 s, as long as the node runs. Other loops wake at the same times, so this
     /// costs an idle machine no wake-up of its own.
-    pub(crate) async fn record_history(self: Arc<Self>) {
+    pub(crate) async fn record_samples(self: Arc<Self>) {
         let mut last: Option<(Mono, LedgerMetrics)> = None;
         loop {
             self.node.next_tick(INTERVAL).await;
@@ -28,14 +28,14 @@ impl Status {
                 sample.at = self.node.clock.unix();
                 sample.interval_ms = clamped(now.since(since));
                 count(&mut sample, &before, &metrics);
-                self.history.lock().add(sample);
+                self.samples.lock().add(sample);
             }
         }
     }
 
-    /// Returns the history from `since` on.
-    pub(crate) fn history(&self, since: UnixMs) -> Vec<Sample> {
-        self.history.lock().since(since)
+    /// Returns the samples from `since` on.
+    pub(crate) fn samples(&self, since: UnixMs) -> Vec<Sample> {
+        self.samples.lock().since(since)
     }
 
     /// Returns the CPU usage of all nodes for which it is known.
