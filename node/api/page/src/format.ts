@@ -72,13 +72,13 @@ export function instant(at: string | null | undefined): string {
   return `${moment(at).slice(11)}.${String(new Date(at).getMilliseconds()).padStart(3, "0")}`;
 }
 
-/** The beginning of an id that is told from its neighbours: the time is in front, chance behind. */
+/** A short form of an id. Ids begin with a time, so only their random end tells neighbours apart. */
 export function shortId(id: string): string {
   return `${id.slice(0, 8)}…${id.slice(-4)}`;
 }
 
 /** `1 job`, `2 jobs`. */
-export function many(value: number, one: string, more = `${one}s`): string {
+export function plural(value: number, one: string, more = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : more}`;
 }
 
@@ -99,7 +99,7 @@ export function durationMs(text: string): number | null {
 }
 
 /** The share that a progress text names, such as `50 %`, `3 of 4` or `3/4`, from 0 to 1; `null` if it names none. */
-export function shareOf(progress: string): number | null {
+export function progressShare(progress: string): number | null {
   const percent = /(\d+(?:\.\d+)?)\s*%/.exec(progress);
   if (percent !== null) return Math.min(1, Number(percent[1]) / 100);
   const parts = /(\d+(?:\.\d+)?)\s*(?:\/|of)\s*(\d+(?:\.\d+)?)/.exec(progress);

@@ -1,10 +1,10 @@
-// The keyboard: `/` looks for jobs, `?` shows the keys, `g` and a letter goes to a view, `j` and `k` walk a list.
+// The keyboard: `/` searches for jobs, `?` lists the keys, `g` and a letter open a view, `j` and `k` move in a list.
 
 import { signal } from "@preact/signals";
 import { go, hrefOf, type View, where } from "./router";
 import { keysOn } from "./theme";
 
-export const GOES: readonly [string, View, string][] = [
+export const VIEW_KEYS: readonly [string, View, string][] = [
   ["o", "overview", "Overview"],
   ["n", "nodes", "Nodes"],
   ["j", "jobs", "Jobs"],
@@ -18,7 +18,7 @@ export const GOES: readonly [string, View, string][] = [
 export const helpShown = signal(false);
 
 const CHORD_MS = 1_500;
-/** How long a view is waited for. */
+/** How long to wait for a view to be drawn. */
 const FRAMES_MAX = 120;
 let goneAt = -Infinity;
 
@@ -26,7 +26,7 @@ function isTyping(target: EventTarget | null): boolean {
   return target instanceof HTMLElement && (target.matches("input, textarea, select") || target.isContentEditable);
 }
 
-/** Puts the cursor where jobs are looked for. */
+/** Focuses the search field for jobs. */
 function search(): void {
   if (where.peek().view !== "jobs") go(hrefOf("jobs"));
   focusSoon(FRAMES_MAX);
@@ -52,7 +52,7 @@ function pressed(event: KeyboardEvent): void {
   if (document.querySelector("dialog[open]") !== null) return;
   const chord = event.timeStamp - goneAt < CHORD_MS;
   goneAt = -Infinity;
-  const goal = chord ? GOES.find(([key]) => key === event.key) : undefined;
+  const goal = chord ? VIEW_KEYS.find(([key]) => key === event.key) : undefined;
   if (goal !== undefined) go(hrefOf(goal[1]));
   else if (event.key === "g") goneAt = event.timeStamp;
   else if (event.key === "/") search();

@@ -1,9 +1,9 @@
-// The page: it starts what is live, and draws the frame around whichever view the address names.
+// The entry point: it starts the live data, and draws the frame around the view that the address names.
 
 import { render } from "preact";
-import { startAway } from "./live/away";
+import { startRedirects } from "./live/redirect";
 import { startData } from "./live/data";
-import { connect } from "./live/link";
+import { connect } from "./live/connection";
 import { startLoad } from "./live/load";
 import { startKeys } from "./keys";
 import { startPlainText } from "./plain";
@@ -19,6 +19,6 @@ startKeys();
 startLoad();
 startData();
 connect();
-startAway();
+startRedirects();
 const root = document.getElementById("page");
 if (root !== null) render(<Shell />, root);

@@ -1,4 +1,4 @@
-// Which view the address names. All addresses are below the place where the page is rooted, so that it works under a
+// The view that the address names. All addresses are relative to the page's base URL, so that it works under a
 // path prefix.
 
 import { computed, signal } from "@preact/signals";
@@ -50,7 +50,7 @@ export function go(href: string): void {
   scrollTo(0, 0);
 }
 
-/** Changes the address of the view that is shown, without a step to go back to. */
+/** Changes the address without a new entry in the browser's history. */
 export function swap(query: URLSearchParams): void {
   const url = new URL(location.href);
   url.search = query.toString();
@@ -58,7 +58,7 @@ export function swap(query: URLSearchParams): void {
   address.value = location.href;
 }
 
-/** Follows links within the page without loading it anew. */
+/** Follows links within the page without loading it again. */
 export function startRouter(): void {
   addEventListener("popstate", () => (address.value = location.href));
   document.addEventListener("click", (event) => {

@@ -3,13 +3,13 @@
 
 import { useEffect, useRef } from "preact/hooks";
 import { useSignal } from "@preact/signals";
-import { carryToken, dismissToken, token, tokenAsked, useToken } from "./api/client";
-import { leavingTo, places } from "./live/away";
+import { carryToken, dismissToken, token, tokenPrompt, setToken } from "./api/client";
+import { redirectingTo, places } from "./live/redirect";
 import { cluster, refresh } from "./live/data";
-import { connect, heardAt, here, link, linkWords, silentSince } from "./live/link";
-import { GOES, helpShown } from "./keys";
-import { Badge } from "./parts/bits";
-import { Confirmation, Dialog, NoticeLine } from "./parts/dialogs";
+import { connect, lastResponseAt, servingNode, link, describeConnection, silentSince } from "./live/connection";
+import { VIEW_KEYS, helpShown } from "./keys";
+import { Badge } from "./parts/widgets";
+import { Confirmation, Dialog, NoticeBar } from "./parts/dialogs";
 import { hrefOf, type View, VIEWS, where } from "./router";
 import { keysOn, nextTheme, switchKeys, theme } from "./theme";
 import { Audit } from "./views/audit";
@@ -35,7 +35,7 @@ export function Shell() {
   const first = useRef(true);
   useEffect(() => {
     document.title = `${title}${id ? ` ${view === "node" ? id : id.slice(0, 8)}` : ""} · ${cluster.value?.name ?? "Relais"}`;
-    // Whoever goes to another view by keyboard or ear begins at its top, unless a key took the cursor to a field.
+    // For keyboards and screen readers, the focus moves to the top of a new view, unless a key has put it in a field.
     if (!first.current && !document.activeElement?.matches("input")) heading.current?.focus({ preventScroll: true });
     first.current = false;
   }, [view, id, cluster.value?.name]);
@@ -49,7 +49,7 @@ export function Shell() {
         <h1 ref={heading} tabIndex={-1}>{title}</h1>
         <Body view={view} id={id} />
       </main>
-      <NoticeLine />
+      <NoticeBar />
       <Confirmation />
       <TokenDialog />
       <Help />
@@ -94,7 +94,7 @@ function Top() {
       <span class="grow" />
       <Connection />
       <button type="button" class="quiet" onClick={nextTheme}>Colours: {theme.value === "system" ? "auto" : theme.value}</button>
-      <button type="button" class="quiet" onClick={() => (tokenAsked.value = "The token is stored only for this tab.")}>Token</button>
+      <button type="button" class="quiet" onClick={() => (tokenPrompt.value = "The token is stored only for this tab.")}>Token</button>
       <button type="button" class="quiet" onClick={() => (helpShown.value = true)}>Keys</button>
     </header>
   );
@@ -107,14 +107,14 @@ function Connection() {
     return () => clearInterval(timer);
   }, []);
   const state = link.value;
-  const said = linkWords(state, heardAt.value, Math.max(time.value, heardAt.value));
+  const said = describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
   // Read aloud when it changes, and not every second.
   return (
-    <span class={`link ${state}`} id="link" data-state={state} title={`served by ${here()}`}>
+    <span class={`link ${state}`} id="link" data-state={state} title={`served by ${servingNode()}`}>
       <span class="dot" aria-hidden="true" />
       <span aria-hidden="true">{said}</span>
       <span class="offscreen" role="status">{state === "lost" ? "reconnecting" : state}</span>
-      <span class="muted served"> {here()}</span>
+      <span class="muted served"> {servingNode()}</span>
     </span>
   );
 }
@@ -130,24 +130,24 @@ function Side() {
   );
 }
 
-/** Said when the node that serves the page is gone: the other nodes, to go on there. */
+/** Links to the other nodes, shown when the node that serves the page is down. */
 function Gone() {
-  if (leavingTo.value !== null) return <div class="trouble" role="alert"><p>{here()} does not answer. Moving to {leavingTo.value} …</p></div>;
+  if (redirectingTo.value !== null) return <div class="trouble" role="alert"><p>{servingNode()} does not answer. Moving to {redirectingTo.value} …</p></div>;
   if (silentSince.value === null || link.value !== "lost" || places.value.length === 0) return null;
   return (
     <div class="trouble" role="alert">
-      <p>{here()} does not answer. The page shows its last data. Continue at another node:</p>
+      <p>{servingNode()} does not answer. The page shows its last data. Continue at another node:</p>
       <ul class="places">{places.value.map((one) => <li key={one.name}><a class="button" href={one.href} onClick={() => carryToken(one.href)}>{one.name}</a></li>)}</ul>
     </div>
   );
 }
 
 function TokenDialog() {
-  const asked = tokenAsked.value;
+  const asked = tokenPrompt.value;
   const text = useSignal("");
   if (asked === null) return null;
   const use = (value: string | null) => {
-    useToken(value);
+    setToken(value);
     text.value = "";
     connect();
     void refresh();
@@ -180,7 +180,7 @@ function Help() {
     <Dialog title="Keys" onClose={close}>
       <dl class="keys">
         {key(["/"], "Search jobs")}
-        {GOES.map(([letter, , what]) => key(["g", letter], what))}
+        {VIEW_KEYS.map(([letter, , what]) => key(["g", letter], what))}
         {key(["j"], "Next job of the list")}
         {key(["k"], "Previous job of the list")}
         {key(["?"], "This help")}

@@ -1,5 +1,5 @@
-// Light or dark: as the system says, unless chosen here. And whether single keys do anything, which can be switched
-// off for those who speak to their machine.
+// The theme, which follows the system unless the user chooses one. Also the switch for single-key shortcuts, which
+// get in the way of speech input.
 
 import { effect, signal } from "@preact/signals";
 
@@ -36,7 +36,7 @@ export function switchKeys(on: boolean): void {
 }
 
 const system = matchMedia("(prefers-color-scheme: dark)");
-/** Counts up whenever colours change, for what is not drawn by style sheets. */
+/** Grows whenever the colours change, so that charts are drawn again. */
 export const colours = signal(0);
 system.addEventListener("change", () => (colours.value += 1));
 

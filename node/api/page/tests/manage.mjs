@@ -67,24 +67,24 @@ async function exact(given, page) {
   const id = new URL(page.url()).pathname.split("/").at(-1);
   const stored = await (await fetch(new URL(`/v1/jobs/${id}`, given.nodes[0].url))).text();
   assert.match(stored, /"payload":\{"z": ?899999999999999990, ?"a": ?\[1\.10, ?12345678901234567890\]\}/);
-  await page.getByRole("link", { name: "Submit a copy" }).click();
+  await page.getByRole("link", { name: "Clone", exact: true }).click();
   await until("the payload in the form", async () => (await page.inputValue("#field-payload")).includes("899999999999999990"));
   await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
 }
 
-/** A copy has what the form has no field for, and its hidden values. */
+/** A clone has what the form has no field for, and its hidden values. */
 async function copied(given, page) {
   const payload = { command: ["sh", "x.sh"], env: { A: "hush" } };
   const body = { kind: "exec", delay: "1h", payload, files: [{ path: "x.sh", content: 'test "$A" = hush' }], concurrency: { key: "db", limit: 1 } };
   const { id } = await ask(given.nodes[0], "/v1/jobs", { method: "POST", body });
   await open(given, page, `/submit?like=${id}`);
   await until("the command in the form", async () => (await page.inputValue("#field-command")) === "sh x.sh");
-  await axe(page, "the copy of a job");
+  await axe(page, "the clone of a job");
   await page.getByLabel("Command and arguments").fill("sh -e x.sh");
   await page.getByRole("button", { name: "Submit the job" }).click();
-  const made = await until("the copy", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
-  const copy = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
-  assert.deepEqual([copy.state, copy.payload.command, copy.concurrency], ["succeeded", ["sh", "-e", "x.sh"], body.concurrency]);
+  const made = await until("the clone", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
+  const clone = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
+  assert.deepEqual([clone.state, clone.payload.command, clone.concurrency], ["succeeded", ["sh", "-e", "x.sh"], body.concurrency]);
   await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
 }
 

@@ -72,9 +72,9 @@ const tests = {
   },
 
   async spec() {
-    const { BLANK, build, like, parted, placeOf } = await server.ssrLoadModule("/src/views/submit/spec.ts");
-    assert.deepEqual(parted(`a 'b c' d\\ e "f'g" ''`), ["a", "b c", "d e", "f'g", ""]);
-    assert.equal(parted("a 'b"), null);
+    const { BLANK, build, like, splitWords, fieldOfPointer } = await server.ssrLoadModule("/src/views/submit/spec.ts");
+    assert.deepEqual(splitWords(`a 'b c' d\\ e "f'g" ''`), ["a", "b c", "d e", "f'g", ""]);
+    assert.equal(splitWords("a 'b"), null);
     const exec = build({ ...BLANK, command: "echo hi", env: "A=1\nB = 2", priority: "70", labels: "team=data, zone=eu", attempts: "3", memory: "512MiB" });
     assert.deepEqual(exec.errors, {});
     assert.deepEqual(exec.spec, {
@@ -85,8 +85,8 @@ const tests = {
     assert.deepEqual(Object.keys(wrong.errors).sort(), ["command", "cpu", "cwd", "delay", "env", "name", "priority", "queue", "timeout"]);
     assert.ok(build({ ...BLANK, kind: "http", url: "ftp://x" }).errors.url);
     assert.ok(build({ ...BLANK, kind: "external", payload: "{" }).errors.payload);
-    assert.equal(placeOf("/payload/env/A", BLANK), "env");
-    assert.equal(placeOf("/unknown", BLANK), null);
+    assert.equal(fieldOfPointer("/payload/env/A", BLANK), "env");
+    assert.equal(fieldOfPointer("/unknown", BLANK), null);
     const job = { kind: "exec", name: "n", queue: "q", priority: 50, payload: { command: ["ls", "a b"] }, timeout: null, labels: {}, retry: { max_attempts: 1 }, requires: { slots: 2, cpu: null, memory: null } };
     const again = like({ ...job, exact: { payload: JSON.stringify(job.payload) } });
     assert.deepEqual(build(again).spec, { kind: "exec", payload: { command: ["ls", "a b"] }, name: "n", queue: "q", requires: { slots: 2 } });
@@ -106,30 +106,30 @@ const tests = {
 
   async places() {
     globalThis.matchMedia = () => ({ addEventListener() {} });
-    const { placesElsewhere } = await server.ssrLoadModule("/src/live/away.ts");
+    const { otherNodeAddresses } = await server.ssrLoadModule("/src/live/redirect.ts");
     const row = (name, http, status = "online") => ({ name, http, status, voter: true, last_heard_ms: 5 });
     const rows = [row("n1", "http://127.0.0.1:7700"), row("n2", "http://127.0.0.1:7701", "offline"), row("n3", "http://127.0.0.1:7702/"), row("n4", "http://10.0.0.9:7700"), row("n5", "javascript:alert(1)")];
     const at = new URL("http://127.0.0.1:7700/jobs/0196?a=b");
-    const found = placesElsewhere(rows, "n1", at, new URL("http://127.0.0.1:7700/"));
+    const found = otherNodeAddresses(rows, "n1", at, new URL("http://127.0.0.1:7700/"));
     assert.deepEqual(found, [
       { name: "n3", href: "http://127.0.0.1:7702/jobs/0196?a=b", direct: true },
       { name: "n4", href: "http://10.0.0.9:7700/jobs/0196?a=b", direct: false },
     ]);
     const secure = rows.slice(0, 3).map((row) => ({ ...row, https: row.http.replace("http:", "https:") }));
-    const behind = placesElsewhere(secure, "n1", new URL("https://ops.example/relais/nodes"), new URL("https://ops.example/relais/"));
+    const behind = otherNodeAddresses(secure, "n1", new URL("https://ops.example/relais/nodes"), new URL("https://ops.example/relais/"));
     assert.deepEqual(behind, [{ name: "n3", href: "https://127.0.0.1:7702/nodes", direct: false }], "behind a proxy nobody knows what can be reached");
-    const encrypted = placesElsewhere([...secure, row("old", "http://127.0.0.1:7709")], "n1", new URL("https://127.0.0.1:7700/"), new URL("https://127.0.0.1:7700/"));
+    const encrypted = otherNodeAddresses([...secure, row("old", "http://127.0.0.1:7709")], "n1", new URL("https://127.0.0.1:7700/"), new URL("https://127.0.0.1:7700/"));
     assert.deepEqual(encrypted, [{ name: "n3", href: "https://127.0.0.1:7702/", direct: true }], "an encrypted page goes only to encrypted ones");
   },
 
   async texts() {
-    const { bytes, count, durationMs, relative, shareOf, span } = await server.ssrLoadModule("/src/format.ts");
+    const { bytes, count, durationMs, relative, progressShare, span } = await server.ssrLoadModule("/src/format.ts");
     assert.deepEqual([span(5), span(1_500), span(61_000), span(7_260_000), span(null)], ["5 ms", "1.5 s", "1 min 1 s", "2 h 1 min", "–"]);
     assert.deepEqual([bytes(512), bytes(1536), bytes(20 << 20)], ["512 B", "1.5 KiB", "20.0 MiB"]);
     assert.equal(count(1234567), "1,234,567");
     assert.deepEqual([durationMs("1h30m"), durationMs("90"), durationMs("1.5h")], [5_400_000, null, null]);
     assert.equal(relative("2026-01-01T00:00:10Z", Date.parse("2026-01-01T00:00:00Z")), "in 10 s");
-    assert.deepEqual(["50 %", "frame 3 of 4", "1/8", "120%", "half done", "0 of 0"].map(shareOf), [0.5, 0.75, 0.125, 1, null, null]);
+    assert.deepEqual(["50 %", "frame 3 of 4", "1/8", "120%", "half done", "0 of 0"].map(progressShare), [0.5, 0.75, 0.125, 1, null, null]);
     const { curl, quoted } = await server.ssrLoadModule("/src/commands.ts");
     assert.equal(quoted("it's"), `'it'\\''s'`);
     assert.equal(curl({ method: "POST", url: "http://n/v1/jobs", body: { a: 1 }, hasToken: false }), `curl -sS http://n/v1/jobs --json '{"a":1}'`);

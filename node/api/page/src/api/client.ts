@@ -1,11 +1,11 @@
-// Requests to the API of the node that served this page, and to no other. It knows the token, and turns every answer
-// that is not a success into a `Failed` with the words of the API.
+// Requests to the API of the node that served this page. They carry the token, and each response that is not a success
+// becomes a `RequestError` with the API's message.
 
 import { signal } from "@preact/signals";
 import { write } from "../json";
 import type { Problem } from "./types";
 
-/** Where the page is rooted: everything it asks for is below. Read once, since the address changes later. */
+/** The base URL of the page and of the API. It is read once, because the address changes later. */
 export const ROOT = new URL(document.baseURI);
 
 const TOKEN_KEY = "relais.token";
@@ -37,36 +37,36 @@ function carriedToken(): string | null {
     return null;
   }
 }
-/** Why a token is asked for; `null` when none is. */
-export const tokenAsked = signal<string | null>(null);
+/** The text of the dialog for a token; `null` while it is closed. */
+export const tokenPrompt = signal<string | null>(null);
 /** The node that answered last. */
 export const servedBy = signal<string | null>(null);
-/** What to add to this machine's clock to have the node's, in ms. */
-export const clockOff = signal(0);
+/** How far the node's clock is ahead of this machine's, in ms. */
+export const clockOffsetMs = signal(0);
 
-/** Whoever closed the question is not asked again by itself. */
+/** The dialog does not open again after the user has closed it. */
 let isDismissed = false;
 
 export function dismissToken(): void {
   isDismissed = true;
-  tokenAsked.value = null;
+  tokenPrompt.value = null;
 }
 
-export function useToken(text: string | null): void {
+export function setToken(text: string | null): void {
   isDismissed = false;
   if (text === null) sessionStorage.removeItem(TOKEN_KEY);
   else sessionStorage.setItem(TOKEN_KEY, text);
   token.value = text;
-  tokenAsked.value = null;
+  tokenPrompt.value = null;
 }
 
 /** The node's time, in ms. */
 export function now(): number {
-  return Date.now() + clockOff.peek();
+  return Date.now() + clockOffsetMs.peek();
 }
 
-/** A request that came to nothing. `problem` is missing when no node answered. */
-export class Failed extends Error {
+/** A request that failed. `problem` is missing when no node answered. */
+export class RequestError extends Error {
   constructor(
     message: string,
     readonly status: number,
@@ -75,18 +75,18 @@ export class Failed extends Error {
     super(message);
   }
 
-  /** Nobody answered: the node is gone, or out of reach. */
+  /** Whether there was no response: the node is down or unreachable. */
   get silent(): boolean {
     return this.status === 0;
   }
 }
 
-export interface Asked {
+export interface RequestOptions {
   method?: string;
   body?: unknown;
   signal?: AbortSignal;
   headers?: Record<string, string>;
-  /** After which the request is given up, in ms. */
+  /** The time limit, in ms. */
   limit?: number;
 }
 
@@ -94,78 +94,78 @@ export function url(path: string): string {
   return new URL(path, ROOT).href;
 }
 
-/** Sends a request; the answer is a success, its body not read yet. */
-export async function send(path: string, asked: Asked = {}): Promise<Response> {
-  const headers: Record<string, string> = { ...asked.headers };
+/** Sends a request. Returns a successful response whose body is not read yet. */
+export async function send(path: string, options: RequestOptions = {}): Promise<Response> {
+  const headers: Record<string, string> = { ...options.headers };
   const sent = token.peek();
   if (sent !== null) headers["Authorization"] = `Bearer ${sent}`;
-  if (asked.body !== undefined) headers["Content-Type"] = "application/json";
-  const signals = [asked.signal, asked.limit === undefined ? undefined : AbortSignal.timeout(asked.limit)];
+  if (options.body !== undefined) headers["Content-Type"] = "application/json";
+  const signals = [options.signal, options.limit === undefined ? undefined : AbortSignal.timeout(options.limit)];
   const all = signals.filter((one) => one !== undefined);
   let response: Response;
   try {
     response = await fetch(url(path), {
-      method: asked.method ?? "GET",
+      method: options.method ?? "GET",
       headers,
-      body: asked.body === undefined ? undefined : write(asked.body),
+      body: options.body === undefined ? undefined : write(options.body),
       signal: all.length === 0 ? undefined : AbortSignal.any(all),
       cache: "no-store",
     });
   } catch (error) {
-    if (asked.signal?.aborted) throw error;
-    throw new Failed("the node does not answer", 0, null);
+    if (options.signal?.aborted) throw error;
+    throw new RequestError("the node does not answer", 0, null);
   }
-  minded(response);
+  readNodeHeaders(response);
   if (response.ok) return response;
   const failure = await failed(response);
   if (failure.status !== 401) throw failure;
   // A refusal judges only the token that was sent. The user may have entered another one since.
-  if (token.peek() === sent) askForToken(failure.message);
-  else if (token.peek() !== null) return send(path, asked);
+  if (token.peek() === sent) promptForToken(failure.message);
+  else if (token.peek() !== null) return send(path, options);
   throw failure;
 }
 
-function askForToken(refusal: string): void {
-  const said = token.peek() === null ? (tokenAsked.peek() ?? "This cluster asks for a token.") : refusal;
+function promptForToken(refusal: string): void {
+  const said = token.peek() === null ? (tokenPrompt.peek() ?? "This cluster asks for a token.") : refusal;
   // A wrong token is not sent again and again: each time would count as a guess.
-  if (token.peek() !== null) useToken(null);
-  if (!isDismissed) tokenAsked.value = said;
+  if (token.peek() !== null) setToken(null);
+  if (!isDismissed) tokenPrompt.value = said;
 }
 
 /** The text of the response, for users' JSON that must not change. */
-export async function askText(path: string, asked: Asked = {}): Promise<string> {
-  return (await send(path, asked)).text();
+export async function requestText(path: string, options: RequestOptions = {}): Promise<string> {
+  return (await send(path, options)).text();
 }
 
-export async function ask<T>(path: string, asked: Asked = {}): Promise<T> {
-  const response = await send(path, asked);
+export async function requestJson<T>(path: string, options: RequestOptions = {}): Promise<T> {
+  const response = await send(path, options);
   if (response.status === 204) return undefined as T;
   return (await response.json()) as T;
 }
 
-function minded(response: Response): void {
+function readNodeHeaders(response: Response): void {
   const node = response.headers.get("Relais-Node");
   if (node !== null) servedBy.value = node;
   const date = Date.parse(response.headers.get("Date") ?? "");
-  // The header has whole seconds: less than that is no difference.
+  // The header has only whole seconds, so a small offset is ignored.
   if (!Number.isNaN(date)) {
     const off = date - Date.now();
-    clockOff.value = Math.abs(off) > 2_500 ? off : 0;
+    clockOffsetMs.value = Math.abs(off) > 2_500 ? off : 0;
   }
 }
 
-async function failed(response: Response): Promise<Failed> {
+async function failed(response: Response): Promise<RequestError> {
   let problem: Problem | null = null;
   try {
     problem = (await response.json()) as Problem;
   } catch {
-    // A proxy between may answer in words of its own.
+    // The error may come from a proxy, which sends no problem document.
   }
   const message = problem?.detail ?? `the answer was ${response.status} ${response.statusText}`;
-  return new Failed(message, response.status, problem);
+  return new RequestError(message, response.status, problem);
 }
 
-/** What to say of anything that was thrown. */
-export function words(error: unknown): string {
+/** The message for any thrown value. */
+export function errorText(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }

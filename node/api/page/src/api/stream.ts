@@ -1,6 +1,6 @@
 // Server-sent events over `fetch`, and not by `EventSource`: that one can't send a token, and can't be paused.
 
-import { type Asked, send } from "./client";
+import { type RequestOptions, send } from "./client";
 
 export interface Frame {
   id: string | null;
@@ -8,7 +8,7 @@ export interface Frame {
   data: string;
 }
 
-/** Cuts text into frames; text comes in pieces of any length. */
+/** Splits text into frames. The text may arrive in pieces of any length. */
 export class Frames {
   private rest = "";
 
@@ -26,7 +26,7 @@ export class Frames {
 
 function read(text: string): Frame | null {
   const frame: Frame = { id: null, event: "message", data: "" };
-  let said = false;
+  let hasData = false;
   for (const line of text.split("\n")) {
     const colon = line.indexOf(":");
     if (colon <= 0) continue;
@@ -35,17 +35,17 @@ function read(text: string): Frame | null {
     if (name === "id") frame.id = value;
     else if (name === "event") frame.event = value;
     else if (name === "data") {
-      frame.data = said ? `${frame.data}\n${value}` : value;
-      said = true;
+      frame.data = hasData ? `${frame.data}\n${value}` : value;
+      hasData = true;
     }
   }
-  return said ? frame : null;
+  return hasData ? frame : null;
 }
 
 export interface Follow {
   /** The last id that was seen. */
   last?: string | null;
-  /** Nothing for so long, not even a sign of life, and the stream is taken for broken, in ms. */
+  /** The stream counts as broken after this time without any data, in ms. */
   silence: number;
   signal: AbortSignal;
   onOpen?: () => void;
@@ -53,16 +53,16 @@ export interface Follow {
   onFrame: (frame: Frame) => void;
 }
 
-/** Follows a stream to its end. Throws when it can't be had or breaks. */
+/** Follows a stream to its end. Throws if it can't be opened, or if it breaks. */
 export async function follow(path: string, how: Follow): Promise<void> {
   const stop = new AbortController();
   const onAbort = () => stop.abort();
   how.signal.addEventListener("abort", onAbort);
   let timer = setTimeout(() => stop.abort(), how.silence);
   try {
-    const asked: Asked = { signal: stop.signal, headers: { Accept: "text/event-stream" } };
-    if (how.last) asked.headers = { ...asked.headers, "Last-Event-ID": how.last };
-    const response = await send(path, asked);
+    const options: RequestOptions = { signal: stop.signal, headers: { Accept: "text/event-stream" } };
+    if (how.last) options.headers = { ...options.headers, "Last-Event-ID": how.last };
+    const response = await send(path, options);
     const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
     if (reader === undefined) return;
     how.onOpen?.();

@@ -2,7 +2,7 @@
 import type { Job, State } from "./schemas";
 
 export type * from "./schemas";
-// The browser and the page have other things with these three names.
+// These three names are already taken in the browser or in the page.
 export type { Event as EventData, Node as NodeRow, State as JobState } from "./schemas";
 
 export const STATES = [

@@ -18,7 +18,7 @@ export interface Failure {
 
 const NONE: Acknowledged = { until: "", jobs: {} };
 const JOBS_MAX = 500;
-/** Counts up with each change of what is stored. */
+/** Grows with each change of what is stored. */
 const turn = signal(0);
 
 function key(): string {

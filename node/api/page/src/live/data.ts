@@ -1,18 +1,18 @@
-// What several views show: the cluster, its nodes, its queues and the counts of jobs. Asked for again when an event
-// says that it changed, and every 2 s for what no event tells (load, memory, ages). Nothing is asked for while the
-// page is hidden. Of many queues, only those are asked for that matter most.
+// What several views show: the cluster, its nodes, its queues and the counts of jobs. It is read again when an event
+// says that it changed, and every 2 s for values without events (load, memory, ages). Nothing is read while the
+// page is hidden. If there are many queues, only the most important ones are read.
 
 import { signal } from "@preact/signals";
-import { ask, Failed, words } from "../api/client";
+import { requestJson, RequestError, errorText } from "../api/client";
 import type { Cluster, JobCounts, NodeRow, Queue, QueuePage } from "../api/types";
 import { where } from "../router";
-import { heard, link, listen, unheard } from "./link";
+import { noteResponse, link, listen, noteNoResponse } from "./connection";
 
 const POLL_MS = 2_000;
-/** A node that is stopped, and not gone, answers nothing. */
+/** A frozen node accepts the connection but never responds. */
 const LIMIT_MS = 4_000;
-/** Events come in swarms; what they change is asked for once each so long. */
-const CALM_MS = 250;
+/** Events come in bursts, so each object is read at most once in this time. */
+const DEBOUNCE_MS = 250;
 /** The queues are many, and change with each job. */
 const QUEUES_CALM_MS = 2_000;
 /** Queues that are shown at once. */
@@ -22,8 +22,8 @@ const QUEUE_VIEWS: ReadonlySet<string> = new Set(["overview", "jobs", "schedules
 
 export const cluster = signal<Cluster | null>(null);
 export const nodes = signal<NodeRow[] | null>(null);
-/** When each node was last heard of, by the clock of whoever tells; survives its death. */
-export const lastFigures = signal<ReadonlyMap<string, { row: NodeRow; at: number }>>(new Map());
+/** The last report of each node. It is kept when the node goes down. */
+export const lastReports = signal<ReadonlyMap<string, { row: NodeRow; at: number }>>(new Map());
 /** The queues that matter most: with jobs that can't run, then with the most jobs. */
 export const queues = signal<Queue[] | null>(null);
 /** How many queues there are. */
@@ -31,27 +31,27 @@ export const queueCount = signal(0);
 export const counts = signal<JobCounts | null>(null);
 /** Why the last request failed; `null` when it did not. */
 export const dataError = signal<string | null>(null);
-/** How old at most what is shown is, if it was read without the dispatcher. */
+/** The greatest possible age of the data, if it was read without the dispatcher. */
 export const staleMs = signal<number | null>(null);
-/** JobCounts up with each round, for what is drawn over time. */
+/** Grows with each round of requests, for charts over time. */
 export const round = signal(0);
 
 interface Part {
   read: () => Promise<void>;
   /** Beginnings of the names of events that change it. */
   events: string[];
-  calmMs: number;
+  debounceMs: number;
   timer: ReturnType<typeof setTimeout> | null;
   busy: boolean;
   again: boolean;
 }
 
-function part(read: () => Promise<void>, events: string[], calmMs = CALM_MS): Part {
-  return { read, events, calmMs, timer: null, busy: false, again: false };
+function part(read: () => Promise<void>, events: string[], debounceMs = DEBOUNCE_MS): Part {
+  return { read, events, debounceMs, timer: null, busy: false, again: false };
 }
 
 function get<T>(path: string): Promise<T> {
-  return ask<T>(path, { limit: LIMIT_MS });
+  return requestJson<T>(path, { limit: LIMIT_MS });
 }
 
 /** The path of the first queues whose names contain `name`. */
@@ -59,15 +59,8 @@ export function queuesPath(name: string): string {
   return `v1/queues?${new URLSearchParams({ limit: String(QUEUES_MAX), ...(name === "" ? {} : { name }), consistency: "local" })}`;
 }
 
-/** Asks for queues. A node of an earlier version knows no limit, and sends all. */
-export async function readQueues(name = ""): Promise<QueuePage> {
-  try {
-    return await get<QueuePage>(queuesPath(name));
-  } catch (error) {
-    if (!(error instanceof Failed) || error.status !== 400) throw error;
-    const all = (await get<QueuePage>("v1/queues?consistency=local")).queues.filter((row) => row.name.includes(name));
-    return { queues: all.slice(0, QUEUES_MAX), total: all.length };
-  }
+export function readQueues(name = ""): Promise<QueuePage> {
+  return get<QueuePage>(queuesPath(name));
 }
 
 async function takeQueues(): Promise<void> {
@@ -84,18 +77,18 @@ const parts: Part[] = [
   part(async () => void (counts.value = await get<JobCounts>("v1/jobs:count?group_by=state&consistency=local")), ["job.", "reset"]),
 ];
 
-/** Whether figures of a node in this status are of now. */
-export function isHeard(row: NodeRow): boolean {
+/** Whether a node in this status reports current figures. */
+export function isReporting(row: NodeRow): boolean {
   return row.status !== "offline" && row.status !== "left";
 }
 
 function takeNodes(rows: NodeRow[]): void {
-  const figures = new Map(lastFigures.peek());
+  const figures = new Map(lastReports.peek());
   for (const row of rows) {
-    if (!isHeard(row) || row.cpu_percent === null) continue;
+    if (!isReporting(row) || row.cpu_percent === null) continue;
     figures.set(row.name, { row, at: Date.now() - (row.last_heard_ms ?? 0) });
   }
-  lastFigures.value = figures;
+  lastReports.value = figures;
   nodes.value = rows;
 }
 
@@ -107,12 +100,12 @@ async function fetchPart(one: Part): Promise<void> {
   one.busy = true;
   try {
     await one.read();
-    heard();
+    noteResponse();
     dataError.value = null;
   } catch (error) {
-    if (error instanceof Failed && error.silent) unheard();
-    else heard();
-    dataError.value = words(error);
+    if (error instanceof RequestError && error.silent) noteNoResponse();
+    else noteResponse();
+    dataError.value = errorText(error);
   }
   one.busy = false;
   if (one.again) {
@@ -125,10 +118,10 @@ function soon(one: Part): void {
   one.timer ??= setTimeout(() => {
     one.timer = null;
     void fetchPart(one);
-  }, one.calmMs);
+  }, one.debounceMs);
 }
 
-/** Asks for all of it now. */
+/** Reads everything now. */
 export async function refresh(): Promise<void> {
   await Promise.all(parts.map(fetchPart));
   round.value += 1;
@@ -145,7 +138,7 @@ export function startData(): void {
     }
   });
   const turn = async () => {
-    // Without a token all would be refused.
+    // Without a token, each request would be refused.
     if (!document.hidden && link.peek() !== "denied") await refresh();
     setTimeout(turn, POLL_MS);
   };

@@ -1,7 +1,7 @@
 // The CPU usage of each node since the page was opened, for the small charts of the node table.
 
 import type { NodeRow } from "../api/types";
-import { isHeard, nodes } from "./data";
+import { isReporting, nodes } from "./data";
 
 const STEP_MS = 2_000;
 const SAMPLES = 60;
@@ -12,7 +12,7 @@ export const load = new Map<string, (number | null)[]>();
 function sample(rows: NodeRow[]): void {
   for (const row of rows) {
     const samples = load.get(row.name) ?? [];
-    samples.push(isHeard(row) ? row.cpu_percent : null);
+    samples.push(isReporting(row) ? row.cpu_percent : null);
     if (samples.length > SAMPLES) samples.shift();
     load.set(row.name, samples);
   }

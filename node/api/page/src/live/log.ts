@@ -1,8 +1,8 @@
-// The output of a job, as it comes. A pause is real: the stream is left, nothing is sent any more, and going on takes
-// it up where it was left. Of very long output the newest lines are kept; all of it is to be downloaded.
+// The live output of a job. A pause closes the stream, and the stream later resumes at the same place.
+// Of very long output only the newest lines are kept; a download has all of it.
 
 import { signal } from "@preact/signals";
-import { Failed, send, words } from "../api/client";
+import { RequestError, send, errorText } from "../api/client";
 import { follow } from "../api/stream";
 import type { LogGap, LogOutput } from "../api/types";
 import { bytes } from "../format";
@@ -19,10 +19,10 @@ const LINES_MAX = 20_000;
 /** Bytes of the output's end that a log begins with. */
 const TAIL = 512 << 10;
 const LINE_CHARS_MAX = 4_000;
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 const SILENCE_MS = 40_000;
 
-// Colours and movements of terminals; what they enclose is kept.
+// The escape sequences of terminals. The text between them is kept.
 const ESCAPES = /\u001b(?:\[[0-?]*[ -/]*[@-~]|\][^\u0007\u001b]*(?:\u0007|\u001b\\)|[@-Z\\-_])/g;
 
 /** A line as a terminal would end up showing it. */
@@ -43,7 +43,7 @@ export class JobLog {
   readonly lines: LogLine[] = [];
   readonly state = signal<LogState>("following");
   readonly error = signal("");
-  /** Counts up with each change. */
+  /** Grows with each change. */
   readonly turn = signal(0);
   /** Lines that are no longer kept. */
   dropped = 0;
@@ -107,7 +107,7 @@ export class JobLog {
       this.missing.value = size("Relais-Output-Dropped");
       await response.body?.cancel();
     } catch {
-      // Following says what is wrong.
+      // The request for the stream reports the error.
     }
   }
 
@@ -130,9 +130,9 @@ export class JobLog {
         });
       } catch (error) {
         if (stop.aborted) return;
-        this.error.value = words(error);
+        this.error.value = errorText(error);
         // What was refused will be refused again.
-        if (error instanceof Failed && error.status >= 400 && error.status < 500) {
+        if (error instanceof RequestError && error.status >= 400 && error.status < 500) {
           this.state.value = "broken";
           return;
         }
@@ -144,7 +144,7 @@ export class JobLog {
         this.drawn();
         return;
       }
-      await new Promise((done) => setTimeout(done, AGAIN_MS));
+      await new Promise((done) => setTimeout(done, RETRY_MS));
     }
   }
 

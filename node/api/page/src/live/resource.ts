@@ -1,9 +1,9 @@
-// Something of the API that one view shows: asked for when the view opens, and again when an event says so.
+// An object of the API that one view shows. It is read when the view opens, and again after a matching event.
 
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { ask, words } from "../api/client";
-import { listen } from "./link";
+import { requestJson, errorText } from "../api/client";
+import { listen } from "./connection";
 
 export interface Resource<T> {
   value: Signal<T | null>;
@@ -11,16 +11,16 @@ export interface Resource<T> {
   again: () => void;
 }
 
-const CALM_MS = 300;
+const DEBOUNCE_MS = 300;
 
-export interface Asking<T> {
+export interface ResourceOptions<T> {
   /** How to read it, if not by a plain request. */
   read?: (path: string, signal: AbortSignal) => Promise<T>;
   /** How long to wait after an event: others may follow. */
-  calmMs?: number;
+  debounceMs?: number;
 }
 
-export function useResource<T>(path: string, events: string[], everyMs: number, { read: own, calmMs = CALM_MS }: Asking<T> = {}): Resource<T> {
+export function useResource<T>(path: string, events: string[], everyMs: number, { read: own, debounceMs = DEBOUNCE_MS }: ResourceOptions<T> = {}): Resource<T> {
   const value = useSignal<T | null>(null);
   const error = useSignal<string | null>(null);
   const turn = useSignal(0);
@@ -30,14 +30,14 @@ export function useResource<T>(path: string, events: string[], everyMs: number, 
     const read = async () => {
       timer = undefined;
       try {
-        value.value = await (own === undefined ? ask<T>(path, { signal: stop.signal }) : own(path, stop.signal));
+        value.value = await (own === undefined ? requestJson<T>(path, { signal: stop.signal }) : own(path, stop.signal));
         error.value = null;
       } catch (thrown) {
-        if (!stop.signal.aborted) error.value = words(thrown);
+        if (!stop.signal.aborted) error.value = errorText(thrown);
       }
     };
-    const deaf = listen(({ name }) => {
-      if (events.some((start) => name.startsWith(start))) timer ??= setTimeout(read, calmMs);
+    const unsubscribe = listen(({ name }) => {
+      if (events.some((start) => name.startsWith(start))) timer ??= setTimeout(read, debounceMs);
     });
     const poll = setInterval(() => {
       if (!document.hidden) void read();
@@ -47,7 +47,7 @@ export function useResource<T>(path: string, events: string[], everyMs: number, 
       stop.abort();
       clearTimeout(timer);
       clearInterval(poll);
-      deaf();
+      unsubscribe();
     };
   }, [path, turn.value]);
   return { value, error, again: () => (turn.value += 1) };

@@ -1,12 +1,12 @@
-// The rows of the list of jobs: pages by cursor, of which little is kept, so that 100,000 of them are no burden. Events
-// change rows where they stand. At the top the list is read anew when something happened; further down nothing moves
-// under the reader, who is told instead that there is more.
+// The rows of the list of jobs, read in pages. A row keeps few fields, so that 100,000 of them fit in memory. Events
+// update rows in place. At the top, the list is read again after a change. Further down no row moves,
+// and a notice says that there are new jobs.
 
 import { signal } from "@preact/signals";
-import { ask, words } from "../api/client";
+import { requestJson, errorText } from "../api/client";
 import type { Job, JobPage, JobState } from "../api/types";
 import { type CopyPayload, endText } from "../copy_job";
-import type { Happened } from "./link";
+import type { ClusterEvent } from "./connection";
 
 /** What is kept of a job. */
 export interface Row {
@@ -31,7 +31,7 @@ export interface Row {
 const PAGE = 250;
 /** Rows left below the screen when the next page is asked for. */
 export const AHEAD = 120;
-const CALM_MS = 700;
+const DEBOUNCE_MS = 700;
 /** Further down than this the reader has left the top. */
 const SCROLLED_PX = 300;
 
@@ -42,7 +42,7 @@ export class JobRows {
   private loading: AbortController | null = null;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isOver = false;
-  /** Counts up with each change of the rows. */
+  /** Grows with each change of the rows. */
   readonly turn = signal(0);
   readonly state = signal<"first" | "more" | "ready" | "failed">("first");
   readonly complete = signal(false);
@@ -62,17 +62,17 @@ export class JobRows {
     return `v1/jobs?${query}`;
   }
 
-  /** Reads the first page anew. */
+  /** Reads the first page again. */
   async begin(): Promise<void> {
     this.loading?.abort();
     const own = new AbortController();
     this.loading = own;
     let goesOn = false;
     try {
-      const page = await ask<JobPage>(this.path(null), { signal: own.signal, limit: 10_000 });
-      // Where the reader is may not have been told yet.
+      const page = await requestJson<JobPage>(this.path(null), { signal: own.signal, limit: 10_000 });
+      // The scroll position may not have been reported yet.
       if (this.rows.length > 0 && (!this.atTop || (globalThis.scrollY ?? 0) > SCROLLED_PX)) {
-        // The reader went on meanwhile, and what is read stays where it is.
+        // The user has scrolled down meanwhile, so the rows must not move.
         this.news.value = true;
         goesOn = true;
         return;
@@ -97,7 +97,7 @@ export class JobRows {
     this.loading = own;
     this.state.value = "more";
     try {
-      this.take(await ask<JobPage>(this.path(this.cursor), { signal: own.signal, limit: 20_000 }));
+      this.take(await requestJson<JobPage>(this.path(this.cursor), { signal: own.signal, limit: 20_000 }));
     } catch (error) {
       this.fail(error, own);
     } finally {
@@ -120,7 +120,7 @@ export class JobRows {
 
   private fail(error: unknown, own: AbortController): void {
     if (own.signal.aborted) return;
-    this.error.value = words(error);
+    this.error.value = errorText(error);
     this.state.value = "failed";
   }
 
@@ -135,7 +135,7 @@ export class JobRows {
     if (this.atTop && this.rows.slice(0, PAGE).some((row) => row.state === "running")) this.soonRead();
   }
 
-  happened({ name, data }: Happened): void {
+  happened({ name, data }: ClusterEvent): void {
     if (name !== "reset" && !name.startsWith("job.")) return;
     const row = data.job === undefined ? undefined : this.byId.get(data.job);
     if (row !== undefined && change(row, name, data.state as JobState | undefined, data.node, data.at)) this.soonDrawn();
@@ -164,7 +164,7 @@ export class JobRows {
       // An answer that is on its way may be older than the event.
       if (this.atTop && this.loading === null) void this.begin();
       else this.soonRead();
-    }, CALM_MS);
+    }, DEBOUNCE_MS);
   }
 }
 
@@ -183,18 +183,18 @@ function slim(job: Job): Row {
     finished: job.finished_at,
     progress: job.progress,
     index: job.array?.index ?? null,
-    test: testOf(job),
+    test: testCommandOf(job),
   };
 }
 
 /** `relais drill` and `relais bench` label their jobs. */
-export function testOf(job: Pick<Job, "kind" | "queue" | "labels">): Row["test"] {
+export function testCommandOf(job: Pick<Job, "kind" | "queue" | "labels">): Row["test"] {
   if (job.kind !== "noop") return null;
   if (job.labels["drill"] !== undefined) return "drill";
   return job.queue === "relais-bench" || job.labels["bench"] !== undefined ? "benchmark" : null;
 }
 
-/** A job without a name is known by what it does. */
+/** A job without a name is shown by its command or URL. */
 export function described(job: Pick<Job, "kind" | "payload">): string {
   const payload = job.payload as { command?: string[]; url?: string; method?: string } & CopyPayload | null;
   if (job.kind === "copy" && payload?.from && payload.to) return `${endText(payload.from)} → ${endText(payload.to)}`.slice(0, 120);

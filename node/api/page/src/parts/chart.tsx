@@ -1,4 +1,4 @@
-// Lines over time, by uPlot. What it shows is said in words beside it; the picture has a label.
+// A line chart over time, drawn by uPlot. It has a label and a summary in text, for screen readers.
 
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
@@ -16,7 +16,7 @@ interface Shown {
   label: string;
   at: number[];
   lines: Line[];
-  /** How a value is written, and how one on the axis. */
+  /** Format a value for the legend and for the axis. */
   text: (value: number) => string;
   tick?: (value: number) => string;
 }
@@ -44,7 +44,7 @@ function options(shown: Shown, width: number): uPlot.Options {
         label: line.label,
         stroke: colour(line.colour),
         width: 1.8,
-        // A lone value between gaps would be no line: it is a dot.
+        // A single value between two gaps is drawn as a dot.
         points: { show: true, size: 5, fill: colour(line.colour), filter: (plot: uPlot, place: number) => alone(plot.data[place] ?? []) },
         spanGaps: false,
         value: (_: uPlot, value: number | null) => (value === null ? "–" : shown.text(value)),

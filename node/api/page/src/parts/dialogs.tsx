@@ -1,10 +1,10 @@
-// Dialogs, and the line that says what came of what was asked for. A dialog is the browser's own: it holds the focus,
+// Dialogs, and the notice with the result of an action. A dialog is a native one: it holds the focus,
 // and Escape closes it.
 
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { words } from "../api/client";
+import { errorText } from "../api/client";
 
 export function Dialog({ title, onClose, children }: { title: string; onClose: () => void; children: ComponentChildren }) {
   const ref = useRef<HTMLDialogElement>(null);
@@ -13,7 +13,7 @@ export function Dialog({ title, onClose, children }: { title: string; onClose: (
     const own = ref.current;
     own?.showModal();
     return () => {
-      // Unless a key has taken the cursor elsewhere by now.
+      // A key may have moved the focus meanwhile.
       const at = document.activeElement;
       const isFree = at === null || at === document.body || own?.contains(at) === true;
       if (isFree && before instanceof HTMLElement && before.isConnected) before.focus();
@@ -46,24 +46,24 @@ export interface Notice {
 export const notice = signal<Notice | null>(null);
 let noticeTimer: ReturnType<typeof setTimeout> | undefined;
 
-export function say(text: string, bad = false, href?: string): void {
+export function showNotice(text: string, bad = false, href?: string): void {
   notice.value = { text, bad, href };
   clearTimeout(noticeTimer);
   if (!bad) noticeTimer = setTimeout(() => (notice.value = null), 8_000);
 }
 
-/** Asks before `act` is done. What it returns is said then. */
+/** Asks for confirmation, runs `act`, and shows its result as a notice. */
 export function confirmed(asked: Omit<Question, "danger"> & { danger?: boolean }): void {
   question.value = { danger: false, ...asked };
 }
 
-/** Does it at once, and says what came of it, if it has anything to say. */
+/** Runs an action at once, and shows its result, if it has one, as a notice. */
 export async function done(act: () => Promise<string | null>): Promise<void> {
   try {
     const text = await act();
-    if (text !== null) say(text);
+    if (text !== null) showNotice(text);
   } catch (error) {
-    say(words(error), true);
+    showNotice(errorText(error), true);
   }
 }
 
@@ -83,9 +83,9 @@ export function Confirmation() {
     try {
       const text = await asked.act();
       close();
-      say(text);
+      showNotice(text);
     } catch (error) {
-      setFailed(words(error));
+      setFailed(errorText(error));
       setBusy(false);
     }
   };
@@ -101,7 +101,7 @@ export function Confirmation() {
   );
 }
 
-export function NoticeLine() {
+export function NoticeBar() {
   const said = notice.value;
   return (
     <div class="notices" role="status" aria-live="polite">

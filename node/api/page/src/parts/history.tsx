@@ -1,11 +1,10 @@
 // Charts of the history that the nodes record.
 
 import type { Signal } from "@preact/signals";
-import { ask, Failed } from "../api/client";
 import type { History, Percentiles } from "../api/types";
 import { brief, count, span } from "../format";
 import { type Resource, useResource } from "../live/resource";
-import { Empty, Loading, Panel, Trouble } from "./bits";
+import { Empty, Loading, Panel, ErrorMessage } from "./widgets";
 import { Chart, type Line } from "./chart";
 
 /** The ranges to choose from. */
@@ -13,20 +12,11 @@ const RANGES: readonly [string, string][] = [["10m", "10 min"], ["1h", "1 hour"]
 /** Nodes add a value every 10 s. */
 const POLL_MS = 10_000;
 
-/** The history; `null` in it means that the node, of an earlier version, keeps none. */
-export type HistoryResource = Resource<{ history: History | null }>;
+export type HistoryResource = Resource<History>;
 
 export function useHistory(range: string, node?: string): HistoryResource {
   const query = new URLSearchParams({ range, ...(node === undefined ? {} : { node }) });
-  const read = async (path: string, signal: AbortSignal) => {
-    try {
-      return { history: await ask<History>(path, { signal }) };
-    } catch (error) {
-      if (error instanceof Failed && error.problem?.type === "urn:relais:problem:no-such-route") return { history: null };
-      throw error;
-    }
-  };
-  return useResource(`v1/history?${query}`, [], POLL_MS, { read });
+  return useResource(`v1/history?${query}`, [], POLL_MS);
 }
 
 export function RangeChoice({ range }: { range: Signal<string> }) {
@@ -44,7 +34,7 @@ interface Charted {
   lines: (history: History) => Line[];
   /** What the chart shows, in words. */
   words: (history: History) => string;
-  /** Said in place of a chart without values. */
+  /** Shown in place of a chart without values. */
   empty: string;
   text: (value: number) => string;
   tick?: (value: number) => string;
@@ -52,12 +42,10 @@ interface Charted {
 
 export function HistoryPanel({ id, title, resource, lines, words, empty, text, tick }: Charted) {
   const { value, error, again } = resource;
-  const known = value.value;
-  if (known === null) {
-    return <Panel title={title} id={id}>{error.value === null ? <Loading what="the history" /> : <Trouble what={error.value} onAgain={again} />}</Panel>;
+  const history = value.value;
+  if (history === null) {
+    return <Panel title={title} id={id}>{error.value === null ? <Loading what="the history" /> : <ErrorMessage what={error.value} onAgain={again} />}</Panel>;
   }
-  const { history } = known;
-  if (history === null) return <Panel title={title} id={id}><Empty title="This node keeps no history"><p>Its version is older than that of this page.</p></Empty></Panel>;
   if (history.at.length < 2) return <Panel title={title} id={id}><Empty title="No history yet"><p>{history.recorded_by} adds a value every 10 seconds.</p></Empty></Panel>;
   const shown = lines(history);
   if (!shown.some((line) => line.values.some((one) => one !== null))) return <Panel title={title} id={id}><Empty title={empty} /></Panel>;

@@ -2,7 +2,7 @@
 
 import type { Attempt, Job } from "../api/types";
 import { instant, span } from "../format";
-import { toneOf, useNow } from "./bits";
+import { toneOf, useNow } from "./widgets";
 
 const ROW = 30;
 const WIDTH = 1000;

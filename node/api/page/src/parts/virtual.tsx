@@ -48,7 +48,7 @@ export function VirtualRows({ count, height, row, onShown }: Virtual) {
       removeEventListener("resize", soon);
     };
   }, [height, count === 0]);
-  // Who waits at the end is there no more when rows have come, and moves nothing that would tell.
+  // New rows change what is on the screen, but cause no scroll event.
   useEffect(() => again.current?.(), [count]);
   const places: number[] = [];
   for (let place = first.value; place < Math.min(count, last.value); place += 1) places.push(place);

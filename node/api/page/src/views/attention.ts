@@ -1,8 +1,8 @@
 // What somebody should look at, the worst first. Pure: it shows what the API says, and only adds the order.
 
 import type { Cluster, NodeRow, Queue } from "../api/types";
-import { many, span } from "../format";
-import type { Tone } from "../parts/bits";
+import { plural, span } from "../format";
+import type { Tone } from "../parts/widgets";
 import { hrefOf, hrefOfNode } from "../router";
 
 export interface Item {
@@ -49,10 +49,10 @@ function ofQueue(row: Queue): Item | null {
   const link = { href: hrefOf("jobs", { queue: row.name, state: "queued" }), link: "Show its jobs" };
   if (row.unschedulable) {
     const { jobs, reason } = row.unschedulable;
-    return { word: "can't run", tone: "bad", text: `no node can run ${many(jobs, "job")} of queue ${row.name}: ${reason}`, ...link };
+    return { word: "can't run", tone: "bad", text: `no node can run ${plural(jobs, "job")} of queue ${row.name}: ${reason}`, ...link };
   }
   if (row.paused && row.queued > 0) {
-    return { word: "paused", tone: "warn", text: `queue ${row.name} is paused, with ${many(row.queued, "queued job")}`, ...link };
+    return { word: "paused", tone: "warn", text: `queue ${row.name} is paused, with ${plural(row.queued, "queued job")}`, ...link };
   }
   if (row.queued > 0 && (row.oldest_age_ms ?? 0) > LONG_WAIT_MS) {
     const held = row.held_by === null ? "" : `, held by its ${row.held_by} limit`;

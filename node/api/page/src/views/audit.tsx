@@ -2,9 +2,9 @@
 
 import { useSignal } from "@preact/signals";
 import type { AuditEntry, AuditPage } from "../api/types";
-import { count, many } from "../format";
+import { count, plural } from "../format";
 import { useResource } from "../live/resource";
-import { Ago, Badge, Empty, Loading, Trouble, Wide } from "../parts/bits";
+import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable } from "../parts/widgets";
 
 const SHOWN = 100;
 const POLL_MS = 10_000;
@@ -13,17 +13,17 @@ export function Audit() {
   const action = useSignal("");
   const path = `v1/audit?${new URLSearchParams({ limit: String(SHOWN), action: action.value, consistency: "local" })}`;
   const { value, error, again } = useResource<AuditPage>(path, ["reset"], POLL_MS);
-  if (value.value === null) return error.value === null ? <Loading what="changes" /> : <Trouble what={error.value} onAgain={again} />;
+  if (value.value === null) return error.value === null ? <Loading what="changes" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const { entries, next_cursor: more } = value.value;
   return (
     <>
-      {error.value && <Trouble what={error.value} onAgain={again} />}
+      {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <div class="bar">
         <label>Action contains<input id="audit-action" type="search" value={action.value} onInput={(event) => (action.value = event.currentTarget.value.trim())} /></label>
-        <p class="figure" role="status">{more === null ? many(entries.length, "entry", "entries") : <>The newest {count(entries.length)} entries. <code>relais audit -o csv</code> has all.</>}</p>
+        <p class="figure" role="status">{more === null ? plural(entries.length, "entry", "entries") : <>The newest {count(entries.length)} entries. <code>relais audit -o csv</code> has all.</>}</p>
       </div>
       {entries.length === 0 ? <Empty title="No changes" /> : (
-        <Wide label="Changes">
+        <DataTable label="Changes">
           <table>
             <thead>
               <tr>
@@ -33,7 +33,7 @@ export function Audit() {
             </thead>
             <tbody>{entries.map((entry) => <Row key={entry.id} entry={entry} />)}</tbody>
           </table>
-        </Wide>
+        </DataTable>
       )}
     </>
   );

@@ -1,9 +1,9 @@
 // The recorded failovers: the length of each phase, and the affected jobs.
 
 import type { Failover } from "../api/types";
-import { count, many, moment, shortId } from "../format";
+import { count, plural, moment, shortId } from "../format";
 import { useResource } from "../live/resource";
-import { Ago, Badge, Empty, Loading, type Tone, Trouble } from "../parts/bits";
+import { Ago, Badge, Empty, Loading, type Tone, ErrorMessage } from "../parts/widgets";
 import { hrefOfJob } from "../router";
 
 const FATE_TONE: Record<string, Tone> = { open: "calm", kept: "ok", adopted: "ok", retried: "warn", duplicate: "bad" };
@@ -17,11 +17,11 @@ const PHASES = [
 
 export function Failovers() {
   const { value, error, again } = useResource<{ failovers: Failover[] }>("v1/cluster/failovers?consistency=local", ["cluster.", "reset"], 10_000);
-  if (value.value === null) return error.value === null ? <Loading what="failovers" /> : <Trouble what={error.value} onAgain={again} />;
+  if (value.value === null) return error.value === null ? <Loading what="failovers" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const all = value.value.failovers;
   return (
     <>
-      {error.value && <Trouble what={error.value} onAgain={again} />}
+      {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {all.length === 0 && <Empty title="No failovers yet" />}
       {all.map((one) => <One key={`${one.generation}.${one.epoch}`} one={one} />)}
     </>
@@ -40,18 +40,18 @@ function One({ one }: { one: Failover }) {
       <p class="unavailable"><b>{count(one.unavailable_ms)} ms</b> without a dispatcher</p>
       <Phases one={one} />
       <p class={lost ? "" : "muted"}>
-        {one.jobs.running === null ? "" : `${many(one.jobs.running, "running job")}: `}
-        {count(one.jobs.kept)} kept running, {count(one.jobs.adopted)} adopted, {count(one.jobs.retried)} retried, {many(one.jobs.lost_attempts, "attempt")} lost, {count(one.jobs.duplicate)} ran twice
+        {one.jobs.running === null ? "" : `${plural(one.jobs.running, "running job")}: `}
+        {count(one.jobs.kept)} kept running, {count(one.jobs.adopted)} adopted, {count(one.jobs.retried)} retried, {plural(one.jobs.lost_attempts, "attempt")} lost, {count(one.jobs.duplicate)} ran twice
       </p>
       {one.fates.length > 0 && (
         <details>
-          <summary>{many(one.fates.length, "job")} affected</summary>
+          <summary>{plural(one.fates.length, "job")} affected</summary>
           <ul class="fates">
             {one.fates.map((fate) => (
               <li key={fate.job + fate.fate}><a class="mono" href={hrefOfJob(fate.job)} title={fate.job}>{shortId(fate.job)}</a> <span>on {fate.node}</span> <Badge word={fate.fate} tone={FATE_TONE[fate.fate] ?? "calm"} /></li>
             ))}
           </ul>
-          {one.fates_left_out > 0 && <p class="note">{many(one.fates_left_out, "more job")} not in this list.</p>}
+          {one.fates_left_out > 0 && <p class="note">{plural(one.fates_left_out, "more job")} not in this list.</p>}
         </details>
       )}
     </section>

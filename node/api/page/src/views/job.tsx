@@ -4,24 +4,24 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
-import { ask, askText, Failed, token, url, words } from "../api/client";
+import { requestJson, requestText, RequestError, token, url, errorText } from "../api/client";
 import { readJob } from "../api/job";
 import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, RETRIABLE, type JobStory } from "../api/types";
 import { curl, relais } from "../commands";
-import { count, instant, many, moment, span } from "../format";
+import { count, instant, plural, moment, span } from "../format";
 import { pretty } from "../json";
 import { acknowledge, isOpen } from "../live/acknowledged";
-import { listen } from "../live/link";
+import { listen } from "../live/connection";
 import { useResource } from "../live/resource";
-import { described, testOf } from "../live/rows";
-import { Ago, Badge, Empty, Loading, Meter, Panel, Progress, StateBadge, Took, Trouble, Wide } from "../parts/bits";
-import { Command } from "../parts/copy";
+import { described, testCommandOf } from "../live/rows";
+import { Ago, Badge, Empty, Loading, Meter, Panel, Progress, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
+import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
 import { hrefOf, hrefOfJob } from "../router";
 
-const CALM_MS = 120;
+const DEBOUNCE_MS = 120;
 /** How often a running job's progress is asked for: no event tells it. */
 const POLL_MS = 2_000;
 
@@ -33,12 +33,12 @@ function waits(job: JobRow | null): boolean {
   return job !== null && !ENDED.has(job.state) && job.state !== "running";
 }
 
-/** A job and what is told of it, anew with each event of it. */
+/** A job with its details. They are read again after each of its events. */
 function useJob(id: string) {
   const job = useSignal<ExactJob | null>(null);
   const why = useSignal<Explanation | null>(null);
   const story = useSignal<JobStory | null>(null);
-  const error = useSignal<Failed | Error | null>(null);
+  const error = useSignal<RequestError | Error | null>(null);
   const again = useSignal(0);
   useEffect(() => {
     const stop = new AbortController();
@@ -47,14 +47,14 @@ function useJob(id: string) {
     const read = async () => {
       try {
         const all = await Promise.all([
-          askText(pathOf(id), { signal: stop.signal }).then(readJob),
-          ask<Explanation>(pathOf(id, "/explain"), { signal: stop.signal }),
-          ask<JobStory>(pathOf(id, "/events"), { signal: stop.signal }),
+          requestText(pathOf(id), { signal: stop.signal }).then(readJob),
+          requestJson<Explanation>(pathOf(id, "/explain"), { signal: stop.signal }),
+          requestJson<JobStory>(pathOf(id, "/events"), { signal: stop.signal }),
         ]);
         [job.value, why.value, story.value] = all;
         error.value = null;
       } catch (thrown) {
-        if (!stop.signal.aborted) error.value = thrown instanceof Error ? thrown : new Error(words(thrown));
+        if (!stop.signal.aborted) error.value = thrown instanceof Error ? thrown : new Error(errorText(thrown));
       }
     };
     const soon = (after: number) => {
@@ -67,9 +67,9 @@ function useJob(id: string) {
       }, after);
     };
     void read();
-    const deaf = listen(({ name, data }) => {
+    const unsubscribe = listen(({ name, data }) => {
       const known = job.peek()?.id ?? id;
-      if (name === "reset" || data.job === known) soon(CALM_MS);
+      if (name === "reset" || data.job === known) soon(DEBOUNCE_MS);
       // What it waits for may have changed with any other job or node.
       else if (waits(job.peek())) soon(POLL_MS);
     });
@@ -80,7 +80,7 @@ function useJob(id: string) {
       stop.abort();
       clearTimeout(timer);
       clearInterval(poll);
-      deaf();
+      unsubscribe();
     };
   }, [id, again.value]);
   return { job, why, story, error, retry: () => (again.value += 1) };
@@ -91,13 +91,13 @@ export function JobView({ id }: { id: string }) {
   const failed = error.value;
   if (job.value === null) {
     if (failed === null) return <Loading what="the job" />;
-    if (failed instanceof Failed && failed.status === 404) return <Empty title="There is no such job"><p>{failed.message}</p><p><a href={hrefOf("jobs")}>All jobs</a></p></Empty>;
-    return <Trouble what={failed.message} onAgain={retry} />;
+    if (failed instanceof RequestError && failed.status === 404) return <Empty title="There is no such job"><p>{failed.message}</p><p><a href={hrefOf("jobs")}>All jobs</a></p></Empty>;
+    return <ErrorMessage what={failed.message} onAgain={retry} />;
   }
   const one = job.value;
   return (
     <>
-      {failed && <Trouble what={failed.message} onAgain={retry} />}
+      {failed && <ErrorMessage what={failed.message} onAgain={retry} />}
       <Head job={one} />
       <section class="panel why" aria-label="Explanation">
         <p><b>Why: </b>{why.value?.why ?? "…"}</p>
@@ -133,7 +133,7 @@ function GroupProgress({ id, index }: { id: string; index: number | null }) {
   const { value } = useResource<Group>(`v1/groups/${id}?consistency=local`, ["group.", "reset"], POLL_MS * 2);
   const group = value.value;
   if (group === null) return null;
-  const said = `${count(group.ended)} of ${many(group.total, "job")} ended`;
+  const said = `${count(group.ended)} of ${plural(group.total, "job")} ended`;
   return (
     <p class="job-progress"><b>Array: </b>
       <span class="progress"><Meter part={group.ended} whole={group.total} label={said} /><span>{said}; {index !== null && `this is number ${count(index)}. `}<a href={hrefOf("jobs", { group: id })}>Show all</a></span></span>
@@ -147,7 +147,7 @@ function Head({ job }: { job: JobRow }) {
       <div>
         <p class="job-title">{job.name ?? described(job)}</p>
         <p class="mono muted">{job.id}</p>
-        {testOf(job) !== null && <p class="note">A <code>relais</code> {testOf(job)} made this job.</p>}
+        {testCommandOf(job) !== null && <p class="note">A <code>relais</code> {testCommandOf(job)} made this job.</p>}
       </div>
       <p class="job-state" id="job-state" data-state={job.state}>
         <StateBadge state={job.state} />
@@ -158,7 +158,7 @@ function Head({ job }: { job: JobRow }) {
         {RETRIABLE.has(job.state) && <button type="button" class="primary" onClick={() => retryJob(job)}>Retry</button>}
         {!ENDED.has(job.state) && <button type="button" onClick={() => cancelJob(job)}>Cancel …</button>}
         {job.state === "failed" && isOpen(job) && <button type="button" title="It no longer needs attention. This is stored in your browser." onClick={() => acknowledge(job)}>Acknowledge</button>}
-        <a class="button" href={hrefOf("submit", { like: job.id })}>Submit a copy</a>
+        <a class="button" href={hrefOf("submit", { like: job.id })}>Clone</a>
       </div>
     </div>
   );
@@ -167,10 +167,10 @@ function Head({ job }: { job: JobRow }) {
 function retryJob(job: JobRow): void {
   confirmed({
     title: "Run this job again?",
-    body: <p>It is {job.state} after {many(job.attempt, "attempt")}. It is queued again, with all its retries.</p>,
+    body: <p>It is {job.state} after {plural(job.attempt, "attempt")}. It is queued again, with all its retries.</p>,
     verb: "Retry it",
     act: async () => {
-      await ask(pathOf(job.id, ":retry"), { method: "POST" });
+      await requestJson(pathOf(job.id, ":retry"), { method: "POST" });
       return "The job is queued again.";
     },
   });
@@ -189,7 +189,7 @@ function cancelJob(job: JobRow): void {
     verb: "Cancel it",
     danger: true,
     act: async () => {
-      const now = await ask<JobRow>(pathOf(job.id, ":cancel"), { method: "POST", body: { reason } });
+      const now = await requestJson<JobRow>(pathOf(job.id, ":cancel"), { method: "POST", body: { reason } });
       return now.state === "cancelled" ? "The job is cancelled." : "The job was told to stop.";
     },
   });
@@ -200,12 +200,12 @@ function Attempts({ job, forgotten }: { job: JobRow; forgotten: number }) {
   return (
     <>
       <Timeline job={job} />
-      <Wide label="Table of attempts">
+      <DataTable label="Table of attempts">
         <table>
           <thead><tr><th scope="col">Attempt</th><th scope="col">Where</th><th scope="col">Outcome</th><th scope="col">Exit</th><th scope="col">Started</th><th scope="col" class="num">Took</th><th scope="col" class="num">Epoch</th><th scope="col" class="num">Fence</th></tr></thead>
           <tbody>{job.attempts.map((one) => <AttemptRow key={one.number} one={one} />)}</tbody>
         </table>
-      </Wide>
+      </DataTable>
       {forgotten > 0 && <p class="note">{count(forgotten)} earlier attempts are no longer recorded.</p>}
     </>
   );
@@ -268,7 +268,7 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Labels", Object.entries(job.labels).map(([key, value]) => `${key}=${value}`).join(", "))}
       {fact("Submitted by", job.submitted_by)}
       {fact("Stored on", job.durability === "majority" ? "a majority of the voters" : "one node")}
-      {fact("Ran twice", job.duplicate_executions > 0 ? many(job.duplicate_executions, "duplicate execution") : null)}
+      {fact("Ran twice", job.duplicate_executions > 0 ? plural(job.duplicate_executions, "duplicate execution") : null)}
     </dl>
   );
 }
@@ -288,7 +288,7 @@ function Commands({ job }: { job: ExactJob }) {
       {RETRIABLE.has(job.state) && <Command label="relais, to run it again" text={relais("retry", job.id)} />}
       {!ENDED.has(job.state) && <Command label="curl, to cancel it" text={curl({ method: "POST", url: url(pathOf(job.id, ":cancel")), hasToken, body: { reason: "" } })} />}
       {!ENDED.has(job.state) && <Command label="relais, to cancel it" text={relais("cancel", job.id)} />}
-      <Command label="curl, to submit a copy" text={curl({ method: "POST", url: url(pathOf(job.id, ":clone")), hasToken, body: {} })} />
+      <Command label="curl, to clone it" text={curl({ method: "POST", url: url(pathOf(job.id, ":clone")), hasToken, body: {} })} />
     </>
   );
 }

@@ -4,13 +4,13 @@
 import { computed } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import { useSignal } from "@preact/signals";
-import { ask, now, words } from "../api/client";
+import { requestJson, now, errorText } from "../api/client";
 import { RETRIABLE, STATES, type JobState, type BulkResult } from "../api/types";
-import { count, durationMs, many, shortId, span } from "../format";
+import { count, durationMs, plural, shortId, span } from "../format";
 import { counts, nodes, queueCount, queues, refresh } from "../live/data";
-import { listen } from "../live/link";
+import { listen } from "../live/connection";
 import { AHEAD, JobRows, type Row } from "../live/rows";
-import { Ago, Badge, Empty, Loading, Progress, StateBadge, Took, Trouble } from "../parts/bits";
+import { Ago, Badge, Empty, Loading, Progress, StateBadge, Took, ErrorMessage } from "../parts/widgets";
 import { confirmed, done } from "../parts/dialogs";
 import { VirtualRows } from "../parts/virtual";
 import { hrefOf, hrefOfJob, swap, where } from "../router";
@@ -58,10 +58,10 @@ export function Jobs() {
   useEffect(() => {
     void list.begin();
     clearSelection();
-    const deaf = listen((happened) => list.happened(happened));
+    const unsubscribe = listen((happened) => list.happened(happened));
     const poll = setInterval(() => list.poll(), PROGRESS_MS);
     return () => {
-      deaf();
+      unsubscribe();
       clearInterval(poll);
       list.end();
     };
@@ -79,7 +79,7 @@ export function Jobs() {
 function Tabs() {
   const state = query.value.get("state") ?? "";
   const groups = counts.value?.groups;
-  // Counts are of all jobs: with a further filter they would say something else than the list.
+  // The counts are for all jobs, so with another filter they would not match the list.
   const shown = filteredBeyondState(query.value) ? undefined : groups;
   const tab = (value: string, label: string, number: number | undefined) => {
     const next = new URLSearchParams(query.value);
@@ -154,7 +154,7 @@ function Bulk({ list }: { list: JobRows }) {
   if (chosen > 0) {
     return (
       <div class="bulk" id="selection">
-        <span role="status">{many(chosen, "job")} selected:</span>
+        <span role="status">{plural(chosen, "job")} selected:</span>
         {ACTIONS.map((action) => <button type="button" key={action.verb} onClick={() => actOnSelected(action, list)}>{action.verb} …</button>)}
         <button type="button" class="quiet" onClick={clearSelection}>Clear selection</button>
       </div>
@@ -171,7 +171,7 @@ function Bulk({ list }: { list: JobRows }) {
 
 function actOnSelected(action: Action, list: JobRows): void {
   const ids = [...selected.peek()];
-  const jobs = many(ids.length, "job");
+  const jobs = plural(ids.length, "job");
   confirmed({
     title: `${action.verb} ${jobs}?`,
     body: <p>{action.effect}</p>,
@@ -181,21 +181,21 @@ function actOnSelected(action: Action, list: JobRows): void {
       const { refused, why } = await action.apply(ids);
       selectOnly(refused);
       await Promise.all([list.begin(), refresh()]);
-      const changed = `${many(ids.length - refused.length, "job")} ${action.past}.`;
-      return refused.length === 0 ? changed : `${changed} ${many(refused.length, "job")} unchanged and still selected: ${words(why)}`;
+      const changed = `${plural(ids.length - refused.length, "job")} ${action.past}.`;
+      return refused.length === 0 ? changed : `${changed} ${plural(refused.length, "job")} unchanged and still selected: ${errorText(why)}`;
     },
   });
 }
 
-/** Counts first, names the count, and does it when that is confirmed. */
+/** Counts the matching jobs, asks for confirmation with that number, and then runs the action. */
 async function bulk(verb: "retry" | "cancel"): Promise<void> {
   const filter = asked(query.peek());
   if (filter.size === 0) filter.set("all", "true");
   const path = (dry: boolean) => `v1/jobs:${verb}?${new URLSearchParams([...filter, ["dry_run", String(dry)]])}`;
   await done(async () => {
-    const { matched } = await ask<BulkResult>(path(true), { method: "POST" });
+    const { matched } = await requestJson<BulkResult>(path(true), { method: "POST" });
     if (matched === 0) return `There is no matching job to ${verb}.`;
-    const jobs = many(matched, "job");
+    const jobs = plural(matched, "job");
     const said = [...filter].filter(([name]) => name !== "all").map(([name, value]) => `${name} ${value}`).join(", ") || "no filter: all jobs";
     confirmed({
       title: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}?`,
@@ -203,10 +203,10 @@ async function bulk(verb: "retry" | "cancel"): Promise<void> {
       verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
       danger: verb === "cancel",
       act: async () => {
-        const tally = await ask<BulkResult>(path(false), { method: "POST" });
+        const tally = await requestJson<BulkResult>(path(false), { method: "POST" });
         await refresh();
-        const rest = tally.refused > 0 ? ` The state of ${many(tally.refused, "job")} had changed meanwhile.` : "";
-        return `${many(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or told to stop"}.${rest}`;
+        const rest = tally.refused > 0 ? ` The state of ${plural(tally.refused, "job")} had changed meanwhile.` : "";
+        return `${plural(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or told to stop"}.${rest}`;
       },
     });
     return null;
@@ -222,7 +222,7 @@ function List({ list }: { list: JobRows }) {
   }, []);
   void list.turn.value;
   const state = list.state.value;
-  if (state === "failed" && list.rows.length === 0) return <Trouble what={list.error.value} onAgain={() => void list.begin()} />;
+  if (state === "failed" && list.rows.length === 0) return <ErrorMessage what={list.error.value} onAgain={() => void list.begin()} />;
   if (state === "first") return <Loading what="jobs" />;
   if (list.rows.length === 0) {
     return (
@@ -285,6 +285,6 @@ function Cells({ row }: { row: Row | undefined }) {
 
 function Foot({ list }: { list: JobRows }) {
   const shown = `${count(list.rows.length)} shown`;
-  if (list.state.value === "failed") return <Trouble what={list.error.value} onAgain={() => void list.more()} />;
+  if (list.state.value === "failed") return <ErrorMessage what={list.error.value} onAgain={() => void list.more()} />;
   return <p class="foot muted" role="status">{list.complete.value ? `${shown}; there are no more` : list.state.value === "more" ? `${shown}, loading more …` : `${shown}; scroll for more`}</p>;
 }

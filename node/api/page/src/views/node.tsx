@@ -2,17 +2,17 @@
 
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { ask, servedBy } from "../api/client";
+import { requestJson, servedBy } from "../api/client";
 import type { JobPage, NodeActor, NodeRow } from "../api/types";
-import { bytes, count, many, rate, span } from "../format";
-import { isHeard, refresh } from "../live/data";
+import { bytes, count, plural, rate, span } from "../format";
+import { isReporting, refresh } from "../live/data";
 import { useResource } from "../live/resource";
 import { described } from "../live/rows";
-import { Empty, Loading, Meter, Panel, Progress, StateBadge, Took, Trouble, Wide } from "../parts/bits";
+import { Empty, Loading, Meter, Panel, Progress, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { HistoryPanel, RangeChoice, useHistory, wholeTick } from "../parts/history";
 import { go, hrefOf, hrefOfJob } from "../router";
-import { Acts } from "./nodes";
+import { NodeActions } from "./nodes";
 
 const POLL_MS = 2_000;
 const JOBS_MAX = 50;
@@ -23,15 +23,15 @@ export function NodeView({ name }: { name: string }) {
   const node = value.value;
   if (node === null) {
     if (error.value === null) return <Loading what="the node" />;
-    return <><Trouble what={error.value} onAgain={again} /><p><a href={hrefOf("nodes")}>All nodes</a></p></>;
+    return <><ErrorMessage what={error.value} onAgain={again} /><p><a href={hrefOf("nodes")}>All nodes</a></p></>;
   }
   return (
     <>
-      {error.value && <Trouble what={error.value} onAgain={again} />}
+      {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <div class="job-head">
         <p class="job-title">{node.name}</p>
         <p class="job-state" id="node-state" data-state={node.status}><StateBadge state={node.status} />{node.reason && <span>{node.reason}</span>}</p>
-        <div class="buttons"><Acts row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a><button type="button" onClick={() => remove(node)}>Remove …</button></div>
+        <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a><button type="button" onClick={() => remove(node)}>Remove …</button></div>
       </div>
       <div class="columns">
         <Panel title="Resources" id="resources"><Resources node={node} /></Panel>
@@ -47,8 +47,8 @@ export function NodeView({ name }: { name: string }) {
 
 /** Asks, and removes the node from the cluster. */
 function remove(node: NodeRow): void {
-  const works = isHeard(node) && !(node.draining && node.running === 0);
-  const jobs = node.running === 0 ? "No job runs there now." : `Its ${many(node.running, "running job")} will be killed, and count as lost.`;
+  const works = isReporting(node) && !(node.draining && node.running === 0);
+  const jobs = node.running === 0 ? "No job runs there now." : `Its ${plural(node.running, "running job")} will be killed, and count as lost.`;
   confirmed({
     title: `Remove ${node.name} from the cluster?`,
     body: (
@@ -61,7 +61,7 @@ function remove(node: NodeRow): void {
     verb: "Remove it",
     danger: true,
     act: async () => {
-      await ask(`v1/nodes/${encodeURIComponent(node.name)}:remove${works ? "?force=true" : ""}`, { method: "POST" });
+      await requestJson(`v1/nodes/${encodeURIComponent(node.name)}:remove${works ? "?force=true" : ""}`, { method: "POST" });
       go(hrefOf("nodes"));
       void refresh();
       return `${node.name} is removed.`;
@@ -109,7 +109,7 @@ function Settings({ node }: { node: NodeRow }) {
 function Health({ actors }: { actors: NodeActor[] | null }) {
   if (actors === null) return <Empty title="The node does not answer" />;
   return (
-    <Wide label="Parts of the node">
+    <DataTable label="Parts of the node">
       <table>
         <thead><tr><th scope="col">Part</th><th scope="col">State</th><th scope="col" class="num">Waiting</th><th scope="col" class="num">Last active</th><th scope="col" class="num">Restarts</th></tr></thead>
         <tbody>
@@ -124,19 +124,19 @@ function Health({ actors }: { actors: NodeActor[] | null }) {
           ))}
         </tbody>
       </table>
-    </Wide>
+    </DataTable>
   );
 }
 
 function RunningJobs({ name }: { name: string }) {
   const query = new URLSearchParams({ node: name, state: "running", limit: String(JOBS_MAX), consistency: "local" });
-  const { value, error, again } = useResource<JobPage>(`v1/jobs?${query}`, ["job.", "reset"], 5_000, { calmMs: 1_000 });
+  const { value, error, again } = useResource<JobPage>(`v1/jobs?${query}`, ["job.", "reset"], 5_000, { debounceMs: 1_000 });
   const page = value.value;
   return (
     <Panel title="Running jobs" id="running" side={page !== null && page.next_cursor !== null && <a href={hrefOf("jobs", { node: name, state: "running" })}>All running jobs</a>}>
-      {error.value && <Trouble what={error.value} onAgain={again} />}
+      {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {page === null ? error.value === null && <Loading what="jobs" /> : page.jobs.length === 0 ? <Empty title="No running jobs" /> : (
-        <Wide label="Running jobs">
+        <DataTable label="Running jobs">
           <table>
             <thead><tr><th scope="col">Job</th><th scope="col">Queue</th><th scope="col">Progress</th><th scope="col" class="num">Running for</th></tr></thead>
             <tbody>
@@ -150,7 +150,7 @@ function RunningJobs({ name }: { name: string }) {
               ))}
             </tbody>
           </table>
-        </Wide>
+        </DataTable>
       )}
     </Panel>
   );
@@ -173,7 +173,7 @@ function History({ name, range }: { name: string; range: string }) {
       />
       <HistoryPanel
         id="load" title="Running jobs over time" resource={resource} empty={empty} text={count} tick={wholeTick}
-        words={(history) => `highest: ${many(highest(history.node?.running), "job")}`}
+        words={(history) => `highest: ${plural(highest(history.node?.running), "job")}`}
         lines={(history) => [{ label: "running", colour: "--chart-ok", values: history.node?.running ?? [] }]}
       />
     </div>

@@ -1,17 +1,17 @@
 // The live table of nodes. A lost node keeps its row, in grey, with its last figures and their age.
 
-import { ask } from "../api/client";
+import { requestJson } from "../api/client";
 import type { NodeRow } from "../api/types";
-import { bytes, count, many, rate, span } from "../format";
-import { cluster, dataError, isHeard, lastFigures, nodes, refresh } from "../live/data";
+import { bytes, count, plural, rate, span } from "../format";
+import { cluster, dataError, isReporting, lastReports, nodes, refresh } from "../live/data";
 import { load } from "../live/load";
-import { Ago, Empty, Loading, Meter, Sparkline, StateBadge, Trouble, useNow, Wide } from "../parts/bits";
+import { Ago, Empty, Loading, Meter, Sparkline, StateBadge, ErrorMessage, useNow, DataTable } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { hrefOfNode } from "../router";
 
 export function Nodes() {
   const rows = nodes.value;
-  if (rows === null) return dataError.value === null ? <Loading what="nodes" /> : <Trouble what={dataError.value} onAgain={refresh} />;
+  if (rows === null) return dataError.value === null ? <Loading what="nodes" /> : <ErrorMessage what={dataError.value} onAgain={refresh} />;
   if (rows.length === 0) return <Empty title="No nodes yet" />;
   const newest = Math.max(0, ...rows.map((row) => row.journal_index ?? 0));
   return (
@@ -20,7 +20,7 @@ export function Nodes() {
         <p class="figure">{rows.filter((row) => row.status === "online").length} of {rows.length} online; the dispatcher is {cluster.value?.dispatcher ?? "none"}, epoch {cluster.value?.epoch ?? "–"}</p>
         <button type="button" onClick={() => handOver(null)}>Move the dispatcher role …</button>
       </div>
-      <Wide label="Nodes">
+      <DataTable label="Nodes">
         <table class="nodes">
           <thead>
             <tr>
@@ -32,7 +32,7 @@ export function Nodes() {
           </thead>
           <tbody>{rows.map((row) => <Row key={row.id} row={row} newest={newest} />)}</tbody>
         </table>
-      </Wide>
+      </DataTable>
       <p class="note">Journal lag is the number of entries behind the most recent node. The CPU charts cover the last two minutes.</p>
     </>
   );
@@ -40,8 +40,8 @@ export function Nodes() {
 
 function Row({ row, newest }: { row: NodeRow; newest: number }) {
   const time = useNow();
-  const heard = isHeard(row);
-  const last = lastFigures.value.get(row.name);
+  const heard = isReporting(row);
+  const last = lastReports.value.get(row.name);
   const shown = heard ? row : (last?.row ?? row);
   const dated = !heard && last !== undefined ? new Date(last.at).toISOString() : null;
   const samples = load.get(row.name) ?? [];
@@ -63,13 +63,13 @@ function Row({ row, newest }: { row: NodeRow; newest: number }) {
       <td class="num">{lag === null ? "–" : lag <= 0 ? "none" : count(lag)}</td>
       <td class="num">{heardMs === null ? "–" : heardMs < 1 ? "now" : `${span(heardMs)} ago`}</td>
       <td>{row.version}</td>
-      <td class="acts"><Acts row={row} /></td>
+      <td class="acts"><NodeActions row={row} /></td>
     </tr>
   );
 }
 
 /** The actions on a node. */
-export function Acts({ row, onDone }: { row: NodeRow; onDone?: () => void }) {
+export function NodeActions({ row, onDone }: { row: NodeRow; onDone?: () => void }) {
   if (row.status === "left" || row.role === "witness") return null;
   return (
     <>
@@ -89,11 +89,11 @@ function drain(row: NodeRow, on: boolean, onDone?: () => void): void {
   confirmed({
     title: on ? `Drain ${row.name}?` : `Undrain ${row.name}?`,
     body: on ? (
-      <p>It takes no new jobs. {row.running === 0 ? "No job runs there." : `Its ${many(row.running, "running job")} can finish.`} {row.role === "dispatcher+worker" && "It stays the dispatcher."}</p>
+      <p>It takes no new jobs. {row.running === 0 ? "No job runs there." : `Its ${plural(row.running, "running job")} can finish.`} {row.role === "dispatcher+worker" && "It stays the dispatcher."}</p>
     ) : <p>It takes new jobs again.</p>,
     verb: on ? "Drain it" : "Undrain it",
     act: async () => {
-      await ask(`v1/nodes/${encodeURIComponent(row.name)}:${on ? "drain" : "undrain"}`, { method: "POST" });
+      await requestJson(`v1/nodes/${encodeURIComponent(row.name)}:${on ? "drain" : "undrain"}`, { method: "POST" });
       await refresh();
       onDone?.();
       return on ? `${row.name} takes no new jobs.` : `${row.name} takes jobs again.`;
@@ -111,7 +111,7 @@ function handOver(to: string | null): void {
     ),
     verb: "Move the role",
     act: async () => {
-      const said = await ask<{ dispatcher: string; epoch: number }>("v1/cluster:handover", { method: "POST", body: to === null ? {} : { to } });
+      const said = await requestJson<{ dispatcher: string; epoch: number }>("v1/cluster:handover", { method: "POST", body: to === null ? {} : { to } });
       await refresh();
       return `${said.dispatcher} is the dispatcher, in epoch ${said.epoch}.`;
     },

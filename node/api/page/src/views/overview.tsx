@@ -6,9 +6,9 @@ import { acknowledge, acknowledgeAll, isOpen } from "../live/acknowledged";
 import { cluster, counts, dataError, nodes, queueCount, queues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
 import { described } from "../live/rows";
-import { count, many, span } from "../format";
+import { count, plural, span } from "../format";
 import { hrefOf, hrefOfJob } from "../router";
-import { Ago, Badge, Empty, Loading, Panel, type Tone, Trouble } from "../parts/bits";
+import { Ago, Badge, Empty, Loading, Panel, type Tone, ErrorMessage } from "../parts/widgets";
 import { Depth, DurationChart, RangeChoice, Throughput, useHistory } from "../parts/history";
 import { attention } from "./attention";
 
@@ -24,7 +24,7 @@ export function statusTone(status: string): Tone {
 
 export function Overview() {
   if (cluster.value === null) {
-    return dataError.value === null ? <Loading what="the cluster" /> : <Trouble what={dataError.value} onAgain={refresh} />;
+    return dataError.value === null ? <Loading what="the cluster" /> : <ErrorMessage what={dataError.value} onAgain={refresh} />;
   }
   return (
     <>
@@ -54,7 +54,7 @@ function Standing() {
         <div class="stat"><dt>Dispatcher</dt><dd id="dispatcher">{now.dispatcher ?? "none"}<small>epoch {now.epoch}{now.generation > 0 ? `, generation ${now.generation}` : ""}</small></dd></div>
         <div class="stat"><dt>Nodes online</dt><dd>{now.nodes.online} of {now.nodes.registered}<small>mode {now.mode}</small></dd></div>
         <div class="stat"><dt>High availability</dt><dd>{now.high_availability ? "yes" : "no"}</dd></div>
-        <div class="stat"><dt>Running jobs</dt><dd>{count(running)}<small>{slots === undefined ? "" : `of ${many(slots, "slot")}`}</small></dd></div>
+        <div class="stat"><dt>Running jobs</dt><dd>{count(running)}<small>{slots === undefined ? "" : `of ${plural(slots, "slot")}`}</small></dd></div>
         <div class="stat full"><dt>Survives</dt><dd class="prose">{now.survives}</dd></div>
       </dl>
     </section>
@@ -76,7 +76,7 @@ function Attention() {
           {open.length > 0 && <Failures open={open} more={failures.more} />}
         </ul>
       )}
-      {failed > 0 && failures.jobs.length > 0 && open.length === 0 && <p class="note">{many(failed, "failed job")}, acknowledged in this browser. <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a></p>}
+      {failed > 0 && failures.jobs.length > 0 && open.length === 0 && <p class="note">{plural(failed, "failed job")}, acknowledged in this browser. <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a></p>}
     </Panel>
   );
 }
@@ -84,7 +84,7 @@ function Attention() {
 /** The newest failed jobs, and whether there are more. */
 function useFailures(): { jobs: Job[]; more: boolean } {
   const path = `v1/jobs?state=failed&limit=${FAILURES_MAX}&consistency=local`;
-  const { value } = useResource<JobPage>(path, ["job.failed", "job.forgotten", "reset"], 30_000, { calmMs: 2_000 });
+  const { value } = useResource<JobPage>(path, ["job.failed", "job.forgotten", "reset"], 30_000, { debounceMs: 2_000 });
   return { jobs: value.value?.jobs ?? [], more: value.value !== null && value.value.next_cursor !== null };
 }
 
@@ -93,7 +93,7 @@ function Failures({ open, more }: { open: Job[]; more: boolean }) {
   return (
     <>
       <li id="failures">
-        <Badge word="failed" tone="bad" /><span>{isPart ? `${count(open.length)} or more jobs` : many(open.length, "job")} failed</span>
+        <Badge word="failed" tone="bad" /><span>{isPart ? `${count(open.length)} or more jobs` : plural(open.length, "job")} failed</span>
         <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a>
         <button type="button" onClick={() => acknowledgeAll(open)}>{open.length === 1 ? "Acknowledge" : "Acknowledge all"}</button>
       </li>
@@ -111,7 +111,7 @@ function Failures({ open, more }: { open: Job[]; more: boolean }) {
 function History() {
   const range = useSignal("1h");
   const resource = useHistory(range.value);
-  const recordedBy = resource.value.value?.history?.recorded_by;
+  const recordedBy = resource.value.value?.recorded_by;
   return (
     <>
       <div class="bar"><p class="figure">{recordedBy && `History of the cluster, recorded by ${recordedBy}`}</p><RangeChoice range={range} /></div>

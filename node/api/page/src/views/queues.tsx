@@ -1,13 +1,13 @@
 // The queues: how many jobs wait and since when, what blocks them, and their settings.
 
 import { useSignal } from "@preact/signals";
-import { ask, words } from "../api/client";
+import { requestJson, errorText } from "../api/client";
 import type { Queue, QueuePage } from "../api/types";
-import { count, isDuration, many, span } from "../format";
+import { count, isDuration, plural, span } from "../format";
 import { queuesPath, readQueues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
-import { Ago, Badge, Empty, Loading, Trouble, Wide } from "../parts/bits";
-import { confirmed, Dialog, done, say } from "../parts/dialogs";
+import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable } from "../parts/widgets";
+import { confirmed, Dialog, done, showNotice } from "../parts/dialogs";
 import { hrefOf } from "../router";
 
 function pathOf(queue: Queue, verb = ""): string {
@@ -22,23 +22,23 @@ export function Queues() {
   const edited = useSignal<Queue | null>(null);
   const name = useSignal("");
   const read = () => readQueues(name.peek());
-  const { value, error, again } = useResource<QueuePage>(queuesPath(name.value), ["job.", "reset"], POLL_MS, { read, calmMs: 1_000 });
-  if (value.value === null) return error.value === null ? <Loading what="queues" /> : <Trouble what={error.value} onAgain={again} />;
+  const { value, error, again } = useResource<QueuePage>(queuesPath(name.value), ["job.", "reset"], POLL_MS, { read, debounceMs: 1_000 });
+  if (value.value === null) return error.value === null ? <Loading what="queues" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const { queues, total = queues.length } = value.value;
   if (queues.length === 0 && name.value === "") return <Empty title="No queues yet"><p>Queues are created on first use. <a href={hrefOf("submit")}>Submit a job</a></p></Empty>;
   const isPart = total > queues.length;
-  // By importance, queues would change places while one reads.
+  // Sorted by importance, the rows would move while the user reads them.
   const rows = isPart ? queues : queues.toSorted((a, b) => (a.name < b.name ? -1 : 1));
   return (
     <>
-      {error.value && <Trouble what={error.value} onAgain={again} />}
+      {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {(total > FEW || name.value !== "") && (
         <div class="bar">
           <label>Name contains<input id="queue-name" type="search" value={name.value} onInput={(event) => (name.value = event.currentTarget.value.trim())} /></label>
-          <p class="figure" role="status">{isPart ? `${count(queues.length)} of ${many(total, "queue")}: first those with jobs that can't run, then those with the most jobs` : many(total, "queue")}</p>
+          <p class="figure" role="status">{isPart ? `${count(queues.length)} of ${plural(total, "queue")}: first those with jobs that can't run, then those with the most jobs` : plural(total, "queue")}</p>
         </div>
       )}
-      <Wide label="Queues">
+      <DataTable label="Queues">
         <table>
           <thead>
             <tr>
@@ -49,7 +49,7 @@ export function Queues() {
           </thead>
           <tbody>{rows.map((row) => <Row key={row.name} row={row} onEdit={() => (edited.value = row)} onChange={again} />)}</tbody>
         </table>
-      </Wide>
+      </DataTable>
       {edited.value && <Edit queue={edited.value} onChange={again} onClose={() => (edited.value = null)} />}
     </>
   );
@@ -77,7 +77,7 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
         {row.held_by === null && !row.unschedulable && <span class="muted">nothing</span>}
         {row.held_by !== null && <Badge word={row.held_by} tone="warn" />}
         {row.opens_at && <small>until <Ago at={row.opens_at} /></small>}
-        {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{many(row.unschedulable.jobs, "job")}: {row.unschedulable.reason}</small></>}
+        {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{plural(row.unschedulable.jobs, "job")}: {row.unschedulable.reason}</small></>}
       </td>
       <td class="acts">
         <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>
@@ -90,7 +90,7 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
 
 async function pause(row: Queue, onChange: () => void): Promise<void> {
   await done(async () => {
-    await ask(pathOf(row, row.paused ? ":resume" : ":pause"), { method: "POST" });
+    await requestJson(pathOf(row, row.paused ? ":resume" : ":pause"), { method: "POST" });
     onChange();
     return row.paused ? `${row.name} is resumed.` : `${row.name} is paused: none of its jobs start until it is resumed.`;
   });
@@ -100,14 +100,14 @@ function purge(row: Queue, onChange: () => void): void {
   const waiting = row.queued + row.scheduled + row.retrying;
   confirmed({
     title: `Purge queue ${row.name}?`,
-    body: <p>All waiting jobs are cancelled, now {many(waiting, "job")}. Running jobs continue.</p>,
-    verb: `Cancel ${many(waiting, "waiting job")}`,
+    body: <p>All waiting jobs are cancelled, now {plural(waiting, "job")}. Running jobs continue.</p>,
+    verb: `Cancel ${plural(waiting, "waiting job")}`,
     danger: true,
     act: async () => {
-      const said = await ask<{ cancelled: number }>(pathOf(row, ":purge"), { method: "POST" });
+      const said = await requestJson<{ cancelled: number }>(pathOf(row, ":purge"), { method: "POST" });
       onChange();
       void refresh();
-      return `${many(said.cancelled, "job")} of ${row.name} cancelled.`;
+      return `${plural(said.cancelled, "job")} of ${row.name} cancelled.`;
     },
   });
 }
@@ -145,12 +145,12 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     const retention = { age: now.age || null, count: number(now.keep) };
     const body = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention };
     try {
-      await ask(pathOf(queue), { method: "PUT", body });
+      await requestJson(pathOf(queue), { method: "PUT", body });
       onChange();
       onClose();
-      say(`${queue.name} is changed.`);
+      showNotice(`${queue.name} is changed.`);
     } catch (thrown) {
-      error.value = words(thrown);
+      error.value = errorText(thrown);
     }
   };
   return (

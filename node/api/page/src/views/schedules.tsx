@@ -1,13 +1,13 @@
 // The schedules: when they run, their last outcome, and the actions on them.
 
 import { useSignal } from "@preact/signals";
-import { ask } from "../api/client";
+import { requestJson } from "../api/client";
 import type { Firing, Job, Schedule } from "../api/types";
-import { count, many, moment } from "../format";
+import { count, plural, moment } from "../format";
 import { useResource } from "../live/resource";
 import { described } from "../live/rows";
-import { Ago, Badge, Empty, Loading, type Tone, Trouble } from "../parts/bits";
-import { confirmed, done, say } from "../parts/dialogs";
+import { Ago, Badge, Empty, Loading, type Tone, ErrorMessage } from "../parts/widgets";
+import { confirmed, done, showNotice } from "../parts/dialogs";
 import { hrefOfJob } from "../router";
 import { pathOf, ScheduleForm } from "./schedules/form";
 
@@ -17,7 +17,7 @@ export function Schedules() {
   /** The schedule in the form; a new one has no name yet. */
   const edited = useSignal<{ name: string | null } | null>(null);
   const { value, error, again } = useResource<{ schedules: Schedule[] }>("v1/schedules?consistency=local", ["schedule.", "reset"], 10_000);
-  if (value.value === null) return error.value === null ? <Loading what="schedules" /> : <Trouble what={error.value} onAgain={again} />;
+  if (value.value === null) return error.value === null ? <Loading what="schedules" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const rows = value.value.schedules;
   if (edited.value !== null) {
     const close = (changed: boolean) => {
@@ -28,8 +28,8 @@ export function Schedules() {
   }
   return (
     <>
-      <div class="bar"><p class="figure">{rows.length > 0 && many(rows.length, "schedule")}</p><button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button></div>
-      {error.value && <Trouble what={error.value} onAgain={again} />}
+      <div class="bar"><p class="figure">{rows.length > 0 && plural(rows.length, "schedule")}</p><button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button></div>
+      {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       {rows.length === 0 && <Empty title="No schedules yet"><p>A schedule submits a job at the times of a cron expression.</p></Empty>}
       {rows.map((row) => <One key={row.name} row={row} onChange={again} onEdit={() => (edited.value = { name: row.name })} />)}
     </>
@@ -38,7 +38,7 @@ export function Schedules() {
 
 function One({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; onEdit: () => void }) {
   const act = (verb: string, said: string) => done(async () => {
-    await ask(pathOf(row.name, `:${verb}`), { method: "POST" });
+    await requestJson(pathOf(row.name, `:${verb}`), { method: "POST" });
     onChange();
     return said;
   });
@@ -91,7 +91,7 @@ function History({ name }: { name: string }) {
   const open = (event: Event) => {
     if ((event.currentTarget as HTMLDetailsElement).open) {
       void done(async () => {
-        shown.value = (await ask<{ firings: Firing[] }>(pathOf(name, "/firings"))).firings;
+        shown.value = (await requestJson<{ firings: Firing[] }>(pathOf(name, "/firings"))).firings;
         return null;
       });
     }
@@ -111,9 +111,9 @@ function runNow(row: Schedule, onChange: () => void): void {
     body: <p>Submits its job once, in addition to the scheduled times.</p>,
     verb: "Run now",
     act: async () => {
-      const job = await ask<Job>(pathOf(row.name, ":trigger"), { method: "POST" });
+      const job = await requestJson<Job>(pathOf(row.name, ":trigger"), { method: "POST" });
       onChange();
-      setTimeout(() => say(`${row.name} was triggered.`, false, hrefOfJob(job.id)), 0);
+      setTimeout(() => showNotice(`${row.name} was triggered.`, false, hrefOfJob(job.id)), 0);
       return `${row.name} was triggered.`;
     },
   });
@@ -126,7 +126,7 @@ function remove(row: Schedule, onChange: () => void): void {
     verb: "Delete it",
     danger: true,
     act: async () => {
-      await ask(pathOf(row.name), { method: "DELETE" });
+      await requestJson(pathOf(row.name), { method: "DELETE" });
       onChange();
       return `${row.name} is deleted.`;
     },

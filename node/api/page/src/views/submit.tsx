@@ -3,16 +3,16 @@
 import { useComputed, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
-import { ask, askText, Failed, token, url, words } from "../api/client";
+import { requestJson, requestText, RequestError, token, url, errorText } from "../api/client";
 import type { Job } from "../api/types";
 import { curl } from "../commands";
 import { queues } from "../live/data";
-import { Panel } from "../parts/bits";
-import { Command } from "../parts/copy";
-import { say } from "../parts/dialogs";
+import { Panel } from "../parts/widgets";
+import { Command } from "../parts/command";
+import { showNotice } from "../parts/dialogs";
 import { go, hrefOfJob, where } from "../router";
 import { buildClone, type Original, readOriginal } from "./submit/clone";
-import { BLANK, build, type Errors, type Form, placeOf } from "./submit/spec";
+import { BLANK, build, type Errors, type Form, fieldOfPointer } from "./submit/spec";
 
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
@@ -30,13 +30,13 @@ export function Submit() {
     original.value = null;
     if (model === null) return;
     let isWanted = true;
-    askText(`v1/jobs/${encodeURIComponent(model)}`).then(
+    requestText(`v1/jobs/${encodeURIComponent(model)}`).then(
       (text) => {
         if (!isWanted) return;
         original.value = readOriginal(text);
         form.value = original.value.form;
       },
-      (error: unknown) => (trouble.value = [words(error)]),
+      (error: unknown) => (trouble.value = [errorText(error)]),
     );
     return () => void (isWanted = false);
   }, [model]);
@@ -63,8 +63,8 @@ export function Submit() {
     busy.value = true;
     trouble.value = [];
     try {
-      const job = await ask<Job & { first_id?: string; deduplicated?: boolean }>(path, { method: "POST", body: built.value.spec });
-      say(job.deduplicated ? "This job has the same key, so no new one is submitted." : "The job is submitted.");
+      const job = await requestJson<Job & { first_id?: string; deduplicated?: boolean }>(path, { method: "POST", body: built.value.spec });
+      showNotice(job.deduplicated ? "This job has the same key, so no new one is submitted." : "The job is submitted.");
       go(hrefOfJob(job.first_id ?? job.id));
     } catch (error) {
       take(error);
@@ -74,11 +74,11 @@ export function Submit() {
 
   /** Puts what the API found beside the field that it is about. */
   const take = (error: unknown) => {
-    const found = error instanceof Failed ? (error.problem?.errors ?? []) : [];
+    const found = error instanceof RequestError ? (error.problem?.errors ?? []) : [];
     const placed: Errors = {};
-    const rest: string[] = found.length === 0 ? [words(error)] : [];
+    const rest: string[] = found.length === 0 ? [errorText(error)] : [];
     for (const one of found) {
-      const place = placeOf(one.pointer, form.peek());
+      const place = fieldOfPointer(one.pointer, form.peek());
       if (place === null) rest.push(`${one.pointer || "the job"}: ${one.detail}`);
       else placed[place] = one.detail;
     }
@@ -89,11 +89,11 @@ export function Submit() {
   return (
     <form class="submit" onSubmit={submit} noValidate>
       <div>
-        <Panel title={original.value === null ? "Job" : "Copy of a job"} id="what">
+        <Panel title={original.value === null ? "Job" : "Clone of a job"} id="what">
           <div class="stack">
             {original.value !== null && (
               <p class="note">
-                The copy has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't change here, such as its user, files and
+                The clone has everything of <a href={hrefOfJob(original.value.id)}>the original</a> that you don't change here, such as its user, files and
                 webhook. “(left out)” keeps a hidden value; only an admin can keep one and change what the job does.
               </p>
             )}

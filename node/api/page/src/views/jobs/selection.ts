@@ -1,7 +1,7 @@
 // The selected rows of the list of jobs, and the actions on them.
 
 import { signal } from "@preact/signals";
-import { ask, Failed } from "../../api/client";
+import { requestJson, RequestError } from "../../api/client";
 
 /** Requests that are sent at the same time. */
 const AT_ONCE = 8;
@@ -49,7 +49,7 @@ async function each(ids: string[], request: (path: string) => Promise<unknown>):
         await request(`v1/jobs/${id}`);
       } catch (error) {
         // Without a connection, all others would fail, too.
-        if (error instanceof Failed && error.silent) result.refused.push(...rest.splice(0));
+        if (error instanceof RequestError && error.silent) result.refused.push(...rest.splice(0));
         result.refused.push(id);
         result.why ??= error;
       }
@@ -63,22 +63,22 @@ export const ACTIONS: readonly Action[] = [
   {
     verb: "Retry",
     past: "queued again",
-    effect: "Failed, cancelled and expired jobs are queued again. Other jobs stay as they are.",
+    effect: "RequestError, cancelled and expired jobs are queued again. Other jobs stay as they are.",
     danger: false,
-    apply: (ids) => each(ids, (path) => ask(`${path}:retry`, { method: "POST" })),
+    apply: (ids) => each(ids, (path) => requestJson(`${path}:retry`, { method: "POST" })),
   },
   {
     verb: "Cancel",
     past: "cancelled or told to stop",
     effect: "Waiting jobs are cancelled, and running jobs are told to stop. Ended jobs stay as they are.",
     danger: true,
-    apply: (ids) => each(ids, (path) => ask(`${path}:cancel`, { method: "POST" })),
+    apply: (ids) => each(ids, (path) => requestJson(`${path}:cancel`, { method: "POST" })),
   },
   {
     verb: "Delete",
     past: "deleted",
     effect: "Ended jobs are deleted, with their results. This can't be undone. Other jobs stay as they are.",
     danger: true,
-    apply: (ids) => each(ids, (path) => ask(path, { method: "DELETE" })),
+    apply: (ids) => each(ids, (path) => requestJson(path, { method: "DELETE" })),
   },
 ];

@@ -2,17 +2,16 @@
 
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { ask, askText, Failed, words } from "../../api/client";
+import { requestJson, requestText, RequestError, errorText } from "../../api/client";
 import type { SchedulePreview, Problem, Schedule } from "../../api/types";
 import { moment } from "../../format";
 import { members, pretty, Raw, write } from "../../json";
-import { preview } from "../../live/preview";
-import { Ago, Loading, Panel } from "../../parts/bits";
-import { say } from "../../parts/dialogs";
+import { Ago, Loading, Panel } from "../../parts/widgets";
+import { showNotice } from "../../parts/dialogs";
 import { How, type Parts, What } from "../submit";
 import { BLANK, build, type Form } from "../submit/spec";
 
-const CALM_MS = 300;
+const DEBOUNCE_MS = 300;
 /** The pointers of errors that are shown beside their fields. */
 const PLACED = ["/name", "/cron", "/time_zone"];
 
@@ -50,12 +49,12 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
   const busy = useSignal(false);
   useEffect(() => {
     if (name === null) return;
-    askText(pathOf(name)).then(
+    requestText(pathOf(name)).then(
       (text) => {
         const known = JSON.parse(text) as Schedule;
         values.value = { name: known.name, cron: known.cron, timeZone: known.time_zone, missed: known.missed, overlap: known.overlap, json: jobText(text) };
       },
-      (error: unknown) => (trouble.value = words(error)),
+      (error: unknown) => (trouble.value = errorText(error)),
     );
   }, [name]);
   const now = values.value;
@@ -104,14 +103,14 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
       if (id === "") throw new Error("the schedule needs a name");
       if (name === null && (await exists(id))) throw new Error(`there is a schedule ${id} already; choose another name, or edit that one`);
       const spec = now.json === null ? built.spec : new Raw(now.json);
-      await ask(pathOf(id), { method: "PUT", body: { cron: now.cron, time_zone: now.timeZone.trim(), missed: now.missed, overlap: now.overlap, job: spec } });
-      say(`${id} is saved.`);
+      await requestJson(pathOf(id), { method: "PUT", body: { cron: now.cron, time_zone: now.timeZone.trim(), missed: now.missed, overlap: now.overlap, job: spec } });
+      showNotice(`${id} is saved.`);
       onClose(true);
     } catch (error) {
-      const found = error instanceof Failed ? (error.problem?.errors ?? []) : [];
+      const found = error instanceof RequestError ? (error.problem?.errors ?? []) : [];
       errors.value = found;
       const rest = found.filter((one) => !PLACED.includes(one.pointer)).map((one) => `${one.pointer}: ${one.detail}`);
-      trouble.value = found.length === 0 ? words(error) : rest.join("; ") || null;
+      trouble.value = found.length === 0 ? errorText(error) : rest.join("; ") || null;
     }
     busy.value = false;
   };
@@ -158,10 +157,10 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
 
 async function exists(name: string): Promise<boolean> {
   try {
-    await ask(pathOf(name));
+    await requestJson(pathOf(name));
     return true;
   } catch (error) {
-    if (error instanceof Failed && error.status === 404) return false;
+    if (error instanceof RequestError && error.status === 404) return false;
     throw error;
   }
 }
@@ -173,14 +172,15 @@ function Preview({ cron, timeZone, errors }: { cron: string; timeZone: string; e
     const stop = new AbortController();
     const read = async () => {
       try {
-        found.value = cron.trim() === "" ? null : await preview(cron, timeZone.trim(), stop.signal);
+        const request = { method: "POST", body: { cron, time_zone: timeZone.trim() }, signal: stop.signal };
+        found.value = cron.trim() === "" ? null : await requestJson<SchedulePreview>("v1/schedules:preview", request);
       } catch (error) {
         if (stop.signal.aborted) return;
         found.value = null;
-        if (error instanceof Failed) errors.value = error.problem?.errors ?? [];
+        if (error instanceof RequestError) errors.value = error.problem?.errors ?? [];
       }
     };
-    const timer = setTimeout(() => void read(), CALM_MS);
+    const timer = setTimeout(() => void read(), DEBOUNCE_MS);
     return () => {
       stop.abort();
       clearTimeout(timer);

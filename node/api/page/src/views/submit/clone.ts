@@ -1,4 +1,4 @@
-// The request for a copy of a job. The form has fields for only a part of a job, so only what the user has changed in
+// The request for a clone of a job. The form has fields for only a part of a job, so only what the user has changed in
 // them replaces the original. Pure.
 
 import { readJob } from "../../api/job";
@@ -7,12 +7,12 @@ import { build, type Built, type Errors, type Form, like } from "./spec";
 
 type Fields = Record<string, unknown>;
 
-/** The job that is copied. */
+/** The job that is cloned. */
 export interface Original {
   id: string;
   /** The form as the job fills it. */
   form: Form;
-  /** The JSON text of each field that the copy has. */
+  /** The JSON text of each field that the clone has. */
   fields: Map<string, string>;
 }
 

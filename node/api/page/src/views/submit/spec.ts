@@ -70,14 +70,14 @@ const PLACES: readonly [RegExp, keyof Form][] = [
   [/^\/requires\/memory/, "memory"], [/^\/requires/, "slots"], [/^\/idempotency_key/, "key"],
 ];
 
-export function placeOf(pointer: string, form: Form): keyof Form | null {
+export function fieldOfPointer(pointer: string, form: Form): keyof Form | null {
   const found = PLACES.find(([pattern]) => pattern.test(pointer))?.[1] ?? null;
   if (found === "payload" && !["other", "external"].includes(form.kind)) return null;
   return found === "otherKind" && form.kind !== "other" ? null : found;
 }
 
-/** Words as a shell would part them: quotes hold together, a backslash takes the next as it is. */
-export function parted(text: string): string[] | null {
+/** Splits text into words as a shell does, with quotes and backslashes. */
+export function splitWords(text: string): string[] | null {
   const words: string[] = [];
   let word: string | null = null;
   let quote = "";
@@ -103,7 +103,7 @@ export function parted(text: string): string[] | null {
   return words;
 }
 
-/** Lines of `KEY=VALUE`, or with another mark between; the first line that is none of these, if there is any. */
+/** Parses lines of `KEY=VALUE`, or with another separator. Also returns the first invalid line. */
 function pairs(text: string, mark: string): { made: Record<string, string>; wrong: string | null } {
   const made: Record<string, string> = {};
   for (const line of text.split("\n").map((one) => one.trim()).filter((one) => one !== "")) {
@@ -173,7 +173,7 @@ function payloadOf(form: Form, errors: Errors): unknown {
 
 function execOf(form: Form, errors: Errors): Record<string, unknown> {
   const payload: Record<string, unknown> = {};
-  const words = form.shell ? ["sh", "-c", form.command] : parted(form.command);
+  const words = form.shell ? ["sh", "-c", form.command] : splitWords(form.command);
   if (form.command.trim() === "") errors.command = "is missing";
   else if (words === null) errors.command = "has an open quote, or a backslash at its end";
   payload["command"] = words ?? [];

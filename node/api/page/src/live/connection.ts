@@ -1,31 +1,31 @@
-// The one stream of events that the page listens to, and how it stands. It resumes after the last event it saw, at
-// whichever node serves the page. It refuses to pretend: when nothing is heard, the state says since when.
+// The page's one stream of events, and the state of that connection. The stream resumes after its last event. While the
+// node does not respond, the page shows the age of its data.
 
 import { signal } from "@preact/signals";
-import { Failed, servedBy } from "../api/client";
+import { RequestError, servedBy } from "../api/client";
 import { follow } from "../api/stream";
 import type { EventData } from "../api/types";
 
-export type LinkState = "connecting" | "live" | "polling" | "lost" | "denied";
+export type ConnectionState = "connecting" | "live" | "polling" | "lost" | "denied";
 
-export interface Happened {
+export interface ClusterEvent {
   name: string;
   data: EventData;
 }
 
-/** A sign of life comes every 15 s at the latest. */
+/** The node sends a keep-alive comment every 15 s. */
 const SILENCE_MS = 20_000;
-const AGAIN_MS = [200, 500, 1_000, 2_000];
-/** A node that keeps no journal sees no events; it is asked again after so long. */
+const RETRY_MS = [200, 500, 1_000, 2_000];
+/** A node that keeps no journal sees no events; the page tries again after this time. */
 const NO_EVENTS_MS = 10_000;
 
-export const link = signal<LinkState>("connecting");
-/** When the node last said anything, by this machine's clock. */
-export const heardAt = signal(Date.now());
-/** Since when nobody answers at all; `null` while somebody does. */
+export const link = signal<ConnectionState>("connecting");
+/** The time of the last response, by this machine's clock. */
+export const lastResponseAt = signal(Date.now());
+/** Since when requests get no response; `null` while they do. */
 export const silentSince = signal<number | null>(null);
 
-type Listener = (happened: Happened) => void;
+type Listener = (event: ClusterEvent) => void;
 const listeners = new Set<Listener>();
 let last: string | null = null;
 let running: AbortController | null = null;
@@ -36,29 +36,29 @@ export function listen(listener: Listener): () => void {
   return () => void listeners.delete(listener);
 }
 
-/** Any answer of the node shows that it lives. */
-export function heard(): void {
-  heardAt.value = Date.now();
+/** Any response shows that the node is up. */
+export function noteResponse(): void {
+  lastResponseAt.value = Date.now();
   silentSince.value = null;
 }
 
 /** A request got no answer. */
-export function unheard(): void {
+export function noteNoResponse(): void {
   if (silentSince.peek() === null) silentSince.value = Date.now();
   if (link.peek() === "live" || link.peek() === "polling") link.value = "lost";
 }
 
-/** Starts, or starts anew: after a token was given. */
+/** Opens the stream. Call it again when the token changes. */
 export function connect(): void {
   running?.abort();
   running = new AbortController();
-  void keep(running.signal);
+  void followEvents(running.signal);
 }
 
-async function keep(stop: AbortSignal): Promise<void> {
+async function followEvents(stop: AbortSignal): Promise<void> {
   let failures = 0;
   while (!stop.aborted) {
-    let wait = AGAIN_MS[Math.min(failures, AGAIN_MS.length - 1)] ?? 1_000;
+    let wait = RETRY_MS[Math.min(failures, RETRY_MS.length - 1)] ?? 1_000;
     failures += 1;
     try {
       await follow("v1/events", {
@@ -68,53 +68,53 @@ async function keep(stop: AbortSignal): Promise<void> {
         onOpen: () => {
           failures = 0;
           link.value = "live";
-          heard();
-          // What happened before the first event was asked for is not told.
-          if (last === null) tell({ name: "reset", data: {} });
+          noteResponse();
+          // The stream has no events from before it was opened.
+          if (last === null) notify({ name: "reset", data: {} });
         },
-        onBytes: heard,
+        onBytes: noteResponse,
         onFrame: (frame) => {
           if (frame.id !== null) last = frame.id;
-          tell({ name: frame.event, data: JSON.parse(frame.data) as EventData });
+          notify({ name: frame.event, data: JSON.parse(frame.data) as EventData });
         },
       });
       link.value = "lost";
     } catch (error) {
       if (stop.aborted) return;
-      wait = missed(error, wait);
+      wait = handleFailure(error, wait);
     }
     await new Promise((done) => setTimeout(done, wait));
   }
 }
 
-/** Says what it means that the stream could not be had; how long to wait before it is tried again. */
-function missed(error: unknown, wait: number): number {
-  if (!(error instanceof Failed)) {
+/** Sets the state after the stream has failed. Returns the time until the next try. */
+function handleFailure(error: unknown, wait: number): number {
+  if (!(error instanceof RequestError)) {
     link.value = "lost";
     return wait;
   }
   if (error.silent) {
     link.value = "lost";
-    unheard();
+    noteNoResponse();
     return wait;
   }
-  heard();
+  noteResponse();
   if (error.status === 401 || error.status === 403) {
     link.value = "denied";
     return 5_000;
   }
   if (error.status === 400) last = null;
-  const keepsNone = error.problem?.type === "urn:relais:problem:not-ready";
-  link.value = keepsNone ? "polling" : "lost";
-  return keepsNone ? NO_EVENTS_MS : wait;
+  const hasNoEvents = error.problem?.type === "urn:relais:problem:not-ready";
+  link.value = hasNoEvents ? "polling" : "lost";
+  return hasNoEvents ? NO_EVENTS_MS : wait;
 }
 
-function tell(happened: Happened): void {
-  for (const listener of listeners) listener(happened);
+function notify(event: ClusterEvent): void {
+  for (const listener of listeners) listener(event);
 }
 
-/** In words, for people; `now` by this machine's clock. */
-export function linkWords(state: LinkState, heard: number, now: number): string {
+/** Describes the state. `now` is by this machine's clock. */
+export function describeConnection(state: ConnectionState, heard: number, now: number): string {
   const old = `${Math.max(0, Math.round((now - heard) / 1_000))} s old`;
   switch (state) {
     case "connecting":
@@ -131,6 +131,6 @@ export function linkWords(state: LinkState, heard: number, now: number): string 
 }
 
 /** The name of the node that serves the page, as far as is known. */
-export function here(): string {
+export function servingNode(): string {
   return servedBy.value ?? "this node";
 }

@@ -1,4 +1,4 @@
-// A command to copy. The clipboard is a browser's to give on secure pages only; elsewhere the old way is taken.
+// A command with a button that copies it. Only secure pages have the Clipboard API; others use `execCommand`.
 
 import { useState } from "preact/hooks";
 
@@ -8,7 +8,7 @@ async function put(text: string): Promise<boolean> {
       await navigator.clipboard.writeText(text);
       return true;
     } catch {
-      // It was refused: the old way may do.
+      // The browser refused. `execCommand` may still work.
     }
   }
   const field = document.createElement("textarea");

@@ -1,39 +1,39 @@
-// Where to go when the node that serves the page is gone: the same address at another node, by navigating there.
-// Whether another node can be reached is not known (this page sends no request to another origin), so it goes by
-// itself only where the addresses are evidently direct: the page was loaded from the very address that its node
-// tells, and the other one is on loopback just if this one is. Else a click decides. An encrypted page goes only to
+// Redirects the browser to the same view on another node when the node that serves the page is down.
+// The page sends no request to another origin, so it can't test whether another node is reachable. It redirects by itself
+// only if there is clearly no proxy: the page was loaded from the address that its node advertises, and both addresses or
+// neither are on loopback. Otherwise the user chooses a link. An encrypted page redirects only to
 // encrypted ones.
 
 import { computed, signal } from "@preact/signals";
 import { carryToken, ROOT, servedBy } from "../api/client";
 import type { NodeRow } from "../api/types";
-import { lastFigures, nodes } from "./data";
-import { link, silentSince } from "./link";
+import { lastReports, nodes } from "./data";
+import { link, silentSince } from "./connection";
 
-/** So long nobody answers before it goes elsewhere. */
-export const PATIENCE_MS = 2_500;
+/** The time without a response after which the page redirects. */
+export const REDIRECT_AFTER_MS = 2_500;
 
 const HOPS_KEY = "relais.hops";
-/** Going from dead node to dead node ends. */
+/** Limits the redirects between nodes that are all down. */
 const HOPS_MAX = 3;
 const HOPS_WITHIN_MS = 30_000;
 
 export interface Place {
   name: string;
   href: string;
-  /** Whether to go there unasked. */
+  /** Whether the page may redirect there by itself. */
   direct: boolean;
 }
 
 /** Set while the page is leaving. */
-export const leavingTo = signal<string | null>(null);
+export const redirectingTo = signal<string | null>(null);
 
 function isLoopback(host: string): boolean {
   return host === "localhost" || host === "[::1]" || host.startsWith("127.");
 }
 
 /** The addresses of the other nodes that were last known to serve, the best first. */
-export function placesElsewhere(rows: NodeRow[], own: string | null, at: Location | URL, root: URL): Place[] {
+export function otherNodeAddresses(rows: NodeRow[], own: string | null, at: Location | URL, root: URL): Place[] {
   const addressOf = (row: NodeRow) => (at.protocol === "https:" ? (row.https ?? "") : row.http);
   const ownRow = rows.find((row) => row.name === own);
   const isDirect = ownRow !== undefined && origin(addressOf(ownRow)) === at.origin && root.pathname === "/";
@@ -58,10 +58,10 @@ function origin(text: string): string | null {
   }
 }
 
-export const places = computed<Place[]>(() => placesElsewhere(nodes.value ?? [], servedBy.value, location, ROOT));
+export const places = computed<Place[]>(() => otherNodeAddresses(nodes.value ?? [], servedBy.value, location, ROOT));
 
-/** Whether the page was so moved often lately that it had better stay. */
-function tooOften(now: number): boolean {
+/** Counts this redirect. Returns whether there were too many recent ones. */
+function isRedirectedTooOften(now: number): boolean {
   const hops = (sessionStorage.getItem(HOPS_KEY) ?? "").split(",").map(Number);
   const late = hops.filter((at) => now - at < HOPS_WITHIN_MS);
   if (late.length >= HOPS_MAX) return true;
@@ -69,15 +69,15 @@ function tooOften(now: number): boolean {
   return false;
 }
 
-/** Looks every moment whether it is time to go. */
-export function startAway(): void {
+/** Checks four times a second whether to redirect. */
+export function startRedirects(): void {
   setInterval(() => {
     const since = silentSince.peek();
-    if (since === null || link.peek() !== "lost" || leavingTo.peek() !== null || document.hidden) return;
-    if (Date.now() - since < PATIENCE_MS || lastFigures.peek().size === 0) return;
+    if (since === null || link.peek() !== "lost" || redirectingTo.peek() !== null || document.hidden) return;
+    if (Date.now() - since < REDIRECT_AFTER_MS || lastReports.peek().size === 0) return;
     const place = places.peek().find((one) => one.direct);
-    if (place === undefined || tooOften(Date.now())) return;
-    leavingTo.value = place.name;
+    if (place === undefined || isRedirectedTooOften(Date.now())) return;
+    redirectingTo.value = place.name;
     carryToken(place.href);
     location.replace(place.href);
   }, 250);

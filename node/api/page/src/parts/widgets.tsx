@@ -1,11 +1,11 @@
-// Small things that every view is made of.
+// Small components that all views use.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { useSignal } from "@preact/signals";
 import { now } from "../api/client";
 import type { JobState, NodeStatus } from "../api/types";
-import { moment, relative, shareOf, span } from "../format";
+import { moment, relative, progressShare, span } from "../format";
 import { progressText } from "../copy_job";
 
 export type Tone = "ok" | "warn" | "bad" | "busy" | "calm";
@@ -20,7 +20,7 @@ export function toneOf(word: string): Tone {
   return TONES[word] ?? "calm";
 }
 
-/** A word with a dot before it: the word says it all, the colour helps. */
+/** A word with a coloured dot. The word alone must be enough. */
 export function Badge({ word, tone }: { word: string; tone?: Tone }) {
   return <span class={`badge ${tone ?? toneOf(word)}`}>{word.replace("_", " ")}</span>;
 }
@@ -29,7 +29,7 @@ export function StateBadge({ state }: { state: JobState | NodeStatus }) {
   return <Badge word={state} />;
 }
 
-/** The time, told anew every second. */
+/** The current time, updated every second. */
 export function useNow(every = 1_000): number {
   const at = useSignal(now());
   useEffect(() => {
@@ -46,7 +46,7 @@ export function Ago({ at, tick = 1_000 }: { at: string | null | undefined; tick?
   return <time dateTime={at} title={moment(at)}>{relative(at, time)}</time>;
 }
 
-/** How long something takes that may still go on. */
+/** The duration of something that may still be running. */
 export function Took({ from, to }: { from: string | null; to: string | null }) {
   const time = useNow();
   if (from === null) return <span class="muted">–</span>;
@@ -66,7 +66,7 @@ export function Loading({ what }: { what: string }) {
   return <p class="loading" role="status"><span class="spin" aria-hidden="true" />Loading {what} …</p>;
 }
 
-export function Trouble({ what, onAgain }: { what: string; onAgain?: () => void }) {
+export function ErrorMessage({ what, onAgain }: { what: string; onAgain?: () => void }) {
   return (
     <div class="trouble" role="alert">
       <p>{what}</p>
@@ -86,7 +86,7 @@ export function Panel({ title, side, children, id }: { title: string; side?: Com
 
 /** A table. If it is wider than the screen, it is scrolled, with the keyboard, too. On a narrow screen each row is a list
  * instead, with the names of the columns before the values. */
-export function Wide({ label, children }: { label: string; children: ComponentChildren }) {
+export function DataTable({ label, children }: { label: string; children: ComponentChildren }) {
   const box = useRef<HTMLDivElement>(null);
   useEffect(() => {
     const names = [...(box.current?.querySelectorAll("thead th") ?? [])].map((cell) => cell.textContent ?? "");
@@ -111,11 +111,11 @@ export function Meter({ part, whole, label }: { part: number; whole: number; lab
 /** The progress that a job reports: its text, with a bar if it names a share. */
 export function Progress({ text: reported }: { text: string }) {
   const text = progressText(reported);
-  const share = shareOf(text);
+  const share = progressShare(text);
   return <span class="progress">{share !== null && <Meter part={share} whole={1} label={`${Math.round(share * 100)} % done`} />}<span class="clip">{text}</span></span>;
 }
 
-/** A line without axes; what is not known is left out of it. */
+/** A line chart without axes. Unknown values are gaps. */
 export function Sparkline({ samples, most, label }: { samples: (number | null)[]; most: number; label: string }) {
   const width = 120;
   const height = 28;
