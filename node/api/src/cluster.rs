@@ -7,7 +7,7 @@ pub(crate) mod recover;
 pub(crate) mod settings;
 pub(crate) mod upgrade;
 
-use crate::http::problem::{Problem, ProblemKind};
+use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::NodeNames;
@@ -65,7 +65,6 @@ struct Successor {
 
 /// `GET /v1/cluster`. Never waits for the dispatcher, because the response should show whether there is one.
 pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     request.query.is_local_read()?;
     let status = api.backend.cluster_status();
     let warnings = [status.warnings, api.warnings()].concat();
@@ -95,8 +94,7 @@ pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
 }
 
 /// `GET /v1/cluster/ca`. A certificate is no secret, and clients need it before they can send a token.
-pub(crate) fn authority(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn authority(api: &Api) -> HandlerResult {
     Ok(Response::text(StatusCode::OK, api.backend.authority()))
 }
 
@@ -118,7 +116,6 @@ pub(crate) struct HandoverBody {
 
 /// `POST /v1/cluster:handover`.
 pub(crate) async fn hand_over(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let body: HandoverBody = json::read_optional(&request.body)?;
     let to = match body.to {
         None => None,

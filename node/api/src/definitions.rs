@@ -5,7 +5,6 @@ pub(crate) mod secrets;
 
 use crate::commit::{commit, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, read};
@@ -136,8 +135,7 @@ impl Change {
 }
 
 /// `DELETE /v1/secrets/{name}` and `DELETE /v1/connections/{name}`.
-pub(crate) async fn delete(api: &Api, request: &Request, id: DocumentId) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn delete(api: &Api, id: DocumentId) -> HandlerResult {
     let change = Change::begin(api, id).await?;
     if change.before.is_some() {
         change.commit(api, None).await?;

@@ -130,7 +130,6 @@ struct Subscriber {
 /// `GET /v1/events`: sends new events, or all events after `Last-Event-ID`. With `follow=false` it sends all stored
 /// events and ends.
 pub(crate) fn stream(api: &Arc<Api>, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["types", "job", "follow"])?;
     let filter = EventFilter::of(request)?;
     let follows = request.query.one("follow")?.is_none() || request.query.boolean("follow")?;
     let new_events = api.events.new_events.clone();

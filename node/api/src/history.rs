@@ -109,7 +109,6 @@ fn view(recorded_by: String, samples: &[Sample], node: Option<NodeId>) -> Histor
 /// `GET /v1/history`.
 pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
-    query.allow_only(&["range", "node"])?;
     let text = query.one("range")?.unwrap_or("1h");
     let wrong = |why: &str| Problem::new(ProblemKind::InvalidRequest, format!("`range` is `{text}`, but {why}"));
     let range = parse_duration_ms(text).map_err(|why| wrong(&why))?;

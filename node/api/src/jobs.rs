@@ -69,9 +69,6 @@ pub(crate) struct Page<'a> {
 /// `GET /v1/jobs`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
-    let known: Vec<&str> =
-        FILTER_PARAMETERS.iter().copied().chain(["cursor", "limit", "fields", "consistency"]).collect();
-    query.allow_only(&known)?;
     let limit = query.integer("limit", 1, 500)?.unwrap_or(50) as usize;
     let fields = Fields::of(query)?;
     let has_payload = fields.as_ref().is_none_or(Fields::need_payload);
@@ -228,8 +225,6 @@ pub(crate) async fn find_match(
 
 /// `GET /v1/jobs:count`. Without a filter, it reads no jobs.
 pub(crate) async fn count(api: &Api, request: &Request) -> HandlerResult {
-    let known: Vec<&str> = FILTER_PARAMETERS.iter().copied().chain(["group_by", "consistency"]).collect();
-    request.query.allow_only(&known)?;
     let by_queue = match request.query.one("group_by")? {
         None | Some("state") => false,
         Some("queue") => true,
@@ -293,7 +288,6 @@ impl CancelBody {
 
 /// `POST /v1/jobs/{id}:cancel`.
 pub(crate) async fn cancel(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
     let id = resolve(api, text).await?;
     let (outcome, index) = commit(api, Record::Cancel { job: id, reason }).await?;
@@ -323,7 +317,6 @@ impl RetryBody {
 
 /// `POST /v1/jobs/{id}:retry`.
 pub(crate) async fn retry(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let record = RetryBody::read(&request.body)?;
     let id = resolve(api, text).await?;
     let (_, index) = commit(api, record(id)).await?;
@@ -331,8 +324,7 @@ pub(crate) async fn retry(api: &Api, request: &Request, text: &str) -> HandlerRe
 }
 
 /// `DELETE /v1/jobs/{id}`.
-pub(crate) async fn delete(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn delete(api: &Api, text: &str) -> HandlerResult {
     let id = resolve(api, text).await?;
     commit(api, Record::Delete { job: id }).await?;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
@@ -357,7 +349,6 @@ pub(crate) async fn job_response(api: &Api, id: JobId, index: Index, status: Sta
 
 /// `GET /v1/jobs/{id}`.
 pub(crate) async fn show(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["wait", "consistency"])?;
     let wait = request.query.wait()?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (mut job, mut names) = read::find_job(api, text, freshness)?;

@@ -49,7 +49,6 @@ pub(crate) struct LeaseView<'a> {
 
 /// `POST /v1/leases`.
 pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let (mut ask, wait) = request::check(&request.body, api.backend.random())?;
     queue_access::limit_lease(&request.caller, &mut ask)?;
     request::check_kinds(api, &ask).await?;
@@ -134,7 +133,6 @@ pub(crate) enum LeaseAction {
 
 /// `POST /v1/leases/{id}:VERB`.
 pub(crate) async fn act(api: &Api, request: &Request, text: &str, verb: LeaseAction) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let Some((job, fence)) = parse_id(text) else {
         let detail = format!("`{text}` is not a lease id; use the `lease_id` from the response of POST /v1/leases");
         return Err(Problem::new(ProblemKind::NotFound, detail));

@@ -10,7 +10,6 @@ pub(crate) use requests::RequestMetrics;
 use crate::Api;
 use crate::exposition::{CONTENT_TYPE, Page};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
 use actix_web::http::StatusCode;
 use relais_core::ledger::{ATTEMPT_OUTCOMES, FINAL_STATES, LedgerMetrics, QueueView};
@@ -26,8 +25,7 @@ const QUEUES_MAX: usize = 100;
 const OTHER_QUEUES: &str = "_other";
 
 /// `GET /metrics`.
-pub(crate) fn metrics(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn metrics(api: &Api) -> HandlerResult {
     let mut page = Page::default();
     if api.backend.has_ledger() {
         add_ledger_metrics(api, &mut page);

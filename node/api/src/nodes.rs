@@ -188,7 +188,6 @@ fn status(row: &NodeRow, live: &NodeStatus) -> (&'static str, Option<String>) {
 
 /// `GET /v1/nodes`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let statuses = api.backend.cluster_status().nodes;
     let ledger = api.backend.ledger();
@@ -199,7 +198,6 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// `GET /v1/nodes/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     show(api, name)
         .await
@@ -220,8 +218,7 @@ pub(crate) async fn show(api: &Api, name: &str) -> HandlerResult {
 }
 
 /// `POST /v1/nodes/{name}:drain` and `:undrain`.
-pub(crate) async fn drain(api: &Api, request: &Request, name: &str, on: bool) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn drain(api: &Api, name: &str, on: bool) -> HandlerResult {
     let freshness = read::refresh(api, false).await;
     let node = NodeNames::of(&api.backend.ledger()).id(name);
     let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;

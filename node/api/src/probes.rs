@@ -47,7 +47,6 @@ pub(crate) fn live() -> HandlerResult {
 
 /// `GET /readyz`: succeeds if the node can serve requests.
 pub(crate) fn ready(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["verbose"])?;
     let verbose = request.query.boolean("verbose")?;
     let readiness = api.backend.readiness();
     if verbose {
@@ -68,8 +67,7 @@ pub(crate) fn ready(api: &Api, request: &Request) -> HandlerResult {
 }
 
 /// `GET /v1/version`.
-pub(crate) fn version(request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn version() -> HandlerResult {
     let version = env!("CARGO_PKG_VERSION");
     Response::json(&Version { name: "relais", version, api: "v1", format: FORMAT, rules: RULES })
 }

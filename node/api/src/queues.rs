@@ -127,7 +127,6 @@ fn row(queue: QueueView, now: UnixMs) -> QueueRow {
 /// `GET /v1/queues`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
-    query.allow_only(&["limit", "name", "consistency"])?;
     let limit = query.integer("limit", 1, 10_000)?;
     let name = query.one("name")?.unwrap_or_default();
     let freshness = read::refresh(api, query.is_local_read()?).await;
@@ -154,7 +153,6 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// `GET /v1/queues/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let name = parse_name(name)?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let queue = api.backend.ledger().queue(&name);
@@ -168,7 +166,6 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 
 /// `PUT /v1/queues/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let name = parse_name(name)?;
     let raw: RawQueue = json::read(&request.body)?;
     let config = config(&raw)?;
@@ -177,7 +174,6 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
 
 /// `POST /v1/queues/{name}:pause` and `:resume`.
 pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) -> HandlerResult {
-    request.query.allow_only(&[])?;
     json::read_optional::<EmptyBody>(&request.body)?;
     let queue = parse_name(name)?;
     let warnings = warnings(api, &queue).await;
@@ -201,7 +197,6 @@ pub(crate) struct PurgedView {
 
 /// `POST /v1/queues/{name}:purge`: cancels all jobs that had not started when the request arrived, in several steps.
 pub(crate) async fn purge(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     json::read_optional::<EmptyBody>(&request.body)?;
     let queue = parse_name(name)?;
     let warnings = warnings(api, &queue).await;

@@ -44,9 +44,14 @@ fn routes() -> impl Iterator<Item = &'static Route> {
     TABLE.iter().map(|operation| &operation.route)
 }
 
-/// Calls the handler of a request. Nothing happens before the future is polled.
+/// Refuses the parameters that a route does not have, and calls its handler. Nothing happens before the future is polled.
 pub(crate) async fn call(api: &Arc<Api>, request: &Request) -> HandlerResult {
-    (TABLE[request.route.row].handler)(api, request).await
+    let operation = &TABLE[request.route.row];
+    // The page reads its own parameters, and a probe for life must never fail.
+    if !["/", "/livez"].contains(&request.route.path) {
+        request.query.allow_only(&operation.query.iter().map(|parameter| parameter.name).collect::<Vec<_>>())?;
+    }
+    (operation.handler)(api, request).await
 }
 
 /// Returns the route of a request, and the object in its path. `HEAD` counts as `GET`. For the web page, the object is the path.

@@ -29,7 +29,6 @@ fn parse_name(text: &str) -> Result<ScheduleName, Problem> {
 
 /// `GET /v1/schedules`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["cursor", "limit", "consistency"])?;
     let limit = request.query.integer("limit", 1, SCHEDULES_MAX as u64)?.map_or(SCHEDULES_MAX, |limit| limit as usize);
     let after = request.query.one("cursor")?.unwrap_or_default().to_owned();
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
@@ -62,7 +61,6 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// `GET /v1/schedules/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let found = parse_name(name).map(|name| shown(api, &name, StatusCode::OK));
     let response = found?.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
@@ -71,7 +69,6 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 
 /// `GET /v1/schedules/{name}/firings`.
 pub(crate) async fn firings(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let found = api.backend.ledger().schedule(&parse_name(name)?).map(|(_, log)| log.clone());
     let log = found.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
@@ -80,7 +77,6 @@ pub(crate) async fn firings(api: &Api, request: &Request, name: &str) -> Handler
 
 /// `POST /v1/schedules:preview`: describes a cron expression, or explains why it is invalid.
 pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let now = api.backend.now();
     let preview = spec::check_preview(&request.body, now)?;
     Response::json(&PreviewView::of(&preview, now))
@@ -88,7 +84,6 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 
 /// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let body = match with_hidden_values(api, request, name).await {
         Ok(body) => body,
         Err(NotRestored::NoKeys) => return hidden::ask_dispatcher(api, request).await,
@@ -125,8 +120,7 @@ async fn with_hidden_values(api: &Api, request: &Request, name: &str) -> Result<
 }
 
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.
-pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
     let (_, index) = commit(api, Record::ScheduleRemoved(parse_name(name)?)).await?;
     wait_until_applied(api, index).await;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
@@ -134,7 +128,6 @@ pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerR
 
 /// `POST /v1/schedules/{name}:pause` and `:resume`.
 pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let _: EmptyBody = json::read_optional(&request.body)?;
     let name = parse_name(name)?;
     let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
@@ -144,7 +137,6 @@ pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) ->
 
 /// `POST /v1/schedules/{name}:trigger`: submits the job now, and responds like a submit.
 pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let _: EmptyBody = json::read_optional(&request.body)?;
     let (name, job) = (parse_name(name)?, api.backend.new_job_id());
     let by = request.caller.name.clone();

@@ -110,7 +110,6 @@ fn read_id(text: &str) -> Option<u64> {
 
 /// `GET /v1/tokens`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let ledger = api.backend.ledger();
     let mut tokens: Vec<&Token> = ledger.tokens().collect();
@@ -123,7 +122,6 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// `POST /v1/tokens`.
 pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let body: TokenBody = json::read(&request.body)?;
     let role = role(&body)?;
     let name = body.name.unwrap_or_default();
@@ -235,8 +233,7 @@ fn created(view: &TokenView<'_>) -> HandlerResult {
 }
 
 /// `DELETE /v1/tokens/{id}`.
-pub(crate) async fn revoke(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn revoke(api: &Api, text: &str) -> HandlerResult {
     let id = read_id(text).ok_or_else(|| {
         Problem::new(ProblemKind::NotFound, format!("there is no token `{text}`; GET /v1/tokens lists all tokens"))
     })?;

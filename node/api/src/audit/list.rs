@@ -121,8 +121,6 @@ fn rows(api: &Api, before: Option<AuditId>) -> (Vec<AuditRow>, Option<AuditId>) 
 /// `GET /v1/audit`.
 pub(crate) async fn list(api: &Arc<Api>, request: &Request) -> HandlerResult {
     let query = &request.query;
-    let filters = ["action", "target", "token", "result", "since", "until"];
-    query.allow_only(&[&filters[..], &["cursor", "limit", "format", "consistency"]].concat())?;
     let filter = AuditFilter::of(request)?;
     let limit = query.integer("limit", 1, 500)?.map(|limit| limit as usize);
     let before = query.one("cursor")?.map(read_cursor).transpose()?;

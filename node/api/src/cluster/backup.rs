@@ -38,7 +38,6 @@ impl From<BackupFailed> for Problem {
 
 /// `POST /v1/backup`.
 pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let body: BackupBody = json::read(&request.body)?;
     // Some values, such as zero, are no keys: only a key agreement tells.
     let public_key = parse_hash(body.public_key.as_bytes())

@@ -1,8 +1,7 @@
 //! The cluster's certificate authority, its replacement, and the certificates of all nodes.
 
 use crate::Api;
-use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::problem::Problem;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::NodeNames;
 use crate::schema::{self, Time};
@@ -49,8 +48,7 @@ struct NodeView {
 }
 
 /// `GET /v1/cluster/certificates`.
-pub(crate) async fn show(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn show(api: &Api) -> HandlerResult {
     let status = api.backend.certificates().await;
     let names = NodeNames::of(&api.backend.ledger());
     let node = |name: String, own: Option<NodeCertificates>| NodeView {
@@ -69,9 +67,8 @@ pub(crate) async fn show(api: &Api, request: &Request) -> HandlerResult {
 }
 
 /// `POST /v1/cluster:rotate-ca`. If the authority is being replaced already, nothing changes.
-pub(crate) async fn rotate(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn rotate(api: &Api) -> HandlerResult {
     let refused = |why| Problem::of_operation(&why, format!("the authority was not replaced: {why}"));
     api.backend.rotate_ca().await.map_err(refused)?;
-    show(api, request).await
+    show(api).await
 }

@@ -71,7 +71,6 @@ pub(crate) struct FailoverPage {
 
 /// `GET /v1/cluster/failovers`, newest first.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let ledger = api.backend.ledger();
     let failovers = FailoverPage { failovers: views(&ledger, &request.caller) };

@@ -2,7 +2,7 @@
 //! from the most complete one. Works without a dispatcher.
 
 use crate::backend::RecoveryPlan;
-use crate::http::problem::{Problem, ProblemKind};
+use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::NodeNames;
@@ -76,8 +76,7 @@ fn journal(journal_state: &JournalSummary, names: &NodeNames) -> JournalView {
 }
 
 /// `GET /v1/cluster/journal`: the state of this node's journal.
-pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn show(api: &Api) -> HandlerResult {
     let journal_state = api.backend.holdings();
     let names = NodeNames::of(&api.backend.ledger());
     Response::json(&journal(&journal_state, &names))
@@ -102,7 +101,6 @@ pub(crate) struct RecoverBody {
 /// `POST /v1/cluster:recover`, for example with `{"lost": ["n2"], "dry_run": true}`. With `dry_run` it returns the
 /// plan. Otherwise the cluster continues without the lost voters, in a new generation.
 pub(crate) async fn recover(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let body: RecoverBody = json::read(&request.body)?;
     if body.lost.is_empty() {
         return Err(Problem::invalid_field("/lost", "is empty; name each voter that is permanently lost"));

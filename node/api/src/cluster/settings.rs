@@ -28,7 +28,6 @@ fn view(settings: &Settings) -> Map<String, Value> {
 
 /// `GET /v1/cluster/settings`.
 pub(crate) async fn show(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let settings = view(api.backend.ledger().settings());
     Ok(Response::json(&settings)?.with_staleness(freshness.stale_ms))
@@ -37,7 +36,6 @@ pub(crate) async fn show(api: &Api, request: &Request) -> HandlerResult {
 /// `PATCH /v1/cluster/settings`: changes the given settings; `null` restores the default. If one value is invalid,
 /// nothing changes. The response has all settings.
 pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let changes: Map<String, Value> = json::read(&request.body)?;
     // The new values are checked together with the current ones.
     read::refresh(api, false).await;

@@ -2,7 +2,6 @@
 
 use crate::commit::{commit, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read, schema};
 use relais_core::ledger::Ledger;
@@ -31,8 +30,7 @@ impl UpgradeView {
 }
 
 /// `POST /v1/cluster:finish-upgrade`. If the upgrade is finished already, nothing changes.
-pub(crate) async fn finish(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) async fn finish(api: &Api) -> HandlerResult {
     read::refresh(api, false).await;
     let record = api.backend.ledger().finish_upgrade();
     if let Some(record) = record {

@@ -41,7 +41,6 @@ pub(crate) struct ConnectionPage {
 
 /// `GET /v1/connections`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let connections = api.backend.ledger().documents(DocumentKind::Connection).map(ConnectionView::of).collect();
     Ok(Response::json(&ConnectionPage { connections })?.with_staleness(freshness.stale_ms))
@@ -49,7 +48,6 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// `GET /v1/connections/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (ledger, id) = (api.backend.ledger(), DocumentKind::Connection.named(name));
     let not_found = || freshness.not_found(Problem::new(ProblemKind::NotFound, missing(&ledger, &id)));
@@ -59,7 +57,6 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 
 /// `PUT /v1/connections/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let mut settings: Map<String, Value> = json::read(&request.body)?;
     settings.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
     let queues: Option<Vec<String>> = serde_json::from_value(settings.remove("queues").unwrap_or_default())

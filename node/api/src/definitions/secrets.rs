@@ -44,7 +44,6 @@ pub(crate) struct KeyRotation {
 
 /// `GET /v1/secrets`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let secrets = api.backend.ledger().documents(DocumentKind::Secret).map(DefinitionView::of).collect();
     Ok(Response::json(&SecretPage { secrets })?.with_staleness(freshness.stale_ms))
@@ -64,7 +63,6 @@ fn check_value(value: Value) -> Result<Plaintext, &'static str> {
 
 /// `PUT /v1/secrets/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     if !request.body.trim_ascii_start().starts_with(b"{") {
         return Err(Problem::invalid_field("", "must be an object like {\"value\": \"…\"}"));
     }
@@ -81,7 +79,6 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
 
 /// `POST /v1/secrets:rotate-key`.
 pub(crate) async fn rotate_key(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
     json::read_optional::<EmptyBody>(&request.body)?;
     match api.backend.ask_dispatcher(Call::RotateKey).await? {
         Reply::KeyRotated(secrets) => Response::json(&KeyRotation { secrets }),

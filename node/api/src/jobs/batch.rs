@@ -51,7 +51,6 @@ pub(crate) struct Batch {
 
 /// `POST /v1/jobs:batch`: responds when all jobs are committed.
 pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["atomic"])?;
     let atomic = request.query.boolean("atomic")?;
     if atomic && request.body.len() > ATOMIC_BYTES_MAX {
         return Err(Problem::new(

@@ -54,8 +54,6 @@ pub(crate) struct BulkOutcome {
 /// Applies `action` to all jobs that match the filter of the request.
 pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> HandlerResult {
     let query = &request.query;
-    let known: Vec<&str> = FILTER_PARAMETERS.iter().copied().chain(["dry_run", "all"]).collect();
-    query.allow_only(&known)?;
     let dry_run = query.boolean("dry_run")?;
     let record: Box<dyn Fn(JobId) -> Record + Send + Sync> = match action {
         BulkAction::Cancel => {

@@ -26,7 +26,6 @@ const MERGED_KINDS: [&str; 2] = ["exec", "http"];
 
 /// Answers like `POST /v1/jobs`.
 pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["wait"])?;
     json::read_optional::<BTreeMap<String, IgnoredAny>>(&request.body)?;
     let changes = if request.body.is_empty() { "{}".into() } else { String::from_utf8_lossy(&request.body) };
     let freshness = read::refresh(api, false).await;

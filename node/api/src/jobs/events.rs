@@ -149,7 +149,6 @@ fn current_state_event(job: &Job) -> Option<JobEvent<'_>> {
 
 /// `GET /v1/jobs/{id}/events`.
 pub(crate) async fn list(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, names) = read::find_job(api, text, freshness)?;
     let first_kept = job.attempts.first().map_or(1, |attempt| attempt.number);
@@ -164,7 +163,6 @@ pub(crate) async fn list(api: &Api, request: &Request, text: &str) -> HandlerRes
 
 /// `GET /v1/jobs/{id}/result`: the result of the job as unchanged JSON.
 pub(crate) async fn result(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
     let state = job.state.name();

@@ -29,7 +29,6 @@ pub(crate) struct Explanation {
 
 /// `GET /v1/jobs/{id}/explain`.
 pub(crate) async fn explain(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["consistency"])?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, names) = read::find_job(api, text, freshness)?;
     let explanation = Explanation {

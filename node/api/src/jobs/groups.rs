@@ -128,7 +128,6 @@ fn no_such_group(text: &str) -> Problem {
 
 /// `GET /v1/groups/{id}`: responds at once, or with `wait` when the group has ended.
 pub(crate) async fn show(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["wait", "consistency"])?;
     let wait = request.query.wait()?;
     let id = id_of(text)?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
@@ -157,7 +156,6 @@ async fn await_end(api: &Api, id: GroupId, wait: Duration) -> Option<GroupView> 
 
 /// `POST /v1/groups/{id}:cancel`.
 pub(crate) async fn cancel(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
     let id = id_of(text)?;
     let (outcome, index) = commit(api, Record::CancelGroup { group: id, reason }).await?;

@@ -163,7 +163,6 @@ impl From<OutputFailed> for Problem {
 
 /// `GET /v1/jobs/{id}/logs`.
 pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> HandlerResult {
-    request.query.allow_only(&["stream", "attempt", "offset", "tail", "follow", "format", "consistency"])?;
     let output_request = OutputRequest::of(request)?;
     let follows = request.query.boolean("follow")?;
     let wants_events = wants_events(request, follows)?;

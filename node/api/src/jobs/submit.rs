@@ -60,7 +60,6 @@ pub(crate) fn record(id: JobId, valid: ValidSpec, submitted_by: &str) -> Record 
 
 /// `POST /v1/jobs`: responds at once, or with `wait` when the job has ended.
 pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
-    request.query.allow_only(&["wait"])?;
     submit_spec(api, request, &request.body).await
 }
 

@@ -1,7 +1,7 @@
 //! `POST /v1/nodes/{name}:drill`: makes a node inject a fault into itself, for `relais drill`. This is refused unless
 //! the cluster setting `drill` is on.
 
-use crate::http::problem::{Problem, ProblemKind};
+use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, NodeNames};
@@ -61,7 +61,6 @@ impl Fault {
 
 /// `POST /v1/nodes/{name}:drill`. Responds with 202 shortly before the fault begins.
 pub(crate) async fn start(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let body: DrillBody = json::read(&request.body)?;
     let for_ms = match &body.lasts {
         Some(text) => parse_duration_ms(text).map_err(|why| Problem::invalid_field("/for", why))?,

@@ -20,7 +20,6 @@ pub(crate) struct NodeRemoved<'a> {
 }
 
 pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&["force", "purge", "dry_run"])?;
     let options = RemoveOptions {
         force: request.query.boolean("force")?,
         purge: request.query.boolean("purge")?,

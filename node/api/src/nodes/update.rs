@@ -17,7 +17,6 @@ use relais_spec::json::{self, escaped};
 use serde_json::{Map, Value};
 
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    request.query.allow_only(&[])?;
     let changes: Map<String, Value> = json::read(&request.body)?;
     let freshness = read::refresh(api, false).await;
     let row = api.backend.ledger().nodes().find(|row| row.name == name).cloned();

@@ -60,13 +60,13 @@ fn nodes() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/nodes/{name}:drain", "drainNode", "Stop sending new jobs to a node")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                nodes::drain(api, request, &request.object, true).boxed()
+                nodes::drain(api, &request.object, true).boxed()
             })
             .idempotent()
             .response(200, node(), "The node."),
         operation("POST", "/v1/nodes/{name}:undrain", "undrainNode", "Send new jobs to a node again")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                nodes::drain(api, request, &request.object, false).boxed()
+                nodes::drain(api, &request.object, false).boxed()
             })
             .idempotent()
             .counted_as("/v1/nodes/{name}:drain")
@@ -108,7 +108,7 @@ fn cluster() -> Vec<Operation> {
             .details("Never waits for the dispatcher, because the response shows whether there is one.")
             .query(&[CONSISTENCY])
             .response(200, json(schema_of::<ClusterView>()), "The cluster."),
-        operation("GET", "/v1/cluster/ca", "showAuthority", "Show the certificate of the cluster's authority").served(Permission::None, QueueAccess::NoJobs, |api, request| ready(cluster::authority(api, request)).boxed()).local()
+        operation("GET", "/v1/cluster/ca", "showAuthority", "Show the certificate of the cluster's authority").served(Permission::None, QueueAccess::NoJobs, |api, _| ready(cluster::authority(api)).boxed()).local()
             .details("With it, clients verify the certificates of the nodes. The request needs no token.")
             .response(200, Content::Text, "The certificate (PEM)."),
         operation("GET", "/v1/cluster/failovers", "listFailovers", "List the failovers, newest first").served(Permission::Read, QueueAccess::Filtered, |api, request| failovers::list(api, request).boxed())
@@ -130,17 +130,17 @@ fn cluster() -> Vec<Operation> {
             .optional_request_body(schema_of::<HandoverBody>())
             .response(200, json(schema_of::<HandedOver>()), "The new dispatcher.")
             .problems(&[409]),
-        operation("GET", "/v1/cluster/certificates", "showCertificates", "Show the certificate authority and all nodes").served(Permission::Read, QueueAccess::NoJobs, |api, request| certificates::show(api, request).boxed()).local()
+        operation("GET", "/v1/cluster/certificates", "showCertificates", "Show the certificate authority and all nodes").served(Permission::Read, QueueAccess::NoJobs, |api, _| certificates::show(api).boxed()).local()
             .details("Asks every node when its certificates expire.")
             .response(200, json(schema_of::<CertificatesView>()), "The certificate authority, and the nodes."),
-        operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Replace the certificate authority").served(Permission::Admin, QueueAccess::Refused, |api, request| certificates::rotate(api, request).boxed()).local()
+        operation("POST", "/v1/cluster:rotate-ca", "rotateAuthority", "Replace the certificate authority").served(Permission::Admin, QueueAccess::Refused, |api, _| certificates::rotate(api).boxed()).local()
             .details(
                 "The nodes first learn to trust the new authority, then get certificates of it, and at last they no \
                  longer trust the old one. Every node has to take part. If a replacement is under way, nothing changes.",
             )
             .response(200, json(schema_of::<CertificatesView>()), "The replacement has begun.")
             .problems(&[409]),
-        operation("POST", "/v1/cluster:finish-upgrade", "finishUpgrade", "Finish the upgrade of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, request| upgrade::finish(api, request).boxed()).idempotent()
+        operation("POST", "/v1/cluster:finish-upgrade", "finishUpgrade", "Finish the upgrade of the cluster").served(Permission::Admin, QueueAccess::Refused, |api, _| upgrade::finish(api).boxed()).idempotent()
             .details(
                 "The cluster uses the features of the new version from now on, and can't go back. All running nodes must \
                  have that version. If the upgrade is finished already, nothing changes.",
@@ -189,7 +189,7 @@ const EVENTS: [&str; 12] = [
 fn rescue() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/cluster/journal", "showJournal", "Show the state of this node's journal")
-            .served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(recover::show(api, request)).boxed())
+            .served(Permission::Read, QueueAccess::NoJobs, |api, _| ready(recover::show(api)).boxed())
             .local()
             .response(200, json(schema_of::<JournalView>()), "The state of the journal."),
         operation("POST", "/v1/cluster:recover", "recoverCluster", "Continue without voters that are permanently lost")
@@ -233,7 +233,7 @@ fn tokens() -> Vec<Operation> {
             .response(201, json(schema_of::<TokenView<'_>>()), "The token with its secret.")
             .response_headers(&["Location"])
             .problems(&[409]),
-        operation("DELETE", "/v1/tokens/{id}", "revokeToken", "Revoke a token").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::revoke(api, request, &request.object).boxed())
+        operation("DELETE", "/v1/tokens/{id}", "revokeToken", "Revoke a token").served(Permission::Admin, QueueAccess::Refused, |api, request| tokens::revoke(api, &request.object).boxed())
             .no_content("The token is no longer valid."),
         operation("GET", "/v1/audit", "listAudit", "List who changed what, newest first").served(Permission::Admin, QueueAccess::Refused, |api, request| audit::list(api, request).boxed()).waits(Waits::Always)
             .details(
@@ -267,13 +267,11 @@ fn probes() -> Vec<Operation> {
             .response(503, json(schema_of::<ReadinessView>()), "")
             .problems(&[400]),
         operation("GET", "/metrics", "metrics", "Show the metrics of this node")
-            .served(Permission::Metrics, QueueAccess::Refused, |api, request| {
-                ready(metrics::metrics(api, request)).boxed()
-            })
+            .served(Permission::Metrics, QueueAccess::Refused, |api, _| ready(metrics::metrics(api)).boxed())
             .local()
             .response(200, Content::Text, "The metrics in the Prometheus text format."),
         operation("GET", "/v1/version", "version", "Show the version of this node")
-            .served(Permission::Read, QueueAccess::NoJobs, |_, request| ready(probes::version(request)).boxed())
+            .served(Permission::Read, QueueAccess::NoJobs, |_, _| ready(probes::version()).boxed())
             .local()
             .response(200, json(schema_of::<Version>()), "The version."),
     ]
@@ -288,15 +286,15 @@ fn documents() -> Vec<Operation> {
             .local()
             .response(200, Content::Html, "The web page."),
         operation("GET", "/v1/openapi.json", "description", "Show this description of the API")
-            .served(Permission::None, QueueAccess::NoJobs, |_, request| ready(openapi::description(request)).boxed())
+            .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(openapi::description()).boxed())
             .local()
             .response(200, Content::AnyJson, "The OpenAPI 3.1 document."),
         operation("GET", "/v1/docs", "docs", "Show this description as a web page")
-            .served(Permission::None, QueueAccess::NoJobs, |_, request| ready(openapi::docs(request)).boxed())
+            .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(openapi::docs()).boxed())
             .local()
             .response(200, Content::Html, "The API documentation."),
         operation("GET", "/v1/problems", "problems", "Show the causes and remedies of all problems")
-            .served(Permission::None, QueueAccess::NoJobs, |_, request| ready(openapi::problems(request)).boxed())
+            .served(Permission::None, QueueAccess::NoJobs, |_, _| ready(openapi::problems()).boxed())
             .local()
             .response(
                 200,

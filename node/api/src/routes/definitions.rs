@@ -32,7 +32,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[409]),
         operation("DELETE", "/v1/secrets/{name}", "deleteSecret", "Delete a secret")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                definitions::delete(api, request, DocumentKind::Secret.named(&request.object)).boxed()
+                definitions::delete(api, DocumentKind::Secret.named(&request.object)).boxed()
             })
             .no_content("The secret is deleted. Attempts that need it fail.")
             .problems(&[409]),
@@ -62,7 +62,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .problems(&[409]),
         operation("DELETE", "/v1/connections/{name}", "deleteConnection", "Delete a connection")
             .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                definitions::delete(api, request, DocumentKind::Connection.named(&request.object)).boxed()
+                definitions::delete(api, DocumentKind::Connection.named(&request.object)).boxed()
             })
             .no_content("The connection is deleted. Attempts that need it fail.")
             .problems(&[409]),

@@ -52,7 +52,7 @@ fn submits() -> Vec<Operation> {
             .response(202, job(), "The waiting time ended before the job.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
-        operation("POST", "/v1/jobs/{id}:clone", "cloneJob", "Submit a copy of a job, with changes")
+        operation("POST", "/v1/jobs/{id}:clone", "cloneJob", "Submit a clone of a job, with changes")
             .served(Permission::Submit, QueueAccess::Job, |api, request| {
                 clone::submit(api, request, &request.object).boxed()
             })
@@ -60,7 +60,7 @@ fn submits() -> Vec<Operation> {
             // A payload of 1 MiB, a list of files, and the JSON around them.
             .body_bytes_max(2 << 20)
             .details(
-                "The copy has all fields of the job except its start time, `expires_at`, `idempotency_key` and \
+                "The clone has all fields of the job except its start time, `expires_at`, `idempotency_key` and \
                  `depends_on`. In `retry`, `requires`, the webhook, and the payload of `exec` and `http` jobs, only \
                  the members that the body names change. `(left out)` keeps a hidden value. Only an admin can keep \
                  one and change what the job does or where it runs.",
@@ -138,9 +138,7 @@ fn changes() -> Vec<Operation> {
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, tally(), "The number of retried jobs."),
         operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete an ended job")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
-                jobs::delete(api, request, &request.object).boxed()
-            })
+            .served(Permission::Submit, QueueAccess::Job, |api, request| jobs::delete(api, &request.object).boxed())
             .no_content("The job is deleted.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")

@@ -10,7 +10,6 @@ use super::operation::Operation;
 use super::type_schema::schema_of;
 use super::{operations, parameter};
 use crate::http::problem::{ProblemDocument, ProblemKind};
-use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
 use crate::schema;
 use actix_web::http::StatusCode;
@@ -31,20 +30,17 @@ static DOCS: LazyLock<docs::Page> = LazyLock::new(|| docs::of_operations(&docume
 static PROBLEMS: LazyLock<docs::Page> = LazyLock::new(docs::of_problems);
 
 /// `GET /v1/openapi.json`.
-pub(crate) fn description(request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn description() -> HandlerResult {
     Ok(Response::json_bytes(StatusCode::OK, TEXT.clone()))
 }
 
 /// `GET /v1/docs`.
-pub(crate) fn docs(request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn docs() -> HandlerResult {
     Ok(page(&DOCS))
 }
 
 /// `GET /v1/problems`.
-pub(crate) fn problems(request: &Request) -> HandlerResult {
-    request.query.allow_only(&[])?;
+pub(crate) fn problems() -> HandlerResult {
     Ok(page(&PROBLEMS))
 }
 

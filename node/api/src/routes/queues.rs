@@ -114,7 +114,7 @@ fn schedules() -> Vec<Operation> {
             .problems(&[409, 422]),
         operation("DELETE", "/v1/schedules/{name}", "removeSchedule", "Delete a schedule")
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
-                schedules::remove(api, request, &request.object).boxed()
+                schedules::remove(api, &request.object).boxed()
             })
             .no_content("The schedule is deleted. Its jobs are kept."),
         operation("POST", "/v1/schedules/{name}:trigger", "triggerSchedule", "Submit the job of a schedule now")

@@ -140,3 +140,34 @@ async fn every_error_is_a_problem_document() {
     // A missing content type means JSON.
     assert_eq!(server.send(server.request("POST", "/v1/jobs").body(NOOP)).await.status, 201);
 }
+
+#[actix_web::test]
+async fn a_failed_operation_says_whether_trying_again_can_help() {
+    let server = TestServer::with_slots(0);
+    let refused = server.post("/v1/cluster:handover", "{}").await;
+    assert_eq!((refused.status, refused.header("retry-after")), (409, ""));
+    server.node.has_dispatcher.store(false, Ordering::SeqCst);
+    let unavailable = server.post("/v1/cluster:rotate-ca", "").await;
+    assert_eq!((unavailable.status, unavailable.header("retry-after")), (409, "1"));
+}
+
+#[actix_web::test]
+async fn a_batch_needs_the_ledger_for_the_secrets_that_it_names_however_they_are_spelt() {
+    let server = TestServer::with_slots(0);
+    let job =
+        |name: &str| format!(r#"{{"kind":"exec","payload":{{"command":["x"],"env":{{"A":{{"{name}":"db"}}}}}}}}"#);
+    let follows = format!(r#"{{"kind":"noop","payload":{{}},"on_complete":{}}}"#, job("secret"));
+    let naming = [job("secret"), job(r"s\u0065cret"), follows];
+    let details =
+        async |body: &str| server.post("/v1/jobs", body).await.problem(400)["errors"][0]["detail"].to_string();
+    for body in &naming {
+        assert!(details(body).await.contains("there is no secret `db`"), "{body}");
+    }
+    server.node.has_ledger.store(false, Ordering::SeqCst);
+    for body in &naming {
+        assert_eq!(server.post("/v1/jobs:batch", &format!("[{NOOP},{body}]")).await.text, r#"{"passed":"on"}"#);
+    }
+    assert_eq!(server.node.jobs(), 0, "a batch that is forwarded is not also submitted here");
+    let words = r#"[{"kind":"external","name":"secret","payload":{"copy":"\u00e9"}}]"#;
+    assert_eq!(server.post("/v1/jobs:batch", words).await.json()["results"][0]["status"], 201);
+}

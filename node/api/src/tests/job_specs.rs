@@ -1,9 +1,8 @@
 //! Invalid values for every field of a job spec, and the defaults of the fields.
 
 use crate::http::problem::Problem;
-use relais_protocol::spec::PAYLOAD_BYTES_MAX;
 use relais_protocol::spec::{Jitter, JobOptions, OnConflict, Placement, StartTime};
-use relais_spec::job::{self, METADATA_BYTES_MAX, ValidSpec};
+use relais_spec::job::{self, ValidSpec};
 use serde_json::{Value, json};
 
 fn check(text: &[u8], key: Option<String>) -> Result<ValidSpec, Problem> {
