@@ -9,7 +9,6 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -143,8 +142,11 @@ impl Shared {
 
     fn script(&self, name: &str, content: &str, mode: u32) -> String {
         let path = self.folder.path().join(name);
-        std::fs::write(&path, content).expect("a file");
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).expect("its permissions");
+        // Another process writes the program. One that this process has open for writing may be inherited by the child of another
+        // test, and can't run then.
+        let mut write = std::process::Command::new("sh");
+        write.args(["-c", r#"printf %s "$1" >"$0" && chmod $2 "$0""#]).arg(&path).args([content, &format!("{mode:o}")]);
+        assert!(write.status().expect("a shell").success());
         path.display().to_string()
     }
 }

@@ -99,8 +99,11 @@ async fn the_error_for_a_missing_command_names_it() {
 async fn errors_of_the_operating_system_are_explained() {
     let node = Node::start();
     let script = node.path("script");
-    std::fs::write(&script, "echo no first line").unwrap();
-    std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    // Another process writes the program. One that this process has open for writing may be inherited by the child of another
+    // test, and can't run then.
+    let mut write = std::process::Command::new("sh");
+    write.args(["-c", r#"printf %s "$1" >"$0" && chmod $2 "$0""#]).arg(&script).args(["echo no first line", "755"]);
+    assert!(write.status().expect("a shell").success());
     let ended = node.run(node.task("exec", json!({"command": [script]}))).await;
     let (error_type, message) = error(&ended);
     assert_eq!(error_type, ErrorType::Spawn);

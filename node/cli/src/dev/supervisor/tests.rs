@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::output::Format;
-use std::os::unix::fs::PermissionsExt;
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -13,8 +12,11 @@ fn supervisor(folder: &tempfile::TempDir, script: &str) -> Supervisor {
     let program = folder.path().join("node.sh");
     let text =
         format!("#!/bin/sh\necho \"$@ token=$RELAIS_JOIN_TOKEN\" >> {}/args\n{script}\n", folder.path().display());
-    std::fs::write(&program, text).unwrap();
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    // Another process writes the program. One that this process has open for writing may be inherited by the child of another
+    // test, and can't run then.
+    let mut write = std::process::Command::new("sh");
+    write.args(["-c", r#"printf %s "$1" >"$0" && chmod $2 "$0""#]).arg(&program).args([text.as_str(), "755"]);
+    assert!(write.status().expect("a shell").success());
     let address = |port: u16| std::net::SocketAddr::from(([127, 0, 0, 1], port));
     let plan = Plan::new(Some(1), address(7700), address(7800), folder.path(), Some(4)).unwrap();
     Supervisor::new(program, plan, PRINTER)
