@@ -17,12 +17,17 @@ pub use restore::restore;
 use crate::FORMAT;
 use crate::checkpoints::CheckpointStore;
 use crate::checkpoints::database::snapshot_reader::SnapshotReader;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::Index;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
+
+/// The format of a backup in which jobs can have state rows. Version 0.5.0 must refuse it: it would pass over those rows, and
+/// run ended jobs again.
+const FORMAT_WITH_STATE_ROWS: u32 = 4;
 
 /// The maximum size of a manifest or a page. A page has about 1 MiB, or a single larger row.
 const PART_BYTES_MAX: usize = 32 << 20;
@@ -50,7 +55,7 @@ pub struct Manifest {
 /// Describes the rows of a ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerSummary {
-    /// The format of the journal that they come from.
+    /// The format of the journal that they come from, or a higher one if they need a newer reader.
     pub format: u32,
     /// The last journal entry that they include.
     pub index: u64,
@@ -76,12 +81,13 @@ impl LedgerSnapshot {
         Index(self.0.meta().next_index().saturating_sub(1))
     }
 
-    /// Describes the rows.
+    /// Describes the rows. `rules` are the newest ones that the cluster may have used.
     #[must_use]
-    pub fn summary(&self) -> LedgerSummary {
+    pub fn summary(&self, rules: u16) -> LedgerSummary {
+        let format = if Feature::StateRows.is_in(rules) { FORMAT_WITH_STATE_ROWS } else { FORMAT };
         let meta = self.0.meta();
         let term = meta.applied.map_or(0, |applied| applied.leader_id.term);
-        LedgerSummary { format: FORMAT, index: self.index().0, term, rows: meta.rows, hash: hex(meta.hash) }
+        LedgerSummary { format, index: self.index().0, term, rows: meta.rows, hash: hex(meta.hash) }
     }
 }
 
@@ -122,7 +128,7 @@ impl<R: Read> BackupReader<R> {
         let manifest = read_part(&mut from)?.ok_or_else(|| invalid("the backup is empty"))?;
         let manifest: Manifest = serde_json::from_slice(&manifest)
             .map_err(|error| invalid(format!("its manifest is not valid: {error}")))?;
-        if manifest.ledger.format > FORMAT {
+        if manifest.ledger.format > FORMAT_WITH_STATE_ROWS {
             return Err(invalid(format!(
                 "relais {} wrote it, and this version can't read it; restore it with that version or a later one",
                 manifest.version

@@ -111,13 +111,17 @@ impl Backups {
             .for_backup()
             .ok_or_else(|| local("the keys for secrets", "this node lacks some; use another voter"))?;
         authority.insert(KEYS_FILE.to_owned(), keys);
+        let rules = {
+            let ledger = self.node.ledger.read();
+            ledger.rules().max(ledger.required_rules())
+        };
         let manifest = Manifest {
             written_at: self.node.clock.unix(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster: self.node.ledger.read().settings().name.clone(),
             node: self.node.name.clone(),
             authority,
-            ledger: snapshot.summary(),
+            ledger: snapshot.summary(rules),
         };
         let began = self.node.clock.mono();
         let spool = Spool::create(self.node.folders.path(), self.shortages.min_free);

@@ -58,7 +58,7 @@ impl Running {
             cluster: "a".to_owned(),
             node: "n1".to_owned(),
             authority: [("ca.pem".to_owned(), "x".to_owned())].into(),
-            ledger: snapshot.summary(),
+            ledger: snapshot.summary(relais_protocol::feature::RULES),
         };
         let mut backup = Vec::new();
         write(&mut backup, &manifest, &snapshot).unwrap();
@@ -126,7 +126,9 @@ async fn a_backup_that_this_version_can_not_read_creates_no_journal() {
         let at = backup.windows(from.len()).position(|window| window == from.as_bytes()).unwrap();
         [&backup[..at], to.as_bytes(), &backup[at + from.len()..]].concat()
     };
-    let newer = changed(&format!("\"format\":{FORMAT}"), &format!("\"format\":{}", FORMAT + 1));
+    let format = BackupReader::open(backup.as_slice()).unwrap().manifest().ledger.format;
+    assert!(format > FORMAT, "version 0.5.0 reads the format {FORMAT}, and knows no state rows");
+    let newer = changed(&format!("\"format\":{format}"), &format!("\"format\":{}", format + 1));
     let error = BackupReader::open(newer.as_slice()).err().unwrap().to_string();
     assert!(error.contains("relais 0 wrote it"), "{error}");
     let journal = dir.path().join("new");
