@@ -60,20 +60,22 @@ fn a_skipped_sync_is_found() {
 /// Returns whether an isolated dispatcher acknowledges a job.
 fn acknowledged_alone(cluster: &Cluster) -> bool {
     let proxy = cluster.proxy.as_ref().expect("a network proxy");
-    // Just after a start, the dispatcher can be replaced before it is cut off.
-    let dispatcher = cluster.until("an isolated dispatcher", |cluster| {
+    let spec = json!({"kind": "noop", "payload": {}}).to_string();
+    // Just after a start, another candidate can depose the dispatcher, even with a message from before the cut. What a
+    // deposed node answers shows nothing.
+    cluster.until("an answer of an isolated dispatcher", |cluster| {
         let (dispatcher, _) = cluster.dispatcher();
+        let node = &cluster.nodes[dispatcher];
+        let is_deposal = |line: &&str| line.contains("is no longer the dispatcher") && !line.contains("no majority");
+        let deposals = || node.log().lines().filter(is_deposal).count();
+        let before = deposals();
         proxy.set_all_of_node(dispatcher, Rule::cut());
         let leads = cluster.view(dispatcher).is_some_and(|view| view.dispatcher == Some(dispatcher));
-        if !leads {
-            proxy.set_all_of_node(dispatcher, Rule::pass());
-        }
-        leads.then_some(dispatcher)
-    });
-    let spec = json!({"kind": "noop", "payload": {}}).to_string();
-    let answer = cluster.nodes[dispatcher].ask("POST", "/v1/jobs", &spec).expect("an answer");
-    proxy.set_all_of_node(dispatcher, Rule::pass());
-    answer.status == 201
+        let acknowledged = leads.then(|| node.ask("POST", "/v1/jobs", &spec).expect("an answer").status == 201);
+        let result = acknowledged.filter(|acknowledged| *acknowledged || deposals() == before);
+        proxy.set_all_of_node(dispatcher, Rule::pass());
+        result
+    })
 }
 
 #[test]
