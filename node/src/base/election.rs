@@ -27,6 +27,8 @@ pub(crate) const JOURNAL_HEARD_MS: u64 = (1 << 40) - 1;
 /// An input of the election thread.
 pub(crate) enum Message {
     Input(Input),
+    /// The thread reads the new status itself: one in this queue could be older than what it has read since.
+    JournalChanged,
     PreVote(PreVoteRequest, oneshot::Sender<PreVoteReply>),
     Leave,
 }
@@ -162,8 +164,8 @@ impl ElectionHandle {
     }
 
     /// Reports a change of the journal, except of its log position: the thread reads that before each decision.
-    pub(crate) fn journal_changed(&self, status: &JournalStatus) {
-        self.input(Input::Journal(journal_view(status)));
+    pub(crate) fn journal_changed(&self) {
+        self.send_message(Message::JournalChanged);
     }
 
     /// Answers a candidate's pre-vote request.

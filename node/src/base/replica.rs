@@ -291,7 +291,7 @@ impl Replica {
                     if now.role == Role::Leader {
                         self.node.ledger.use_cluster_metadata(false);
                     }
-                    self.node.election.journal_changed(&self.effective_status(&now));
+                    self.node.election.journal_changed();
                     self.journal_changed(&now);
                     known = Some(now.clone());
                 }
@@ -353,8 +353,7 @@ impl Replica {
             self.node.ledger.use_cluster_metadata(uses_metadata);
         }
         if is_news || uses_metadata || used_metadata {
-            // Read the status again: `watch_journal` reports changes under the same lock.
-            self.node.election.journal_changed(&self.effective_status(&journal.status().borrow()));
+            self.node.election.journal_changed();
         }
         if membership == Membership::Unsettled { RETRY_INTERVAL } else { REFRESH_INTERVAL }
     }

@@ -180,27 +180,33 @@ impl ElectionThread {
     /// the entry. So the position is read before each decision.
     fn update_log_position(&mut self, services: &Arc<Services>) {
         let Some(journal) = services.node.journal().filter(|_| !self.journal.voters.is_empty()) else { return };
-        let status = journal.status();
-        let status = status.borrow();
-        if last_log(&status) != self.journal.last_log {
-            self.journal = journal_view(&services.replica.effective_status(&status));
-            drop(status);
-            self.step(services, Input::Journal(self.journal.clone()));
+        if last_log(&journal.status().borrow()) != self.journal.last_log {
+            self.read_journal(services);
         }
+    }
+
+    /// Tells the election the current status of the journal. It has no other source, so it never sees an older status
+    /// after a newer one, which would look as if this node had lost the lead.
+    fn read_journal(&mut self, services: &Arc<Services>) {
+        let Some(journal) = services.node.journal() else { return };
+        let view = journal_view(&services.replica.effective_status(&journal.status().borrow()));
+        // A new voter sends heartbeats to all voters from now on. Its earlier ones were rarer, so their end means nothing.
+        let votes_anew = |node: &NodeId| view.voters.contains(node) && !self.journal.voters.contains(node);
+        self.heard_at.retain(|node, _| !votes_anew(node));
+        self.journal = view.clone();
+        self.step(services, Input::Journal(view));
     }
 
     fn handle_message(&mut self, services: &Arc<Services>, message: Message) {
         match message {
+            Message::JournalChanged => {
+                self.read_journal(services);
+                self.compare_history(services);
+                self.publish_view(services, self.handle.clock.mono());
+            }
             Message::Input(input) => {
                 if let Input::Heartbeat(heartbeat) = &input {
                     self.heard_at.insert(heartbeat.from, self.handle.clock.mono());
-                }
-                if let Input::Journal(view) = &input {
-                    // A new voter sends heartbeats to all voters from now on. Its earlier ones were rarer, so their end
-                    // means nothing.
-                    let votes_anew = |node: &NodeId| view.voters.contains(node) && !self.journal.voters.contains(node);
-                    self.heard_at.retain(|node, _| !votes_anew(node));
-                    self.journal = view.clone();
                 }
                 let is_heartbeat = matches!(input, Input::Heartbeat(_));
                 self.step(services, input);
@@ -273,6 +279,9 @@ impl ElectionThread {
                         let _ = journal.campaign().await;
                     }
                 });
+                if relais_core::planted::is_planted("election-thread-stalls") {
+                    std::thread::sleep(Duration::from_millis(300));
+                }
             }
             Effect::Promote => {
                 let (cause, suspected_at) = self.election.cause();

@@ -1,6 +1,7 @@
 //! A requested handover under load: clients that retry see no failure, and no job restarts. (F16 tests the handover
 //! after SIGTERM.)
 
+use relais_tests::cluster::program::has_planted_bugs;
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::load_generator::{Gap, LoadGenerator, LoadReport, Plan};
 use relais_tests::tier;
@@ -54,4 +55,21 @@ fn a_requested_handover_is_quick_and_disturbs_nothing() {
     );
     tier::assert_within("the slowest handover", answers.worst().max(gaps.worst()), MOVE_MAX);
     verdict.assert_flawless();
+}
+
+/// The journal stands and wins while the election thread is not scheduled, so both changes wait in its queue.
+#[test]
+fn a_successor_that_notices_its_election_late_starts_one_term() {
+    assert!(has_planted_bugs(), "this needs a program with the feature `planted`: unset RELAIS_BIN");
+    let env = (1..3).map(|node| (node, "RELAIS_PLANTED", "election-thread-stalls".to_owned())).collect();
+    let cluster = Cluster::start(3, Options { env, ..Options::default() });
+    let (old, epoch) = cluster.dispatcher();
+    let answer = cluster.nodes[old].ask("POST", "/v1/cluster:handover", "").expect("an answer to the handover");
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    // A job is committed after all promotions that were proposed before it.
+    let _ = cluster.submit_all(&[json!({"kind": "noop", "payload": {}})]);
+    cluster.await_all_ended(old, Duration::from_secs(60));
+    let (new, after) = cluster.dispatcher();
+    assert_ne!(new, old, "the role has moved");
+    assert_eq!(after, epoch + 1, "in one step");
 }
