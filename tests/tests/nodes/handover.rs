@@ -64,7 +64,11 @@ fn a_successor_that_notices_its_election_late_starts_one_term() {
     let env = (1..3).map(|node| (node, "RELAIS_PLANTED", "election-thread-stalls".to_owned())).collect();
     let cluster = Cluster::start(3, Options { env, ..Options::default() });
     let (old, epoch) = cluster.dispatcher();
-    let answer = cluster.nodes[old].ask("POST", "/v1/cluster:handover", "").expect("an answer to the handover");
+    // The dispatcher learns from their heartbeats that the others are ready. Until then, it refuses and changes nothing.
+    let answer = cluster.until("a voter that is ready", |cluster| {
+        let answer = cluster.nodes[old].ask("POST", "/v1/cluster:handover", "").expect("an answer to the handover");
+        (!answer.text().contains("no other voter is ready")).then_some(answer)
+    });
     assert_eq!(answer.status, 200, "{}", answer.text());
     // A job is committed after all promotions that were proposed before it.
     let _ = cluster.submit_all(&[json!({"kind": "noop", "payload": {}})]);
