@@ -158,6 +158,10 @@ impl Groups {
         self.entries.values().map(|entry| &entry.row)
     }
 
+    pub(super) fn has_changed_since(&self, id: GroupId, since: Stamp) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.row.changed > since)
+    }
+
     /// Returns whether a group has a pending task.
     pub(super) fn has_due(&self) -> bool {
         !self.due.is_empty()

@@ -191,12 +191,18 @@ impl Ledger {
             }
             return is_complete;
         }
+        // The other side may have removed a group that has changed here, so it gets the old template, too.
+        let is_needed = |id, submit_stamp| submit_stamp > since || self.groups.has_changed_since(id, since);
         self.overlay.scan(&from, &[table + 1], false, |full_key, row| {
             let row = if table == tables::GROUP_SPEC {
-                let row = tables::decode_row::<GroupSpec>(full_key, row).ok().filter(|row| row.submit_stamp > since);
+                let row = tables::decode_row::<GroupSpec>(full_key, row)
+                    .ok()
+                    .filter(|row| is_needed(row.id, row.submit_stamp));
                 row.map(|row| MergeRow::GroupSpec(Box::new(row)))
             } else {
-                let row = tables::decode_row::<GroupInputs>(full_key, row).ok().filter(|row| row.submit_stamp > since);
+                let row = tables::decode_row::<GroupInputs>(full_key, row)
+                    .ok()
+                    .filter(|row| is_needed(row.id, row.submit_stamp));
                 row.map(MergeRow::GroupInputs)
             };
             push(&full_key[1..], row)

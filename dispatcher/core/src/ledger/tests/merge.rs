@@ -94,6 +94,17 @@ impl Fixture {
     }
 }
 
+#[test]
+fn a_group_that_one_side_has_removed_and_the_other_has_retried_comes_back_whole() {
+    // The last two steps submit a group of one job and cancel it. Then one side deletes that job, and the other retries it.
+    let past = [(23, 1, 0), (13, 0, 2), (23, 4, 0), (27, 4, 3)];
+    let [mut remover, retrier] = split_histories(&past, [&[(28, 0, 2)], &[(28, 4, 0)]]);
+    assert_eq!([&remover, &retrier].map(|side| side.ledger.groups().count()), [1, 2]);
+    remover.take_over(1, 101, Side::Odd, 0);
+    remover.merge_with(&retrier);
+    assert_eq!(remover.ledger.groups().filter_map(|id| remover.ledger.group(id)).count(), 2);
+}
+
 proptest! {
     #![proptest_config(cases(256))]
 
