@@ -13,5 +13,6 @@ pub mod executor;
 pub mod http_client;
 pub mod mask;
 pub mod output;
-mod planted;
+#[doc(hidden)]
+pub mod planted;
 pub mod spawner;

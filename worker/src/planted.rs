@@ -1,10 +1,11 @@
-//! Deliberate bugs in the worker's core. Each breaks one guarantee, to prove that a test detects it.
+//! Deliberate bugs in the worker's core and in the engine of copies. Each breaks one guarantee, to prove that a test detects it.
 //!
 //! They exist only with the feature `planted`, which no released binary has. The environment variable `RELAIS_PLANTED`
 //! selects one of them.
 
 /// Returns whether the bug with this name is active.
-pub(crate) fn is_planted(name: &str) -> bool {
+#[must_use]
+pub fn is_planted(name: &str) -> bool {
     planted_name() == name
 }
 

@@ -3,7 +3,7 @@
 pub(crate) mod view;
 
 use crate::commit::{commit, only_outcome, wait_until_applied};
-use crate::http::problem::Problem;
+use crate::http::problem::{FieldError, Problem};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
@@ -15,9 +15,11 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use bytes::Bytes;
+use relais_copy_spec::increments_identity;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::redaction::replaced;
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
+use relais_protocol::spec::{COPY, JobSpec};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::schedule as spec;
 use view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
@@ -62,7 +64,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `GET /v1/schedules/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let found = parse_name(name).map(|name| shown(api, &name, StatusCode::OK));
+    let found = parse_name(name).map(|name| shown(api, &name, StatusCode::OK, None));
     let response = found?.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
     Ok(response?.with_staleness(freshness.stale_ms))
 }
@@ -97,12 +99,22 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
         .await
         .map_err(|problem| problem.with_pointer_prefix("/job"))?;
     let name = set.schedule.name.clone();
-    let is_known = api.backend.ledger().schedule(&name).is_some();
+    let before = api.backend.ledger().schedule(&name).map(|(row, _)| row.schedule.job.clone());
+    let warning = before.as_ref().and_then(|before| increments_warning(before, &set.schedule.job));
     let committed = commit_with_files(api, vec![Record::ScheduleSet(Box::new(set))], &files).await;
     let (_, index) = committed.and_then(only_outcome).map_err(|problem| problem.with_pointer_prefix("/job"))?;
     wait_until_applied(api, index).await;
-    let status = if is_known { StatusCode::OK } else { StatusCode::CREATED };
-    result(api, &name, status).map(|response| response.with_header(LOCATION, &format!("/v1/schedules/{name}")))
+    let status = if before.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    result(api, &name, status, warning).map(|response| response.with_header(LOCATION, &format!("/v1/schedules/{name}")))
+}
+
+/// Warns if an incremental copy will not continue where its last run has ended.
+fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<FieldError> {
+    let identity = |job: &JobSpec| increments_identity(&job.payload).filter(|_| job.kind == COPY);
+    let detail = "the source or the target of this incremental copy has changed, so its next run begins anew and takes again \
+        what earlier runs have taken; to undo that, set the old ones again before it runs";
+    (identity(before)? != identity(after)?)
+        .then(|| FieldError { pointer: "/job/payload".to_owned(), detail: detail.to_owned() })
 }
 
 /// Returns the body of a `PUT` with the stored values of the schedule in place of `(left out)`.
@@ -132,7 +144,7 @@ pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) ->
     let name = parse_name(name)?;
     let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
     wait_until_applied(api, index).await;
-    result(api, &name, StatusCode::OK)
+    result(api, &name, StatusCode::OK, None)
 }
 
 /// `POST /v1/schedules/{name}:trigger`: submits the job now, and responds like a submit.
@@ -146,14 +158,14 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
 }
 
 /// The schedule, if this node knows it.
-fn shown(api: &Api, name: &ScheduleName, status: StatusCode) -> Option<HandlerResult> {
+fn shown(api: &Api, name: &ScheduleName, status: StatusCode, warning: Option<FieldError>) -> Option<HandlerResult> {
     let found = api.backend.ledger().schedule(name).map(|(row, log)| (row.clone(), log.clone()));
     let (row, log) = found?;
-    Some(Response::json_with_status(status, &ScheduleView::of(&row, &log, api.backend.now())))
+    Some(Response::json_with_status(status, &ScheduleView::of(&row, &log, api.backend.now()).with_warning(warning)))
 }
 
 /// The schedule after a change. If this node has not applied the change yet, the response has only the name.
-fn result(api: &Api, name: &ScheduleName, status: StatusCode) -> HandlerResult {
+fn result(api: &Api, name: &ScheduleName, status: StatusCode, warning: Option<FieldError>) -> HandlerResult {
     let brief = || Response::json_with_status(status, &serde_json::json!({ "name": name.as_str() }));
-    shown(api, name, status).unwrap_or_else(brief)
+    shown(api, name, status, warning).unwrap_or_else(brief)
 }

@@ -58,6 +58,12 @@ pub(crate) struct CopyData {
     /// Only files that were modified since this time, or, in a schedule, since `last_success`
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
+    /// Only files that were modified before this time, or that are older than this, like 10m
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// How each file is verified [default: checksum]
+    #[arg(long, value_parser = ["checksum", "read_back", "size"])]
+    verify: Option<String>,
     /// What to do if the target has a file already [default: update]
     #[arg(long, value_parser = ["update", "skip", "overwrite", "refuse"])]
     existing: Option<String>,
@@ -123,12 +129,12 @@ impl CopyData {
     fn spec(&self) -> Value {
         let mut from = self.source.clone();
         (from["include"], from["exclude"], from["modified"]) =
-            (json!(self.include), json!(self.exclude), json!({ "since": self.since }));
+            (json!(self.include), json!(self.exclude), json!({ "since": self.since, "until": self.until }));
         let modes = [(self.sync, "sync"), (self.r#move, "move"), (self.check, "check")];
         let mode = modes.into_iter().find_map(|(is_set, mode)| is_set.then_some(mode));
         let payload = json!({"from": from, "to": self.target, "mode": mode, "existing": self.existing,
             "delete": {"max": self.max_delete}, "limits": {"bandwidth": self.bandwidth}, "shards": self.shards,
-            "dry_run": self.dry_run});
+            "verify": self.verify, "dry_run": self.dry_run});
         let mut spec =
             without_empty(json!({"kind": "copy", "payload": payload, "name": self.name, "queue": self.queue,
             "requires": {"labels": Value::from_iter(self.require.clone())},

@@ -8,18 +8,19 @@ use crate::jobs::copy_tunnels::{CopyTunnels, EngineSocket, Failure};
 use crate::jobs::inputs::JobInputs;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_copy_spec::Task as EngineTask;
+use relais_copy_spec::{CopyTask, SEEN_VARIABLE, Task as EngineTask};
 use relais_protocol::message::{Call, Reply};
 use relais_worker::executor::{AttemptResult, ErrorType, Exec, Executor, Outcome, StopReason, StopSignal, Task};
 use serde_json::{Map, Value};
 use std::convert::Infallible;
+use std::error::Error;
 use std::fs::Permissions;
 use std::future::pending;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 use tokio::sync::watch;
 
 /// How often a copy learns its share of the bandwidth.
@@ -47,6 +48,7 @@ impl CopyExecutor {
             Ok(EngineTask::Copy(copy)) => Some(copy),
             _ => None,
         };
+        let seen = copy.as_ref().filter(|copy| copy.seen.is_some()).map(|copy| (copy, SeenFile::new(&mut task)));
         let far = copy.as_ref().and_then(|copy| copy.far.clone());
         let far = far.map(|far| (far, EngineSocket::new().inspect(|socket| task.extra_env.push(socket.variable()))));
         let (attempt, progress, mut failure) = ((task.job, task.fence), task.progress.clone(), None);
@@ -68,6 +70,13 @@ impl CopyExecutor {
             never = tunnel => match never {},
         };
         take_engine_error(&mut ended);
+        if let Some((copy, file)) = seen
+            && let Err(why) = self.store_seen(copy, file).await
+            && ended.outcome == Outcome::Succeeded
+        {
+            let message = format!("the files were copied, but the schedule can't remember them: {why}; retry the job");
+            (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorType::Worker, message)));
+        }
         match (ended.outcome, failure) {
             (Outcome::Succeeded, _) => {
                 ended.result.iter().for_each(|result| self.count(result));
@@ -88,6 +97,19 @@ impl CopyExecutor {
             _ => {}
         }
         ended
+    }
+
+    async fn store_seen(
+        &self,
+        copy: &CopyTask,
+        file: std::io::Result<SeenFile>,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let file = file?;
+        let text = tokio::fs::read_to_string(file.file.path()).await?;
+        if let Some(record) = copy_increments::remember_seen(copy, text) {
+            self.client.clone().propose(vec![record]).await.map_err(|_| "the journal did not take the list")?;
+        }
+        Ok(())
     }
 
     /// Keeps the file up to date. While there is no dispatcher, the last shares hold.
@@ -151,4 +173,22 @@ fn shares_file(task: &mut Task) -> std::io::Result<NamedTempFile> {
     file.as_file().set_permissions(Permissions::from_mode(0o644))?;
     task.extra_env.push(("RELAIS_SHARES_FILE".to_owned(), file.path().display().to_string()));
     Ok(file)
+}
+
+/// The file for [`SEEN_VARIABLE`]. The engine's user may be any, so all may write it, but only the engine learns its name.
+struct SeenFile {
+    file: NamedTempFile,
+    _folder: TempDir,
+}
+
+impl SeenFile {
+    fn new(task: &mut Task) -> std::io::Result<Self> {
+        let folder =
+            tempfile::Builder::new().prefix("relais-seen-").permissions(Permissions::from_mode(0o700)).tempdir()?;
+        let file = tempfile::Builder::new().rand_bytes(24).tempfile_in(&folder)?;
+        file.as_file().set_permissions(Permissions::from_mode(0o666))?;
+        std::fs::set_permissions(&folder, Permissions::from_mode(0o711))?;
+        task.extra_env.push((SEEN_VARIABLE.to_owned(), file.path().display().to_string()));
+        Ok(Self { file, _folder: folder })
+    }
 }

@@ -1,11 +1,13 @@
 //! Remembers how far the incremental copy of each schedule has come.
 //!
 //! The last successful job says so, but retention may delete it before the next run. So its node also stores a
-//! [`Success`] in a document, which is deleted with the schedule.
+//! [`Success`] in a document, which is deleted with the schedule. The document's name comes from the whole payload, so that
+//! nodes of 0.5.0 find it. Its `increments_key` lets a run find it after a change that leaves source and target alone.
 
-use relais_copy_spec::CopyTask;
+use relais_copy_spec::{CopyTask, FILES_REMEMBERED, increments_identity};
 use relais_core::ledger::Ledger;
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::Owner;
 use relais_protocol::job::Job;
 use relais_protocol::old_form::copy_mark_name;
@@ -22,12 +24,15 @@ struct Success {
     submitted_at: UnixMs,
     /// The part of the result that the next run needs.
     result: Value,
+    #[serde(default)]
+    increments_key: Option<String>,
 }
 
 impl Success {
     fn new(submitted_at: UnixMs, result: Option<&str>) -> Self {
         let result: Value = result.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
-        Self { submitted_at, result: json!({"high_water_mark": result["high_water_mark"]}) }
+        let result = json!({"high_water_mark": result["high_water_mark"], FILES_REMEMBERED: result[FILES_REMEMBERED]});
+        Self { submitted_at, result, increments_key: None }
     }
 }
 
@@ -39,20 +44,46 @@ pub(crate) fn recall(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
         return;
     };
     let id = DocumentKind::CopyMark.named(&copy_mark_name(row, &job.spec.payload));
-    let stored = ledger.own_document(&id).and_then(|text| serde_json::from_str(text).ok()).into_iter();
+    let identity = increments_identity(&job.spec.payload);
+    let key = identity.as_deref().map(|identity| copy_mark_name(row, identity));
+    let read = |text: &str| serde_json::from_str::<Success>(text).ok();
+    let owner = Owner::Schedule(row.schedule.name.to_string());
+    let owned = ledger.documents(DocumentKind::CopyMark).filter(|(mark, _)| mark.fields.owner() == Some(&owner));
+    let before_edits = owned.filter_map(|(_, mark)| read(&mark.text)).filter(|success| success.increments_key == key);
+    let stored = ledger.own_document(&id).and_then(read).into_iter().chain(before_edits);
     let runs = log.firings.iter().filter_map(|firing| ledger.job(job_of(firing)?));
-    let kept = runs.filter(|run| run.state == JobState::Succeeded && run.spec.payload == job.spec.payload);
+    let is_same = |payload: &str| *payload == *job.spec.payload || increments_identity(payload) == identity;
+    let kept = runs.filter(|run| run.state == JobState::Succeeded && is_same(&run.spec.payload));
     let all = stored.chain(kept.map(|run| Success::new(run.created_at, run.result.as_deref())));
     let last = all.max_by_key(|success| success.submitted_at);
     (task.last_success, task.last_result) = last.map(|success| (success.submitted_at, success.result)).unzip();
     (task.success_key, task.schedule) = (Some(id.name), Some(row.schedule.name.to_string()));
+    task.increments_key = key;
 }
 
 /// Returns the record that stores the success of a task, if it belongs to a schedule and is incremental.
 pub(crate) fn remember(task: &CopyTask, result: Option<&str>) -> Option<Record> {
     // The retry of an old job follows the runs after it.
     let submitted_at = task.last_success.map_or(task.submitted_at, |last| task.submitted_at.max(last.plus(1)));
-    let value = json!(Success::new(submitted_at, result)).to_string();
+    let value = json!(Success { increments_key: task.increments_key.clone(), ..Success::new(submitted_at, result) })
+        .to_string();
     let id = DocumentKind::CopyMark.named(task.success_key.as_deref()?);
     Some(Record::DocumentChanged(Box::new(DocumentChange::put(id, value, task.schedule.clone().map(Owner::Schedule)))))
+}
+
+/// Returns the document with the files that a schedule has taken. Only the engine reads its text.
+fn seen_id(task: &CopyTask) -> Option<DocumentId> {
+    Some(DocumentKind::CopyMark.named(&format!("seen_{}", task.increments_key.as_deref()?)))
+}
+
+/// Returns the text of that document, unless the upgrade that brings such documents is not finished.
+pub(crate) fn seen(ledger: &Ledger, task: &CopyTask) -> Option<String> {
+    let id = seen_id(task).filter(|_| Feature::OwnDocuments.is_in(ledger.rules()))?;
+    Some(ledger.own_document(&id).unwrap_or_default().to_owned())
+}
+
+/// Returns the record that stores what an engine has written, if that is whole.
+pub(crate) fn remember_seen(task: &CopyTask, text: String) -> Option<Record> {
+    let id = seen_id(task).filter(|_| text.ends_with('\n'))?;
+    Some(Record::DocumentChanged(Box::new(DocumentChange::put(id, text, task.schedule.clone().map(Owner::Schedule)))))
 }

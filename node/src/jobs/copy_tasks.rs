@@ -111,7 +111,7 @@ pub(crate) async fn input(
                 }
                 _ => (0, job.created_at),
             };
-            let is_incremental = copy.is_incremental();
+            let (is_incremental, remembers_files) = (copy.is_incremental(), copy.remembers_files());
             let mut copy = CopyTask {
                 payload: serde_json::from_str(&job.spec.payload).map_err(refused)?,
                 connections,
@@ -125,10 +125,15 @@ pub(crate) async fn input(
                 last_success: None,
                 last_result: None,
                 success_key: None,
+                increments_key: None,
+                seen: None,
                 schedule: None,
             };
             if is_incremental {
                 copy_increments::recall(&node.ledger.read(), job, &mut copy);
+            }
+            if remembers_files && side == Side::Near {
+                copy.seen = copy_increments::seen(&node.ledger.read(), &copy);
             }
             if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
         }

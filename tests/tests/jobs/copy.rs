@@ -132,6 +132,30 @@ fn a_schedule_copies_what_is_new_since_its_last_success() {
 }
 
 #[test]
+fn an_edit_of_a_schedule_keeps_its_mark_or_says_that_it_does_not() {
+    let cluster = with_files(1, &[10, 10], "");
+    let set = |to: &str, files: u32| {
+        let from = json!({"connection": "from", "modified": {"since": "last_success"}});
+        let payload = json!({"from": from, "to": {"connection": "to", "path": to}, "existing": "overwrite", "limits": {"files": files}});
+        let body = json!({"cron": "@yearly", "job": {"kind": "copy", "payload": payload}});
+        cluster.retry_until_accepted("PUT", "/v1/schedules/yearly", &body)["warnings"].to_string()
+    };
+    let copied = || {
+        let job = cluster.retry_until_accepted("POST", "/v1/schedules/yearly:trigger", &json!({}));
+        let id = job["id"].as_str().expect("an id");
+        let copied = cluster.await_state(id, "succeeded")["result"]["files"]["copied"].clone();
+        // As after retention, only the mark is left.
+        let deleted = cluster.nodes[0].ask("DELETE", &format!("/v1/jobs/{id}"), "").expect("an answer");
+        assert!(deleted.status < 300, "{}", deleted.text());
+        copied
+    };
+    assert_eq!((set("a/", 1), copied()), ("null".to_owned(), json!(2)));
+    assert_eq!((set("a/", 2), copied()), ("null".to_owned(), json!(0)));
+    assert!(set("b/", 2).contains("begins anew"));
+    assert_eq!(copied(), 2);
+}
+
+#[test]
 fn two_nodes_that_see_one_end_each_copy_together() {
     let cluster = with_one_end_each(tier::size(20, 600));
     copy_between_the_ends(&cluster, tier::size(20, 600));

@@ -7,7 +7,7 @@ use crate::host;
 use crate::job::Job;
 use crate::report::Report;
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_spec::{CopySpec, CopyTask};
+use relais_copy_spec::{CopySpec, CopyTask, Mode};
 use std::cell::RefCell;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -32,6 +32,7 @@ pub(crate) async fn run(task: CopyTask) -> Result<()> {
         target: &*ends.target,
         writing: &ends.writing,
         verify: spec.verify,
+        follows_changes: spec.mode != Mode::Move || !ends.shows_open_files,
         buffers: &Buffers::within(spec.memory()),
         report,
         checkpoint,
@@ -53,9 +54,15 @@ pub(crate) async fn run(task: CopyTask) -> Result<()> {
         never = keep_telling => never,
         result = job.run() => result,
     };
+    if result.is_ok() {
+        ends.source.close_files().await;
+    }
     if job.writes() {
         ends.target.sweep(result.as_ref().is_err_and(|error| error.kind == Kind::Failed)).await;
     }
+    // A file counts as taken only if its name is durable.
+    let is_durable = result.is_ok() || (task.seen.is_some() && ends.target.flush().await.is_ok());
+    let saved = if is_durable { job.save_seen(result.is_ok()) } else { Ok(()) };
     tell();
-    result.and(host::write(host::RESULT, &report.borrow().result(spec.dry_run)).map_err(Error::scratch))
+    result.and(saved).and(host::write(host::RESULT, &report.borrow().result(spec.dry_run)).map_err(Error::scratch))
 }

@@ -28,6 +28,8 @@ pub(crate) struct Ends {
     pub(crate) source: Arc<dyn Source>,
     /// The source again, unless it is a web server or a merge.
     pub(crate) source_store: Option<Arc<dyn Store>>,
+    /// Whether the source shows a file while it is being written. An object appears only when it is whole.
+    pub(crate) shows_open_files: bool,
     pub(crate) source_path: String,
     /// The name that the source has in a target folder, if it is one file.
     pub(crate) file_name: String,
@@ -150,6 +152,7 @@ impl Ends {
         Ok(Self {
             source,
             source_store,
+            shows_open_files: matches!(from.service, Service::File(_) | Service::Sftp(_)),
             source_path: from.path,
             file_name,
             reading,

@@ -84,6 +84,14 @@ impl Error {
         kind.because(self.message).about("target")
     }
 
+    /// Adds the way out to a refusal to read what was just written.
+    pub(crate) fn of_reading_back(self) -> Self {
+        match self.kind {
+            Kind::Forbidden => self.kind.because(self.message + ", or set `verify` to size if it may only upload"),
+            _ => self,
+        }
+    }
+
     pub(crate) fn of_source(self) -> Self {
         self.about("source")
     }

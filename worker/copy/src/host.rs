@@ -36,6 +36,11 @@ pub(crate) fn write(variable: &str, value: &impl Serialize) -> io::Result<()> {
     env::var_os(variable).map_or(Ok(()), |path| fs::write(path, serde_json::to_vec(value)?))
 }
 
+/// Like [`write()`], for plain text.
+pub(crate) fn write_text(variable: &str, text: &str) -> io::Result<()> {
+    env::var_os(variable).map_or(Ok(()), |path| fs::write(path, text))
+}
+
 /// Returns the device that has the node's journal, if the node votes.
 pub(crate) fn journal_device() -> Option<u64> {
     env::var(JOURNAL_DEVICE_VARIABLE).ok()?.parse().ok()

@@ -2,15 +2,27 @@
 
 use crate::ends::Ends;
 use crate::error::{Error, Kind, Result, if_present};
+use crate::host;
+use crate::overlap::Probe;
 use crate::plan::{Pair, Plan};
 use crate::report::{Action, Outcome, Stage};
-use crate::store::{Entry, Proof, Type, as_folder, short_hash};
-use crate::survey::{self, Survey};
+use crate::seen::Seen;
+use crate::store::{Entry, Proof, Type, as_folder};
+use crate::survey::Survey;
 use crate::transfer::Transfer;
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{CopySpec, CopyTask, Existing, Layout, Mode, Verify, check_name, expand};
+use relais_copy_spec::{CopySpec, CopyTask, Existing, Layout, Mode, SEEN_VARIABLE, Verify, check_name, expand};
+use relais_worker::planted::is_planted;
 use std::cell::{Cell, RefCell};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use xxhash_rust::xxh3::xxh3_64;
+
+/// A move watches a file whose time is this close to now. File times come from other clocks, so it is generous.
+const YOUNG_MS: u64 = 120_000;
+/// For how long such a file must stay as it was listed.
+const QUIET: Duration = Duration::from_secs(5);
+const CHANGING: &str = "changing";
 
 pub(crate) struct Job<'a> {
     task: &'a CopyTask,
@@ -20,11 +32,23 @@ pub(crate) struct Job<'a> {
     /// The files that the `skip` policy has passed over.
     skipped: Cell<u32>,
     first_failure: RefCell<Option<Error>>,
+    listed_at: Cell<Instant>,
+    /// It is there once all files are listed, if the schedule remembers them.
+    seen: RefCell<Option<Seen>>,
 }
 
 impl<'a> Job<'a> {
     pub(crate) fn new(task: &'a CopyTask, spec: &'a CopySpec, ends: &'a Ends, transfer: Transfer<'a>) -> Self {
-        Self { task, spec, ends, transfer, skipped: Cell::new(0), first_failure: RefCell::new(None) }
+        Self {
+            task,
+            spec,
+            ends,
+            transfer,
+            skipped: Cell::new(0),
+            first_failure: RefCell::new(None),
+            listed_at: Cell::new(Instant::now()),
+            seen: RefCell::new(None),
+        }
     }
 
     pub(crate) fn writes(&self) -> bool {
@@ -36,8 +60,10 @@ impl<'a> Job<'a> {
         let report = self.transfer.report;
         report.borrow_mut().files.listed = survey.own_files;
         report.borrow_mut().bytes_total = survey.own_bytes;
-        if self.spec.mode == Mode::Sync && !survey.is_incomplete {
-            survey.guard(&self.spec.delete)?;
+        if self.spec.mode == Mode::Check && survey.sources == 0 {
+            return Err(Kind::Fatal.because(
+                "the source has no file, so there is nothing to compare; check its path, its mount and the patterns",
+            ));
         }
         self.each(&plan, |number, pair| self.handle(&plan, number, pair)).await?;
         self.transfer.at_target(Stage::Write, self.ends.target.flush()).await?;
@@ -46,9 +72,9 @@ impl<'a> Job<'a> {
             return Err(error.about(&format!("{failed} of {} files failed", survey.own_files)));
         }
         if self.spec.mode == Mode::Sync && survey.is_incomplete {
-            report.borrow_mut().warning = Some("nothing was deleted, because a folder of the source can't be listed");
+            report.borrow_mut().warnings.insert("nothing was deleted, because a folder of the source can't be listed");
         } else if matches!(self.spec.mode, Mode::Sync | Mode::Check) {
-            self.each(&plan, |_, pair| self.handle_extra(&plan, pair)).await?;
+            self.each(&plan, |_, pair| self.handle_extra(&plan, &survey, pair)).await?;
         }
         match report.borrow().files.different {
             0 => Ok(()),
@@ -59,18 +85,48 @@ impl<'a> Job<'a> {
         }
     }
 
+    /// Tells the node which files the schedule has taken now. An attempt that has failed may have taken some, too.
+    pub(crate) fn save_seen(&self, has_succeeded: bool) -> Result<()> {
+        let Some(seen) = self.seen.take().filter(|_| self.writes()) else { return Ok(()) };
+        if seen.is_full() {
+            let warning = "the source has more files than a schedule can remember, so one that arrives with an old time may be missed";
+            self.transfer.report.borrow_mut().warnings.insert(warning);
+        }
+        let text = seen.encode(has_succeeded);
+        if self.task.seen.as_ref() == Some(&text) {
+            Ok(())
+        } else {
+            host::write_text(SEEN_VARIABLE, &text).map_err(Error::scratch)
+        }
+    }
+
     async fn prepare(&self) -> Result<(Plan, Survey)> {
         let moves = self.spec.mode == Mode::Move;
         let is_alone = self.task.shard_count == 1 && self.transfer.checkpoint.borrow().resumes().is_none();
         let mut plan = Plan::make(self.ends, self.spec, moves && !is_alone).await?;
+        self.listed_at.set(Instant::now());
+        if let Some(mut seen) = Seen::of(self.task, self.spec)? {
+            for pair in plan.pairs()? {
+                pair?.source.iter().for_each(|file| seen.keep_if_taken(file));
+                tokio::task::consume_budget().await;
+            }
+            self.seen.replace(Some(seen));
+        }
         let mut survey = Survey::of(&plan, |pair| self.is_own(pair)).await?;
-        if self.writes() && (survey.has_case_twins || (moves && survey.has_common_files)) {
-            let owner = short_hash(&format!("{} {}", self.task.job_id, self.task.shard_index));
-            plan.ignores_case =
-                survey::probe(self.ends, &plan, &format!(".relais-{owner}-probe-{}.partial", self.task.fence)).await?;
+        if self.writes() && survey.has_case_twins && !plan.is_upload_only {
+            let ignores_case = Probe::new(self.ends, &plan, self.task).target_ignores_case().await;
+            plan.ignores_case = ignores_case.map_err(Error::of_target)?;
             if plan.ignores_case {
                 survey = Survey::of(&plan, |pair| self.is_own(pair)).await?;
             }
+        }
+        let syncs = self.spec.mode == Mode::Sync && !survey.is_incomplete;
+        if self.writes() {
+            let deletes = moves || (syncs && survey.extras > 0);
+            Probe::new(self.ends, &plan, self.task).check(&survey.suspects, deletes, moves).await?;
+        }
+        if syncs {
+            survey.guard(&self.spec.delete)?;
         }
         // After one of them is moved, a later attempt would overwrite it with the next.
         if moves && let Some(name) = &survey.collision {
@@ -98,11 +154,15 @@ impl<'a> Job<'a> {
             .await
     }
 
-    /// Returns whether a pair belongs to this shard and lies in the window `modified`.
+    /// Returns whether a pair belongs to this shard and to this run.
     fn is_own(&self, pair: &Pair) -> bool {
         let is_inside = |time| self.spec.filter.window(self.task).contains(&time);
+        let is_due = |file: &Entry| match &*self.seen.borrow() {
+            Some(seen) => seen.is_due(file),
+            None => file.modified.is_none_or(is_inside),
+        };
         xxh3_64(pair.key.folded.as_bytes()) % u64::from(self.task.shard_count) == u64::from(self.task.shard_index)
-            && pair.source.as_ref().and_then(|source| source.modified).is_none_or(is_inside)
+            && pair.source.as_ref().is_none_or(is_due)
     }
 
     /// Handles a file of the source. An error ends the attempt; a problem of this file alone does not.
@@ -111,11 +171,19 @@ impl<'a> Job<'a> {
         let path =
             source.name.strip_prefix(&plan.source_folder).filter(|path| !path.is_empty()).unwrap_or(&pair.key.name);
         self.transfer.checkpoint.borrow_mut().begin(number, &pair.key.name);
-        let outcome = match self.decide(plan, &pair, source, path).await {
+        let mut file = source.clone();
+        let outcome = match self.decide(plan, &pair, &mut file, path).await {
             Ok(outcome) => outcome,
             Err(error) => self.tolerate(error, path, source.size)?,
         };
         let is_done = outcome.error.is_none() && outcome.action != Action::Different;
+        // A file that was skipped for a problem is due again in the next run.
+        if is_done
+            && outcome.reason != Some(CHANGING)
+            && let Some(seen) = &mut *self.seen.borrow_mut()
+        {
+            seen.add(&file);
+        }
         self.transfer.checkpoint.borrow_mut().end(number, is_done);
         self.transfer.report.borrow_mut().record(path, &outcome);
         Ok(())
@@ -144,7 +212,9 @@ impl<'a> Job<'a> {
         Ok(Outcome { error: Some(error.message), ..action.because(reason, bytes) })
     }
 
-    async fn decide(&self, plan: &Plan, pair: &Pair, source: &Entry, path: &str) -> Result<Outcome> {
+    /// If the file changes meanwhile, `file` becomes the version that was copied.
+    async fn decide(&self, plan: &Plan, pair: &Pair, file: &mut Entry, path: &str) -> Result<Outcome> {
+        let source = &file.clone();
         match source.kind {
             Type::Special => return Ok(Action::Skipped.because("not_a_file", source.size)),
             Type::Unreadable => {
@@ -163,7 +233,14 @@ impl<'a> Job<'a> {
         if pair.target.is_some() && self.spec.existing == Existing::Skip {
             return Ok(Action::Skipped.because("exists", source.size));
         }
-        let mut file = source.clone();
+        if self.spec.mode == Mode::Move && self.writes() && self.is_being_written(source).await? {
+            if !plan.is_of_folder() {
+                return Err(Error::changed());
+            }
+            let warning = "files that are still being written were left for the next run";
+            self.transfer.report.borrow_mut().warnings.insert(warning);
+            return Ok(Action::Skipped.because(CHANGING, source.size));
+        }
         let outcome = match &pair.target {
             Some(target) if self.is_same(pair, source, target).await? => Action::Same.of(file.size),
             Some(_) if self.spec.existing == Existing::Refuse => {
@@ -172,15 +249,29 @@ impl<'a> Job<'a> {
             }
             _ if self.spec.dry_run => Action::Copied.of(file.size),
             _ => {
-                let verified = Some(Box::pin(self.transfer.copy(&mut file, &name)).await?);
-                Outcome { verified, ..Action::Copied.of(file.size) }
+                let copied = Box::pin(self.transfer.copy(file, &name)).await;
+                if self.spec.mode == Mode::Move && is_planted("delete-before-verify") {
+                    self.delete_source(file).await?;
+                }
+                Outcome { verified: Some(copied?), ..Action::Copied.of(file.size) }
             }
         };
         if self.spec.mode == Mode::Move {
-            self.delete_source(&file).await?;
+            self.delete_source(file).await?;
             self.transfer.report.borrow_mut().files.deleted += 1;
         }
         Ok(outcome)
+    }
+
+    /// A file that is deleted while a program has it open loses all that the program writes afterwards.
+    async fn is_being_written(&self, file: &Entry) -> Result<bool> {
+        let listed_at = self.listed_at.get();
+        let young_since = host::now().0.saturating_sub(YOUNG_MS + listed_at.elapsed().as_millis() as u64);
+        if !self.ends.shows_open_files || file.modified.is_some_and(|time| time.0 < young_since) {
+            return Ok(false);
+        }
+        sleep_until(listed_at + QUIET).await;
+        Ok(!self.ends.source.stat(&file.name).await.map_err(Error::of_source)?.is_version_of(file))
     }
 
     async fn is_same(&self, pair: &Pair, source: &Entry, target: &Entry) -> Result<bool> {
@@ -225,10 +316,16 @@ impl<'a> Job<'a> {
     }
 
     /// Handles a file that only the target has.
-    async fn handle_extra(&self, plan: &Plan, pair: Pair) -> Result<()> {
+    async fn handle_extra(&self, plan: &Plan, survey: &Survey, pair: Pair) -> Result<()> {
         let Pair { key, source: None, target: Some(mut file @ Entry { kind: Type::File, .. }), .. } = pair else {
             return Ok(());
         };
+        if self.spec.mode == Mode::Sync && survey.is_below_link(&key) {
+            let warning =
+                "a folder of the target is a symbolic link in the source, so its files were kept but not updated";
+            self.transfer.report.borrow_mut().warnings.insert(warning);
+            return Ok(());
+        }
         if self.writes() {
             let deleted = self.delete_extra(&plan.target_folder, &key.name, &mut file).await;
             if_present(deleted).map_err(|error| error.about(&format!("\"{:.200}\" can't be deleted", key.name)))?;

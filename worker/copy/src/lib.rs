@@ -1,7 +1,7 @@
 //! The engine of copy jobs. It runs as a child process of the node, like the command of an `exec` job.
 //!
 //! An [`attempt`] opens its two [`ends`], each a [`store`]. The [`plan`] pairs their files, and the [`survey`] checks
-//! it. The [`job`] decides for each file, and a [`transfer`] moves its bytes. One end may be [`far`].
+//! it, also for an [`overlap`]. The [`job`] decides for each file, and a [`transfer`] moves its bytes. One end may be [`far`].
 
 mod attempt;
 mod checkpoint;
@@ -12,8 +12,10 @@ mod host;
 mod job;
 mod listing;
 mod merge;
+mod overlap;
 mod plan;
 mod report;
+mod seen;
 mod store;
 mod survey;
 mod tables;

@@ -94,6 +94,10 @@ impl Source for Merged {
         Ok(self.whole.clone())
     }
 
+    async fn close_files(&self) {
+        self.source.close_files().await;
+    }
+
     async fn read(&self, _: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
         let first = self.files.partition_point(|(start, file)| start + file.size <= range.start);
         let end = self.files.partition_point(|(start, _)| *start < range.end);

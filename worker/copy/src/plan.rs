@@ -3,8 +3,9 @@
 use crate::ends::Ends;
 use crate::error::{Error, Kind, Result, if_present};
 use crate::listing::{Key, Listing};
+use crate::overlap;
 use crate::store::{Entry, Type, Visitor, as_folder, split};
-use relais_copy_spec::{CopySpec, Layout, check_name};
+use relais_copy_spec::{CopySpec, Existing, Layout, Mode, check_name};
 
 #[derive(Default)]
 pub(crate) struct Plan {
@@ -14,6 +15,11 @@ pub(crate) struct Plan {
     pub(crate) target_folder: String,
     /// Whether the target takes names that differ only by case for the same.
     pub(crate) ignores_case: bool,
+    /// The longest path of a file below each folder, or nothing if the source is one file.
+    pub(crate) longest_source: String,
+    pub(crate) longest_target: String,
+    /// Whether the target may only be written, so that nothing is known of its files.
+    pub(crate) is_upload_only: bool,
 }
 
 /// A name in the target's folder, and what the two ends have for it.
@@ -31,11 +37,13 @@ struct Collector<'a> {
     is_source: bool,
     listing: &'a mut Listing,
     has_seen_any: bool,
+    longest: String,
 }
 
 impl Collector<'_> {
     fn is_trash(&self, name: &str) -> bool {
-        self.spec.delete.keep_in.as_ref().is_some_and(|trash| trash.split('/').next() == name.split('/').next())
+        let rest = self.spec.delete.trash().and_then(|trash| name.strip_prefix(trash));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
@@ -43,7 +51,7 @@ impl Visitor for Collector<'_> {
     fn enters(&self, folder: &str) -> bool {
         folder
             .strip_prefix(self.folder)
-            .is_some_and(|name| !self.is_trash(name) && !self.spec.filter.excludes_folder(name))
+            .is_some_and(|name| (self.is_source || !self.is_trash(name)) && !self.spec.filter.excludes_folder(name))
     }
 
     fn visit(&mut self, entry: Entry) -> Result<()> {
@@ -51,10 +59,20 @@ impl Visitor for Collector<'_> {
         let Some(name) = entry.name.strip_prefix(self.folder).map(str::to_owned) else { return Ok(()) };
         let is_flat = self.spec.layout == Layout::Flatten;
         let is_taken = match entry.kind {
+            _ if overlap::is_marker(&name) => false,
             _ if is_flat && !self.is_source => true,
-            Type::File => !self.is_trash(&name) && self.spec.filter.takes(&name),
+            Type::File => (self.is_source || !self.is_trash(&name)) && self.spec.filter.takes(&name),
             _ => self.enters(&entry.name),
         };
+        if is_taken && self.is_trash(&name) {
+            return Err(Kind::Fatal.because(format!(
+                "\"{name:.200}\" would be among the deleted files in the target; exclude it, or choose another \
+                 `delete.keep_in`"
+            )));
+        }
+        if is_taken && entry.kind == Type::File && name.len() > self.longest.len() && check_name(&name).is_ok() {
+            self.longest.clone_from(&name);
+        }
         // No request can safely name a file of the target that has a bad name, so it is left alone.
         if is_taken && (self.is_source || check_name(&name).is_ok()) {
             let flattens = is_flat && self.is_source && entry.kind == Type::File;
@@ -68,15 +86,27 @@ fn names_folder(path: &str) -> bool {
     split(path).1.is_empty()
 }
 
+/// Takes the result of a look at the target. Returns `None` if that is forbidden, and the copy can do without it.
+fn if_allowed<T>(spec: &CopySpec, result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind == Kind::Forbidden && spec.mode == Mode::Copy => match spec.existing {
+            Existing::Overwrite => Ok(None),
+            _ => Err(error.kind.because(error.message + ", or set `existing` to overwrite if they may only upload")),
+        },
+        result => result.map(Some),
+    }
+}
+
 /// Returns the path that the source gets in the target, if it is one file.
-async fn target_of_file(ends: &Ends) -> Result<String> {
+async fn target_of_file(ends: &Ends, spec: &CopySpec) -> Result<String> {
     let path = &ends.target_path;
-    ends.target.check(split(path).0).await?;
+    if_allowed(spec, ends.target.check(split(path).0).await)?;
     if !names_folder(path) {
-        if if_present(ends.target.stat(path).await)?.is_none_or(|found| found.kind != Type::Folder) {
+        let found = if_allowed(spec, if_present(ends.target.stat(path).await))?.flatten();
+        if found.is_none_or(|found| found.kind != Type::Folder) {
             return Ok(path.clone());
         }
-        ends.target.check(&as_folder(path)).await?;
+        if_allowed(spec, ends.target.check(&as_folder(path)).await)?;
     }
     check_name(&ends.file_name).map_err(|_| {
         Kind::Fatal.because("the source has no file name, and is no index page; end the target's path with a name")
@@ -99,7 +129,7 @@ impl Plan {
                 Ok(file) if file.kind == Type::File => return Self::of_file(ends, spec, file).await,
                 Err(error) if error.kind == Kind::Failed => return Err(error.of_source()),
                 Err(error) if error.kind == Kind::Missing && may_be_moved => {
-                    let name = target_of_file(ends).await.map_err(Error::of_target)?;
+                    let name = target_of_file(ends, spec).await.map_err(Error::of_target)?;
                     if ends.target.stat(&name).await.is_ok_and(|found| found.kind == Type::File) {
                         return Ok(Self::default());
                     }
@@ -112,17 +142,18 @@ impl Plan {
     }
 
     async fn of_file(ends: &Ends, spec: &CopySpec, file: Entry) -> Result<Self> {
-        let path = target_of_file(ends).await.map_err(Error::of_target)?;
+        let path = target_of_file(ends, spec).await.map_err(Error::of_target)?;
         if ends.source_store.as_ref().is_some_and(|store| store.address() + &file.name == ends.target.address() + &path)
         {
-            return Err(overlap());
+            return Err(overlap::refusal());
         }
         let (folder, name) = split(&path);
         let mut plan =
             Self { source_folder: split(&file.name).0.to_owned(), target_folder: folder.to_owned(), ..Self::default() };
         if spec.layout == Layout::Merge || spec.filter.takes(&ends.file_name) {
             plan.sources.add(name, file)?;
-            if let Some(found) = if_present(ends.target.stat(&path).await).map_err(Error::of_target)? {
+            let found = if_allowed(spec, if_present(ends.target.stat(&path).await)).map_err(Error::of_target)?;
+            if let Some(found) = found.flatten() {
                 plan.targets.add(name, found)?;
             }
         }
@@ -135,11 +166,17 @@ impl Plan {
         let to = ends.target.address() + &target_folder;
         let inner = from.as_ref().and_then(|from| to.strip_prefix(from).or_else(|| from.strip_prefix(&to)));
         if inner.is_some_and(|inner| inner.is_empty() || !spec.filter.excludes_folder(inner.trim_end_matches('/'))) {
-            return Err(overlap());
+            return Err(overlap::refusal());
         }
         let (mut sources, mut targets) = (Listing::default(), Listing::default());
-        let collector =
-            |folder, is_source, listing| Collector { spec, folder, is_source, listing, has_seen_any: false };
+        let collector = |folder, is_source, listing| Collector {
+            spec,
+            folder,
+            is_source,
+            listing,
+            has_seen_any: false,
+            longest: String::new(),
+        };
         let about_source = |error: Error| match &from {
             Some(from) => error.about(&format!("source {}", from.trim_end_matches('/'))),
             None => error.of_source(),
@@ -150,9 +187,24 @@ impl Plan {
             // In an object store, a mistyped name looks like an empty folder.
             ends.source.stat(&ends.source_path).await.map_err(about_source)?;
         }
-        let listed = ends.target.list(&target_folder, &mut collector(&target_folder, false, &mut targets)).await;
-        if_present(listed).map_err(Error::of_target)?;
-        Ok(Self { sources, targets, source_folder, target_folder, ignores_case: false })
+        let mut present = collector(&target_folder, false, &mut targets);
+        let listed = if_present(ends.target.list(&target_folder, &mut present).await);
+        let is_upload_only = if_allowed(spec, listed).map_err(Error::of_target)?.is_none();
+        let (longest_source, longest_target) = (found.longest, present.longest);
+        Ok(Self {
+            sources,
+            targets,
+            source_folder,
+            target_folder,
+            ignores_case: false,
+            longest_source,
+            longest_target,
+            is_upload_only,
+        })
+    }
+
+    pub(crate) fn is_of_folder(&self) -> bool {
+        !self.longest_source.is_empty()
     }
 
     pub(crate) fn pairs(&self) -> Result<impl Iterator<Item = Result<Pair>>> {
@@ -172,8 +224,4 @@ impl Plan {
         };
         Ok(std::iter::from_fn(move || next().transpose()))
     }
-}
-
-pub(crate) fn overlap() -> Error {
-    Kind::Fatal.because("the source and the target overlap; choose another target, or exclude the inner folder")
 }

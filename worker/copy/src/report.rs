@@ -4,7 +4,7 @@ use crate::host;
 use crate::store::Proof;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -80,7 +80,7 @@ pub(crate) struct Report {
     pub(crate) files: Files,
     pub(crate) bytes_total: u64,
     pub(crate) bytes_resumed: u64,
-    pub(crate) warning: Option<&'static str>,
+    pub(crate) warnings: BTreeSet<&'static str>,
     /// How many rows of a table were copied so far.
     pub(crate) rows: Option<u64>,
     bytes_copied: u64,
@@ -162,7 +162,7 @@ impl Report {
             "stages_ms": stages().map(|(name, time)| (name, time.as_millis() as u64)).collect::<BTreeMap<_, _>>(),
             "slowest": stages().max_by_key(|(_, time)| *time).map(|(name, _)| name),
             "problems": self.problems,
-            "warning": self.warning,
+            "warning": (!self.warnings.is_empty()).then(|| Vec::from_iter(self.warnings.iter().copied()).join("; ")),
             "dry_run": dry_run,
         })
     }

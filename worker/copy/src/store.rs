@@ -1,6 +1,7 @@
 //! What a copy needs from its two ends. All names are paths below the root of the connection.
 
 pub(crate) mod azure;
+mod entra;
 pub(crate) mod folders;
 pub(crate) mod http;
 mod index;
@@ -124,6 +125,8 @@ pub(crate) trait Source: Send + Sync {
     }
     /// Reads a range of exactly this version of a file.
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes>;
+    /// Closes the files that were read to their end. A mailbox counts a file as fetched only then.
+    async fn close_files(&self) {}
 }
 
 /// A source that can also write and delete.

@@ -1,12 +1,12 @@
 //! Looks at a whole plan before anything is copied, and refuses one that would lose data.
 
-use crate::ends::Ends;
-use crate::error::{Error, Kind, Result, if_present};
+use crate::error::{Kind, Result};
 use crate::listing::Key;
-use crate::plan::{self, Pair, Plan};
+use crate::overlap::Suspects;
+use crate::plan::{Pair, Plan};
 use crate::store::{Entry, Type};
-use bytes::Bytes;
 use relais_copy_spec::{Delete, DeleteMax, check_name};
+use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub(crate) struct Survey {
@@ -17,14 +17,15 @@ pub(crate) struct Survey {
     pub(crate) has_case_twins: bool,
     /// Whether the source has a folder that can't be listed.
     pub(crate) is_incomplete: bool,
-    /// Whether both ends have a file with the same path.
-    pub(crate) has_common_files: bool,
+    pub(crate) suspects: Suspects,
     /// A name that several files of the source would get.
     pub(crate) collision: Option<String>,
-    sources: u64,
+    /// The symbolic links, devices and pipes of the source, in small letters.
+    links: BTreeSet<String>,
+    pub(crate) sources: u64,
     targets: u64,
     /// The files that only the target has.
-    extras: u64,
+    pub(crate) extras: u64,
 }
 
 impl Survey {
@@ -39,14 +40,14 @@ impl Survey {
             }
             survey.sources += u64::from(is(&pair.source, Type::File));
             survey.targets += u64::from(is(&pair.target, Type::File));
-            survey.extras += u64::from(is(&pair.target, Type::File) && pair.source.is_none());
+            let is_extra = is(&pair.target, Type::File) && pair.source.is_none();
+            survey.extras += u64::from(is_extra && !survey.is_below_link(&pair.key));
+            if is(&pair.source, Type::Special) {
+                survey.links.insert(pair.key.folded.clone());
+            }
             survey.is_incomplete |= is(&pair.source, Type::Unreadable);
             survey.has_case_twins |= last.is_some_and(|last| last.folded == pair.key.folded && last != pair.key);
-            if let Some(source) = &pair.source
-                && pair.target.is_some()
-            {
-                survey.has_common_files |= source.name[plan.source_folder.len()..].to_lowercase() == pair.key.folded;
-            }
+            survey.suspects.add(plan, &pair);
             if pair.collides && check_name(&pair.key.name).is_ok() {
                 survey.collision = Some(pair.key.name.clone());
             }
@@ -54,6 +55,11 @@ impl Survey {
             tokio::task::consume_budget().await;
         }
         Ok(survey)
+    }
+
+    /// Returns whether a folder above a file of the target is a link in the source. The source may still have the file.
+    pub(crate) fn is_below_link(&self, key: &Key) -> bool {
+        key.folded.match_indices('/').any(|(slash, _)| self.links.contains(&key.folded[..slash]))
     }
 
     /// Checks the deletions of all shards together.
@@ -77,21 +83,4 @@ impl Survey {
         }
         Ok(())
     }
-}
-
-/// Writes an empty file with the name `marker` to the target, and removes it again. Returns whether the target ignores
-/// case. Fails if the file shows up in the source: two connections can lead to one folder.
-pub(crate) async fn probe(ends: &Ends, plan: &Plan, marker: &str) -> Result<bool> {
-    let name = format!("{}{marker}", plan.target_folder);
-    ends.target.put(&name, &Entry::default(), Bytes::new(), &ends.writing).await.map_err(Error::of_target)?;
-    let in_capitals = ends.target.stat(&format!("{}{}", plan.target_folder, marker.to_uppercase())).await;
-    let in_source = match &ends.source_store {
-        Some(store) => if_present(store.stat(&format!("{}{marker}", plan.source_folder)).await),
-        None => Ok(None),
-    };
-    ends.target.delete(&name).await.map_err(Error::of_target)?;
-    if in_source.map_err(Error::of_source)?.is_some() {
-        return Err(plan::overlap());
-    }
-    Ok(if_present(in_capitals).map_err(Error::of_target)?.is_some())
 }

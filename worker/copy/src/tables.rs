@@ -1,10 +1,11 @@
 //! One attempt of a copy between a database and files.
 //!
 //! [`relais_copy_tables`] converts between rows and [`scratch`] files. An [`export`] uploads those, and a [`load`]
-//! downloads them.
+//! downloads its [files](load_files).
 
 mod export;
 mod load;
+mod load_files;
 mod scratch;
 
 use crate::checkpoint::Checkpoint;
@@ -14,7 +15,7 @@ use crate::host;
 use crate::report::{Report, Stage};
 use crate::store::{Proof, Store, as_folder, short_hash};
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_spec::{CopySpec, CopyTask, Direction, TableCopy};
+use relais_copy_spec::{CopySpec, CopyTask, Direction, FILES_REMEMBERED, TableCopy};
 use relais_copy_tables::Tally;
 use scratch::Scratch;
 use serde_json::{Value, json};
@@ -97,6 +98,7 @@ impl Attempt<'_> {
     }
 
     fn result(&self, mark: Option<String>) -> Value {
+        self.report.borrow_mut().warnings.extend(self.tally.warnings());
         let mut result = self.report.borrow().result(self.spec.dry_run);
         let bad_rows = self.bad_rows.as_ref().filter(|_| self.tally.bad_rows() > 0 && !self.spec.dry_run);
         let root = if matches!(self.table.bad_rows, Some(relais_copy_spec::End::Local(_))) { "/" } else { "" };
@@ -104,6 +106,9 @@ impl Attempt<'_> {
         result["bad_rows"] = json!(self.tally.bad_rows());
         result["bad_rows_file"] = json!(bad_rows.map(|(_, name)| format!("{root}{name}")));
         result[export::MARK] = json!(mark);
+        if !self.table.exports() && load_files::memory_key(self).is_some() {
+            result[FILES_REMEMBERED] = json!(true);
+        }
         result
     }
 
@@ -124,6 +129,7 @@ impl Attempt<'_> {
             target: self.store(),
             writing: &self.files.throttle,
             verify: self.spec.verify,
+            follows_changes: false,
             buffers: &self.buffers,
             report: &self.report,
             checkpoint: &self.checkpoint,

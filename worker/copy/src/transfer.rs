@@ -44,6 +44,8 @@ pub(crate) struct Transfer<'a> {
     pub(crate) target: &'a dyn Store,
     pub(crate) writing: &'a Arc<Throttle>,
     pub(crate) verify: Verify,
+    /// Whether a file that changes starts again. A move would then delete a file that is still being written.
+    pub(crate) follows_changes: bool,
     pub(crate) buffers: &'a Buffers,
     pub(crate) report: &'a RefCell<Report>,
     pub(crate) checkpoint: &'a RefCell<Checkpoint>,
@@ -54,7 +56,7 @@ impl Transfer<'_> {
     pub(crate) async fn copy(&self, file: &mut Entry, name: &str) -> Result<Proof> {
         for _ in 1..STARTS_MAX {
             match self.copy_once(file, name).await {
-                Err(error) if error.kind == Kind::Changed => {
+                Err(error) if error.kind == Kind::Changed && self.follows_changes => {
                     let now = self.source.stat(&file.name).await.map_err(Error::of_source)?;
                     if now.kind != file.kind {
                         return Err(error);
@@ -79,7 +81,12 @@ impl Transfer<'_> {
         if proof == Proof::ReadBack || (proof == Proof::Md5 && self.verify == Verify::Checksum) {
             return Ok(proof);
         }
-        let stored = self.at_target(Stage::Verify, self.target.stat(name)).await?;
+        let stored = match self.timed(Stage::Verify, self.target.stat(name)).await {
+            // The store has accepted all bytes, and shows nothing of them.
+            Err(error) if error.kind == Kind::Forbidden && self.verify == Verify::Size => return Ok(Proof::Size),
+            Err(error) if error.kind == Kind::Forbidden => return Err(error.of_reading_back().of_target()),
+            stored => stored.map_err(Error::of_target)?,
+        };
         if self.verify == Verify::Size && stored.size == file.size {
             return Ok(Proof::Size);
         }

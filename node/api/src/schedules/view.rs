@@ -50,6 +50,7 @@ pub(crate) struct ScheduleView<'a> {
     /// The times in plain English.
     description: String,
     /// Parts of the cron expression that probably mean something else than intended.
+    /// After a change, also that an incremental copy begins anew.
     #[schema(value_type = Vec<FieldError>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: Vec<FieldError>,
@@ -104,6 +105,11 @@ struct FiringView<'a> {
 }
 
 impl<'a> ScheduleView<'a> {
+    pub(crate) fn with_warning(mut self, warning: Option<FieldError>) -> Self {
+        self.warnings.extend(warning);
+        self
+    }
+
     pub(crate) fn of(row: &'a ScheduleRow, log: &'a FiringLog, now: UnixMs) -> Self {
         let (schedule, counts) = (&row.schedule, log.counts);
         let cron = Cron::parse(&schedule.cron, &schedule.time_zone);

@@ -17,6 +17,15 @@ pub(super) struct TableOptions {
     /// Delete the rows of the table, in the transaction of the load
     #[arg(long, requires = "into")]
     replace: bool,
+    /// Update the rows that have the same values in these columns, and insert the others
+    #[arg(long, value_name = "KEY", value_delimiter = ',', requires = "into", conflicts_with = "replace")]
+    upsert: Vec<String>,
+    /// Load a column of the files into one with another name. Can be repeated
+    #[arg(long, value_name = "OLD=NEW", requires = "into", value_parser = renaming)]
+    rename_column: Vec<(String, String)>,
+    /// Leave out this column of the files. Can be repeated
+    #[arg(long, value_name = "NAME", requires = "into")]
+    skip_column: Vec<String>,
     /// csv, ndjson or parquet, or a setting like `encoding=windows-1252`. Can be repeated [default: by the extension]
     #[arg(long, value_name = "TYPE|FIELD=VALUE")]
     format: Vec<String>,
@@ -43,6 +52,11 @@ pub(super) struct TableOptions {
     allow_inexact: bool,
 }
 
+fn renaming(text: &str) -> Result<(String, String), &'static str> {
+    let (old, new) = text.rsplit_once('=').ok_or("write the name in the files, =, and the name in the table")?;
+    Ok((old.to_owned(), new.to_owned()))
+}
+
 impl TableOptions {
     /// Adds the options that were given to the payload of a copy.
     pub(super) fn add_to(&self, payload: &mut Value) {
@@ -60,6 +74,7 @@ impl TableOptions {
             ("from.since.after", json!(self.after)),
             ("to.table", json!(self.into)),
             ("to.replace", json!(self.replace)),
+            ("to.upsert", json!((!self.upsert.is_empty()).then_some(&self.upsert))),
             ("to.bad_rows", json!(bad_rows)),
             ("to.max_bad_rows", json!(self.max_bad_rows)),
             ("to.allow_inexact", json!(self.allow_inexact)),
@@ -67,6 +82,10 @@ impl TableOptions {
         for (path, value) in fields.into_iter().filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)))
         {
             *path.split('.').fold(&mut *payload, |object, name| &mut object[name]) = value;
+        }
+        let renamed = self.rename_column.iter().map(|(old, new)| (old, Some(new)));
+        for (old, new) in renamed.chain(self.skip_column.iter().map(|name| (name, None))) {
+            payload["to"]["columns"][old] = json!(new);
         }
         for setting in &self.format {
             let (field, value) = setting.split_once('=').unwrap_or(("type", setting));
@@ -97,6 +116,10 @@ mod tests {
         assert_eq!(
             payload("copy --into t --replace --format header=false"),
             json!({"from": {"format": {"header": false}}, "to": {"table": "t", "replace": true}})
+        );
+        assert_eq!(
+            payload("copy --into t --upsert a,b --rename-column Nr=a --skip-column note")["to"],
+            json!({"table": "t", "upsert": ["a", "b"], "columns": {"Nr": "a", "note": null}})
         );
     }
 }

@@ -67,6 +67,8 @@ pub struct S3 {
     pub session_token: Option<Secret>,
     /// The most parts that the store accepts in one upload.
     pub max_parts: u32,
+    /// The headers that each new object gets: its encryption and its storage class.
+    pub object_headers: Vec<(&'static str, String)>,
 }
 
 /// The fields of the type `azure`.
@@ -82,6 +84,19 @@ pub struct Azure {
     pub access_key: Option<Secret>,
     /// A shared access signature.
     pub sas_token: Option<Secret>,
+    /// An application that logs in at Microsoft Entra ID.
+    pub principal: Option<ServicePrincipal>,
+}
+
+/// The fields of the type `azure` for a service principal.
+#[derive(Clone, Debug)]
+pub struct ServicePrincipal {
+    /// The URL that hands out its access tokens.
+    pub token_url: String,
+    /// The id of the application.
+    pub client_id: String,
+    /// Its secret.
+    pub client_secret: Secret,
 }
 
 /// The fields of the type `http`.
@@ -112,6 +127,8 @@ pub struct Sftp {
     pub private_key: Option<Secret>,
     /// The user's password.
     pub password: Option<Secret>,
+    /// Whether a file is written under its own name, because the user may not rename.
+    pub in_place: bool,
 }
 
 impl Connection {
@@ -155,7 +172,10 @@ impl Connection {
                 Some((KeyId::Plain(_), key)) => s3.session_token.iter().chain([key]).collect(),
                 None => Vec::new(),
             },
-            Service::Azure(azure) => azure.access_key.iter().chain(&azure.sas_token).collect(),
+            Service::Azure(azure) => {
+                let client_secret = azure.principal.iter().map(|principal| &principal.client_secret);
+                azure.access_key.iter().chain(&azure.sas_token).chain(client_secret).collect()
+            }
             Service::Http(http) => http.login.iter().map(|(_, password)| password).chain(&http.token).collect(),
             Service::Sftp(sftp) => sftp.private_key.iter().chain(&sftp.password).collect(),
             Service::Database(database) => database.password().into_iter().collect(),
@@ -218,7 +238,7 @@ fn file(root: &Field) -> Parsed<Service> {
 fn s3(root: &Field) -> Parsed<Service> {
     let credentials = ["access_key_id", "secret_access_key", "session_token"];
     let others = ["endpoint", "bucket", "region", "path", "addressing", "max_parts", "timeout"];
-    only(root, &[&others[..], &credentials].concat())?;
+    only(root, &[&others[..], &credentials, &["encryption", "kms_key_id", "storage_class"]].concat())?;
     let bucket = root.required("bucket", name)?;
     let region = root.optional("region", name)?.unwrap_or_else(|| "us-east-1".to_owned());
     let endpoint = root.optional("endpoint", |f| f.parsed(path::endpoint))?;
@@ -241,7 +261,22 @@ fn s3(root: &Field) -> Parsed<Service> {
         key: credentials.iter().any(|name| root.has(name)).then(key).transpose()?,
         session_token: root.optional("session_token", secret)?,
         max_parts: root.optional("max_parts", |f| f.number(1..=10_000))?.unwrap_or(10_000),
+        object_headers: object_headers(root)?,
     }))
+}
+
+fn object_headers(root: &Field) -> Parsed<Vec<(&'static str, String)>> {
+    let methods = ["AES256", "aws:kms", "aws:kms:dsse"].map(|name| (name, name));
+    let encryption = root.optional("encryption", |f| f.choice(&methods))?;
+    if root.has("kms_key_id") && encryption.is_none_or(|name| name == "AES256") {
+        return Err(root.get("kms_key_id").invalid("this key would not be used; set `encryption` to aws:kms"));
+    }
+    let headers = [
+        ("x-amz-server-side-encryption", encryption.map(str::to_owned)),
+        ("x-amz-server-side-encryption-aws-kms-key-id", root.optional("kms_key_id", |f| f.word("-_:/"))?),
+        ("x-amz-storage-class", root.optional("storage_class", |f| f.word("_"))?),
+    ];
+    Ok(headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
 /// Google Cloud Storage speaks the protocol of S3 to those who have an HMAC key.
@@ -256,8 +291,12 @@ fn gcs(root: &Field) -> Parsed<Service> {
 }
 
 fn azure(root: &Field) -> Parsed<Service> {
-    only(root, &["endpoint", "account", "container", "path", "access_key", "sas_token", "timeout"])?;
+    let of_principal = ["tenant_id", "client_id", "client_secret", "login_endpoint"];
+    let others = ["endpoint", "account", "container", "path", "access_key", "sas_token", "timeout"];
+    only(root, &[&others[..], &of_principal].concat())?;
     not_both(root, "access_key", "sas_token")?;
+    not_both(root, "access_key", "client_secret")?;
+    not_both(root, "sas_token", "client_secret")?;
     let account = root.required("account", |f| f.word("-"))?;
     let endpoint = root.optional("endpoint", |f| f.parsed(path::endpoint))?;
     let endpoint = endpoint.unwrap_or_else(|| format!("https://{account}.blob.core.windows.net"));
@@ -267,7 +306,18 @@ fn azure(root: &Field) -> Parsed<Service> {
         path: root_path(root)?,
         access_key: root.optional("access_key", secret)?,
         sas_token: root.optional("sas_token", secret)?,
+        principal: of_principal.iter().any(|name| root.has(name)).then(|| service_principal(root)).transpose()?,
     }))
+}
+
+fn service_principal(root: &Field) -> Parsed<ServicePrincipal> {
+    let login = root.optional("login_endpoint", |f| f.parsed(path::endpoint))?;
+    let login = login.as_deref().unwrap_or("https://login.microsoftonline.com");
+    Ok(ServicePrincipal {
+        token_url: format!("{login}/{}/oauth2/v2.0/token", root.required("tenant_id", name)?),
+        client_id: root.required("client_id", name)?,
+        client_secret: root.required("client_secret", secret)?,
+    })
 }
 
 fn http(root: &Field) -> Parsed<Service> {
@@ -282,16 +332,17 @@ fn http(root: &Field) -> Parsed<Service> {
 }
 
 fn sftp(root: &Field) -> Parsed<Service> {
-    only(root, &["host", "port", "user", "path", "host_key", "private_key", "password", "timeout"])?;
+    only(root, &["host", "port", "user", "path", "host_key", "private_key", "password", "in_place", "timeout"])?;
     let folder = |text: &str| if text.starts_with('/') { path::absolute(text) } else { path::relative(text) };
     let sftp = Sftp {
         host: root.required("host", |f| f.word("._-:"))?,
         port: root.optional("port", |f| f.number(1..=65_535))?.unwrap_or(22),
-        user: root.required("user", |f| f.word("._-@+"))?,
+        user: root.required("user", |f| f.word("._-@+\\"))?,
         path: root.optional("path", |f| f.parsed(folder))?.unwrap_or_default(),
         private_key: root.optional("private_key", secret)?,
         password: root.optional("password", secret)?,
         host_key: host_key(&root.get("host_key"))?,
+        in_place: root.optional("in_place", Field::flag)?.unwrap_or(false),
     };
     if sftp.private_key.is_none() && sftp.password.is_none() {
         return Err(root.get("private_key").invalid("the user can't log in; add `private_key` or `password`"));

@@ -138,6 +138,16 @@ pub struct Delete {
     pub allow_empty_source: bool,
 }
 
+impl Delete {
+    /// Returns the folder that has all that any run has put into `keep_in`: the part before its first placeholder.
+    #[must_use]
+    pub fn trash(&self) -> Option<&str> {
+        let path = self.keep_in.as_deref()?;
+        let fixed = path.find('{').map_or(path, |at| path[..at].rsplit_once('/').unwrap_or_default().0);
+        Some(fixed.trim_end_matches('/'))
+    }
+}
+
 /// The field `delete.max`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum DeleteMax {
@@ -290,6 +300,15 @@ impl CopySpec {
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.limits.memory
+    }
+
+    /// Returns whether the node remembers which files the runs of its schedule have taken. A load leaves that to its database.
+    #[must_use]
+    pub fn remembers_files(&self) -> bool {
+        self.filter.since == Some(Moment::LastSuccess)
+            && self.table.is_none()
+            && self.layout != Layout::Merge
+            && self.mode != Mode::Check
     }
 
     /// Returns whether the copy needs the time or the result of its last success.

@@ -9,7 +9,7 @@ pub struct Format {
     pub kind: FileType,
     /// The most rows in a file that is written.
     pub rows_per_file: Option<u32>,
-    /// How Parquet is compressed.
+    /// How the pages of Parquet, or a whole text file, are compressed when they are written.
     pub compression: Compression,
     /// The ASCII character between the fields of CSV. Without it, a reader looks at the first line.
     pub delimiter: Option<u8>,
@@ -21,6 +21,12 @@ pub struct Format {
     pub encoding: Option<String>,
     /// Whether the numbers in CSV have a decimal comma.
     pub decimal_comma: bool,
+    /// How dates are written, as for `strptime`.
+    pub date: Option<String>,
+    /// The number of lines of CSV that stand above the header.
+    pub skip_lines: u32,
+    /// Whether a row of CSV without any value is loaded.
+    pub keep_empty_rows: bool,
 }
 
 /// The field `format.type`.
@@ -43,12 +49,34 @@ pub enum Compression {
     Snappy,
     /// Gzip.
     Gzip,
+    /// LZ4.
+    Lz4,
     /// No compression.
     None,
 }
 
+/// Splits the extension of a compressed file from a path.
+fn unpacked(path: &str) -> (&str, Option<Compression>) {
+    match path.rsplit_once('.') {
+        Some((stem, last)) if last.eq_ignore_ascii_case("gz") => (stem, Some(Compression::Gzip)),
+        Some((stem, last)) if last.eq_ignore_ascii_case("zst") => (stem, Some(Compression::Zstd)),
+        _ => (path, None),
+    }
+}
+
+/// Returns the extension that stands before that of a compression.
 fn extension(path: &str) -> String {
-    path.rsplit_once('.').unwrap_or_default().1.to_ascii_lowercase()
+    unpacked(path).0.rsplit_once('.').unwrap_or_default().1.to_ascii_lowercase()
+}
+
+/// Returns whether the target of an export is one file, and not a folder. The error is for a file that it can't write.
+pub(crate) fn names_file(path: &str) -> Result<bool, String> {
+    let extension = extension(path);
+    if ["zip", "bz2", "xz", "7z", "tar", "xls", "xlsx", "ods", "xml", "avro", "orc"].contains(&&*extension) {
+        return Err(format!("an export can't write a .{extension} file; use .csv, .csv.gz, .ndjson or .parquet"));
+    }
+    let is_text = ["txt", "json", "dat", "tab", "psv"].contains(&&*extension);
+    Ok(is_text || unpacked(path).1.is_some() || FileType::of(path).is_some())
 }
 
 impl FileType {
@@ -87,20 +115,23 @@ impl Format {
         })?;
         if !field.value.is_string() {
             field.only(match (kind, writes) {
-                (FileType::Csv, true) => &["type", "rows_per_file", "delimiter", "header", "null"],
-                (FileType::Csv, false) => &["type", "delimiter", "header", "null", "encoding", "decimal"],
-                (FileType::Ndjson, true) => &["type", "rows_per_file"],
-                (FileType::Ndjson, false) => &["type", "encoding"],
-                (FileType::Parquet, true) => &["type", "rows_per_file", "compression"],
+                (FileType::Csv, true) => &["type", "rows_per_file", "compression", "delimiter", "header", "null"],
+                (FileType::Csv, false) => &[
+                    "type",
+                    "delimiter",
+                    "header",
+                    "null",
+                    "encoding",
+                    "decimal",
+                    "date",
+                    "skip_lines",
+                    "keep_empty_rows",
+                ],
+                (FileType::Ndjson | FileType::Parquet, true) => &["type", "rows_per_file", "compression"],
+                (FileType::Ndjson, false) => &["type", "encoding", "date"],
                 (FileType::Parquet, false) => &["type"],
             })?;
         }
-        let compressions = [
-            ("zstd", Compression::Zstd),
-            ("snappy", Compression::Snappy),
-            ("gzip", Compression::Gzip),
-            ("none", Compression::None),
-        ];
         let delimiter = field.optional("delimiter", |f| f.parsed(delimiter))?;
         let delimiter = delimiter.or((extension(path) == "tsv").then_some(b'\t'));
         let null = field.optional("null", Field::text)?.unwrap_or_default();
@@ -110,13 +141,58 @@ impl Format {
         Ok(Self {
             kind,
             rows_per_file: field.optional("rows_per_file", |f| f.number(1..=u32::MAX))?,
-            compression: field.get("compression").choice_or_first(&compressions)?,
+            compression: if writes { compression(&field.get("compression"), kind, path)? } else { Compression::None },
             delimiter,
             header: field.optional("header", Field::flag)?.unwrap_or(true),
             null,
             encoding: field.optional("encoding", |f| f.word("-_"))?,
             decimal_comma: field.get("decimal").choice_or_first(&[(".", false), (",", true)])?,
+            date: field.optional("date", |f| f.parsed(date))?,
+            skip_lines: field.optional("skip_lines", |f| f.number(0..=10_000))?.unwrap_or(0),
+            keep_empty_rows: field.optional("keep_empty_rows", Field::flag)?.unwrap_or(false),
         })
+    }
+
+    /// Returns the extension of the files that an export writes into a folder.
+    #[must_use]
+    pub fn extension(&self) -> String {
+        match (self.kind, self.compression) {
+            (FileType::Parquet, _) | (_, Compression::None) => self.kind.name().to_owned(),
+            (kind, Compression::Gzip) => format!("{}.gz", kind.name()),
+            (kind, _) => format!("{}.zst", kind.name()),
+        }
+    }
+}
+
+fn compression(field: &Field, kind: FileType, path: &str) -> Parsed<Compression> {
+    use Compression::{Gzip, Lz4, Snappy, Zstd};
+    let by_name = unpacked(path).1;
+    if kind == FileType::Parquet {
+        if by_name.is_some() {
+            return Err(field.invalid("Parquet is compressed inside the file; end the path with .parquet"));
+        }
+        let all = [("zstd", Zstd), ("snappy", Snappy), ("gzip", Gzip), ("lz4", Lz4), ("none", Compression::None)];
+        return field.choice_or_first(&all);
+    }
+    let by_name = by_name.unwrap_or(Compression::None);
+    if field.value.is_null() {
+        return Ok(by_name);
+    }
+    let chosen = field.choice(&[("none", Compression::None), ("gzip", Gzip), ("zstd", Zstd)])?;
+    if chosen != by_name && names_file(path) == Ok(true) {
+        return Err(field.invalid("the file's name says otherwise; it ends with .gz for gzip, and with .zst for zstd"));
+    }
+    Ok(chosen)
+}
+
+fn date(pattern: &str) -> Result<String, String> {
+    let sample = jiff::Timestamp::constant(1_798_761_599, 0).to_zoned(jiff::tz::TimeZone::UTC);
+    let read = jiff::fmt::strtime::format(pattern, &sample)
+        .and_then(|text| jiff::fmt::strtime::parse(pattern, text))
+        .and_then(|parts| parts.to_date());
+    match read {
+        Ok(date) if date == sample.date() => Ok(pattern.to_owned()),
+        _ => Err("this does not describe a date with its year, month and day; write it like %d.%m.%Y".to_owned()),
     }
 }
 

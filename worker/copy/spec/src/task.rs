@@ -12,6 +12,10 @@ pub const SOCKET_VARIABLE: &str = "RELAIS_COPY_SOCKET";
 /// The environment variable with the number of the device that has the node's journal. It is set on voters only.
 pub const JOURNAL_DEVICE_VARIABLE: &str = "RELAIS_COPY_JOURNAL_DEVICE";
 
+/// The environment variable with the file in which the engine leaves the files that its schedule has taken, if they have
+/// changed. The text ends with a line end.
+pub const SEEN_VARIABLE: &str = "RELAIS_COPY_SEEN_FILE";
+
 /// The values of secrets by their names.
 pub type Secrets = BTreeMap<String, String>;
 
@@ -68,6 +72,11 @@ pub struct CopyTask {
     pub last_result: Option<Value>,
     /// The key under which the node stores the success of this run for the next one.
     pub success_key: Option<String>,
+    /// Identifies the schedule with its source and target. Unlike `success_key`, it stays when other fields change.
+    pub increments_key: Option<String>,
+    /// What earlier runs of a copy of files have left in the file [`SEEN_VARIABLE`]; empty if none has. Without it, the
+    /// cluster can't store that yet, and the run goes by `last_success`.
+    pub seen: Option<String>,
     /// The schedule that this success belongs to.
     pub schedule: Option<String>,
 }

@@ -1,6 +1,6 @@
 //! Tests of what is accepted and what is refused.
 
-use crate::{Connection, CopySpec, Service, expand};
+use crate::{Connection, CopySpec, Service, expand, increments_identity};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
 
@@ -36,6 +36,8 @@ fn wrong_connections_are_refused_without_repeating_credentials() {
         (json!({"type": "file", "path": "/srv", "a/b": 1}), "/a~1b"),
         (json!({"type": "s3", "bucket": "b", "access_key_id": "a"}), "/secret_access_key"),
         (json!({"type": "azure", "account": "a", "container": "c", "access_key": "hunter2"}), "/access_key"),
+        (json!({"type": "azure", "account": "a", "container": "c", "tenant_id": "t"}), "/client_id"),
+        (json!({"type": "s3", "bucket": "b", "kms_key_id": "alias/k"}), "/kms_key_id"),
         (json!({"type": "http", "endpoint": "https://me:hunter2@example.org"}), "/endpoint"),
         (json!({"type": "sftp", "host": "-v", "user": "u"}), "/host"),
         (json!({"type": "sftp", "host": "h", "user": "u", "password": {"secret": "p"}}), "/host_key"),
@@ -77,4 +79,47 @@ fn patterns_work_as_in_gitignore() {
 #[test]
 fn placeholders_are_replaced() {
     assert_eq!(expand("{date}/{year}/{month}/{day}/{time}/{x}", at("08:15")), "2026-12-19/2026/12/19/081500/{x}");
+}
+
+#[test]
+fn wrong_fields_of_tables_are_refused() {
+    let export =
+        |path, format| json!({"from": {"connection": "a", "table": "t"}, "to": {"path": path, "format": format}});
+    let load = |format, to| json!({"from": {"path": "/a.csv", "format": format}, "to": to});
+    let table = || json!({"connection": "a", "table": "t"});
+    for (payload, pointer) in [
+        (export("/a.xlsx", json!("csv")), "/to/path"),
+        (export("/a.csv", json!({"compression": "gzip"})), "/to/format/compression"),
+        (export("/a.parquet.gz", json!({})), "/to/format/compression"),
+        (load(json!({"date": "%d.%m."}), table()), "/from/format/date"),
+        (load(json!({}), json!({"connection": "a", "table": "t", "upsert": []})), "/to/upsert"),
+        (load(json!({}), json!({"connection": "a", "table": "t", "upsert": "id", "replace": true})), "/to/upsert"),
+        (
+            load(json!({"header": false}), json!({"connection": "a", "table": "t", "columns": {"b": null}})),
+            "/to/columns",
+        ),
+    ] {
+        assert_eq!(CopySpec::parse(&payload).unwrap_err().pointer, pointer, "{payload}");
+    }
+}
+
+#[test]
+fn increments_continue_unless_the_source_or_the_target_changes() {
+    let from = json!({"path": "/a/", "format": "csv", "modified": {"since": "last_success"}});
+    let load = json!({"from": from, "to": {"connection": "b", "table": "t"}});
+    let with = |payload: &Value, end: &str, field: &str, value: Value| {
+        let mut payload = payload.clone();
+        payload[end][field] = value;
+        increments_identity(&payload.to_string()).unwrap()
+    };
+    let first = increments_identity(&load.to_string()).unwrap();
+    assert_eq!(with(&load, "to", "bad_rows", json!("/bad/")), first);
+    assert_eq!(with(&load, "to", "path", json!("")), first);
+    assert_eq!(with(&load, "from", "include", json!(["*.csv"])), first);
+    assert_ne!(with(&load, "to", "table", json!("u")), first);
+    let copy = payload(&json!({"from": {"path": "/a/", "modified": {"since": "last_success"}}, "layout": "merge"}));
+    let first = increments_identity(&copy.to_string()).unwrap();
+    assert_eq!(with(&copy, "limits", "files", json!(1)), first);
+    assert_ne!(with(&copy, "from", "include", json!(["*.csv"])), first);
+    assert_eq!(increments_identity(&payload(&json!({})).to_string()), None);
 }

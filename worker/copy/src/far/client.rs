@@ -123,6 +123,11 @@ impl Source for FarStore {
         let answer = self.send(Call::Read(file.clone(), range), Bytes::new()).answers.recv().await.ok_or_else(lost)?;
         answer.head.map(|_| answer.data)
     }
+
+    /// A far store does that with each flush.
+    async fn close_files(&self) {
+        let _: Result<()> = self.ask(Call::Flush).await;
+    }
 }
 
 #[async_trait]

@@ -3,6 +3,7 @@
 use super::{Answer, Begun, Call, Frame, Step, connect, lost};
 use crate::error::{Kind, Result};
 use crate::listing::Listing;
+use crate::overlap;
 use crate::store::{Entry, Opened, Source, Store, Upload, Visitor, as_folder, split};
 use crate::throttle::Throttle;
 use bytes::Bytes;
@@ -37,9 +38,9 @@ impl Grant {
     }
 
     fn allows(&self, call: &Call) -> bool {
-        // A copy looks around a single file, and tries the target with an empty file there.
+        // A copy looks around a single file, and tries both ends with an empty file there.
         let is_near = |name: &str| is_below(name, split(&self.path).0);
-        let is_probe = |name: &str| is_near(name) && split(name).1.starts_with(".relais-");
+        let is_probe = |name: &str| is_near(name) && overlap::is_marker(name);
         let has_bad_rows = |name: &str| {
             self.bad_rows.as_ref().is_some_and(|folder| is_below(name, folder))
                 && split(name).1.starts_with("_bad-rows-")
@@ -56,10 +57,11 @@ impl Grant {
             }
             Call::Check(name) | Call::Stat(name) | Call::IsCopy(Entry { name, .. }, _) => is_near(name),
             Call::List(name) | Call::Read(Entry { name, .. }, _) => self.covers(name),
-            Call::Put(name, _) | Call::Begin(name, _) => self.may_write && (self.covers(name) || is_probe(name)),
+            Call::Put(name, _) if is_probe(name) => self.may_delete,
+            Call::Put(name, _) | Call::Begin(name, _) => self.may_write && self.covers(name),
             Call::Delete(name) => self.may_delete && (self.covers(name) || is_probe(name)),
             Call::Prune(top, name) => self.may_delete && self.covers(top) && self.covers(name),
-            Call::Sweep(_) => self.may_write || self.bad_rows.is_some(),
+            Call::Sweep(_) => self.may_delete || self.bad_rows.is_some(),
             Call::Open(_) | Call::Upload(..) | Call::Close(_) | Call::Flush => true,
         }
     }
@@ -141,7 +143,7 @@ impl Server {
         let (source, store) = self.opened.clone()?;
         let store = || store.as_deref().ok_or_else(refused);
         if let Call::Put(name, _) | Call::Begin(name, _) = &head
-            && !split(name).1.contains("-probe-")
+            && !overlap::is_marker(name)
         {
             let bad_name = |problem| Kind::BadName.because(format!("the name {problem}; rename the file"));
             store()?.check_name(name).map_err(bad_name)?;

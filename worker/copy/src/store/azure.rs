@@ -3,7 +3,7 @@
 //! Azure has no request that removes uncommitted blocks. It drops them with the next commit, or after a week.
 
 use super::web::{self, Auth, Request, Web, header, http_time, unquoted};
-use super::{Entry, PART, Proof, Settings, Source, Store, Type, Upload, Visitor, as_folder};
+use super::{Entry, PART, Proof, Settings, Source, Store, Type, Upload, Visitor, as_folder, entra};
 use crate::error::{Error, Kind, Result, if_present};
 use crate::throttle::Throttle;
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use http::Method;
 use object_store::azure::{AzureAccessKey, AzureCredential, split_sas};
 use relais_copy_spec::{Azure, Verify};
 use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -49,6 +49,13 @@ struct Blobs {
 struct Blob {
     name: String,
     properties: Properties,
+    #[serde(default)]
+    metadata: BTreeMap<String, String>,
+}
+
+/// Hadoop and blobfuse mark a folder with an empty blob that has this metadata. Its name can have any case.
+fn marks_folder(metadata: &BTreeMap<String, String>) -> bool {
+    metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case("hdi_isfolder") && value == "true")
 }
 
 #[derive(Deserialize)]
@@ -94,8 +101,12 @@ impl Container {
             }
             _ => None,
         };
+        let auth = match &azure.principal {
+            Some(principal) => Auth::Entra(entra::Login::new(principal, &settings)?),
+            None => Auth::Azure(credential, azure.account.clone()),
+        };
         Ok(Self {
-            web: Web::new(Auth::Azure(credential, azure.account.clone()), &settings).await?,
+            web: Web::new(auth, &settings).await?,
             url: azure.url.clone(),
             root: as_folder(&azure.path),
             proof: if settings.verify == Verify::Size { Proof::Size } else { Proof::Md5 },
@@ -113,7 +124,7 @@ impl Container {
 
     async fn page(&self, folder: &str, marker: &str, size: &str) -> Result<Page> {
         let request = self.request(Method::GET, "").query("restype", "container").query("comp", "list");
-        let request = request.query_if_set("prefix", &format!("{}{folder}", self.root));
+        let request = request.query("include", "metadata").query_if_set("prefix", &format!("{}{folder}", self.root));
         self.web.xml(request.query_if_set("marker", marker).query("maxresults", size)).await
     }
 }
@@ -127,15 +138,18 @@ impl Source for Container {
     async fn stat(&self, name: &str) -> Result<Entry> {
         let headers = self.web.send(self.blob(Method::HEAD, name)).await?;
         let kind = if header(&headers, "x-ms-meta-hdi_isfolder") == "true" { Type::Folder } else { Type::File };
-        Ok(Entry { kind, ..web::entry(name, &headers) })
+        Ok(Entry { kind, ..web::object(name, &headers)? })
     }
 
     async fn list(&self, folder: &str, visitor: &mut dyn Visitor) -> Result<()> {
         let mut marker = String::new();
         loop {
             let page = self.page(folder, &marker, "1000").await?;
-            for Blob { name, properties: Properties { size, modified, etag, resource_type } } in page.blobs.all {
-                let is_folder = resource_type == "directory" || (size == 0 && name.ends_with('/'));
+            for Blob { name, properties: Properties { size, modified, etag, resource_type }, metadata } in
+                page.blobs.all
+            {
+                let is_folder =
+                    resource_type == "directory" || (size == 0 && (name.ends_with('/') || marks_folder(&metadata)));
                 if !is_folder && let Some(name) = name.strip_prefix(&self.root) {
                     let (modified, tag) = (http_time(&modified), unquoted(&etag));
                     visitor.visit(Entry { name: name.to_owned(), size, modified, tag, ..Entry::default() })?;
@@ -185,7 +199,10 @@ impl Store for Container {
 
     async fn begin<'a>(&'a self, name: &'a str, source: &'a Entry) -> Result<Box<dyn Upload + 'a>> {
         let request = self.blob(Method::GET, name).query("comp", "blocklist").query("blocklisttype", "uncommitted");
-        let list: BlockList = if_present(self.web.xml(request).await)?.unwrap_or_default();
+        let list: BlockList = match self.web.xml(request).await {
+            Err(error) if matches!(error.kind, Kind::Missing | Kind::Forbidden) => BlockList::default(),
+            list => list?,
+        };
         let stored = list.uncommitted_blocks.all.into_iter().map(|block| block.name).collect();
         Ok(Box::new(BlockUpload { container: self, name, source, stored }))
     }
@@ -227,6 +244,11 @@ impl Upload for BlockUpload<'_> {
         }
         let request = container.blob(Method::PUT, name).query("comp", "blocklist").header(STAMP, source.stamp());
         container.web.send(request.body(list + "</BlockList>")).await?;
-        if container.stat(name).await?.size == source.size { Ok(container.proof) } else { Err(Error::damaged()) }
+        match container.stat(name).await {
+            Ok(stored) if stored.size != source.size => Err(Error::damaged()),
+            Err(error) if error.kind != Kind::Forbidden => Err(error),
+            // Azure has checked each block and the list, so credentials that may only upload lose little.
+            _ => Ok(container.proof),
+        }
     }
 }

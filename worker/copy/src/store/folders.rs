@@ -35,6 +35,10 @@ pub(crate) struct Piece {
 pub(crate) trait FileSystem: Send + Sync {
     fn address(&self) -> String;
     async fn stat(&self, name: &str) -> Result<Entry>;
+    /// Returns whether files are written under their own names, because they can't be renamed.
+    fn writes_in_place(&self) -> bool {
+        false
+    }
     /// Hands each entry of one folder to `each`.
     async fn read_folder(&self, folder: &str, each: &mut (dyn FnMut(Entry) -> Result<()> + Send)) -> Result<()>;
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Throttle) -> Result<Bytes>;
@@ -43,7 +47,7 @@ pub(crate) trait FileSystem: Send + Sync {
     /// Renames a file within its folder, and replaces what has the new name.
     async fn rename(&self, from: &str, to: &str) -> Result<()>;
     async fn remove(&self, name: &str, kind: Type) -> Result<()>;
-    /// Makes the renames durable.
+    /// Makes the renames durable, and closes the files that were read to their end.
     async fn flush(&self) -> Result<()> {
         Ok(())
     }
@@ -92,6 +96,9 @@ impl Folders {
     }
 
     fn partial<'a>(&'a self, name: &'a str, source: &'a Entry) -> Partial<'a> {
+        if self.system.writes_in_place() {
+            return Partial { folders: self, name, source, path: name.to_owned(), next: watch::Sender::new(0) };
+        }
         let path = format!("{}{}.partial", self.stem(name, source), self.settings.fence);
         self.partials.lock().insert(path.clone(), source.size > PART);
         Partial { folders: self, name, source, path, next: watch::Sender::new(0) }
@@ -140,6 +147,11 @@ impl Source for Folders {
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
         self.retry.run(|| self.system.read(file, range.clone(), throttle)).await
     }
+
+    async fn close_files(&self) {
+        // Nothing was written, so nothing can be lost.
+        let _ = self.system.flush().await;
+    }
 }
 
 #[async_trait]
@@ -182,6 +194,7 @@ impl Store for Folders {
         let partial = self.partial(name, source);
         if let Some(earlier) = earlier
             && earlier != partial.path
+            && !self.system.writes_in_place()
             && if_present(self.rename(&earlier, &partial.path).await)?.is_some()
         {
             let found = self.stat(&partial.path).await?;
@@ -250,15 +263,24 @@ impl Upload for Partial<'_> {
     }
 
     async fn finish(&self) -> Result<Proof> {
-        if !self.reads_back() && self.folders.stat(&self.path).await?.size != self.source.size {
-            return Err(Error::damaged());
+        if !self.reads_back() {
+            match self.folders.stat(&self.path).await {
+                Ok(stored) if stored.size != self.source.size => return Err(Error::damaged()),
+                // A user who may only upload can't look.
+                Err(error) if error.kind != Kind::Forbidden => return Err(error),
+                _ => {}
+            }
         }
-        self.folders.rename(&self.path, self.name).await?;
+        if self.path != self.name {
+            self.folders.rename(&self.path, self.name).await?;
+        }
         Ok(if self.reads_back() { Proof::ReadBack } else { Proof::Size })
     }
 
     async fn abort(&self) {
-        // The sweep tries again.
-        let _ = self.folders.delete(&self.path).await;
+        // In place, the file may still be the old one. Otherwise, the sweep tries again.
+        if self.path != self.name {
+            let _ = self.folders.delete(&self.path).await;
+        }
     }
 }

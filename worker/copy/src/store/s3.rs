@@ -29,6 +29,7 @@ pub(crate) struct Bucket {
     url: String,
     root: String,
     max_parts: u64,
+    object_headers: Vec<(&'static str, String)>,
     settings: Settings,
     unfinished: Mutex<BTreeMap<String, Unfinished>>,
 }
@@ -104,7 +105,15 @@ impl Bucket {
         };
         let web = Web::new(Auth::S3(s3.key.as_ref().map(key).transpose()?, s3.region.clone()), &settings).await?;
         let (url, root) = (s3.url.clone(), as_folder(&s3.path));
-        Ok(Self { web, url, root, max_parts: s3.max_parts.into(), settings, unfinished: Mutex::default() })
+        Ok(Self {
+            web,
+            url,
+            root,
+            max_parts: s3.max_parts.into(),
+            object_headers: s3.object_headers.clone(),
+            settings,
+            unfinished: Mutex::default(),
+        })
     }
 
     fn key(&self, name: &str) -> String {
@@ -113,6 +122,12 @@ impl Bucket {
 
     fn object(&self, method: Method, name: &str) -> Request {
         Request::new(method, &self.url, &self.key(name))
+    }
+
+    /// Returns the request that makes an object, or begins its upload.
+    fn new_object(&self, method: Method, name: &str, source: &Entry) -> Request {
+        let request = self.object(method, name).header(STAMP, source.stamp());
+        self.object_headers.iter().fold(request, |request, (name, value)| request.header(name, value))
     }
 
     fn listing(&self, prefix: &str) -> Request {
@@ -158,7 +173,7 @@ impl Bucket {
     }
 
     async fn create(&self, name: &str, source: &Entry, others: Vec<Started>) -> Result<String> {
-        let request = self.object(Method::POST, name).query("uploads", "").header(STAMP, source.stamp()).body("");
+        let request = self.new_object(Method::POST, name, source).query("uploads", "").body("");
         let once = || async {
             // The answer to the last try may have been lost.
             self.abort(name).await;
@@ -199,7 +214,7 @@ impl Source for Bucket {
 
     async fn stat(&self, name: &str) -> Result<Entry> {
         let headers = self.web.send(self.object(Method::HEAD, name)).await?;
-        let entry = web::entry(name, &headers);
+        let entry = web::object(name, &headers)?;
         // Stores on top of a file system answer for folders, too.
         let is_folder = entry.size == 0 && header(&headers, "content-type").contains("directory");
         Ok(if is_folder { Entry { kind: super::Type::Folder, ..entry } } else { entry })
@@ -260,7 +275,7 @@ impl Store for Bucket {
     }
 
     async fn put(&self, name: &str, source: &Entry, data: Bytes, throttle: &Arc<Throttle>) -> Result<Proof> {
-        Ok(self.upload(self.object(Method::PUT, name).header(STAMP, source.stamp()), data, throttle).await?.1)
+        Ok(self.upload(self.new_object(Method::PUT, name, source), data, throttle).await?.1)
     }
 
     fn part_size(&self, file_size: u64) -> u64 {
@@ -364,7 +379,11 @@ impl Upload for Multipart<'_> {
         // The upload is also gone if it was completed and the answer was lost.
         let is_gone = if_present(self.bucket.web.retry.run(once).await)?.is_none();
         self.bucket.unfinished.lock().remove(self.name);
-        let stored = self.bucket.stat(self.name).await?;
+        let stored = match self.bucket.stat(self.name).await {
+            // The credentials may only upload. The store has checked each part and the list.
+            Err(error) if error.kind == Kind::Forbidden && !is_gone => return Ok(*self.proof.lock()),
+            stored => stored?,
+        };
         if stored.size != self.source.size || (is_gone && !self.bucket.is_copy(&stored, self.source).await?) {
             return Err(Error::damaged());
         }

@@ -1,26 +1,34 @@
 //! The file system of an SFTP server. All requests share one session, which is replaced when it breaks.
 
+mod open_files;
+pub(super) mod text_handles;
+mod upload;
+
 use super::folders::{FileSystem, Piece};
 use super::ssh::{self, Session};
 use super::{Entry, Settings, Type, as_folder};
-use crate::error::{Error, Kind, Result, if_present};
+use crate::error::{Error, Kind, Result};
 use crate::throttle::Throttle;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use open_files::OpenFiles;
 use relais_copy_spec::Sftp;
 use relais_protocol::time::UnixMs;
 use russh_sftp::client::error::Error as SftpError;
 use russh_sftp::protocol::{FileAttributes, FileType, OpenFlags, Packet, StatusCode};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::{Mutex, Semaphore};
+use upload::Unfinished;
 
 /// The reads and writes that may be on their way at a time.
 const PACKETS_MAX: usize = 64;
-/// The client keeps handles as text, which holds for the first 128 of OpenSSH.
-const HANDLES_MAX: usize = 32;
+/// The operations that may run at a time.
+const OPERATIONS_MAX: usize = 32;
 const KNOWN_FOLDERS_MAX: usize = 1_000;
 const ATOMIC_RENAME: &str = "posix-rename@openssh.com";
 
@@ -30,7 +38,12 @@ pub(crate) struct Remote {
     session: Mutex<Option<Arc<Session>>>,
     /// The paths that are known to be folders, not links.
     folders: parking_lot::Mutex<BTreeSet<String>>,
-    handles: Semaphore,
+    reading: parking_lot::Mutex<OpenFiles>,
+    /// The files that stay open between their pieces, by name.
+    unfinished: parking_lot::Mutex<BTreeMap<String, Unfinished>>,
+    /// Whether the server takes a file only through one handle.
+    needs_one_handle: AtomicBool,
+    operations: Semaphore,
     packets: Semaphore,
 }
 
@@ -95,7 +108,10 @@ impl Remote {
             settings,
             session: Mutex::default(),
             folders: parking_lot::Mutex::default(),
-            handles: Semaphore::new(HANDLES_MAX),
+            reading: parking_lot::Mutex::default(),
+            unfinished: parking_lot::Mutex::default(),
+            needs_one_handle: AtomicBool::new(server.in_place),
+            operations: Semaphore::new(OPERATIONS_MAX),
             packets: Semaphore::new(PACKETS_MAX),
         }
     }
@@ -111,9 +127,14 @@ impl Remote {
         }
         let session = ssh::connect(&self.server, &self.settings).await?;
         let root = &self.server.path;
-        if if_present(session.sftp.stat(root).await.map_err(Error::from))?.is_none() {
-            return Err(Kind::Fatal
-                .because(format!("the server has no folder {root}; create it, or correct the connection's `path`")));
+        match session.sftp.stat(root).await.map_err(Error::from) {
+            Err(error) if error.kind == Kind::Missing => {
+                let next = "create it, or correct the connection's `path`";
+                return Err(Kind::Fatal.because(format!("the server has no folder {root}; {next}")));
+            }
+            // A user who may only upload can't look.
+            Err(error) if error.kind != Kind::Forbidden => return Err(error),
+            _ => {}
         }
         Ok(current.insert(Arc::new(session)).clone())
     }
@@ -125,7 +146,7 @@ impl Remote {
         creates: bool,
         work: impl FnOnce(Arc<Session>) -> F,
     ) -> Result<T> {
-        let _handle = self.handles.acquire().await;
+        let _operation = self.operations.acquire().await;
         let session = self.session().await?;
         let result = match self.enter(&session, name, creates).await {
             Ok(()) => work(session.clone()).await,
@@ -164,7 +185,7 @@ impl Remote {
     }
 
     async fn open(&self, session: &Arc<Session>, name: &str, flags: OpenFlags) -> Result<Handle> {
-        let permissions = flags.contains(OpenFlags::CREATE).then_some(0o600);
+        let permissions = flags.contains(OpenFlags::EXCLUDE).then_some(0o600);
         let opened =
             session.sftp.open(self.path(name), flags, FileAttributes { permissions, ..FileAttributes::empty() });
         Ok(Handle { id: opened.await?.handle, session: session.clone() })
@@ -202,36 +223,56 @@ impl Remote {
         Ok(())
     }
 
-    async fn send(&self, session: &Arc<Session>, piece: &Piece, throttle: &Throttle) -> Result<()> {
-        let mut flags = OpenFlags::WRITE;
-        if piece.offset == 0 {
-            flags |= OpenFlags::CREATE | OpenFlags::EXCLUDE;
-        }
-        let file = match self.open(session, &piece.name, flags).await {
-            // An earlier try may have created it.
-            Err(error) if piece.offset == 0 && error.kind == Kind::Failed => {
-                if_present(session.sftp.remove(self.path(&piece.name)).await.map_err(Error::from))?;
-                self.open(session, &piece.name, flags).await?
-            }
-            opened => opened?,
+    async fn fetch(&self, file: &Handle, range: Range<u64>, throttle: &Throttle) -> Result<Vec<u8>> {
+        let mut data = vec![0; (range.end - range.start) as usize];
+        self.receive(file, range.start, data.len(), throttle, |at, bytes| {
+            data[at..at + bytes.len()].copy_from_slice(bytes)
+        })
+        .await?;
+        Ok(data)
+    }
+
+    /// Closes one file, or all that were read to their end. Some servers don't delete or replace an open file.
+    async fn close(&self, name: Option<&str>) {
+        let mut handles = self.reading.lock().take(name);
+        handles.extend(name.and_then(|name| self.unfinished.lock().remove(name)).map(|unfinished| unfinished.file));
+        join_all(handles.into_iter().map(Handle::close)).await;
+    }
+
+    /// Renames with the standard request, which replaces no file. The old file is removed last.
+    async fn replace(session: &Session, from: &str, to: &str) -> Result<()> {
+        let refusal = match session.sftp.rename(from, to).await {
+            Err(refusal @ SftpError::Status(_)) => Error::from(refusal),
+            renamed => return Ok(renamed.map(drop)?),
         };
-        if piece.offset > 0 && session.sftp.fstat(&file.id).await?.attrs.len() < piece.offset {
-            return Err(
-                Kind::Fatal.because("the server empties a file that is opened again; allow resumed uploads on it")
-            );
+        session.sftp.lstat(from).await?;
+        match session.sftp.lstat(to).await {
+            Ok(old) if old.attrs.file_type().is_dir() => return Err(is_a_folder()),
+            Ok(_) => {}
+            Err(_) => return Err(no_rename(refusal)),
         }
-        let (id, step, length) = (&file.id, session.packet.min(throttle.step()), piece.data.len());
-        let packet = |at: usize| async move {
-            let _packet = self.packets.acquire().await;
-            let data = piece.data[at..length.min(at + step)].to_vec();
-            throttle.pass(data.len()).await;
-            session.sftp.write(id, piece.offset + at as u64, data).await.map(drop)
-        };
-        stream::iter((0..length).step_by(step)).map(packet).buffer_unordered(PACKETS_MAX).try_collect::<()>().await?;
-        if session.extensions.contains_key("fsync@openssh.com") {
-            session.sftp.fsync(id).await?;
+        // This is the name of a partial file, so a later copy removes it if this one is lost.
+        let (stem, fence) = from.rsplit_once('-').unwrap_or((from, ""));
+        let aside = format!("{stem}old-{fence}");
+        session.sftp.rename(to, &aside).await.map_err(|error| no_rename(error.into()))?;
+        if let Err(error) = session.sftp.rename(from, to).await {
+            session.sftp.rename(&aside, to).await?;
+            return Err(error.into());
         }
-        file.close().await
+        Ok(session.sftp.remove(aside).await.map(drop)?)
+    }
+}
+
+fn is_a_folder() -> Error {
+    std::io::Error::from(std::io::ErrorKind::IsADirectory).into()
+}
+
+fn no_rename(error: Error) -> Error {
+    match error.kind {
+        Kind::Forbidden | Kind::Failed => {
+            error.kind.because(error.message + ", or set the connection's `in_place` if its user may not rename")
+        }
+        _ => error,
     }
 }
 
@@ -240,6 +281,10 @@ impl FileSystem for Remote {
     fn address(&self) -> String {
         let Sftp { user, host, port, path, .. } = &self.server;
         format!("sftp://{user}@{host}:{port}/{path}")
+    }
+
+    fn writes_in_place(&self) -> bool {
+        self.server.in_place
     }
 
     async fn stat(&self, name: &str) -> Result<Entry> {
@@ -267,12 +312,14 @@ impl FileSystem for Remote {
 
     async fn read(&self, entry: &Entry, range: Range<u64>, throttle: &Throttle) -> Result<Bytes> {
         self.at(&entry.name, false, |session| async move {
-            let file = self.open(&session, &entry.name, OpenFlags::READ).await?;
-            let mut data = vec![0; (range.end - range.start) as usize];
-            self.receive(&file, range.start, data.len(), throttle, |at, bytes| {
-                data[at..at + bytes.len()].copy_from_slice(bytes)
-            })
-            .await?;
+            let shared = self.reading.lock().get(entry, range.end - range.start);
+            let file = shared.get_or_try_init(|| self.open(&session, &entry.name, OpenFlags::READ)).await?;
+            if !Arc::ptr_eq(&file.session, &session) {
+                // The next try opens the file in the current session.
+                drop(self.reading.lock().take(Some(&entry.name)));
+                return Err(Kind::Unreachable.because("the SFTP session broke; check the network"));
+            }
+            let data = self.fetch(file, range, throttle).await?;
             let now = describe(String::new(), &session.sftp.fstat(&file.id).await?.attrs);
             if now.is_version_of(entry) { Ok(data.into()) } else { Err(Error::changed()) }
         })
@@ -281,38 +328,18 @@ impl FileSystem for Remote {
 
     async fn write(&self, piece: Piece, throttle: &Throttle) -> Result<()> {
         let piece = &piece;
-        self.at(&piece.name, true, |session| async move {
-            self.send(&session, piece, throttle).await?;
-            if piece.reads_back {
-                let (file, mut is_same) = (self.open(&session, &piece.name, OpenFlags::READ).await?, true);
-                let compare = |at: usize, bytes: &[u8]| is_same &= piece.data[at..].starts_with(bytes);
-                self.receive(&file, piece.offset, piece.data.len(), &Throttle::default(), compare).await?;
-                file.close().await?;
-                if !is_same {
-                    return Err(Error::damaged());
-                }
-            }
-            let Some(source) = &piece.completes else { return Ok(()) };
-            let mtime = source.modified.and_then(|time| u32::try_from(time.0 / 1_000).ok());
-            let permissions = Some(source.mode.unwrap_or(0o644));
-            let attributes = FileAttributes { permissions, mtime, atime: mtime, ..FileAttributes::empty() };
-            match session.sftp.setstat(self.path(&piece.name), attributes).await {
-                // Some servers keep neither permissions nor times. The content is right without them.
-                Ok(_) | Err(SftpError::Status(_)) => Ok(()),
-                Err(error) => Err(error.into()),
-            }
-        })
-        .await
+        if piece.offset == 0 {
+            self.close(Some(&piece.name)).await;
+        }
+        self.at(&piece.name, true, |session| async move { self.write_piece(&session, piece, throttle).await }).await
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.close(Some(to)).await;
         self.at(from, false, |session| async move {
             let (from, to) = (self.path(from), self.path(to));
             if !session.extensions.contains_key(ATOMIC_RENAME) {
-                // The standard rename does not replace a file.
-                session.sftp.lstat(&from).await?;
-                if_present(session.sftp.remove(&to).await.map_err(Error::from))?;
-                return Ok(session.sftp.rename(from, to).await.map(drop)?);
+                return Self::replace(&session, &from, &to).await;
             }
             let paths =
                 [&from, &to].map(|path| [&(path.len() as u32).to_be_bytes(), path.as_bytes()].concat()).concat();
@@ -321,9 +348,9 @@ impl FileSystem for Remote {
                 Packet::Status(_)
                     if session.sftp.lstat(to).await.is_ok_and(|found| found.attrs.file_type().is_dir()) =>
                 {
-                    Err(std::io::Error::from(std::io::ErrorKind::IsADirectory).into())
+                    Err(is_a_folder())
                 }
-                Packet::Status(status) => Err(SftpError::Status(status).into()),
+                Packet::Status(status) => Err(no_rename(SftpError::Status(status).into())),
                 _ => Err(SftpError::UnexpectedPacket.into()),
             }
         })
@@ -331,6 +358,7 @@ impl FileSystem for Remote {
     }
 
     async fn remove(&self, name: &str, kind: Type) -> Result<()> {
+        self.close(Some(name)).await;
         self.at(name, false, |session| async move {
             match kind {
                 Type::Folder => session.sftp.rmdir(self.path(name)).await?,
@@ -339,5 +367,10 @@ impl FileSystem for Remote {
             Ok(())
         })
         .await
+    }
+
+    async fn flush(&self) -> Result<()> {
+        self.close(None).await;
+        Ok(())
     }
 }

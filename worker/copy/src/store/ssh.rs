@@ -1,6 +1,7 @@
 //! Starts an SFTP session with the system's `ssh`, which gets no configuration, key or agent of the machine.
 
 use super::Settings;
+use super::sftp::text_handles;
 use crate::error::{Error, Kind, Result};
 use relais_copy_spec::Sftp;
 use russh_sftp::client::RawSftpSession;
@@ -57,6 +58,10 @@ fn command(server: &Sftp, settings: &Settings, files: &mut MemoryFiles) -> Resul
     ssh.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     ssh.args(["-F", "/dev/null"]).args(OPTIONS.map(|option| format!("-o{option}")));
     ssh.arg(format!("-oUserKnownHostsFile={}", files.add(&format!("server {}", server.host_key), Mode::RUSR)?));
+    // A server with an RSA key may sign only with SHA-1. Both sides still prefer SHA-2, and the key is pinned.
+    if server.host_key.starts_with("ssh-rsa ") {
+        ssh.args(["-oHostKeyAlgorithms=+ssh-rsa", "-oPubkeyAcceptedKeyTypes=+ssh-rsa"]);
+    }
     match &server.private_key {
         Some(key) => ssh.arg("-i").arg(files.add(&settings.secret(key)?.replace('\r', ""), Mode::RUSR)?),
         None => ssh.args(["-oPubkeyAuthentication=no", "-oIdentityFile=none"]),
@@ -85,7 +90,7 @@ pub(super) async fn connect(server: &Sftp, settings: &Settings) -> Result<Sessio
         let _ = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
         String::from_utf8_lossy(&text).into_owned()
     });
-    let sftp = RawSftpSession::new(tokio::io::join(stdout, stdin));
+    let sftp = RawSftpSession::new(text_handles::between(stdout, stdin));
     sftp.set_timeout(settings.timeout.as_secs());
     let version = tokio::select! {
         version = sftp.init() => version,

@@ -4,14 +4,14 @@
 //! whole listing for one odd name.
 
 use super::retry::Retry;
-use super::{Entry, Settings};
+use super::{Entry, Settings, entra};
 use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::throttle::Throttle;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures::stream;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use md5::{Digest, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::azure::{AzureAuthorizer, AzureCredential};
@@ -27,7 +27,7 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -45,6 +45,8 @@ pub(super) enum Auth {
     S3(Option<AwsCredential>, String),
     /// The key and the account.
     Azure(Option<AzureCredential>, String),
+    /// A service principal of Azure.
+    Entra(entra::Login),
     /// The header `Authorization`. Only these requests follow redirects.
     Http(Option<String>),
 }
@@ -82,6 +84,17 @@ impl Request {
     pub(super) fn header(mut self, name: &'static str, value: impl ToString) -> Self {
         self.headers.push((name, value.to_string()));
         self
+    }
+
+    /// Says what the request needs permission for.
+    fn operation(&self) -> &'static str {
+        let is_listing = ["comp=list", "list-type="].iter().any(|word| self.url.contains(word));
+        match self.method {
+            Method::GET if is_listing => "list",
+            Method::GET | Method::HEAD => "read",
+            Method::DELETE => "delete",
+            _ => "write",
+        }
     }
 
     pub(super) fn body(self, body: impl Into<Bytes>) -> Self {
@@ -215,12 +228,15 @@ impl Web {
         let mut url = Url::parse(&request.url).map_err(malformed)?;
         let origin = url.origin();
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.exchange(request, &url, url.origin() == origin).await?;
+            let mut response = self.exchange(request, &url, url.origin() == origin, false).await?;
+            if is_unpacked_by_google(response.headers()) && matches!(self.auth, Auth::S3(..)) {
+                response = self.exchange(request, &url, true, true).await?;
+            }
             if response.status().is_success() {
                 return Ok(response);
             }
             if !response.status().is_redirection() || !matches!(self.auth, Auth::Http(_)) {
-                return Err(self.refusal(response).await);
+                return Err(self.refusal(request, response).await);
             }
             let next = url.join(header(response.headers(), "location")).map_err(malformed)?;
             if next.scheme() != "https" && next.scheme() != url.scheme() {
@@ -231,13 +247,17 @@ impl Web {
         Err(Kind::Fatal.because(format!("the server redirects more than {REDIRECTS_MAX} times; use the final URL")))
     }
 
-    async fn exchange(&self, request: &Request, url: &Url, is_own_host: bool) -> Result<Response> {
+    async fn exchange(&self, request: &Request, url: &Url, is_own_host: bool, takes_gzip: bool) -> Result<Response> {
         let mut head = http::Request::builder().method(&request.method).uri(url.as_str());
         for (name, value) in &request.headers {
             head = head.header(*name, value);
         }
         if is_own_host && let Auth::Http(Some(value)) = &self.auth {
             head = head.header("authorization", value);
+        }
+        if let Auth::Entra(login) = &self.auth {
+            head = head.header("authorization", format!("Bearer {}", login.token(&self.client).await?));
+            head = head.header("x-ms-date", httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(host::now().0)));
         }
         let mut head = head.body(HttpRequestBody::empty()).map_err(malformed)?;
         let signed = match &self.auth {
@@ -249,6 +269,10 @@ impl Web {
             _ => Ok(()),
         };
         signed.map_err(malformed)?;
+        // Google changes this header on its way, so the signature must not cover it.
+        if takes_gzip {
+            head.headers_mut().insert("accept-encoding", HeaderValue::from_static("gzip"));
+        }
         let moved = Arc::new(Notify::new());
         let sending = head.map(|_| paced(request, moved.clone())).try_into().map_err(broken)?;
         let mut answer = pin!(self.client.execute(sending));
@@ -269,7 +293,7 @@ impl Web {
     }
 
     /// Explains an answer that is no success, and waits for as long as its `Retry-After` asks.
-    async fn refusal(&self, mut response: Response) -> Error {
+    async fn refusal(&self, request: &Request, mut response: Response) -> Error {
         let body = self.content(&mut response, 64 << 10, &Throttle::default()).await;
         let problem: Problem = quick_xml::de::from_reader(body.as_deref().unwrap_or_default()).unwrap_or_default();
         let (status, headers) = (response.status(), response.headers());
@@ -285,7 +309,8 @@ impl Web {
             sleep(wait.parse().map_or_else(|_| until_date(), Duration::from_secs).min(RETRY_AFTER_MAX)).await;
         }
         let code = if code.is_empty() { String::new() } else { format!(" ({code:.80})") };
-        kind.because(format!("the server answered {status}{code}; {next}"))
+        let asked = if status == 403 { format!(" to a request to {}", request.operation()) } else { String::new() };
+        kind.because(format!("the server answered {status}{code}{asked}; {next}"))
     }
 }
 
@@ -306,6 +331,15 @@ fn meaning(status: u16, code: &str) -> (Kind, &'static str) {
             (Kind::Transient, "the data arrived damaged; check the network")
         }
         (_, "InvalidPart" | "InvalidBlockList") => (Kind::Damaged, "make sure that nothing else writes this file"),
+        (_, "BlobArchived" | "BlobBeingRehydrated" | "InvalidObjectState") => {
+            (Kind::Forbidden, "the file is in an archive tier; restore it")
+        }
+        (_, "InvalidBlobOrBlock") => {
+            (Kind::Conflict, "another program has left blocks of this blob; upload an empty file to its name")
+        }
+        (_, "LeaseIdMissing" | "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold") => {
+            (Kind::Conflict, "the blob is leased or immutable; release it")
+        }
         (_, "KeyTooLongError") => (Kind::BadName, "shorten the name"),
         (507, _) | (_, "QuotaExceeded") => (Kind::Full, "free some space and retry the job"),
         (403, _) => (Kind::Forbidden, "check the credentials of the connection and their permissions"),
@@ -366,6 +400,22 @@ pub(super) fn entry(name: &str, headers: &HeaderMap) -> Entry {
         tag: if etag.is_empty() { modified.to_owned() } else { etag },
         ..Entry::default()
     }
+}
+
+/// Describes an object by the answer to `HEAD`.
+pub(super) fn object(name: &str, headers: &HeaderMap) -> Result<Entry> {
+    if !headers.contains_key("content-length") {
+        return Err(
+            Kind::Fatal.because("the store does not tell the size of the file; check `endpoint` and its proxies")
+        );
+    }
+    Ok(entry(name, headers))
+}
+
+/// Google Cloud Storage unpacks an object with `Content-Encoding: gzip`, unless a request accepts that. The answer then has
+/// no size and no ETag, and ignores ranges.
+fn is_unpacked_by_google(headers: &HeaderMap) -> bool {
+    header(headers, "x-goog-stored-content-encoding") == "gzip" && !headers.contains_key("content-encoding")
 }
 
 /// Returns whether S3 has encrypted an object so that its ETag is no MD5.

@@ -9,8 +9,8 @@ use crate::host;
 use crate::report::{Action, Outcome, Stage};
 use crate::store::{Entry, Type, Visitor, as_folder, short_hash, split};
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::Export;
-use relais_copy_tables::{self as tables, Exported, Exporter, Login, PartFile};
+use relais_copy_spec::{Export, Relation, expand};
+use relais_copy_tables::{self as tables, Exporter, Login, PartFile};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use tokio::sync::{OnceCell, mpsc};
@@ -25,7 +25,8 @@ const ROWS_SHARE: u64 = 6;
 #[derive(Default)]
 struct Earlier {
     folder: String,
-    extension: &'static str,
+    /// The extension of the files, without that of a compression.
+    kind: &'static str,
     /// The batch of this run with its hyphen, or an empty text.
     batch: String,
     /// The names and sizes of the files of this batch.
@@ -36,7 +37,8 @@ struct Earlier {
 
 impl Earlier {
     fn batch_of<'a>(&self, name: &'a str) -> Option<&'a str> {
-        let stem = name.strip_prefix("part-")?.strip_suffix(self.extension)?.strip_suffix('.')?;
+        let name = name.strip_suffix(".gz").or_else(|| name.strip_suffix(".zst")).unwrap_or(name);
+        let stem = name.strip_prefix("part-")?.strip_suffix(self.kind)?.strip_suffix('.')?;
         let (rest, number) = stem.rsplit_once('-')?;
         let (batch, part) = rest.split_at_checked(rest.len().checked_sub(2)?)?;
         let is_hash = |hash: &str| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -66,8 +68,12 @@ impl Visitor for Earlier {
 /// Returns the high-water mark.
 pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) -> Result<Option<String>> {
     let last_mark = export.since.as_ref().and_then(|_| attempt.task.last_result.as_ref()?[MARK].as_str());
-    let export = Export { after: last_mark.or(export.after.as_deref()).map(str::to_owned), ..export.clone() };
-    let Earlier { folder, extension, batch, own, is_incomplete, .. } =
+    let mut export = Export { after: last_mark.or(export.after.as_deref()).map(str::to_owned), ..export.clone() };
+    if let Relation::Query(query) = &mut export.relation {
+        *query = expand(query, attempt.task.submitted_at);
+    }
+    let extension = attempt.table.format.extension();
+    let Earlier { folder, batch, own, is_incomplete, .. } =
         attempt.timed(Stage::List, survey(attempt, &export)).await.map_err(Error::of_target)?;
     let (stale, report, writes) = (RefCell::new(own), &attempt.report, !attempt.spec.dry_run);
     let (marker, marked) = (format!("{folder}{INCOMPLETE}"), OnceCell::new_with(is_incomplete.then_some(())));
@@ -94,7 +100,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     let (sender, mut receiver) = mpsc::channel(1);
     let uploads = stream::poll_fn(|context| receiver.poll_recv(context)).map(&upload).buffer_unordered(UPLOADS_AT_ONCE);
     let reading = attempt.timed(Stage::Read, read(attempt, login, export.clone(), sender));
-    let (exported, ()) = tokio::try_join!(reading, uploads.try_collect::<()>())?;
+    let (mark, ()) = tokio::try_join!(reading, uploads.try_collect::<()>())?;
     attempt.store_bad_rows().await?;
     for (name, size) in stale.take() {
         if writes {
@@ -106,19 +112,22 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     if writes && marked.initialized() {
         attempt.store().delete(&marker).await.map_err(Error::of_target)?;
     }
-    report.borrow_mut().warning = exported.warning;
-    Ok(exported.mark)
+    Ok(mark)
 }
 
 async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
     let path = &attempt.files.path;
     if export.is_one_file {
-        attempt.store().check(split(path).0).await?;
+        match attempt.store().check(split(path).0).await {
+            // The credentials may be allowed to upload only.
+            Err(error) if error.kind == Kind::Forbidden => {}
+            checked => checked?,
+        }
         return Ok(Earlier { folder: split(path).0.to_owned(), ..Earlier::default() });
     }
     let mut earlier = Earlier {
         folder: as_folder(path),
-        extension: attempt.table.format.kind.name(),
+        kind: attempt.table.format.kind.name(),
         batch: export.after.as_deref().map(|mark| short_hash(mark) + "-").unwrap_or_default(),
         ..Earlier::default()
     };
@@ -133,13 +142,19 @@ async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
     Ok(earlier)
 }
 
-async fn read(attempt: &Attempt<'_>, login: Login, export: Export, files: mpsc::Sender<PartFile>) -> Result<Exported> {
+async fn read(
+    attempt: &Attempt<'_>,
+    login: Login,
+    export: Export,
+    files: mpsc::Sender<PartFile>,
+) -> Result<Option<String>> {
     let (spec, tally, memory) = (attempt.table.clone(), attempt.tally.clone(), attempt.spec.memory() / ROWS_SHARE);
     let exported = host::blocking(move || {
         let exporter = Exporter {
             login: &login,
             spec: &spec,
             export: &export,
+            now: (host::now().0 / 1_000) as i64,
             memory: memory as usize,
             tally: &tally,
             create: &|| host::scratch_file().map_err(|error| tables::Error::Failed(error.message)),

@@ -14,6 +14,7 @@ mod tls;
 use crate::error::Result;
 use crate::row::{Column, Row};
 use relais_copy_spec::Database;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A server rolls back a load that is silent for so long. That frees the locks of an attempt whose node is lost.
@@ -56,6 +57,29 @@ impl Login {
     }
 }
 
+/// Where a batch of rows goes.
+pub(crate) struct Target {
+    /// The quoted table with its list of columns.
+    pub(crate) sql: String,
+    pub(crate) columns: Vec<Column>,
+    /// The quoted columns of the key of an upsert, or none.
+    pub(crate) key: Vec<String>,
+    /// The quoted columns that an upsert updates.
+    pub(crate) updated: Vec<String>,
+}
+
+impl Target {
+    /// Returns the end of an `INSERT` that makes it an upsert in PostgreSQL and SQLite.
+    fn on_conflict(&self) -> String {
+        let changes: Vec<String> = self.updated.iter().map(|name| format!("{name} = excluded.{name}")).collect();
+        match (self.key.join(", "), changes.join(", ")) {
+            (key, _) if key.is_empty() => String::new(),
+            (key, changes) if changes.is_empty() => format!(" ON CONFLICT ({key}) DO NOTHING"),
+            (key, changes) => format!(" ON CONFLICT ({key}) DO UPDATE SET {changes}"),
+        }
+    }
+}
+
 /// One connection. Its time zone is UTC.
 pub(crate) trait Session: Send {
     /// Runs a statement that holds no query of the user.
@@ -70,13 +94,25 @@ pub(crate) trait Session: Send {
     }
     /// Streams the rows of a query that has these columns.
     fn read(&mut self, query: &str, columns: &[Column], each: &mut dyn FnMut(&Row) -> Result<()>) -> Result<()>;
-    /// Returns the columns of a table, and checks that it can be loaded.
-    fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>> {
-        self.describe(&format!("SELECT * FROM {}", self.quote_table(table)))
+    /// Returns the list after `SELECT` that exports the whole table. Fails if rows would be missing.
+    fn all_of(&mut self, _table: &[String]) -> Result<String> {
+        Ok("*".to_owned())
+    }
+    /// Returns the columns of a table, and checks that it can be loaded. Those that it computes are left out.
+    fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>>;
+    /// Describes the foreign keys by which deleting the rows of a table would change another one.
+    fn cascades(&mut self, table: &[String]) -> Result<Vec<String>>;
+    /// Checks that an upsert finds its rows by these columns, if the database does not check that.
+    fn check_key(&mut self, _table: &[String], _key: &[String]) -> Result<()> {
+        Ok(())
     }
     fn begin_writing(&mut self) -> Result<()>;
-    /// Inserts rows whose values fit their columns. `target` is the quoted table with its list of columns.
-    fn insert(&mut self, target: &str, columns: &[Column], rows: &[Row]) -> Result<()>;
+    /// Inserts or updates rows whose values fit their columns.
+    fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()>;
+    /// Lets the sequences of these columns continue after the values that were loaded, if the database does not do that.
+    fn advance_sequences(&mut self, _table: &[String], _columns: &BTreeSet<String>) -> Result<()> {
+        Ok(())
+    }
 
     fn quote(&self, name: &str) -> String {
         format!("\"{}\"", name.replace('"', "\"\""))

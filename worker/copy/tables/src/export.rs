@@ -8,7 +8,7 @@ use crate::format::{self, Writer};
 use crate::row::Column;
 use crate::tally::Tally;
 use relais_copy_spec::{Database, Export, TableCopy};
-use selection::Selection;
+use selection::{Selection, Since};
 use std::fs::File;
 use std::sync::OnceLock;
 
@@ -23,6 +23,8 @@ pub struct Exporter<'a> {
     pub spec: &'a TableCopy,
     /// What to read. `after` is the high-water mark of the last run, if there was one.
     pub export: &'a Export,
+    /// The seconds since 1970.
+    pub now: i64,
     /// The bytes of rows that all parts together may hold.
     pub memory: usize,
     /// Receives the counts and the bad rows.
@@ -43,20 +45,12 @@ pub struct PartFile {
     pub file: File,
 }
 
-/// The outcome of an export.
-pub struct Exported {
-    /// The highest value of the column `since` that this run or an earlier one has covered.
-    pub mark: Option<String>,
-    /// What the user should know about the parts.
-    pub warning: Option<&'static str>,
-}
-
 impl Exporter<'_> {
-    /// Runs the export.
+    /// Runs the export. Returns the highest value of the column `since` that this run or an earlier one has covered.
     ///
     /// # Errors
     /// If the database or a file fails, a type does not fit the format, or a bad row may not be put aside.
-    pub fn run(&self) -> Result<Exported> {
+    pub fn run(&self) -> Result<Option<String>> {
         let connect = || self.login.connect().and_then(|mut session| session.begin_reading().map(|()| session));
         let mut first = connect()?;
         let mut selection = Selection::of(&mut *first, &self.export.relation)?;
@@ -65,20 +59,26 @@ impl Exporter<'_> {
         let empty = self.begin_file(columns, 1)?;
         let is_sqlite = matches!(self.login.database, Database::Sqlite(_));
         let mark = match &self.export.since {
-            Some(column) => selection.keep_new(&mut *first, column, self.export.after.as_deref(), is_sqlite)?,
+            Some(column) => {
+                let since = Since { column, after: self.export.after.as_deref(), now: self.now, takes_text: is_sqlite };
+                selection.keep_new(&mut *first, &since, self.tally)?
+            }
             None => None,
         };
-        let (queries, mut warning) = match &self.export.split {
-            Some(_) if is_sqlite => (vec![selection.query(None)], Some("SQLite is read in one part")),
-            Some((column, parts)) => (selection.split(&mut *first, column, *parts)?, None),
-            None => (vec![selection.query(None)], None),
+        let queries = match &self.export.split {
+            Some(_) if is_sqlite => {
+                self.tally.warn("SQLite is read in one part");
+                vec![selection.query(None)]
+            }
+            Some((column, parts)) => selection.split(&mut *first, column, *parts)?,
+            None => vec![selection.query(None)],
         };
         let mut others = Vec::new();
         for _ in 1..queries.len() {
             let mut session = connect()?;
             match first.share_snapshot()? {
                 Some(statement) => session.execute(&statement)?,
-                None => warning = Some("each part has read a snapshot of its own"),
+                None => self.tally.warn("each part has read a snapshot of its own"),
             }
             others.push(session);
         }
@@ -96,7 +96,7 @@ impl Exporter<'_> {
         if self.tally.rows() == 0 && self.export.after.is_none() {
             (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
         }
-        Ok(Exported { mark, warning })
+        Ok(mark)
     }
 
     fn begin_file(&self, columns: &[Column], parts: usize) -> Result<Box<dyn Writer>> {

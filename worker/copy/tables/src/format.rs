@@ -3,14 +3,15 @@
 mod csv;
 mod lines;
 mod ndjson;
+mod packing;
 #[cfg(feature = "parquet")]
 mod parquet;
 
 use crate::error::Result;
 use crate::row::{Column, Row};
+use packing::Packer;
 use relais_copy_spec::{FileType, Format, TableCopy};
 use std::fs::File;
-use std::io::Write;
 
 /// The size from which a file is full.
 const FILE_BYTES: u64 = 128 << 20;
@@ -28,6 +29,10 @@ pub(crate) trait Reader {
     fn columns(&self) -> &[Column];
     /// Reads the next row. Returns the number of its line, or `None` at the end.
     fn read(&mut self, row: &mut Row) -> Result<Option<u64>>;
+    /// Returns whether it has passed over a row that has delimiters, but no value.
+    fn has_left_out_rows(&self) -> bool {
+        false
+    }
 }
 
 /// Begins a file. The writer may hold `memory` bytes of rows.
@@ -35,7 +40,7 @@ pub(crate) trait Reader {
 pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: usize) -> Result<Box<dyn Writer>> {
     match spec.format.kind {
         FileType::Csv => csv::writer(&spec.format, columns, file),
-        FileType::Ndjson => Ok(ndjson::writer(columns, file)),
+        FileType::Ndjson => ndjson::writer(&spec.format, columns, file),
         #[cfg(feature = "parquet")]
         FileType::Parquet => parquet::writer(spec, columns, file, memory),
         #[cfg(not(feature = "parquet"))]
@@ -63,14 +68,14 @@ pub(crate) fn reader(
 /// Writes the line that `encode` appends for each row.
 struct LineWriter<F> {
     encode: F,
-    file: File,
+    file: Packer,
     buffer: Vec<u8>,
     written: u64,
 }
 
 impl<F: Fn(&Row, &mut Vec<u8>) + 'static> LineWriter<F> {
-    fn boxed(file: File, encode: F) -> Box<dyn Writer> {
-        Box::new(Self { encode, file, buffer: Vec::new(), written: 0 })
+    fn boxed(format: &Format, file: File, encode: F) -> Result<Box<dyn Writer>> {
+        Ok(Box::new(Self { encode, file: Packer::new(file, format.compression)?, buffer: Vec::new(), written: 0 }))
     }
 }
 
@@ -79,7 +84,7 @@ impl<F: Fn(&Row, &mut Vec<u8>)> Writer for LineWriter<F> {
         (self.encode)(row, &mut self.buffer);
         self.buffer.push(b'\n');
         if self.buffer.len() >= 128 << 10 {
-            self.file.write_all(&self.buffer)?;
+            self.file.write(&self.buffer)?;
             self.written += self.buffer.len() as u64;
             self.buffer.clear();
         }
@@ -91,7 +96,7 @@ impl<F: Fn(&Row, &mut Vec<u8>)> Writer for LineWriter<F> {
     }
 
     fn finish(mut self: Box<Self>) -> Result<File> {
-        self.file.write_all(&self.buffer)?;
-        Ok(self.file)
+        self.file.write(&self.buffer)?;
+        Ok(self.file.finish()?)
     }
 }

@@ -20,6 +20,6 @@ mod time;
 
 pub use database::Login;
 pub use error::{Error, Result};
-pub use export::{Exported, Exporter, PartFile};
-pub use load::Loader;
+pub use export::{Exporter, PartFile};
+pub use load::{LoadJob, Loader};
 pub use tally::Tally;

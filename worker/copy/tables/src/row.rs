@@ -34,6 +34,23 @@ pub(crate) enum Type {
     Bytes,
     /// A type that only its database knows, by its name.
     Other(String),
+    /// A column of a load's table that would change some texts silently.
+    Guarded(Guard),
+    /// A column of a file that is not loaded.
+    LeftOut,
+}
+
+/// What a load must watch for in a column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Guard {
+    /// The column holds JSON, so the quotes of a string count.
+    Json,
+    /// An `ENUM` or a `SET` of MySQL, with its definition. It takes a number for a position.
+    Choice(String),
+    /// A date of SQLite, which stores any text.
+    DateText,
+    /// A column of SQLite that turns a text into a number if it looks like one.
+    TextOrNumber,
 }
 
 impl Type {
@@ -96,7 +113,7 @@ impl Row {
         self.problem = None;
     }
 
-    pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = Option<&str>> {
+    pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = Option<&str>> + DoubleEndedIterator {
         self.values.iter().map(|range| range.clone().map(|range| &self.text[range]))
     }
 
@@ -106,6 +123,11 @@ impl Row {
 
     pub(crate) fn memory(&self) -> usize {
         size_of::<Self>() + self.text.len() + size_of_val(self.values.as_slice())
+    }
+
+    /// Drops all but the first values.
+    pub(crate) fn truncate(&mut self, length: usize) {
+        self.values.truncate(length);
     }
 
     pub(crate) fn push_null(&mut self) {

@@ -1,10 +1,11 @@
-//! Counts the rows of a copy, and puts the bad ones aside.
+//! Counts the rows of a copy, puts the bad ones aside, and collects its warnings.
 
 use crate::error::{Error, Result};
 use crate::row::{Column, Row};
 use parking_lot::Mutex;
 use relais_copy_spec::TableCopy;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,6 +17,7 @@ pub struct Tally {
     max_bad_rows: u64,
     file: Option<Mutex<File>>,
     first_problem: Mutex<Option<String>>,
+    warnings: Mutex<BTreeSet<&'static str>>,
 }
 
 impl Tally {
@@ -28,6 +30,7 @@ impl Tally {
             max_bad_rows: spec.max_bad_rows.map_or(u64::MAX, u64::from),
             file: spec.bad_rows.is_some().then(|| Mutex::new(file)),
             first_problem: Mutex::new(None),
+            warnings: Mutex::default(),
         }
     }
 
@@ -39,6 +42,15 @@ impl Tally {
     /// Returns the number of rows that were put aside.
     pub fn bad_rows(&self) -> u64 {
         self.bad_rows.load(Relaxed)
+    }
+
+    /// Returns what the user should know about a copy that has succeeded.
+    pub fn warnings(&self) -> BTreeSet<&'static str> {
+        self.warnings.lock().clone()
+    }
+
+    pub(crate) fn warn(&self, warning: &'static str) {
+        self.warnings.lock().insert(warning);
     }
 
     pub(crate) fn add(&self, rows: u64, bad_rows: u64) {

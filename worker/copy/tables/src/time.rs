@@ -2,6 +2,7 @@
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
+use jiff::fmt::strtime::BrokenDownTime;
 use std::fmt;
 
 pub(crate) const DAY: i64 = 86_400;
@@ -52,8 +53,9 @@ impl Moment {
             nanos = number(&fraction[..length])? as u32 * 10_u32.pow(9 - length as u32);
             rest = &fraction[length..];
         }
+        rest = rest.strip_prefix(b" ").unwrap_or(rest);
         let offset = match *rest {
-            [] | [b'Z'] => 0,
+            [] | [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => 0,
             [sign @ (b'+' | b'-'), ..] => {
                 let hours = sixtieths(&mut rest, &[sign])?;
                 let minutes = sixtieths(&mut rest, b":").or_else(|| sixtieths(&mut rest, b"")).unwrap_or(0);
@@ -79,6 +81,18 @@ impl Moment {
     }
 }
 
+/// Turns a date in the form of `pattern` into one of ISO 8601. A time of ISO 8601 may follow it.
+pub(crate) fn to_iso(text: &str, pattern: &str) -> Option<String> {
+    let (parts, length) = BrokenDownTime::parse_prefix(pattern, text).ok()?;
+    // `%Y` would take 26 for the year 26.
+    let mut iso = parts.to_date().ok().filter(|date| date.year() >= 1_000)?.to_string();
+    if parts.hour().is_some() {
+        iso += &format!(" {}", parts.to_time().ok()?);
+    }
+    iso.extend(parts.offset().map(|offset| offset.to_string()));
+    Some(iso + text.get(length..)?)
+}
+
 /// Prints a date and a time with a space between them.
 pub(crate) struct Civil(pub(crate) DateTime);
 
@@ -97,7 +111,17 @@ mod tests {
         let utc = |text| Some(Moment::parse(text)?.civil()?.to_string());
         assert_eq!(utc("1970-01-01T05:29:59.25+05:30").unwrap(), "1969-12-31 23:59:59.25");
         assert_eq!(utc("2024-02-29 10:00-0100").unwrap(), "2024-02-29 11:00:00");
-        for text in ["2023-02-29", "01/02/2020", "0044-03-15 BC", "2020-01-02 03:04:05+00 BC", "2020-01-02 24:00"] {
+        for text in ["2026-07-01 12:00:00.0000000 +02:00", "2026-07-01 10:00:00 UTC", "2026-07-01 03:00:00.000 -0700"] {
+            assert_eq!(utc(text).unwrap(), "2026-07-01 10:00:00");
+        }
+        for text in [
+            "2020-01-02 03:04 CET",
+            "2023-02-29",
+            "01/02/2020",
+            "0044-03-15 BC",
+            "2020-01-02 03:04:05+00 BC",
+            "2020-01-02 24:00",
+        ] {
             assert_eq!(utc(text), None, "{text}");
         }
     }

@@ -2,14 +2,20 @@
 //!
 //! `RELAIS_COPY_FILES` and `RELAIS_COPY_MIB` set the number of small files and the size of the large one. With
 //! `RELAIS_COPY_RCLONE`, one test also times rclone. `RELAIS_BIN` names a program whose engine is tested.
+//! `RELAIS_COPY_SEEDS` sets the number of random copies through SFTP.
 
 mod bad_input;
+mod cloud_services;
 mod faults;
+mod increments;
+mod lost_files;
 mod modes;
 mod pairs;
 mod proxy;
+mod random_trees;
 mod resume;
 mod run;
 mod servers;
+mod sftp_servers;
 mod tables;
 mod web_folders;

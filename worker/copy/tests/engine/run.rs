@@ -173,6 +173,8 @@ impl Copy {
         let task = CopyTask {
             far: None,
             success_key: None,
+            increments_key: None,
+            seen: None,
             schedule: None,
             payload: json!({"from": {"connection": "from", "path": from.path}, "to": {"connection": "to", "path": to.path}}),
             connections: BTreeMap::from([
@@ -264,6 +266,8 @@ impl<'a> Running<'a> {
         for name in ["checkpoint", "progress", "result", "shares"] {
             command.env(format!("RELAIS_{}_FILE", name.to_uppercase()), files.join(name));
         }
+        command.env(relais_copy_spec::SEEN_VARIABLE, files.join("seen"));
+        command.env("RELAIS_PLANTED", files.read("planted"));
         let create = |name| File::create(files.join(name)).unwrap();
         command.stdin(File::open(files.join("task")).unwrap()).stdout(create("out")).stderr(create("err"));
         Self { process: Process::spawn(&mut command), files }
@@ -312,6 +316,10 @@ impl Ended {
 
     pub(crate) fn count(&self, what: &str) -> u64 {
         self.result["files"][what].as_u64().unwrap()
+    }
+
+    pub(crate) fn warning(&self) -> &str {
+        self.result["warning"].as_str().unwrap_or_default()
     }
 
     /// Returns the paths that the output lists with an action or a reason.

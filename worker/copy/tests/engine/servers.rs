@@ -158,11 +158,16 @@ pub(crate) fn ssh_keys() -> Folder {
 
 /// Serves a folder with OpenSSH.
 pub(crate) fn sftp(root: &Folder) -> Server {
+    sftp_with(root, "Subsystem sftp internal-sftp")
+}
+
+/// The same with these lines of configuration, which name the subsystem.
+pub(crate) fn sftp_with(root: &Folder, lines: &str) -> Server {
     let (sshd, home, port) = (program("sshd"), ssh_keys(), free_port());
     let path = home.display();
     let config = format!(
         "ListenAddress 127.0.0.1:{port}\nHostKey {path}/host\nAuthorizedKeysFile {path}/user.pub\nStrictModes no\n\
-         PidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nSubsystem sftp internal-sftp\n"
+         PidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\n{lines}\n"
     );
     home.write("config", &config, THEN);
     let arguments = format!("-D -e -f {path}/config");

@@ -2,9 +2,13 @@
 
 mod connections;
 mod exports;
+mod increments;
 mod loads;
+mod lost_rows;
+mod spreadsheets;
 mod text_files;
 mod types;
+mod upserts;
 
 use crate::run::{Ended, Folder};
 use serde_json::Value;

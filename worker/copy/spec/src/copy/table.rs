@@ -2,13 +2,25 @@
 
 use super::{CopySpec, End};
 use crate::connection::{Connection, Service};
-use crate::format::{FileType, Format};
+use crate::format::{self, FileType, Format};
 use crate::json::{Field, Invalid, Parsed};
 use crate::path;
+use std::collections::BTreeMap;
 
 /// The fields that the ends have only in such a copy.
-pub(super) const FIELDS: [&str; 9] =
-    ["query", "table", "split", "since", "format", "replace", "bad_rows", "max_bad_rows", "allow_inexact"];
+pub(super) const FIELDS: [&str; 11] = [
+    "query",
+    "table",
+    "split",
+    "since",
+    "format",
+    "replace",
+    "upsert",
+    "columns",
+    "bad_rows",
+    "max_bad_rows",
+    "allow_inexact",
+];
 
 /// A copy between a database and files.
 #[derive(Clone, Debug)]
@@ -65,6 +77,10 @@ pub struct Load {
     pub table: Vec<String>,
     /// Whether the load deletes the rows that the table has.
     pub replace: bool,
+    /// The columns by which a row of a file finds the row that it updates. Without them, each row is inserted.
+    pub upsert: Vec<String>,
+    /// The columns of the files that have another name in the table, or none if they are left out.
+    pub columns: BTreeMap<String, Option<String>>,
 }
 
 impl TableCopy {
@@ -98,9 +114,16 @@ impl TableCopy {
             None if url.is_some() => Err(no_place_for_bad_rows()),
             None => f.parsed(path::absolute).map(End::Local),
         };
+        let direction = if exports { export(&from, &to, path)? } else { load(&from, &to)? };
+        let format = Format::parse(&files.get("format"), path, exports)?;
+        if to.has("columns") && format.kind == FileType::Csv && !format.header {
+            return Err(to
+                .get("columns")
+                .invalid("without a header, the columns of a file have no names; remove this"));
+        }
         Ok(Some(Self {
-            direction: if exports { export(&from, &to, path)? } else { load(&from, &to)? },
-            format: Format::parse(&files.get("format"), path, exports)?,
+            direction,
+            format,
             bad_rows: to.optional("bad_rows", folder)?,
             max_bad_rows: to.optional("max_bad_rows", |f| f.number(0..=u32::MAX))?,
             allow_inexact: to.optional("allow_inexact", Field::flag)?.unwrap_or(false),
@@ -151,7 +174,7 @@ fn export(from: &Field, to: &Field, path: &str) -> Parsed<Direction> {
     }
     from.get("split").only(&["column", "parts"])?;
     from.get("since").only(&["column", "after"])?;
-    let is_one_file = FileType::of(path).is_some();
+    let is_one_file = format::names_file(path).map_err(|detail| to.get("path").invalid(detail))?;
     let of_folders = [from.get("split"), from.get("since"), to.get("format").get("rows_per_file")];
     if is_one_file && let Some(field) = of_folders.iter().find(|field| !field.value.is_null()) {
         return Err(field.invalid("this makes several files, but the target is one; end its path with /"));
@@ -172,9 +195,39 @@ fn export(from: &Field, to: &Field, path: &str) -> Parsed<Direction> {
 
 fn load(from: &Field, to: &Field) -> Parsed<Direction> {
     from.only(&["connection", "path", "url", "format", "include", "exclude", "modified"])?;
-    to.only(&["connection", "path", "table", "replace", "bad_rows", "max_bad_rows", "allow_inexact"])?;
+    to.only(&[
+        "connection",
+        "path",
+        "table",
+        "replace",
+        "upsert",
+        "columns",
+        "bad_rows",
+        "max_bad_rows",
+        "allow_inexact",
+    ])?;
     let replace = to.optional("replace", Field::flag)?.unwrap_or(false);
-    Ok(Direction::Load(Load { table: to.required("table", table)?, replace }))
+    if replace && to.has("upsert") {
+        return Err(to.get("upsert").invalid("`replace` and `upsert` exclude each other; remove one"));
+    }
+    Ok(Direction::Load(Load {
+        table: to.required("table", table)?,
+        replace,
+        upsert: to.optional("upsert", key)?.unwrap_or_default(),
+        columns: to.optional("columns", columns)?.unwrap_or_default(),
+    }))
+}
+
+fn key(field: &Field) -> Parsed<Vec<String>> {
+    let names = if field.value.is_array() { field.list(Field::identifier)? } else { vec![field.identifier()?] };
+    if names.is_empty() {
+        return Err(field.invalid("the key has no column; name those of a primary key or a unique index"));
+    }
+    Ok(names)
+}
+
+fn columns(field: &Field) -> Parsed<BTreeMap<String, Option<String>>> {
+    field.object()?.keys().map(|name| Ok((name.clone(), field.optional(name, Field::identifier)?))).collect()
 }
 
 fn query(text: &str) -> Result<String, String> {

@@ -1,16 +1,18 @@
 //! MySQL and MariaDB. Rows are read in the binary protocol, because the text protocol rounds a `FLOAT`.
 
 use super::network::{Driver, authorities};
-use super::{Login, SILENCE_MAX_SECONDS, Session};
+use super::{Login, SILENCE_MAX_SECONDS, Session, Target};
 use crate::error::{Error, Result};
-use crate::row::{Column, Row, Type};
+use crate::row::{Column, Guard, Row, Type};
 use mysql_async::consts::{ColumnFlags, ColumnType};
-use mysql_async::prelude::Queryable;
+use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts, Value};
 use relais_copy_spec::{DatabaseServer, Tls};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 const BINARY_CHARACTER_SET: u16 = 63;
+const SUBQUERY_HAS_MANY_ROWS: u16 = 1_242;
 
 pub(super) struct Mysql {
     connection: Conn,
@@ -39,6 +41,18 @@ impl Mysql {
             .init(vec!["SET NAMES utf8mb4", "SET time_zone = '+00:00', default_storage_engine = InnoDB"]);
         let driver = Driver::new()?;
         Ok(Self { connection: driver.within(login.timeout, Conn::new(options))??, driver })
+    }
+
+    /// Runs a query about a table. Its parameters are the schema and the name.
+    fn about<T: FromRow + Send + 'static>(&mut self, table: &[String], query: &str) -> Result<Vec<T>> {
+        Ok(self.driver.run(self.connection.exec(query, (table.iter().rev().nth(1), table.last())))?)
+    }
+
+    /// Returns the name, the type and the other properties of each column, also of the invisible ones.
+    fn definitions(&mut self, table: &[String]) -> Result<Vec<(String, String, String)>> {
+        let query = "SELECT column_name, column_type, extra FROM information_schema.columns \
+            WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? ORDER BY ordinal_position";
+        self.about(table, query)
     }
 }
 
@@ -77,14 +91,59 @@ impl Session for Mysql {
         })
     }
 
+    fn all_of(&mut self, table: &[String]) -> Result<String> {
+        let definitions = self.definitions(table)?;
+        // With `*`, the server refuses a user who may not read each visible column.
+        if !definitions.iter().any(|(_, _, extra)| extra.contains("INVISIBLE")) {
+            return Ok("*".to_owned());
+        }
+        self.describe(&format!("SELECT * FROM {}", self.quote_table(table)))?;
+        Ok(definitions.iter().map(|(name, ..)| self.quote(name)).collect::<Vec<_>>().join(", "))
+    }
+
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>> {
         let query = "SELECT engine FROM information_schema.tables JOIN information_schema.engines USING (engine) \
             WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND transactions <> 'YES'";
-        let names = (table.iter().rev().nth(1), table.last());
-        if let Some(engine) = self.driver.run(self.connection.exec_first::<String, _, _>(query, names))? {
+        if let Some(engine) = self.about::<String>(table, query)?.first() {
             return Err(Error::Fatal(format!("the table's engine {engine} has no transactions; change it to InnoDB")));
         }
-        self.describe(&format!("SELECT * FROM {}", self.quote_table(table)))
+        let (all, definitions) = (self.all_of(table)?, self.definitions(table)?);
+        let mut columns = self.describe(&format!("SELECT {all} FROM {}", self.quote_table(table)))?;
+        for (name, definition, extra) in definitions {
+            let Some(column) = columns.iter_mut().find(|column| column.name == name) else { continue };
+            // MySQL calls a default that is an expression `DEFAULT_GENERATED`.
+            if extra.contains(" GENERATED") {
+                column.kind = Type::LeftOut;
+            } else if definition.starts_with("enum(") || definition.starts_with("set(") {
+                column.kind = Type::Guarded(Guard::Choice(definition));
+            }
+        }
+        Ok(columns)
+    }
+
+    fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
+        let query = "SELECT CONCAT(constraint_name, ' of ', table_name) FROM information_schema.referential_constraints \
+            WHERE unique_constraint_schema = COALESCE(?, DATABASE()) AND referenced_table_name = ? \
+            AND (constraint_schema <> unique_constraint_schema OR table_name <> referenced_table_name) \
+            AND delete_rule IN ('CASCADE', 'SET NULL', 'SET DEFAULT')";
+        self.about(table, query)
+    }
+
+    fn check_key(&mut self, table: &[String], key: &[String]) -> Result<()> {
+        let query = "SELECT index_name, column_name FROM information_schema.statistics \
+            WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND non_unique = 0";
+        let mut indexes: BTreeMap<String, BTreeSet<Option<String>>> = BTreeMap::new();
+        for (index, column) in self.about::<(String, Option<String>)>(table, query)? {
+            indexes.entry(index).or_default().insert(column);
+        }
+        let wanted: BTreeSet<_> = key.iter().cloned().map(Some).collect();
+        if indexes.values().any(|columns| *columns == wanted) {
+            return Ok(());
+        }
+        Err(Error::Fatal(format!(
+            "the table has no unique index on {}; create one, or correct `upsert`",
+            key.join(", ")
+        )))
     }
 
     fn begin_writing(&mut self) -> Result<()> {
@@ -97,8 +156,8 @@ impl Session for Mysql {
         self.execute("START TRANSACTION")
     }
 
-    fn insert(&mut self, target: &str, columns: &[Column], rows: &[Row]) -> Result<()> {
-        let mut sql = format!("INSERT INTO {target} VALUES ");
+    fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
+        let (mut sql, columns) = (format!("INSERT INTO {} VALUES ", target.sql), &target.columns);
         for row in rows {
             for (index, (column, value)) in columns.iter().zip(row.values()).enumerate() {
                 sql.push(if index == 0 { '(' } else { ',' });
@@ -107,7 +166,19 @@ impl Session for Mysql {
             sql.push_str("),");
         }
         sql.pop();
-        self.execute(&sql)
+        let Some(first) = target.key.first() else { return self.execute(&sql) };
+        // The server updates the row that any unique index finds. If that has another key, a subquery with two rows fails.
+        let is_same: Vec<String> = target.key.iter().map(|name| format!("{name} <=> VALUES({name})")).collect();
+        let is_same = is_same.join(" AND ");
+        sql +=
+            &format!(" ON DUPLICATE KEY UPDATE {first} = IF({is_same}, {first}, (SELECT NULL UNION ALL SELECT NULL))");
+        sql.extend(target.updated.iter().map(|name| format!(", {name} = VALUES({name})")));
+        match self.driver.run(self.connection.query_drop(sql)) {
+            Err(mysql_async::Error::Server(error)) if error.code == SUBQUERY_HAS_MANY_ROWS => {
+                Err(Error::BadRow("a row with another key has one of its unique values".to_owned()))
+            }
+            result => Ok(result?),
+        }
     }
 
     fn quote(&self, name: &str) -> String {

@@ -1,15 +1,17 @@
 //! PostgreSQL. Rows travel in the text format of `COPY`.
 
 use super::network::Driver;
-use super::{Login, SILENCE_MAX_SECONDS, Session, tls};
+use super::{Login, SILENCE_MAX_SECONDS, Session, Target, tls};
 use crate::error::{Error, Result};
-use crate::row::{Column, Row, Type};
+use crate::row::{Column, Guard, Row, Type};
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use relais_copy_spec::{DatabaseServer, Tls};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Kind;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -38,6 +40,38 @@ impl Postgres {
         });
         Ok(Self { client, driver })
     }
+
+    /// Returns the expression for a table's row in the catalog.
+    fn class(&self, table: &[String]) -> String {
+        format!("{}::regclass", literal(&self.quote_table(table)))
+    }
+
+    fn texts(&mut self, query: &str) -> Result<Vec<String>> {
+        Ok(self.values(query)?.into_iter().flatten().collect())
+    }
+
+    /// `COPY` can't update, and a temporary table would need another privilege.
+    fn upsert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
+        let value = |value: Option<&str>| value.map_or_else(|| "NULL".to_owned(), literal);
+        let row = |row: &Row| format!("({})", row.values().map(value).collect::<Vec<_>>().join(","));
+        let values = rows.iter().map(row).collect::<Vec<_>>().join(",");
+        if values.contains('\0') {
+            return Err(Error::BadRow("a text has a NUL character, which PostgreSQL can't store".to_owned()));
+        }
+        let sql = format!("INSERT INTO {} OVERRIDING SYSTEM VALUE VALUES {values}{}", target.sql, target.on_conflict());
+        match self.driver.run(self.client.batch_execute(&sql)) {
+            // Two rows have one key. The halves of the batch then go in one after the other, and the later row wins.
+            Err(error) if error.code() == Some(&SqlState::CARDINALITY_VIOLATION) => {
+                Err(Error::BadRow(Error::from(error).to_string()))
+            }
+            result => Ok(result?),
+        }
+    }
+}
+
+/// This form does not depend on the setting `standard_conforming_strings`.
+fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 impl Session for Postgres {
@@ -73,17 +107,74 @@ impl Session for Postgres {
         })
     }
 
-    fn begin_writing(&mut self) -> Result<()> {
-        self.execute(&format!(
-            "BEGIN; {SETTINGS}; SET LOCAL idle_in_transaction_session_timeout = '{SILENCE_MAX_SECONDS}s'"
+    fn all_of(&mut self, table: &[String]) -> Result<String> {
+        if self.texts(&format!("SELECT row_security_active({})", self.class(table)))? == ["true"] {
+            return Err(Error::Fatal(
+                "row-level security can hide rows of this table; use a user with BYPASSRLS, or export the visible \
+                 rows with a `query`"
+                    .to_owned(),
+            ));
+        }
+        Ok("*".to_owned())
+    }
+
+    fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>> {
+        let statement = self.driver.run(self.client.prepare(&format!("SELECT * FROM {}", self.quote_table(table))))?;
+        // Versions before 12 have no such column.
+        let generated = self.texts(&format!(
+            "SELECT attname FROM pg_attribute WHERE attrelid = {} AND to_json(pg_attribute) ->> 'attgenerated' <> ''",
+            self.class(table)
+        ))?;
+        let target = |sent: &tokio_postgres::Column| match (column(sent), sent.type_().name()) {
+            (Column { name, .. }, _) if generated.contains(&name) => Column { name, kind: Type::LeftOut },
+            (Column { name, .. }, "json" | "jsonb") => Column { name, kind: Type::Guarded(Guard::Json) },
+            (column, _) => column,
+        };
+        Ok(statement.columns().iter().map(target).collect())
+    }
+
+    fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
+        self.texts(&format!(
+            "WITH RECURSIVE parts(id) AS (SELECT {}::oid UNION SELECT inhrelid FROM pg_inherits, parts WHERE inhparent = id) \
+             SELECT conname || ' of ' || conrelid::regclass FROM pg_constraint \
+             WHERE confdeltype IN ('c', 'n', 'd') AND confrelid IN (TABLE parts) AND conrelid NOT IN (TABLE parts)",
+            self.class(table)
         ))
     }
 
-    fn insert(&mut self, target: &str, _: &[Column], rows: &[Row]) -> Result<()> {
+    fn advance_sequences(&mut self, table: &[String], columns: &BTreeSet<String>) -> Result<()> {
+        let (quoted, class) = (self.quote_table(table), self.class(table));
+        let found = self.texts(&format!(
+            "SELECT attname, seqrelid::regclass::text FROM pg_attribute JOIN pg_sequence ON seqincrement > 0 \
+             AND seqrelid = CASE WHEN attrelid = {class} AND attnum > 0 AND NOT attisdropped \
+             THEN pg_get_serial_sequence({}, attname)::regclass END WHERE attrelid = {class}",
+            literal(&quoted)
+        ))?;
+        for [name, sequence] in found.as_chunks().0.iter().filter(|[name, _]| columns.contains(name)) {
+            let highest = format!("max({})", self.quote(name));
+            self.execute(&format!(
+                "SELECT setval({}, {highest}) FROM {quoted} HAVING {highest} >= (SELECT last_value FROM {sequence})",
+                literal(sequence)
+            ))?;
+        }
+        Ok(())
+    }
+
+    fn begin_writing(&mut self) -> Result<()> {
+        self.execute(&format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED; {SETTINGS}; \
+             SET LOCAL idle_in_transaction_session_timeout = '{SILENCE_MAX_SECONDS}s'"
+        ))
+    }
+
+    fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
+        if !target.key.is_empty() {
+            return self.upsert(target, rows);
+        }
         let mut data = Vec::new();
         rows.iter().for_each(|row| encode(row, &mut data));
         self.driver.run(async {
-            let mut sink = pin!(self.client.copy_in(&format!("COPY {target} FROM STDIN")).await?);
+            let mut sink = pin!(self.client.copy_in(&format!("COPY {} FROM STDIN", target.sql)).await?);
             sink.send(Bytes::from(data)).await?;
             sink.finish().await?;
             Ok(())

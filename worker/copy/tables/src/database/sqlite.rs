@@ -1,8 +1,8 @@
 //! SQLite. Any column can hold any value, so the values decide where the declared type says too little.
 
-use super::Session;
+use super::{Session, Target};
 use crate::error::{Error, Result};
-use crate::row::{self, Column, Row, Type};
+use crate::row::{self, Column, Guard, Row, Type};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 use std::time::Duration;
@@ -21,6 +21,14 @@ impl Sqlite {
         let mut session = Self(connection);
         session.execute("SELECT count(*) FROM sqlite_schema")?;
         Ok(session)
+    }
+
+    /// Runs a query about a table. Its parameters are the name and the schema.
+    fn names(&self, query: &str, table: &[String]) -> Result<Vec<String>> {
+        let (mut statement, schema) =
+            (self.0.prepare(query)?, table.iter().rev().nth(1).map_or("main", String::as_str));
+        let names = statement.query_map((table.last(), schema), |row| row.get(0))?;
+        Ok(names.collect::<rusqlite::Result<_>>()?)
     }
 
     fn declared(&self, query: &str) -> Result<Vec<Column>> {
@@ -82,26 +90,43 @@ impl Session for Sqlite {
 
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>> {
         let mut columns = self.declared(&format!("SELECT * FROM {}", self.quote_table(table)))?;
-        for Column { kind, .. } in &mut columns {
+        let query = "SELECT name FROM pragma_table_xinfo(?1, ?2) WHERE hidden IN (2, 3)";
+        let generated = self.names(query, table)?;
+        for Column { name, kind } in &mut columns {
             match kind {
+                _ if generated.contains(name) => *kind = Type::LeftOut,
                 Type::Other(name) if name.starts_with("BOOL") => *kind = Type::Bool,
                 // `CREATE TABLE AS` declares dates as `NUM`, so that name says nothing.
                 Type::Other(name) if name.starts_with("DEC") || name.starts_with("NUMERIC") => {
                     *kind = Type::IntegerOrFloat
                 }
+                Type::Other(name) if name.starts_with("DATE") || name.starts_with("TIMESTAMP") => {
+                    *kind = Type::Guarded(Guard::DateText);
+                }
+                // Only a column without a type keeps each text.
+                Type::Other(name) if !name.is_empty() => *kind = Type::Guarded(Guard::TextOrNumber),
                 _ => {}
             }
         }
         Ok(columns)
     }
 
+    fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
+        let query = "SELECT other.name || '.' || link.\"from\" \
+            FROM sqlite_schema AS other, pragma_foreign_key_list(other.name, ?2) AS link \
+            WHERE other.type = 'table' AND link.\"table\" = ?1 COLLATE NOCASE AND other.name <> ?1 COLLATE NOCASE \
+            AND link.on_delete IN ('CASCADE', 'SET NULL', 'SET DEFAULT')";
+        self.names(query, table)
+    }
+
     fn begin_writing(&mut self) -> Result<()> {
         Ok(self.0.execute_batch("PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?)
     }
 
-    fn insert(&mut self, target: &str, columns: &[Column], rows: &[Row]) -> Result<()> {
+    fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
+        let Target { sql, columns, .. } = target;
         let places = vec!["?"; columns.len()].join(",");
-        let mut statement = self.0.prepare(&format!("INSERT INTO {target} VALUES ({places})"))?;
+        let mut statement = self.0.prepare(&format!("INSERT INTO {sql} VALUES ({places}){}", target.on_conflict()))?;
         for row in rows {
             for (index, (column, value)) in columns.iter().zip(row.values()).enumerate() {
                 bind(&mut statement, index + 1, column, value)?;
@@ -162,7 +187,9 @@ impl Seen {
 fn bind(statement: &mut Statement, place: usize, column: &Column, value: Option<&str>) -> Result<()> {
     let unfit = |text| Error::bad_value(&column.name, text, "is a value that SQLite can't store");
     match (value, &column.kind) {
-        (None, _) | (_, Type::Text | Type::Other(_)) => statement.raw_bind_parameter(place, value)?,
+        (None, _) | (_, Type::Text | Type::Other(_) | Type::Guarded(_)) => {
+            statement.raw_bind_parameter(place, value)?
+        }
         (Some(text), Type::Bytes) => {
             statement.raw_bind_parameter(place, row::bytes(text).ok_or_else(|| unfit(text))?.collect::<Vec<_>>())?;
         }

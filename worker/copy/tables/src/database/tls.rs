@@ -5,8 +5,9 @@ use relais_copy_spec::{DatabaseServer, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
+use x509_parser::x509::X509Version;
 
 pub(super) fn config(server: &DatabaseServer) -> crate::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
@@ -23,6 +24,27 @@ pub(super) fn config(server: &DatabaseServer) -> crate::Result<ClientConfig> {
 
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl AnyCertificate {
+    /// Checks a signature with the key in a certificate of version 1, which rustls does not read. Returns `None` for
+    /// other certificates.
+    fn verify_version_1(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer,
+        signed: &DigitallySignedStruct,
+    ) -> Option<Result<HandshakeSignatureValid, Error>> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        (certificate.version() == X509Version::V1).then(|| {
+            let key = &certificate.public_key().subject_public_key.data;
+            let of_scheme = self.0.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+            let mut algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
+            let is_valid =
+                algorithms.any(|algorithm| algorithm.verify_signature(key, message, signed.signature()).is_ok());
+            is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+        })
+    }
+}
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -42,7 +64,8 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
+        self.verify_version_1(message, certificate, signature)
+            .unwrap_or_else(|| verify_tls12_signature(message, certificate, signature, &self.0))
     }
 
     fn verify_tls13_signature(
@@ -51,7 +74,8 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
+        self.verify_version_1(message, certificate, signature)
+            .unwrap_or_else(|| verify_tls13_signature(message, certificate, signature, &self.0))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -4,13 +4,51 @@ use crate::database::Session;
 use crate::error::{Error, Result};
 use crate::number::Number;
 use crate::row::{self, Column, Type};
+use crate::tally::Tally;
 use crate::time::Moment;
 use relais_copy_spec::Relation;
+
+/// By so many seconds, the clocks of the easternmost zone are ahead of UTC, and those of the westernmost are behind.
+const AHEAD_MAX: i64 = 14 * 3_600;
+const BEHIND_MAX: i64 = 12 * 3_600;
+
+/// Which rows are new.
+pub(super) struct Since<'a> {
+    pub(super) column: &'a str,
+    /// The mark of the last run.
+    pub(super) after: Option<&'a str>,
+    /// The seconds since 1970.
+    pub(super) now: i64,
+    /// SQLite has its times as text.
+    pub(super) takes_text: bool,
+}
+
+impl Since<'_> {
+    /// Returns whether a value is a time that no clock has reached.
+    fn is_future(&self, value: &str) -> bool {
+        Moment::parse(value).is_some_and(|moment| moment.seconds >= self.now + AHEAD_MAX)
+    }
+
+    /// If later rows would stay below the mark `highest`, returns the value from which rows must wait, and why.
+    fn limit_for(&self, highest: &str) -> Option<(String, &'static str)> {
+        let civil = |seconds| Moment::of_ticks(seconds, 1).civil();
+        Moment::parse(highest)?;
+        if highest.len() == "2026-12-31".len() {
+            let open_day = civil(self.now - BEHIND_MAX)?.0.date().to_string();
+            let why = "the column has only dates, so the rows of a day wait until it has ended in all time zones";
+            return (highest >= open_day.as_str()).then_some((open_day, why));
+        }
+        let why = "rows with a time in the future wait until it has come; correct them if it is wrong";
+        self.is_future(highest).then_some((civil(self.now + AHEAD_MAX)?.to_string(), why))
+    }
+}
 
 pub(super) struct Selection {
     pub(super) columns: Vec<Column>,
     /// The query for all rows. It is not wrapped, because MariaDB drops the order of a subquery.
     whole: String,
+    /// The list of all columns.
+    all: String,
     /// The same rows, as they stand after `FROM`.
     source: String,
     conditions: Vec<String>,
@@ -18,20 +56,20 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn of(session: &mut dyn Session, relation: &Relation) -> Result<Self> {
-        let (whole, source) = match relation {
+        let (whole, all, source) = match relation {
             Relation::Table(names) => {
-                let table = session.quote_table(names);
-                (format!("SELECT * FROM {table}"), table)
+                let (table, all) = (session.quote_table(names), session.all_of(names)?);
+                (format!("SELECT {all} FROM {table}"), all, table)
             }
             // The query may end with a comment.
-            Relation::Query(query) => (query.clone(), format!("({query}\n) AS selected")),
+            Relation::Query(query) => (query.clone(), "*".to_owned(), format!("({query}\n) AS selected")),
         };
         let columns = session.describe(&whole)?;
         if columns.is_empty() {
             return Err(Error::Fatal("the query returns no columns; give one SELECT statement".to_owned()));
         }
         row::check_unique(&columns)?;
-        Ok(Self { columns, whole, source, conditions: Vec::new() })
+        Ok(Self { columns, whole, all, source, conditions: Vec::new() })
     }
 
     fn select(&self, what: &str, condition: Option<&str>) -> String {
@@ -40,7 +78,11 @@ impl Selection {
     }
 
     pub(super) fn query(&self, condition: Option<&str>) -> String {
-        if self.conditions.is_empty() && condition.is_none() { self.whole.clone() } else { self.select("*", condition) }
+        if self.conditions.is_empty() && condition.is_none() {
+            self.whole.clone()
+        } else {
+            self.select(&self.all, condition)
+        }
     }
 
     /// Returns the quoted name and the type of a column whose values have an exact order.
@@ -55,14 +97,18 @@ impl Selection {
         )))
     }
 
-    /// Keeps the rows above the mark `after`, and returns the next mark. SQLite has its times as text.
+    fn highest(&self, session: &mut dyn Session, column: &str, condition: Option<&str>) -> Result<Option<String>> {
+        Ok(session.values(&self.select(&format!("max({column})"), condition))?.pop().flatten())
+    }
+
+    /// Keeps the rows above the last mark, and returns the next one.
     pub(super) fn keep_new(
         &mut self,
         session: &mut dyn Session,
-        name: &str,
-        after: Option<&str>,
-        takes_text: bool,
+        since: &Since,
+        tally: &Tally,
     ) -> Result<Option<String>> {
+        let Since { column: name, after, takes_text, .. } = *since;
         let (column, kind) = self.ordered(session, name, takes_text)?;
         let literal = |text: &str| {
             literal(text, &kind).ok_or_else(|| {
@@ -73,9 +119,28 @@ impl Selection {
             })
         };
         if let Some(after) = after {
-            self.conditions.push(format!("{column} > {}", literal(after)?));
+            if since.is_future(after) {
+                return Err(Error::Fatal(format!(
+                    "the high-water mark \"{after:.60}\" is in the future, so new rows would be missed; set `since.after` \
+                     to the highest right value that was exported"
+                )));
+            }
+            let mark = literal(after)?;
+            if self.highest(session, &column, Some(&format!("{column} >= {mark}")))?.is_none()
+                && self.highest(session, &column, None)?.is_some()
+            {
+                tally.warn(
+                    "all rows are below the high-water mark, so none was exported; if the values have begun again, \
+                     give the schedule a new target folder",
+                );
+            }
+            self.conditions.push(format!("{column} > {mark}"));
         }
-        let highest = session.values(&self.select(&format!("max({column})"), None))?.pop().flatten();
+        let mut highest = self.highest(session, &column, None)?;
+        if let Some((limit, why)) = highest.as_deref().and_then(|highest| since.limit_for(highest)) {
+            tally.warn(why);
+            highest = self.highest(session, &column, Some(&format!("{column} < '{limit}'")))?;
+        }
         // A part with a later snapshot must leave its newer rows to the next run.
         self.conditions.push(match &highest {
             Some(highest) => format!("{column} <= {} OR {column} IS NULL", literal(highest)?),

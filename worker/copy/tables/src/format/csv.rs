@@ -11,7 +11,7 @@ const LINE_END: [char; 2] = ['\r', '\n'];
 
 pub(super) fn writer(format: &Format, columns: &[Column], file: File) -> Result<Box<dyn Writer>> {
     let (delimiter, null) = (format.delimiter.unwrap_or(b','), format.null.clone());
-    let mut writer = LineWriter::boxed(file, move |row, line| {
+    let mut writer = LineWriter::boxed(format, file, move |row, line| {
         let is_special = |byte| byte == delimiter || matches!(byte, b'"' | b'\r' | b'\n');
         for value in row.values() {
             match value {
@@ -27,7 +27,7 @@ pub(super) fn writer(format: &Format, columns: &[Column], file: File) -> Result<
             line.push(delimiter);
         }
         line.pop();
-    });
+    })?;
     if format.header {
         let mut names = Row::default();
         columns.iter().for_each(|column| names.push(&column.name));
@@ -41,6 +41,10 @@ struct CsvReader {
     delimiter: char,
     null: String,
     columns: Vec<Column>,
+    /// The number of columns at the end of the header that have no name.
+    unnamed: usize,
+    keeps_empty_rows: bool,
+    has_left_out_rows: bool,
     /// The content of the last field in quotes.
     quoted: String,
 }
@@ -53,19 +57,34 @@ pub(super) fn reader(format: &Format, table: &[Column], file: File) -> Result<Bo
         delimiter.get_or_insert(named);
         lines.read()?;
     }
+    for _ in 0..format.skip_lines {
+        lines.read()?;
+    }
     while format.header && lines.peek()?.starts_with(LINE_END) {
         lines.read()?;
     }
     // Only names show the delimiter reliably.
     let header = if format.header { lines.peek()? } else { "" };
     let delimiter = delimiter.map_or_else(|| delimiter_of(header), char::from);
-    let mut reader =
-        CsvReader { lines, delimiter, null: format.null.clone(), columns: table.to_vec(), quoted: String::new() };
+    let mut reader = CsvReader {
+        lines,
+        delimiter,
+        null: format.null.clone(),
+        columns: table.to_vec(),
+        unnamed: 0,
+        keeps_empty_rows: format.keep_empty_rows,
+        has_left_out_rows: false,
+        quoted: String::new(),
+    };
     let mut names = Row::default();
     if format.header && reader.record(&mut names)?.is_some() {
-        let columns = names.values().map(|name| row::find(table, name.unwrap_or(&format.null)).cloned());
+        let named = reader.filled(&names).max(1);
+        reader.unnamed = names.values().len() - named;
+        let columns = names.values().take(named).map(|name| row::find(table, name.unwrap_or(&format.null)).cloned());
         reader.columns = columns.collect::<Result<_>>().map_err(|error| {
-            Error::Fatal(format!("{error} in the first line, or set `format.header` or `format.delimiter`"))
+            Error::Fatal(format!(
+                "{error} in the header, or set `columns`, `format.header`, `format.skip_lines` or `format.delimiter`"
+            ))
         })?;
     }
     Ok(Box::new(reader))
@@ -78,6 +97,12 @@ fn delimiter_of(header: &str) -> char {
 }
 
 impl CsvReader {
+    /// Counts the fields of a row up to the last one that is not blank.
+    fn filled(&self, row: &Row) -> usize {
+        let is_filled = |value: Option<&str>| !value.unwrap_or(&self.null).trim_start().is_empty();
+        row.values().rposition(is_filled).map_or(0, |last| last + 1)
+    }
+
     fn record(&mut self, row: &mut Row) -> Result<Option<u64>> {
         row.clear();
         let line = self.lines.number + 1;
@@ -122,15 +147,27 @@ impl Reader for CsvReader {
     }
 
     fn read(&mut self, row: &mut Row) -> Result<Option<u64>> {
-        // With one column, an empty line is a value.
-        while self.columns.len() > 1 && self.lines.peek()?.starts_with(LINE_END) {
-            self.lines.read()?;
+        let expected = self.columns.len();
+        while let Some(line) = self.record(row)? {
+            let (found, filled) = (row.values().len(), self.filled(row));
+            // With one column, an empty line is a value.
+            if filled == 0 && expected + self.unnamed > 1 && (found == 1 || !self.keeps_empty_rows) {
+                self.has_left_out_rows |= found > 1;
+                continue;
+            }
+            if filled <= expected && (expected..=expected + self.unnamed).contains(&found) {
+                row.truncate(expected);
+            } else if found == expected + self.unnamed {
+                row.problem = Some(format!("the row has a value in field {filled}, which has no name in the header"));
+            } else {
+                row.problem = Some(format!("the row has {found} fields between {:?}, not {expected}", self.delimiter));
+            }
+            return Ok(Some(line));
         }
-        let line = self.record(row)?;
-        let (found, expected) = (row.values().len(), self.columns.len());
-        if found != expected {
-            row.problem = Some(format!("the row has {found} fields between {:?}, not {expected}", self.delimiter));
-        }
-        Ok(line)
+        Ok(None)
+    }
+
+    fn has_left_out_rows(&self) -> bool {
+        self.has_left_out_rows
     }
 }

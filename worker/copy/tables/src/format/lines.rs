@@ -1,10 +1,11 @@
 //! Decodes a text file and splits it into lines. It never guesses an encoding, and never replaces a character.
 
+use super::packing::unpack;
 use crate::error::{Error, Result};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use relais_copy_spec::Format;
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::{self, Cursor, Read};
 
 /// The most bytes in a row.
 pub(super) const ROW_MAX: usize = 16 << 20;
@@ -18,7 +19,7 @@ enum Rest {
 }
 
 pub(super) struct Lines {
-    file: File,
+    content: Box<dyn Read>,
     decoder: Decoder,
     text: String,
     /// Where the next line begins in the text.
@@ -29,18 +30,27 @@ pub(super) struct Lines {
     pub(super) number: u64,
 }
 
+/// An error that does not come from the system comes from unpacking.
+fn unreadable(error: io::Error) -> Error {
+    match error.raw_os_error() {
+        Some(_) => error.into(),
+        None => Error::Fatal(format!("the compressed file is damaged or cut off ({error}); check that it is whole")),
+    }
+}
+
 impl Lines {
-    pub(super) fn open(mut file: File, format: &Format) -> Result<Self> {
+    pub(super) fn open(file: File, format: &Format) -> Result<Self> {
         let label = format.encoding.as_deref().unwrap_or(UTF_8.name());
         let encoding = Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
             Error::Fatal(format!("the encoding {label} is unknown; use one like windows-1252, shift_jis or utf-16le"))
         })?;
-        let mut head = Vec::new();
-        file.rewind()?;
-        (&file).take(5).read_to_end(&mut head)?;
-        file.rewind()?;
+        let (mut content, mut head) = (unpack(file)?, Vec::new());
+        content.by_ref().take(5).read_to_end(&mut head).map_err(unreadable)?;
         let problem = match head[..] {
-            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => "is compressed; unpack it first",
+            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => "is compressed twice; unpack it once",
+            [b'B', b'Z', b'h', b'1'..=b'9', b'1'] | [0xfd, b'7', b'z', b'X', b'Z'] => {
+                "is compressed with bzip2 or xz; use gzip or zstd"
+            }
             [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => "is a workbook or an archive; save it as CSV",
             [b'P', b'A', b'R', b'1', 0x15] => "is Parquet; set `format` to parquet",
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "is UTF-32; save it as UTF-8",
@@ -48,8 +58,8 @@ impl Lines {
             [0, _, 0, ..] if encoding == UTF_8 => "looks like UTF-16; set `format.encoding` to utf-16be",
             _ => {
                 // The decoder follows a byte order mark, and removes it.
-                let decoder = encoding.new_decoder();
-                return Ok(Self { file, decoder, text: String::new(), start: 0, rest: Rest::Unread, number: 0 });
+                let (decoder, content) = (encoding.new_decoder(), Box::new(Cursor::new(head).chain(content)));
+                return Ok(Self { content, decoder, text: String::new(), start: 0, rest: Rest::Unread, number: 0 });
             }
         };
         Err(Error::Fatal(format!("the file {problem}")))
@@ -97,7 +107,7 @@ impl Lines {
             return Err(Error::Fatal(format!("line {line} is longer than 16 MiB; check the format of the file")));
         }
         let mut bytes = vec![0; CHUNK];
-        let length = self.file.read(&mut bytes)?;
+        let length = self.content.read(&mut bytes).map_err(unreadable)?;
         // No byte becomes more than three, so the decoder takes them all.
         let mut text = String::with_capacity(4 * CHUNK);
         self.rest = match self.decoder.decode_to_string_without_replacement(&bytes[..length], &mut text, length == 0).0

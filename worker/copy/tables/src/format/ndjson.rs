@@ -3,16 +3,16 @@
 use super::lines::Lines;
 use super::{LineWriter, Reader, Writer};
 use crate::error::Result;
-use crate::row::{self, Column, Row, Type};
+use crate::row::{self, Column, Guard, Row, Type};
 use relais_copy_spec::Format;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fs::File;
 
-pub(super) fn writer(columns: &[Column], file: File) -> Box<dyn Writer> {
+pub(super) fn writer(format: &Format, columns: &[Column], file: File) -> Result<Box<dyn Writer>> {
     let field = |column: &Column| (format!("{}:", serde_json::json!(column.name)), column.kind.clone());
     let fields: Vec<_> = columns.iter().map(field).collect();
-    LineWriter::boxed(file, move |row, line| {
+    LineWriter::boxed(format, file, move |row, line| {
         for (index, ((key, kind), value)) in fields.iter().zip(row.values()).enumerate() {
             line.push(if index == 0 { b'{' } else { b',' });
             line.extend_from_slice(key.as_bytes());
@@ -65,16 +65,35 @@ pub(super) fn reader(
     Ok(Box::new(NdjsonReader { lines: Lines::open(file, format)?, keys, columns }))
 }
 
-fn decode(line: &str, keys: &[String], row: &mut Row) -> serde_json::Result<()> {
+fn decode(line: &str, keys: &[String], columns: &[Column], row: &mut Row) -> serde_json::Result<()> {
     let object = object(line)?;
-    for key in keys {
+    for (key, column) in keys.iter().zip(columns) {
         match object.get(key).map(|value| value.get()) {
             None | Some("null") => row.push_null(),
+            Some(json) if json.starts_with('"') && column.kind == Type::Guarded(Guard::Json) => push_json(json, row)?,
             Some(json) if json.starts_with('"') => row.push(&serde_json::from_str::<String>(json)?),
             Some(json) => row.push(json),
         }
     }
-    row.problem = keys.is_empty().then(|| "the object is empty".to_owned());
+    if keys.is_empty() {
+        row.problem = Some("the object is empty".to_owned());
+    }
+    Ok(())
+}
+
+/// Adds a string for a column that holds JSON. Many programs write the JSON of such a column as a string.
+fn push_json(string: &str, row: &mut Row) -> serde_json::Result<()> {
+    let text: String = serde_json::from_str(string)?;
+    match serde_json::from_str::<&RawValue>(&text).map(RawValue::get) {
+        Ok(json) if json == "null" || json.starts_with(['{', '[', '"']) => row.push(json),
+        Ok(_) => {
+            row.push(string);
+            row.blame(
+                "could be a JSON string or the value that it spells (write it without quotes, or encode it twice)",
+            );
+        }
+        Err(_) => row.push(string),
+    }
     Ok(())
 }
 
@@ -89,7 +108,7 @@ impl Reader for NdjsonReader {
             if line.is_empty() {
                 continue;
             }
-            if let Err(error) = decode(line, &self.keys, row) {
+            if let Err(error) = decode(line, &self.keys, &self.columns, row) {
                 row.clear();
                 row.push(line);
                 row.problem =

@@ -2,9 +2,10 @@
 
 use crate::error::{Error, Result};
 use crate::number::Number;
-use crate::row::{Column, Row, Type, bytes};
-use crate::time::{DAY, Moment};
+use crate::row::{Column, Guard, Row, Type, bytes};
+use crate::time::{DAY, Moment, to_iso};
 use relais_copy_spec::TableCopy;
+use serde_json::value::RawValue;
 use std::fmt::LowerExp;
 use std::str::FromStr;
 
@@ -12,11 +13,15 @@ use std::str::FromStr;
 type Fit = std::result::Result<bool, &'static str>;
 
 const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
+const NO_DATE: &str = "is not a date like 2026-12-31 (for another form, set `format.date`)";
 
 pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Row) -> Result<()> {
     read.check()?;
     out.clear();
     for (Column { name, kind }, text) in columns.iter().zip(read.values()) {
+        if *kind == Type::LeftOut {
+            continue;
+        }
         let Some(text) = text else {
             out.push_null();
             continue;
@@ -24,7 +29,10 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
         let fit = match spec.format.decimal_comma && kind.is_number() {
             true if text.contains('.') => Err("has a point, but `format.decimal` is a comma"),
             true => value(&text.replace(',', "."), kind, out),
-            false => value(text, kind, out),
+            false => match spec.format.date.as_deref().filter(|_| is_date(kind) && !text.trim().is_empty()) {
+                Some(pattern) => date(text.trim(), pattern, kind, out),
+                None => value(text, kind, out),
+            },
         };
         if !fit.map_err(|problem| Error::bad_value(name, text, problem))? && !spec.allow_inexact {
             return Err(Error::bad_value(name, text, "can't be stored exactly (`allow_inexact` accepts that)"));
@@ -33,10 +41,70 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
     Ok(())
 }
 
+fn is_date(kind: &Type) -> bool {
+    kind.has_date() || *kind == Type::Guarded(Guard::DateText)
+}
+
+fn date(text: &str, pattern: &str, kind: &Type, out: &mut Row) -> Fit {
+    match to_iso(text, pattern) {
+        Some(iso) => value(&iso, kind, out),
+        // The name of a folder can have a date of ISO 8601, whatever the files have.
+        None if !pattern.starts_with("%Y-") && Moment::parse(text).is_some() => value(text, kind, out),
+        None => Err("does not match `format.date`"),
+    }
+}
+
+/// Writes a JSON value as an array of PostgreSQL, or as an item of one.
+fn array(json: &str, holds_json: bool, out: &mut String) -> serde_json::Result<()> {
+    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+    match json.as_bytes() {
+        b"null" => out.push_str("NULL"),
+        [b'[', ..] if !holds_json || out.is_empty() => {
+            out.push('{');
+            for (index, item) in serde_json::from_str::<Vec<&RawValue>>(json)?.into_iter().enumerate() {
+                out.extend((index > 0).then_some(','));
+                array(item.get(), holds_json, out)?;
+            }
+            out.push('}');
+        }
+        [b'"', ..] if !holds_json => out.push_str(&quoted(&serde_json::from_str::<String>(json)?)),
+        _ => out.push_str(&quoted(json)),
+    }
+    Ok(())
+}
+
+fn guarded(whole: &str, guard: &Guard, out: &mut Row) -> Fit {
+    let text = whole.trim();
+    match guard {
+        Guard::DateText if text.is_empty() => out.push_null(),
+        _ => out.push(whole),
+    }
+    let Some(number) = Number::parse(text) else {
+        let is_wrong = *guard == Guard::DateText && !text.is_empty() && Moment::parse(text).is_none();
+        return if is_wrong { Err(NO_DATE) } else { Ok(true) };
+    };
+    match guard {
+        Guard::Choice(definition) if !definition.contains(&format!("'{text}'")) => Err("is not one of its values"),
+        Guard::TextOrNumber => {
+            let is_whole = whole.parse::<i64>().is_ok_and(|value| value.to_string() == whole);
+            Ok(is_whole || whole.parse::<f64>().is_ok_and(|value| format!("{value:?}") == whole))
+        }
+        // SQLite also takes a number of seconds or days for a date.
+        Guard::DateText => Ok(text.parse::<i64>().is_ok() || survives::<f64>(text, &number)),
+        Guard::Choice(_) | Guard::Json => Ok(true),
+    }
+}
+
 fn value(whole: &str, kind: &Type, out: &mut Row) -> Fit {
     let text = whole.trim();
     match *kind {
-        Type::Text | Type::Other(_) => out.push(whole),
+        Type::Other(ref name) if name.ends_with("[]") && text.starts_with('[') && is_json(text) => {
+            let mut literal = String::new();
+            array(text, name.starts_with("json"), &mut literal).map_err(|_| "is not a valid list")?;
+            out.push(&literal);
+        }
+        Type::Text | Type::Other(_) | Type::LeftOut => out.push(whole),
+        Type::Guarded(ref guard) => return guarded(whole, guard, out),
         Type::Bytes if text.is_empty() || bytes(text).is_some() => out.push(if text.is_empty() { "\\x" } else { text }),
         Type::Bytes => return Err("is not binary data like \\x00ff"),
         // Some programs put each field in quotes, even a missing one.
@@ -65,17 +133,23 @@ fn value(whole: &str, kind: &Type, out: &mut Row) -> Fit {
         _ if text.ends_with("infinity") || text.ends_with(" BC") => out.push(text),
         _ if text.starts_with("0000-00-00") => out.push(text.trim_end_matches("+00")),
         Type::Date => {
-            let moment = Moment::parse(text).ok_or("is not a date like 2026-12-31")?;
+            let moment = Moment::parse(text).ok_or(NO_DATE)?;
             out.push(&text[..10]);
             return Ok((moment.seconds % DAY, moment.nanos, moment.offset) == (0, 0, 0));
         }
         Type::Timestamp { digits, has_zone } => {
-            let moment = Moment::parse(text).ok_or("is not a timestamp like 2026-12-31 23:59:59")?;
+            let moment = Moment::parse(text)
+                .ok_or("is not a timestamp like 2026-12-31 23:59:59 (for another form, set `format.date`)")?;
             out.push_display(moment.civil().ok_or("is not in the years 1 to 9999")?);
             return Ok(moment.nanos % 10_u32.pow(9 - digits) == 0 && (has_zone || moment.offset == 0));
         }
     }
     Ok(true)
+}
+
+/// The parser limits the depth, which a raw value does not.
+fn is_json(text: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(text).is_ok()
 }
 
 fn boolean(text: &str) -> Option<i128> {

@@ -1,7 +1,8 @@
 //! A row in the table `relais_loads` that commits with the load, so that no job loads twice.
 //!
-//! An attempt inserts the row first. Its key makes a second attempt wait until the first one commits or rolls back.
+//! Each loaded table has a row there, too. An attempt updates it first, so it waits until the load before it has ended.
 
+use super::own_table::{self, literal};
 use crate::database::Session;
 use crate::error::{Error, Result};
 
@@ -12,32 +13,29 @@ pub(super) struct Receipt {
     table: String,
     /// The id of the job, as a literal.
     job: String,
+    /// The key of the loaded table's row, as a literal.
+    lock: String,
 }
 
 impl Receipt {
-    /// Creates the table in the schema of `target` if it is missing. In MySQL, that would commit a transaction.
+    /// Creates what is missing. Call it outside of a transaction.
     pub(super) fn prepare(session: &mut dyn Session, target: &[String], job: &str) -> Result<Self> {
-        let names = [&target[..target.len() - 1], &["relais_loads".to_owned()]].concat();
-        let table = session.quote_table(&names);
-        if session.describe_target(&names).is_err() {
-            let statement = format!("CREATE TABLE IF NOT EXISTS {table} ({COLUMNS})");
-            // Another job may create it at the same time.
-            match (session.execute(&statement), session.describe_target(&names)) {
-                (_, Ok(_)) => {}
-                (Err(Error::Fatal(why)), _) => {
-                    return Err(Error::Fatal(format!(
-                        "a load needs a table for its receipt, but {why}, or let an administrator run: {statement}"
-                    )));
-                }
-                (Err(error), _) | (_, Err(error)) => return Err(error),
+        let table = own_table::prepare(session, target, "relais_loads", COLUMNS)?;
+        let lock = literal(&format!("table {:.200}", target[target.len() - 1].to_lowercase()));
+        if session.values(&format!("SELECT job FROM {table} WHERE job = {lock}"))?.is_empty() {
+            match session.execute(&format!("INSERT INTO {table} (job) VALUES ({lock})")) {
+                // Another job was faster.
+                Ok(()) | Err(Error::BadRow(_)) => {}
+                Err(error) => return Err(error),
             }
         }
-        Ok(Self { table, job: format!("'{}'", job.replace(['\'', '\\'], "_")) })
+        Ok(Self { table, job: literal(job), lock })
     }
 
-    /// Inserts the row. If it exists, this ends the transaction and returns the numbers of good and bad rows.
+    /// Waits for its turn, and inserts the row. If it exists, this ends the transaction and returns the numbers of good and bad rows.
     pub(super) fn claim(&self, session: &mut dyn Session) -> Result<Option<(u64, u64)>> {
-        let Self { table, job } = self;
+        let Self { table, job, lock } = self;
+        session.execute(&format!("UPDATE {table} SET loaded_at = CURRENT_TIMESTAMP WHERE job = {lock}"))?;
         let refusal = match session.execute(&format!("INSERT INTO {table} (job) VALUES ({job})")) {
             Err(Error::BadRow(refusal)) => refusal,
             result => return result.map(|()| None),
@@ -51,7 +49,7 @@ impl Receipt {
     }
 
     pub(super) fn fill(&self, session: &mut dyn Session, rows: u64, bad_rows: u64) -> Result<()> {
-        let Self { table, job } = self;
+        let Self { table, job, .. } = self;
         session.execute(&format!("UPDATE {table} SET good_rows = {rows}, bad_rows = {bad_rows} WHERE job = {job}"))
     }
 }

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 /// With a low bandwidth, a load stops after the first file.
-fn short_and_long_file() -> Folder {
+pub(super) fn short_and_long_file() -> Folder {
     let folder = Folder::new();
     folder.write("a.csv", "id\n1\n2\n", THEN);
     folder.write("b.csv", &format!("id\n3{}\n", " ".repeat(1 << 20)), THEN);

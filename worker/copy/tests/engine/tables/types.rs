@@ -4,6 +4,7 @@ use super::bad_rows;
 use crate::run::{Folder, THEN};
 use crate::servers::databases::{Database, all, mysql, output, postgres, sqlite};
 use crate::servers::program;
+use serde_json::json;
 use std::process::Command;
 
 fn python(folder: &Folder, script: &str) -> String {
@@ -27,7 +28,9 @@ fn round_trip(database: &Database, equals: &str, columns: &[(&str, &str, &str)])
     for name in ["a.parquet", "a.csv", "a.ndjson"] {
         database.export(table, &folder.end().at(name)).run().ok();
         database.sql(&format!("DELETE FROM {quoted}"));
-        database.load(&folder.end().at(name), table).run().ok();
+        // One row has only NULLs.
+        let format = if name == "a.csv" { json!({"keep_empty_rows": true}) } else { json!({}) };
+        database.load(&folder.end().at(name), table).set("from.format", format).run().ok();
         assert_eq!(database.sql(&format!("SELECT count(*) FROM {quoted} a JOIN old b ON {same}")), "2", "{name}");
     }
     let script = "for c in pq.ParquetFile('a.parquet').read(): print(c.type, repr(str(c[0]))[1:-1], c[1])";
@@ -168,5 +171,52 @@ pq.write_table(pa.table({'id': [[1]]}), '_nested.parquet')";
         );
         database.load(&folder.end().at("_brotli.parquet"), "t").run().fails(2, "compression");
         database.load(&folder.end().at("_nested.parquet"), "t").run().fails(2, "is nested");
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and pyarrow"]
+fn the_checksums_of_parquet_are_checked_and_lz4_works() {
+    let (database, folder) = (sqlite(), Folder::new());
+    let script = "
+t = pa.table({'cents': [1, 123456789], 'tags': [[1], [2]]})
+pq.write_table(t, 'a.parquet', compression='none', use_dictionary=False, write_statistics=False, write_page_checksum=True)
+pq.write_table(t, 'lz4.parquet', compression='lz4', write_page_checksum=True)
+data = bytearray(open('a.parquet', 'rb').read())
+data[data.index((123456789).to_bytes(8, 'little'))] ^= 1
+open('a.parquet', 'wb').write(data)";
+    python(&folder, script);
+    database.sql("CREATE TABLE t (cents int)");
+    let load = |name| database.load(&folder.end().at(name), "t").set("to.columns", json!({"tags": null})).run();
+    load("a.parquet").fails(2, "checksum");
+    load("lz4.parquet").ok();
+    database.export("t", &folder.end().at("b.parquet")).set("to.format.compression", "lz4").run().ok();
+    assert_eq!(python(&folder, "print(pq.ParquetFile('b.parquet').read()[0].to_pylist())"), "[1, 123456789]");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn a_value_is_stored_as_it_was_meant_or_its_row_is_bad() {
+    let (lite, postgres, mysql, folder) = (sqlite(), postgres(), mysql(), Folder::new());
+    for (database, kind, json, stored) in [
+        (&lite, "date", r#""31.12.2026""#, None),
+        (&lite, "datetime", r#""3/4/2026 9:00""#, None),
+        (&lite, "string", r#""00123""#, None),
+        (&lite, "uuid", r#""12345678901234567890123456789012""#, None),
+        (&lite, "string", r#""123""#, Some("123")),
+        (&mysql, "enum('5', '7')", "2", None),
+        (&mysql, "enum('5', '1')", "1", Some("1")),
+        (&postgres, "jsonb", r#""123""#, None),
+        (&postgres, "jsonb", r#""word""#, Some(r#""word""#)),
+        (&postgres, "jsonb", r#""[1]""#, Some("[1]")),
+        (&postgres, "text[]", r#"["x", "a,\"b\\", null, "NULL"]"#, Some(r#"{x,"a,\"b\\",NULL,"NULL"}"#)),
+        (&postgres, "int[]", "[[1, 2], [3, 4]]", Some("{{1,2},{3,4}}")),
+        (&postgres, "timestamptz", r#""2026-07-01 03:00:00.000 -0700""#, Some("2026-07-01 10:00:00+00")),
+    ] {
+        database.sql(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t (v {kind})"));
+        folder.write("a.ndjson", &format!("{{\"v\": {json}}}"), THEN);
+        let ended = database.load(&folder.end().at("a.ndjson"), "t").set("to.bad_rows", "bad/").run().ok();
+        let found = (database.sql("SELECT v FROM t"), ended.result["bad_rows"] == 1);
+        assert_eq!(found, (stored.unwrap_or_default().to_owned(), stored.is_none()), "{json} into {kind}");
     }
 }

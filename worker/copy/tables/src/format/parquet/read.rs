@@ -36,7 +36,8 @@ type Cursor = Box<dyn FnMut(&mut Row) -> ParquetResult<()>>;
 struct ParquetReader {
     file: SerializedFileReader<File>,
     columns: Vec<Column>,
-    meanings: Vec<Meaning>,
+    /// For each of those columns, its place in the file and its meaning.
+    meanings: Vec<(usize, Meaning)>,
     cursors: Vec<Cursor>,
     next_group: usize,
     left_in_group: i64,
@@ -52,20 +53,23 @@ fn guarded<T>(work: impl FnOnce() -> ParquetResult<T>) -> Result<T> {
 
 pub(crate) fn reader(table: &[Column], file: File) -> Result<Box<dyn Reader>> {
     let file = guarded(|| SerializedFileReader::new(file))?;
-    let is_known = |codec: &Compression| {
-        matches!(codec, Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::GZIP(_) | Compression::ZSTD(_))
-    };
     let mut chunks = file.metadata().row_groups().iter().flat_map(|group| group.columns());
-    if chunks.any(|chunk| !is_known(&chunk.compression())) {
-        return Err(Error::Fatal("the file's compression is not supported; use zstd, snappy or gzip".to_owned()));
+    if chunks.any(|chunk| matches!(chunk.compression(), Compression::LZO | Compression::BROTLI(_))) {
+        return Err(Error::Fatal("the file's compression is not supported; use zstd, snappy, gzip or lz4".to_owned()));
     }
     let (mut columns, mut meanings) = (Vec::new(), Vec::new());
-    for field in file.metadata().file_metadata().schema_descr().columns() {
+    for (index, field) in file.metadata().file_metadata().schema_descr().columns().iter().enumerate() {
         let name = &field.path().parts()[0];
         let column = row::find(table, name)?;
-        meanings.push(meaning(field, &column.kind).ok_or_else(|| {
-            Error::Fatal(format!("the column {name:?} is nested or has an unsupported type; write it as text"))
-        })?);
+        if column.kind == Type::LeftOut {
+            continue;
+        }
+        let meaning = meaning(field, &column.kind).ok_or_else(|| {
+            Error::Fatal(format!(
+                "the column {name:?} is nested or has an unsupported type; write it as text, or leave it out with `columns`"
+            ))
+        })?;
+        meanings.push((index, meaning));
         columns.push(column.clone());
     }
     Ok(Box::new(ParquetReader { file, columns, meanings, cursors: vec![], next_group: 0, left_in_group: 0, rows: 0 }))
@@ -209,8 +213,8 @@ impl Reader for ParquetReader {
                 }
                 let group = self.file.get_row_group(self.next_group)?;
                 self.cursors.clear();
-                for (index, (meaning, column)) in self.meanings.iter().zip(&self.columns).enumerate() {
-                    self.cursors.push(cursor(group.get_column_reader(index)?, *meaning, &column.kind));
+                for ((index, meaning), column) in self.meanings.iter().zip(&self.columns) {
+                    self.cursors.push(cursor(group.get_column_reader(*index)?, *meaning, &column.kind));
                 }
                 self.left_in_group = group.metadata().num_rows();
                 self.next_group += 1;

@@ -60,6 +60,7 @@ pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: u
             Compression::Zstd => basic::Compression::ZSTD(basic::ZstdLevel::default()),
             Compression::Snappy => basic::Compression::SNAPPY,
             Compression::Gzip => basic::Compression::GZIP(basic::GzipLevel::default()),
+            Compression::Lz4 => basic::Compression::LZ4_RAW,
             Compression::None => basic::Compression::UNCOMPRESSED,
         });
     let file = SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties.build())).map_err(failed)?;
@@ -107,7 +108,7 @@ fn field(column: &Column) -> ParquetResult<Schema> {
         Type::Time { .. } => typed(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
         Type::Timestamp { has_zone, .. } => typed(Physical::INT64, LogicalType::timestamp(has_zone, TimeUnit::MICROS)),
         Type::Bytes => plain(Physical::BYTE_ARRAY),
-        Type::Text | Type::Numeric | Type::IntegerOrFloat | Type::Other(_) => {
+        Type::Text | Type::Numeric | Type::IntegerOrFloat | Type::Other(_) | Type::Guarded(_) | Type::LeftOut => {
             typed(Physical::BYTE_ARRAY, LogicalType::String)
         }
     };
@@ -143,7 +144,7 @@ impl Buffer {
             }
             Type::Decimal { scale, .. } => self.bytes.extend(Number::parse(text)?.scaled(scale)?.to_be_bytes()),
             Type::Bytes => self.bytes.extend(row::bytes(text)?),
-            Type::Text | Type::Numeric | Type::IntegerOrFloat | Type::Other(_) => {
+            Type::Text | Type::Numeric | Type::IntegerOrFloat | Type::Other(_) | Type::Guarded(_) | Type::LeftOut => {
                 self.bytes.extend_from_slice(text.as_bytes())
             }
         }

@@ -1,0 +1,37 @@
+//! What the runs of an incremental schedule have in common.
+
+use crate::copy::{CopySpec, Layout, Mode};
+use serde_json::Value;
+
+/// The field of a result that says that the database knows which files it has loaded.
+pub const FILES_REMEMBERED: &str = "files_remembered";
+
+/// The fields that say what is copied, and where to.
+const ENDS: [&str; 10] = [
+    "/from/connection",
+    "/from/path",
+    "/from/url",
+    "/from/table",
+    "/from/query",
+    "/from/since",
+    "/to/connection",
+    "/to/path",
+    "/to/table",
+    "/dry_run",
+];
+/// A merge remembers only a time, which says nothing about the files that other patterns take.
+const OF_MERGES: [&str; 4] = ["/from/include", "/from/exclude", "/from/modified", "/layout"];
+
+/// Returns the part of a payload that must stay the same for a run to continue where the last one has ended. Returns
+/// `None` unless the JSON text is an incremental copy.
+#[must_use]
+pub fn increments_identity(payload: &str) -> Option<String> {
+    let payload: Value = serde_json::from_str(payload).ok()?;
+    let spec = CopySpec::read(&payload).ok().filter(CopySpec::is_incremental)?;
+    let fields = ENDS.iter().chain(OF_MERGES.iter().filter(|_| spec.layout == Layout::Merge));
+    // The command line and the page differ in whether they send a default.
+    let is_set = |value: &&Value| **value != false && **value != "" && **value != Value::Array(Vec::new());
+    let values = fields.map(|field| payload.pointer(field).filter(is_set).cloned().unwrap_or_default());
+    // A check copies nothing, so no copy may continue after it.
+    Some(Value::from_iter(values.chain([(spec.mode == Mode::Check).into()])).to_string())
+}

@@ -1,0 +1,170 @@
+//! The files that the runs of a schedule with `last_success` have taken. A file's time does not tell that: it can arrive
+//! long after it was written.
+//!
+//! The node stores the text: a time, a space, and records in base64. A record is the hash of a file's name and version,
+//! and the day on which it was last listed. All files before the time count as taken.
+
+use crate::error::{Kind, Result};
+use crate::host;
+use crate::store::Entry;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use relais_copy_spec::{CopySpec, CopyTask, Moment};
+use relais_protocol::time::UnixMs;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// So many records fit into one entry of the journal.
+const FILES_MAX: usize = 200_000;
+const RECORD_BYTES: usize = 10;
+/// A file that is not listed is remembered for so many days, because its share may only be unmounted.
+const ABSENT_DAYS_MAX: u16 = 30;
+/// No time zone is further ahead. A later time does not make a file young: it is wrong.
+pub(crate) const AHEAD_MS_MAX: u64 = 15 * 3_600_000;
+
+pub(crate) struct Seen {
+    /// All files before this time count as taken.
+    floor: UnixMs,
+    earlier: BTreeMap<u64, u16>,
+    /// The times of the files that `until` leaves to a later run.
+    too_young: Range<UnixMs>,
+    /// The newest files that the source has and that were taken, with their times.
+    taken: BTreeSet<(UnixMs, u64)>,
+    has_listed_any: bool,
+    /// The time of the newest file for which there was no room.
+    dropped: Option<UnixMs>,
+    files_max: usize,
+    submitted_at: UnixMs,
+}
+
+fn hash(file: &Entry) -> u64 {
+    xxh3_64(file.stamp().as_bytes())
+}
+
+fn decode(text: &str) -> Option<(UnixMs, BTreeMap<u64, u16>)> {
+    let (floor, records) = text.split_once(' ')?;
+    let records = BASE64_STANDARD.decode(records.trim_end()).ok()?;
+    let record =
+        |[hash @ .., high, low]: &[u8; RECORD_BYTES]| (u64::from_be_bytes(*hash), u16::from_be_bytes([*high, *low]));
+    Some((UnixMs(floor.parse().ok()?), records.as_chunks().0.iter().map(record).collect()))
+}
+
+impl Seen {
+    /// Returns `None` if the copy goes by times.
+    pub(crate) fn of(task: &CopyTask, spec: &CopySpec) -> Result<Option<Self>> {
+        let Some(text) = task.seen.as_deref().filter(|_| spec.remembers_files()) else { return Ok(None) };
+        let window = spec.filter.window(task);
+        // Runs that knew only times may have come before.
+        let (floor, earlier) = if text.is_empty() { Some((window.start, BTreeMap::new())) } else { decode(text) }
+            .ok_or_else(|| {
+                Kind::Fatal.because("the schedule's list of copied files can't be read; run one version on all nodes")
+            })?;
+        let end = if matches!(spec.filter.until, Some(Moment::At(_))) {
+            UnixMs(u64::MAX)
+        } else {
+            host::now().plus(AHEAD_MS_MAX)
+        };
+        Ok(Some(Self {
+            floor,
+            earlier,
+            too_young: window.end..end,
+            taken: BTreeSet::new(),
+            has_listed_any: false,
+            dropped: None,
+            files_max: FILES_MAX,
+            submitted_at: task.submitted_at,
+        }))
+    }
+
+    fn was_taken(&self, file: &Entry) -> bool {
+        self.earlier.contains_key(&hash(file)) || file.modified.is_some_and(|time| time < self.floor)
+    }
+
+    /// Returns whether this run takes a file.
+    pub(crate) fn is_due(&self, file: &Entry) -> bool {
+        !self.was_taken(file) && file.modified.is_none_or(|time| !self.too_young.contains(&time))
+    }
+
+    /// Call it for each file that is listed.
+    pub(crate) fn keep_if_taken(&mut self, file: &Entry) {
+        self.has_listed_any = true;
+        if self.was_taken(file) {
+            self.add(file);
+        }
+    }
+
+    pub(crate) fn add(&mut self, file: &Entry) {
+        self.taken.insert((file.modified.unwrap_or(UnixMs(u64::MAX)), hash(file)));
+        if self.taken.len() > self.files_max {
+            self.dropped = self.dropped.max(self.taken.pop_first().map(|(time, _)| time));
+        }
+    }
+
+    /// Returns whether there are more files than it can remember.
+    pub(crate) fn is_full(&self) -> bool {
+        self.dropped.is_some()
+    }
+
+    /// Returns the text for the next run. Only a run that has succeeded may let older files count as taken.
+    pub(crate) fn encode(&self, has_succeeded: bool) -> String {
+        let floor = match self.dropped {
+            Some(time) if has_succeeded => time.min(self.submitted_at).plus(1).max(self.floor),
+            // An empty share says nothing about the files before the floor.
+            None if self.has_listed_any => UnixMs(0),
+            _ => self.floor,
+        };
+        let today = (self.submitted_at.0 / 86_400_000) as u16;
+        let mut records: BTreeMap<u64, u16> = self.taken.iter().map(|(_, hash)| (*hash, today)).collect();
+        for (hash, day) in self.earlier.iter().filter(|(_, day)| today.saturating_sub(**day) <= ABSENT_DAYS_MAX) {
+            if records.len() < self.files_max {
+                records.entry(*hash).or_insert(*day);
+            }
+        }
+        let bytes = records.iter().flat_map(|(hash, day)| hash.to_be_bytes().into_iter().chain(day.to_be_bytes()));
+        format!("{} {}\n", floor.0, BASE64_STANDARD.encode(bytes.collect::<Vec<_>>()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(time: u64) -> Entry {
+        Entry { name: time.to_string(), modified: Some(UnixMs(time)), ..Entry::default() }
+    }
+
+    /// Lists files with these times on a day, with room for two. Returns those that were due, and the next text.
+    fn run(text: &str, day: u64, times: &[u64]) -> (Vec<u64>, String) {
+        let (floor, earlier) = decode(text).unwrap();
+        let (too_young, submitted_at) = (UnixMs(0)..UnixMs(0), UnixMs(day * 86_400_000));
+        let mut seen = Seen {
+            floor,
+            earlier,
+            too_young,
+            taken: BTreeSet::new(),
+            has_listed_any: false,
+            dropped: None,
+            files_max: 2,
+            submitted_at,
+        };
+        times.iter().for_each(|time| seen.keep_if_taken(&file(*time)));
+        let due: Vec<u64> = times.iter().copied().filter(|time| seen.is_due(&file(*time))).collect();
+        due.iter().for_each(|time| seen.add(&file(*time)));
+        (due, seen.encode(true))
+    }
+
+    #[test]
+    fn the_oldest_files_are_known_by_their_time_if_there_is_no_room() {
+        let (due, text) = run("0 ", 1, &[10, 20, 30]);
+        assert_eq!(due, [10, 20, 30]);
+        let (_, text) = run(&text, 1, &[]);
+        assert_eq!(run(&text, 1, &[10, 15, 20, 30, 40]).0, [15, 40]);
+    }
+
+    #[test]
+    fn a_file_that_is_gone_is_forgotten_after_a_month() {
+        let (_, text) = run("0 ", 1, &[10]);
+        let due_after_gap = |day| run(&run(&text, day, &[]).1, day, &[10]).0;
+        assert_eq!([due_after_gap(31), due_after_gap(32)], [vec![], vec![10]]);
+    }
+}

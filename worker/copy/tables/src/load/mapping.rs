@@ -1,0 +1,88 @@
+//! Matches the columns of files and of their folders with those of the table.
+
+use crate::database::{Session, Target};
+use crate::error::{Error, Result};
+use crate::row::{self, Column, Row, Type};
+use relais_copy_spec::Load;
+use std::collections::BTreeMap;
+
+pub(super) struct Mapping {
+    /// The quoted name of the table.
+    table: String,
+    /// The columns that a file may have, by their names in it.
+    pub(super) accepted: Vec<Column>,
+    /// The names in the table for those that differ.
+    renamed: BTreeMap<String, String>,
+    /// The columns of the key of an upsert, by their names in the table.
+    pub(super) key: Vec<String>,
+}
+
+impl Mapping {
+    pub(super) fn new(session: &mut dyn Session, load: &Load) -> Result<Self> {
+        let columns = session.describe_target(&load.table)?;
+        let (mut accepted, mut renamed) = (columns.clone(), BTreeMap::new());
+        for (name, in_table) in &load.columns {
+            let column = in_table.as_deref().map(|name| row::find(&columns, name)).transpose()?;
+            accepted.retain(|other| other.name.to_lowercase() != name.to_lowercase());
+            accepted
+                .push(Column { name: name.clone(), kind: column.map_or(Type::LeftOut, |column| column.kind.clone()) });
+            renamed.extend(column.map(|column| (name.clone(), column.name.clone())));
+        }
+        let key = load.upsert.iter().map(|name| Ok(row::find(&columns, name)?.name.clone())).collect::<Result<_>>()?;
+        Ok(Self { table: session.quote_table(&load.table), accepted, renamed, key })
+    }
+
+    /// Adds the columns that only the folders of a file have, such as `country=DE`. Returns their values.
+    pub(super) fn add_partition<'a>(
+        &self,
+        columns: &mut Vec<Column>,
+        partition: &'a [(String, Option<String>)],
+    ) -> Vec<Option<&'a str>> {
+        let mut values = Vec::new();
+        // The innermost folder counts.
+        for (name, value) in partition.iter().rev() {
+            if let Ok(column) = row::find(&self.accepted, name)
+                && columns.iter().all(|other| self.in_table(other) != self.in_table(column))
+            {
+                columns.push(column.clone());
+                values.push(value.as_deref());
+            }
+        }
+        values
+    }
+
+    fn in_table<'a>(&'a self, column: &'a Column) -> &'a String {
+        self.renamed.get(&column.name).unwrap_or(&column.name)
+    }
+
+    /// Returns where the rows of a file with these columns go.
+    pub(super) fn target(&self, session: &dyn Session, of_file: &[Column]) -> Result<Target> {
+        let loaded = of_file.iter().filter(|column| column.kind != Type::LeftOut);
+        let columns: Vec<Column> =
+            loaded.map(|column| Column { name: self.in_table(column).clone(), kind: column.kind.clone() }).collect();
+        row::check_unique(&columns)?;
+        if columns.is_empty() && !of_file.is_empty() {
+            return Err(Error::Fatal("all columns of the file are left out or generated; check `columns`".to_owned()));
+        }
+        let is_missing = |name: &&String| !columns.is_empty() && columns.iter().all(|column| column.name != **name);
+        if let Some(name) = self.key.iter().find(is_missing) {
+            return Err(Error::Fatal(format!("the file has no column {name:?}; add it, or correct `upsert`")));
+        }
+        let quoted = |column: &Column| session.quote(&column.name);
+        Ok(Target {
+            sql: format!("{} ({})", self.table, columns.iter().map(quoted).collect::<Vec<_>>().join(", ")),
+            key: self.key.iter().map(|name| session.quote(name)).collect(),
+            updated: columns.iter().filter(|column| !self.key.contains(&column.name)).map(quoted).collect(),
+            columns,
+        })
+    }
+
+    /// Refuses a row without a key, which each run would insert again.
+    pub(super) fn check_key(&self, target: &Target, row: &Row) -> Result<()> {
+        let mut values = target.columns.iter().zip(row.values());
+        match values.find(|(column, value)| value.is_none() && self.key.contains(&column.name)) {
+            Some((column, _)) => Err(Error::BadRow(format!("the column {:?} of the key is empty", column.name))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The tables in which loads keep their own records, in the schema of the table that is loaded.
+
+use crate::database::Session;
+use crate::error::{Error, Result};
+
+/// Creates such a table if it is missing, and returns its quoted name. In MySQL, that would commit a transaction.
+pub(super) fn prepare(session: &mut dyn Session, beside: &[String], name: &str, columns: &str) -> Result<String> {
+    let names = [&beside[..beside.len() - 1], &[name.to_owned()]].concat();
+    let table = session.quote_table(&names);
+    if session.describe_target(&names).is_ok() {
+        return Ok(table);
+    }
+    let statement = format!("CREATE TABLE IF NOT EXISTS {table} ({columns})");
+    // Another job may create it at the same time.
+    match (session.execute(&statement), session.describe_target(&names)) {
+        (_, Ok(_)) => Ok(table),
+        (Err(Error::Fatal(why)), _) => Err(Error::Fatal(format!(
+            "a load needs the table {name} for its records, but {why}, or let an administrator run: {statement}"
+        ))),
+        (Err(error), _) | (_, Err(error)) => Err(error),
+    }
+}
+
+/// Returns a literal that each database reads alike.
+pub(super) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace(|c: char| !c.is_ascii() || c.is_control() || matches!(c, '\'' | '\\'), "_"))
+}

@@ -1,0 +1,120 @@
+//! The runs of a schedule take each file and each row once, or say why they can't.
+
+use super::ids;
+use crate::random_trees::Dice;
+use crate::run::{Copy, Ended, Folder, THEN};
+use crate::servers::databases::{Database, all, sqlite};
+use relais_protocol::time::UnixMs;
+use serde_json::{Value, json};
+
+/// What the node keeps between the runs.
+#[derive(Default)]
+struct Schedule {
+    last_success: Option<(UnixMs, Value)>,
+}
+
+impl Schedule {
+    fn run(&mut self, mut copy: Copy, now: u64) -> Ended {
+        (copy.task.submitted_at, copy.task.increments_key) = (UnixMs(now * 1_000), Some("schedule".to_owned()));
+        (copy.task.last_success, copy.task.last_result) = self.last_success.clone().unzip();
+        let ended = copy.run();
+        if ended.code == Some(0) {
+            self.last_success = Some((copy.task.submitted_at, ended.result.clone()));
+        }
+        ended
+    }
+}
+
+fn load(database: &Database, folder: &Folder) -> Copy {
+    database.load(&folder.end(), "t").set("from.format", "csv").set("from.modified.since", "last_success")
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn files_with_any_time_are_loaded_once_while_runs_fail() {
+    for (seed, database) in (1..).zip(all()) {
+        let (mut dice, folder, mut schedule, mut count) = (Dice(seed), Folder::new(), Schedule::default(), 0);
+        database.sql("CREATE TABLE t (id int)");
+        for now in (0..16).map(|run| THEN + run * 100) {
+            for _ in 0..dice.below(3) {
+                count += 1;
+                let modified = dice.pick(&[now, now - 70, now - 100_000, 4_000_000_000]);
+                folder.write(&format!("{count}.csv"), &format!("id\n{count}\n"), modified);
+            }
+            let (mut copy, before) = (load(&database, &folder), schedule.last_success.clone());
+            match dice.below(6) {
+                // The last file fails the run.
+                0 => folder.write("z.csv", "id\nx\n", THEN - 100),
+                // The share is not mounted.
+                1 => copy.task.connections.get_mut("from").unwrap()["path"] = json!(&*copy.files.join("empty")),
+                2 => copy = copy.set("from.modified.until", "5m"),
+                3 => copy = copy.set("dry_run", true),
+                _ => {}
+            }
+            std::fs::create_dir(copy.files.join("empty")).unwrap();
+            let is_dry = copy.task.payload["dry_run"] == true;
+            schedule.run(copy, now);
+            // The node may lose the result of a run that has committed.
+            if is_dry || dice.below(4) == 0 {
+                schedule.last_success = before;
+            }
+            let _ = std::fs::remove_file(folder.join("z.csv"));
+        }
+        schedule.run(load(&database, &folder), THEN + 10_000).ok();
+        let all: Vec<String> = (1..=count).map(|id| id.to_string()).collect();
+        assert_eq!(database.sql("SELECT id FROM t ORDER BY id"), all.join("\n"), "seed {seed}");
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn the_files_of_runs_that_knew_only_times_are_not_loaded_again() {
+    let (database, folder) = (sqlite(), Folder::new());
+    database.sql("CREATE TABLE t (id int)");
+    let mut schedule = Schedule { last_success: Some((UnixMs(THEN * 1_000), json!({"high_water_mark": null}))) };
+    folder.write("1.csv", "id\n1\n", THEN - 100);
+    folder.write("2.csv", "id\n2\n", THEN - 10);
+    schedule.run(load(&database, &folder), THEN + 100).ok();
+    folder.write("3.csv", "id\n3\n", THEN - 100);
+    schedule.run(load(&database, &folder), THEN + 200).ok();
+    assert_eq!(database.sql("SELECT id FROM t"), "2\n3");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn an_export_says_when_its_column_could_hide_new_rows() {
+    for database in all() {
+        let timestamp = if database.end.kind() == "postgres" { "timestamp" } else { "datetime" };
+        for (kind, first, later, exported, warning) in [
+            ("date", "(1, '2020-01-01'), (2, CURRENT_DATE)", "(3, '2020-01-02')", &[1, 3][..], "only dates"),
+            (
+                timestamp,
+                "(1, '2020-01-01 10:00:00'), (2, '2962-01-01 10:00:00')",
+                "(3, '2020-01-01 11:00:00')",
+                &[1, 3],
+                "in the future",
+            ),
+            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1], "begun again"),
+        ] {
+            let (folder, mut schedule) = (Folder::new(), Schedule::default());
+            let export =
+                || database.export("t", &folder.end()).set("to.format", "csv").set("from.since.column", "mark");
+            // In every zone, tomorrow has not ended.
+            let first = first.replace(
+                "CURRENT_DATE",
+                if database.server.is_some() { "CURRENT_DATE + INTERVAL '1' DAY" } else { "date('now')" },
+            );
+            database.sql(&format!(
+                "DROP TABLE IF EXISTS t; CREATE TABLE t (id int, mark {kind}); INSERT INTO t VALUES {first}"
+            ));
+            schedule.run(export(), THEN).ok();
+            database.sql(&format!("INSERT INTO t VALUES {later}"));
+            let ended = schedule.run(export(), THEN).ok();
+            assert!(ended.warning().contains(warning), "{kind}: {}", ended.result);
+            assert_eq!(ids(&folder), exported, "{kind}");
+            if kind == timestamp {
+                export().set("from.since.after", "2962-01-01").run().fails(2, "is in the future");
+            }
+        }
+    }
+}
