@@ -65,6 +65,10 @@ impl Error {
         Kind::Damaged.because("the target holds other bytes than were sent; check its disk and the network")
     }
 
+    pub(crate) fn overlap() -> Self {
+        Kind::Fatal.because("the source and the target overlap; choose another target, or exclude the inner folder")
+    }
+
     pub(crate) fn not_a_folder(name: &str) -> Self {
         Kind::Conflict
             .because(format!("{name:?} is a file or a symbolic link, not a folder; remove it or use another path"))

@@ -3,7 +3,7 @@
 //! The listings show where that could be. An empty marker file then shows whether it is so.
 
 use crate::ends::Ends;
-use crate::error::{Error, Kind, Result, if_present};
+use crate::error::{Error, Result, if_present};
 use crate::plan::{Pair, Plan};
 use crate::store::{Entry, Store, short_hash, split};
 use crate::throttle::Throttle;
@@ -48,15 +48,6 @@ impl Suspects {
             self.in_target.extend(folder_above(&pair.key.name, &plan.longest_source).map(str::to_owned));
         }
     }
-}
-
-pub(crate) fn is_marker(name: &str) -> bool {
-    let name = split(name).1.to_lowercase();
-    name.starts_with(".relais-") && name.contains("-probe-") && name.ends_with(".partial")
-}
-
-pub(crate) fn refusal() -> Error {
-    Kind::Fatal.because("the source and the target overlap; choose another target, or exclude the inner folder")
 }
 
 pub(crate) struct Probe<'a> {
@@ -133,12 +124,12 @@ impl<'a> Probe<'a> {
         }
         let about = |error: Error| error.about("an empty file that shows whether source and target overlap failed");
         if self.is_seen(target, source, [&in_target, &in_source]).await.map_err(about)? {
-            return Err(refusal());
+            return Err(Error::overlap());
         }
         // A server that caches its listings misses the first marker. Only a move may change its source.
         if moves {
             match self.is_seen(source, target, [&in_source, &in_target]).await {
-                Ok(true) => return Err(refusal()),
+                Ok(true) => return Err(Error::overlap()),
                 Ok(false) => {}
                 // Many mailboxes only let their users fetch and delete.
                 Err(_) => source.0.sweep(true).await,

@@ -3,8 +3,7 @@
 use crate::ends::Ends;
 use crate::error::{Error, Kind, Result, if_present};
 use crate::listing::{Key, Listing};
-use crate::overlap;
-use crate::store::{Entry, Type, Visitor, as_folder, split};
+use crate::store::{Entry, Type, Visitor, as_folder, is_marker, split};
 use relais_copy_spec::{CopySpec, Existing, Layout, Mode, check_name};
 
 #[derive(Default)]
@@ -59,7 +58,7 @@ impl Visitor for Collector<'_> {
         let Some(name) = entry.name.strip_prefix(self.folder).map(str::to_owned) else { return Ok(()) };
         let is_flat = self.spec.layout == Layout::Flatten;
         let is_taken = match entry.kind {
-            _ if overlap::is_marker(&name) => false,
+            _ if is_marker(&name) => false,
             _ if is_flat && !self.is_source => true,
             Type::File => (self.is_source || !self.is_trash(&name)) && self.spec.filter.takes(&name),
             _ => self.enters(&entry.name),
@@ -145,7 +144,7 @@ impl Plan {
         let path = target_of_file(ends, spec).await.map_err(Error::of_target)?;
         if ends.source_store.as_ref().is_some_and(|store| store.address() + &file.name == ends.target.address() + &path)
         {
-            return Err(overlap::refusal());
+            return Err(Error::overlap());
         }
         let (folder, name) = split(&path);
         let mut plan =
@@ -166,7 +165,7 @@ impl Plan {
         let to = ends.target.address() + &target_folder;
         let inner = from.as_ref().and_then(|from| to.strip_prefix(from).or_else(|| from.strip_prefix(&to)));
         if inner.is_some_and(|inner| inner.is_empty() || !spec.filter.excludes_folder(inner.trim_end_matches('/'))) {
-            return Err(overlap::refusal());
+            return Err(Error::overlap());
         }
         let (mut sources, mut targets) = (Listing::default(), Listing::default());
         let collector = |folder, is_source, listing| Collector {

@@ -177,6 +177,12 @@ pub(crate) fn short_hash(text: &str) -> String {
     format!("{:016x}", xxh3_64(text.as_bytes()))
 }
 
+/// Returns whether a file is the empty one with which a copy tries an end.
+pub(crate) fn is_marker(name: &str) -> bool {
+    let name = split(name).1.to_lowercase();
+    name.starts_with(".relais-") && name.contains("-probe-") && name.ends_with(".partial")
+}
+
 /// Splits a path into its folder, with the slash, and its last part.
 pub(crate) fn split(name: &str) -> (&str, &str) {
     name.split_at(name.rfind('/').map_or(0, |slash| slash + 1))

@@ -3,8 +3,7 @@
 use super::{Answer, Begun, Call, Frame, Step, connect, lost};
 use crate::error::{Kind, Result};
 use crate::listing::Listing;
-use crate::overlap;
-use crate::store::{Entry, Opened, Source, Store, Upload, Visitor, as_folder, split};
+use crate::store::{Entry, Opened, Source, Store, Upload, Visitor, as_folder, is_marker, split};
 use crate::throttle::Throttle;
 use bytes::Bytes;
 use futures::stream::{self, FuturesUnordered};
@@ -40,7 +39,7 @@ impl Grant {
     fn allows(&self, call: &Call) -> bool {
         // A copy looks around a single file, and tries both ends with an empty file there.
         let is_near = |name: &str| is_below(name, split(&self.path).0);
-        let is_probe = |name: &str| is_near(name) && overlap::is_marker(name);
+        let is_probe = |name: &str| is_near(name) && is_marker(name);
         let has_bad_rows = |name: &str| {
             self.bad_rows.as_ref().is_some_and(|folder| is_below(name, folder))
                 && split(name).1.starts_with("_bad-rows-")
@@ -143,7 +142,7 @@ impl Server {
         let (source, store) = self.opened.clone()?;
         let store = || store.as_deref().ok_or_else(refused);
         if let Call::Put(name, _) | Call::Begin(name, _) = &head
-            && !overlap::is_marker(name)
+            && !is_marker(name)
         {
             let bad_name = |problem| Kind::BadName.because(format!("the name {problem}; rename the file"));
             store()?.check_name(name).map_err(bad_name)?;

@@ -1,7 +1,6 @@
 //! The file system of an SFTP server. All requests share one session, which is replaced when it breaks.
 
 mod open_files;
-pub(super) mod text_handles;
 mod upload;
 
 use super::folders::{FileSystem, Piece};

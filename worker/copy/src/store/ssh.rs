@@ -1,7 +1,8 @@
 //! Starts an SFTP session with the system's `ssh`, which gets no configuration, key or agent of the machine.
 
+mod text_handles;
+
 use super::Settings;
-use super::sftp::text_handles;
 use crate::error::{Error, Kind, Result};
 use relais_copy_spec::Sftp;
 use russh_sftp::client::RawSftpSession;

@@ -15,7 +15,7 @@ const EXTENDED: u8 = 200;
 const FSYNC: &[u8] = b"\0\0\0\x11fsync@openssh.com";
 
 /// Returns the stream for the client. It ends when either side does.
-pub(in crate::store) fn between(
+pub(super) fn between(
     from_server: impl AsyncRead + Send + Unpin + 'static,
     to_server: impl AsyncWrite + Send + Unpin + 'static,
 ) -> DuplexStream {
