@@ -30,7 +30,8 @@ fn old_output_is_deleted_when_the_disk_fills_up() {
     let (disk, cluster) = start_on_disks();
     let node = &cluster.nodes[0];
     let chatty = json!({"kind": "exec", "payload": {"command": ["seq", "1", "1600000"]}});
-    let jobs: Vec<String> = (0..CHATTY_JOBS).map(|_| node.submit(&chatty)).collect();
+    // In one batch, so that no submit waits for a disk that the first jobs keep busy.
+    let jobs = cluster.submit_all(&(0..CHATTY_JOBS).map(|_| chatty.clone()).collect::<Vec<_>>());
     for job in &jobs {
         cluster.await_state(job, "succeeded");
     }
