@@ -1,4 +1,4 @@
-//! What the runs of an incremental schedule have in common.
+//! Decides whether a run of an incremental schedule continues the one before.
 
 use crate::copy::{CopySpec, Layout, Mode};
 use serde_json::Value;

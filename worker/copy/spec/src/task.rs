@@ -74,7 +74,7 @@ pub struct CopyTask {
     pub success_key: Option<String>,
     /// Identifies the schedule with its source and target. Unlike `success_key`, it stays when other fields change.
     pub increments_key: Option<String>,
-    /// What earlier runs of a copy of files have left in the file [`SEEN_VARIABLE`]; empty if none has. Without it, the
+    /// The text that an earlier run has written to the file [`SEEN_VARIABLE`], or an empty one. Without it, the
     /// cluster can't store that yet, and the run goes by `last_success`.
     pub seen: Option<String>,
     /// The schedule that this success belongs to.

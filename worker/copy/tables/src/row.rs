@@ -40,7 +40,7 @@ pub(crate) enum Type {
     LeftOut,
 }
 
-/// What a load must watch for in a column.
+/// The way in which a column could change a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Guard {
     /// The column holds JSON, so the quotes of a string count.

@@ -1,4 +1,4 @@
-//! What Azure, S3 and Google Cloud Storage do beyond storing bytes. Servers of the tests' own stand for their answers.
+//! Logins, permissions and special objects of Azure, S3 and Google Cloud Storage. Small test servers give their answers.
 
 use crate::proxy::{answer, web_server};
 use crate::run::{Copy, End, Folder, MIB};

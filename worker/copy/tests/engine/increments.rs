@@ -4,7 +4,7 @@ use crate::random_trees::Dice;
 use crate::run::{Copy, Folder, THEN};
 use relais_protocol::time::UnixMs;
 
-/// What the node keeps between the runs.
+/// Keeps the state between runs, as the node does.
 #[derive(Default)]
 struct Schedule {
     last_success: Option<UnixMs>,

@@ -7,7 +7,7 @@ use crate::servers::databases::{Database, all, sqlite};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
 
-/// What the node keeps between the runs.
+/// Keeps the state between runs, as the node does.
 #[derive(Default)]
 struct Schedule {
     last_success: Option<(UnixMs, Value)>,
