@@ -29,7 +29,8 @@ Examples:
   relais copy share:export/ lake:mirror/ --sync --dry-run
   relais copy share:export/ 'lake:{date}/' --schedule '30 2 * * *' --name nightly --since last_success
   relais copy erp: lake:orders/ --table orders --format parquet --split id
-  relais copy share:prices.csv erp: --into prices --replace")]
+  relais copy share:prices.csv erp: --into prices --upsert sku
+  relais copy erp: warehouse: --table orders --into orders --create --replace")]
 pub(crate) struct CopyData {
     /// Where the files come from
     #[arg(value_parser = end)]
@@ -169,7 +170,11 @@ impl CopyData {
             responses.iter().try_for_each(|response| print_job(printer, response))?;
         } else if !results.is_empty() {
             printer.line(&one_line(&figures::result(&results)))?;
-            printer.note("`relais logs last` has a line for each file");
+            match results[0]["create_table"].as_str() {
+                Some(statement) => printer.line(&one_line(statement))?,
+                None if figures::has_files(&results) => printer.note("`relais logs last` has a line for each file"),
+                None => {}
+            }
         }
         jobs.iter().for_each(wait::print_error);
         // The engine's exit code 2 would say that the arguments are invalid.

@@ -14,7 +14,7 @@ use crate::store::{Opened, Settings, Source, Store, as_folder, short_hash, split
 use crate::throttle::Throttle;
 use percent_encoding::percent_decode_str;
 use relais_copy_spec::{
-    self as spec, Connection, CopySpec, CopyTask, Http, Layout, Mode, Service, TestTask, Verify, expand,
+    self as spec, Connection, CopySpec, CopyTask, Direction, Http, Layout, Mode, Service, TestTask, Verify, expand,
 };
 use relais_copy_tables::Login;
 use relais_protocol::time::UnixMs;
@@ -215,7 +215,7 @@ pub(crate) async fn test(task: TestTask) -> Result<()> {
     })?
 }
 
-/// The end that has the files, in a copy whose other end is a database.
+/// The end that has the files, in a copy whose other end is a database. Between two databases, it is the node's disk.
 pub(crate) struct FileEnd {
     pub(crate) source: Arc<dyn Source>,
     /// The source again, unless it is a web server.
@@ -224,20 +224,28 @@ pub(crate) struct FileEnd {
     pub(crate) throttle: Arc<Throttle>,
 }
 
-/// Opens the files of a copy of a table, and returns them with the login for its database.
-pub(crate) async fn open_for_table(task: &CopyTask, spec: &CopySpec, exports: bool) -> Result<(Login, FileEnd)> {
+/// Opens the files of a copy of a table.
+pub(crate) async fn open_for_table(task: &CopyTask, spec: &CopySpec, direction: &Direction) -> Result<FileEnd> {
     let (from, to) = (Place::of(&spec.from, task)?, Place::of(&spec.to, task)?);
     spec.check_connections(from.connection(), to.connection())?;
-    let (rows, files) = if exports { (from, to) } else { (to, from) };
-    let settings = |place: &Place| place.settings(task, spec.verify, None);
-    let Service::Database(database) = &rows.service else {
-        unreachable!("a store was refused as the end with a table")
+    let (files, about): (_, fn(Error) -> Error) = match direction {
+        Direction::Load(_) => (from, Error::of_source),
+        Direction::Export(_) => (to, Error::of_target),
+        Direction::Between(..) => (Place::of(&spec::End::Local("/".to_owned()), task)?, Error::of_target),
     };
     let limit = files.connection.clone().map(|(name, connection)| (name, connection.bandwidth));
     let throttle = Arc::new(Throttle::new(limit, Some((spec.limits.bandwidth.clone(), 1))));
-    let opened = files.open(settings(&files), &throttle).await;
-    let (source, store) = opened.map_err(if exports { Error::of_target } else { Error::of_source })?;
-    Ok((login(database.clone(), &settings(&rows))?, FileEnd { source, store, path: files.path, throttle }))
+    let (source, store) = files.open(files.settings(task, spec.verify, None), &throttle).await.map_err(about)?;
+    Ok(FileEnd { source, store, path: files.path, throttle })
+}
+
+/// Returns the login for an end that has a table.
+pub(crate) fn login_of(end: &spec::End, task: &CopyTask) -> Result<Login> {
+    let place = Place::of(end, task)?;
+    let Service::Database(database) = &place.service else {
+        unreachable!("a store was refused as the end with a table")
+    };
+    login(database.clone(), &place.settings(task, Verify::Size, None))
 }
 
 /// Returns the path of an end below the root of its store.

@@ -1,8 +1,9 @@
-//! One attempt of a copy between a database and files.
+//! One attempt of a copy of rows.
 //!
 //! [`relais_copy_tables`] converts between rows and [`scratch`] files. An [`export`] uploads those, and a [`load`]
-//! downloads its [files](load_files).
+//! downloads its [files](load_files). A copy [`between`] two databases does neither.
 
+mod between;
 mod export;
 mod load;
 mod load_files;
@@ -16,10 +17,10 @@ use crate::report::{Report, Stage};
 use crate::store::{Proof, Store, as_folder, short_hash};
 use crate::transfer::{Buffers, Transfer};
 use relais_copy_spec::{CopySpec, CopyTask, Direction, FILES_REMEMBERED, TableCopy};
-use relais_copy_tables::Tally;
+use relais_copy_tables::{LoadJob, Tally};
 use scratch::Scratch;
 use serde_json::{Value, json};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,10 +43,12 @@ struct Attempt<'a> {
     tally: Arc<Tally>,
     /// The file that the tally writes, and its name in the store.
     bad_rows: Option<(File, String)>,
+    /// The statement that has created the table. A dry run only makes it.
+    create_table: OnceCell<String>,
 }
 
 pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut cancel: Signal) -> Result<()> {
-    let (login, files) = ends::open_for_table(task, spec, table.exports()).await?;
+    let files = ends::open_for_table(task, spec, &table.direction).await?;
     let file = host::scratch_file()?;
     let folder = table.bad_rows.as_ref().map(|end| ends::path_of(end, task)).transpose()?;
     let name = |folder: String| format!("{}{BAD_ROWS}{}.ndjson", as_folder(&folder), short_hash(&task.job_id));
@@ -60,11 +63,14 @@ pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut
         checkpoint: RefCell::new(Checkpoint::load()),
         tally: Arc::new(Tally::new(table, file.try_clone().map_err(Error::scratch)?)),
         bad_rows: folder.map(|folder| (file, name(folder))),
+        create_table: OnceCell::new(),
     };
     let work = async {
+        let (from, to) = (|| ends::login_of(&spec.from, task), || ends::login_of(&spec.to, task));
         match &table.direction {
-            Direction::Export(export) => export::run(&attempt, login, export).await,
-            Direction::Load(load) => load::run(&attempt, login, load).await.map(|()| None),
+            Direction::Export(export) => export::run(&attempt, from()?, export).await,
+            Direction::Load(load) => load::run(&attempt, to()?, load).await.map(|()| None),
+            Direction::Between(export, _) => between::run(&attempt, from()?, to()?, export).await,
         }
     };
     let keep_telling = async {
@@ -79,7 +85,7 @@ pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut
         never = keep_telling => never,
         mark = work => mark,
     };
-    if !spec.dry_run && (table.exports() || table.bad_rows.is_some()) {
+    if !spec.dry_run && (table.load().is_none() || table.bad_rows.is_some()) {
         attempt.store().sweep(false).await;
     }
     attempt.tell();
@@ -106,10 +112,26 @@ impl Attempt<'_> {
         result["bad_rows"] = json!(self.tally.bad_rows());
         result["bad_rows_file"] = json!(bad_rows.map(|(_, name)| format!("{root}{name}")));
         result[export::MARK] = json!(mark);
+        if let Some(statement) = self.create_table.get() {
+            result["create_table"] = json!(format!("{statement:.8000}"));
+        }
         if !self.table.exports() && load_files::memory_key(self).is_some() {
             result[FILES_REMEMBERED] = json!(true);
         }
         result
+    }
+
+    /// Notes the statement for a new table, and returns whether that table exists now.
+    fn note_new_table(&self, statement: String) -> bool {
+        self.create_table.get_or_init(|| statement);
+        if self.spec.dry_run {
+            self.report.borrow_mut().warnings.insert("the table does not exist yet, so the rows were not checked");
+        }
+        !self.spec.dry_run
+    }
+
+    fn load_job(&self, is_incremental: bool) -> LoadJob {
+        LoadJob { id: self.task.job_id.clone(), dry_run: self.spec.dry_run, is_incremental }
     }
 
     async fn timed<T>(&self, stage: Stage, work: impl Future<Output = T>) -> T {

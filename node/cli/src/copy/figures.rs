@@ -35,10 +35,17 @@ fn rows(result: &Value) -> Option<String> {
     Some(text)
 }
 
+/// A copy between two databases has none.
+pub(super) fn has_files(shards: &[Value]) -> bool {
+    shards[0]["rows"].is_null() || sum(shards, "/files/copied") + sum(shards, "/files/deleted") > 0
+}
+
 pub(super) fn result(shards: &[Value]) -> String {
     let is_dry = shards.iter().any(|shard| shard["dry_run"] == true);
-    let heading = if is_dry { "a dry run, nothing was changed; files" } else { "files" };
-    let mut text = format!("{heading}: {} copied ({})", sum(shards, "/files/copied"), bytes(shards, "/bytes"));
+    let mut text = if is_dry { "; a dry run, nothing was changed".to_owned() } else { String::new() };
+    if has_files(shards) {
+        text += &format!("; files: {} copied ({})", sum(shards, "/files/copied"), bytes(shards, "/bytes"));
+    }
     for action in ["same", "skipped", "deleted", "different", "extra", "failed"] {
         match sum(shards, &format!("/files/{action}")) {
             0 => {}
@@ -50,5 +57,5 @@ pub(super) fn result(shards: &[Value]) -> String {
     let proofs = proofs.map(|proof| format!("; verified by {proof}"));
     let warnings = shards.iter().filter_map(|shard| shard["warning"].as_str()).map(|warning| format!("; {warning}"));
     text.extend(proofs.chain(warnings).collect::<BTreeSet<_>>());
-    text
+    text.split_off("; ".len())
 }

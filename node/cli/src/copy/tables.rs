@@ -11,19 +11,22 @@ pub(super) struct TableOptions {
     /// Export the rows of this query
     #[arg(long, value_name = "SQL", group = "export")]
     query: Option<String>,
-    /// Load the files into this table of the target
-    #[arg(long, value_name = "TABLE", conflicts_with = "export")]
+    /// Load the rows into this table of the target
+    #[arg(long, value_name = "TABLE")]
     into: Option<String>,
+    /// Create that table if it is missing
+    #[arg(long, requires = "into")]
+    create: bool,
     /// Delete the rows of the table, in the transaction of the load
     #[arg(long, requires = "into")]
     replace: bool,
     /// Update the rows that have the same values in these columns, and insert the others
     #[arg(long, value_name = "KEY", value_delimiter = ',', requires = "into", conflicts_with = "replace")]
     upsert: Vec<String>,
-    /// Load a column of the files into one with another name. Can be repeated
+    /// Load a column of the source into one with another name. Can be repeated
     #[arg(long, value_name = "OLD=NEW", requires = "into", value_parser = renaming)]
     rename_column: Vec<(String, String)>,
-    /// Leave out this column of the files. Can be repeated
+    /// Leave out this column of the source. Can be repeated
     #[arg(long, value_name = "NAME", requires = "into")]
     skip_column: Vec<String>,
     /// csv, ndjson or parquet, or a setting like `encoding=windows-1252`. Can be repeated [default: by the extension]
@@ -41,7 +44,7 @@ pub(super) struct TableOptions {
     /// The value of that column after which the first run begins
     #[arg(long, value_name = "VALUE", requires = "since_column")]
     after: Option<String>,
-    /// Put the rows that can't be copied into this folder, in the store of the files
+    /// Put the rows that can't be copied into this folder, in the store of the files or else on the node
     #[arg(long, value_name = "PATH")]
     bad_rows: Option<String>,
     /// Fail if there are more bad rows than this
@@ -61,8 +64,11 @@ impl TableOptions {
     /// Adds the options that were given to the payload of a copy.
     pub(super) fn add_to(&self, payload: &mut Value) {
         let files = if self.into.is_some() { "from" } else { "to" };
+        let is_between = self.into.is_some() && (self.table.is_some() || self.query.is_some());
         let bad_rows = self.bad_rows.as_ref().map(|path| match std::path::absolute(path) {
-            Ok(absolute) if payload[files]["connection"].is_null() => absolute.to_string_lossy().into_owned(),
+            Ok(absolute) if is_between || payload[files]["connection"].is_null() => {
+                absolute.to_string_lossy().into_owned()
+            }
             _ => path.clone(),
         });
         let fields = [
@@ -73,6 +79,7 @@ impl TableOptions {
             ("from.since.column", json!(self.since_column)),
             ("from.since.after", json!(self.after)),
             ("to.table", json!(self.into)),
+            ("to.create", json!(self.create)),
             ("to.replace", json!(self.replace)),
             ("to.upsert", json!((!self.upsert.is_empty()).then_some(&self.upsert))),
             ("to.bad_rows", json!(bad_rows)),
@@ -116,6 +123,10 @@ mod tests {
         assert_eq!(
             payload("copy --into t --replace --format header=false"),
             json!({"from": {"format": {"header": false}}, "to": {"table": "t", "replace": true}})
+        );
+        assert_eq!(
+            payload("copy --table a --into b --create"),
+            json!({"from": {"table": "a"}, "to": {"table": "b", "create": true}})
         );
         assert_eq!(
             payload("copy --into t --upsert a,b --rename-column Nr=a --skip-column note")["to"],

@@ -9,7 +9,7 @@ use crate::json::{Field, Invalid, Parsed};
 use crate::path;
 use relais_protocol::size::parse_bytes;
 use serde_json::Value;
-use table::TableCopy;
+use table::{Direction, TableCopy};
 
 /// What a copy job does.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub struct CopySpec {
     shards: u32,
     /// Whether the job only reports what it would do.
     pub dry_run: bool,
-    /// The fields for tables, if one end is a database.
+    /// The fields for tables, if an end is a database.
     pub table: Option<TableCopy>,
 }
 
@@ -287,7 +287,11 @@ impl CopySpec {
     /// Returns whether another node can serve this end. A job always runs where its database is seen.
     #[must_use]
     pub fn may_be_far(&self, end: &End) -> bool {
-        self.table.as_ref().is_none_or(|table| end == if table.exports() { &self.to } else { &self.from })
+        self.table.as_ref().is_none_or(|table| match table.direction {
+            Direction::Export(_) => *end == self.to,
+            Direction::Load(_) => *end == self.from,
+            Direction::Between(..) => false,
+        })
     }
 
     /// Returns over how many jobs the files are spread.

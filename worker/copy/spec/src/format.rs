@@ -153,6 +153,23 @@ impl Format {
         })
     }
 
+    /// Returns a format from which a load reads exactly the rows that an export has written.
+    pub(crate) fn lossless() -> Self {
+        Self {
+            kind: FileType::Csv,
+            rows_per_file: None,
+            compression: Compression::Zstd,
+            delimiter: Some(b','),
+            header: true,
+            null: "\\N".to_owned(),
+            encoding: None,
+            decimal_comma: false,
+            date: None,
+            skip_lines: 0,
+            keep_empty_rows: true,
+        }
+    }
+
     /// Returns the extension of the files that an export writes into a folder.
     #[must_use]
     pub fn extension(&self) -> String {

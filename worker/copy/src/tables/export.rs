@@ -13,6 +13,7 @@ use relais_copy_spec::{Export, Relation, expand};
 use relais_copy_tables::{self as tables, Exporter, Login, PartFile};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fs::File;
 use tokio::sync::{OnceCell, mpsc};
 
 /// The field of the result from which the next run continues.
@@ -68,10 +69,8 @@ impl Visitor for Earlier {
 /// Returns the high-water mark.
 pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) -> Result<Option<String>> {
     let last_mark = export.since.as_ref().and_then(|_| attempt.task.last_result.as_ref()?[MARK].as_str());
-    let mut export = Export { after: last_mark.or(export.after.as_deref()).map(str::to_owned), ..export.clone() };
-    if let Relation::Query(query) = &mut export.relation {
-        *query = expand(query, attempt.task.submitted_at);
-    }
+    let after = last_mark.or(export.after.as_deref()).map(str::to_owned);
+    let export = Export { after, ..expanded(attempt, export) };
     let extension = attempt.table.format.extension();
     let Earlier { folder, batch, own, is_incomplete, .. } =
         attempt.timed(Stage::List, survey(attempt, &export)).await.map_err(Error::of_target)?;
@@ -113,6 +112,19 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
         attempt.store().delete(&marker).await.map_err(Error::of_target)?;
     }
     Ok(mark)
+}
+
+/// Replaces the placeholders in the query of an export.
+pub(super) fn expanded(attempt: &Attempt<'_>, export: &Export) -> Export {
+    let mut export = export.clone();
+    if let Relation::Query(query) = &mut export.relation {
+        *query = expand(query, attempt.task.submitted_at);
+    }
+    export
+}
+
+pub(super) fn scratch_file() -> tables::Result<File> {
+    host::scratch_file().map_err(|error| tables::Error::Failed(error.message))
 }
 
 async fn survey(attempt: &Attempt<'_>, export: &Export) -> Result<Earlier> {
@@ -157,7 +169,7 @@ async fn read(
             now: (host::now().0 / 1_000) as i64,
             memory: memory as usize,
             tally: &tally,
-            create: &|| host::scratch_file().map_err(|error| tables::Error::Failed(error.message)),
+            create: &scratch_file,
             deliver: &|file| files.blocking_send(file).map_err(|_| tables::Error::Failed("the copy has ended".into())),
         };
         exporter.run()

@@ -12,7 +12,7 @@ mod sqlite;
 mod tls;
 
 use crate::error::Result;
-use crate::row::{Column, Row};
+use crate::row::{Column, Row, Type};
 use relais_copy_spec::Database;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use std::time::Duration;
 const SILENCE_MAX_SECONDS: u32 = 120;
 
 /// A database and the way into it. It holds a password, so it does not implement `Debug`.
+#[derive(Clone)]
 pub struct Login {
     /// The database.
     pub database: Database,
@@ -106,6 +107,8 @@ pub(crate) trait Session: Send {
     fn check_key(&mut self, _table: &[String], _key: &[String]) -> Result<()> {
         Ok(())
     }
+    /// Returns the type that a new table gets for such values.
+    fn type_name(&self, kind: &Type, is_key: bool) -> String;
     fn begin_writing(&mut self) -> Result<()>;
     /// Inserts or updates rows whose values fit their columns.
     fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()>;

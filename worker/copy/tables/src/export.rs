@@ -51,6 +51,10 @@ impl Exporter<'_> {
     /// # Errors
     /// If the database or a file fails, a type does not fit the format, or a bad row may not be put aside.
     pub fn run(&self) -> Result<Option<String>> {
+        self.run_with_columns().map(|(mark, _)| mark)
+    }
+
+    pub(crate) fn run_with_columns(&self) -> Result<(Option<String>, Vec<Column>)> {
         let connect = || self.login.connect().and_then(|mut session| session.begin_reading().map(|()| session));
         let mut first = connect()?;
         let mut selection = Selection::of(&mut *first, &self.export.relation)?;
@@ -96,7 +100,7 @@ impl Exporter<'_> {
         if self.tally.rows() == 0 && self.export.after.is_none() {
             (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
         }
-        Ok(mark)
+        Ok((mark, selection.columns))
     }
 
     fn begin_file(&self, columns: &[Column], parts: usize) -> Result<Box<dyn Writer>> {

@@ -1,6 +1,7 @@
 //! Reads and writes files of rows.
 
 mod csv;
+mod guess;
 mod lines;
 mod ndjson;
 mod packing;
@@ -62,6 +63,15 @@ pub(crate) fn reader(
         FileType::Parquet => parquet::reader(table, file),
         #[cfg(not(feature = "parquet"))]
         FileType::Parquet => Err(crate::Error::not_built("parquet")),
+    }
+}
+
+/// Returns the columns of a file, with the types that a new table needs for them.
+pub(crate) fn columns(format: &Format, file: File) -> Result<Vec<Column>> {
+    match format.kind {
+        #[cfg(feature = "parquet")]
+        FileType::Parquet => parquet::columns(file),
+        _ => guess::columns(&mut *reader(format, &[], file, &mut || Ok(()))?, format),
     }
 }
 

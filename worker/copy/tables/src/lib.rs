@@ -1,6 +1,7 @@
 //! Converts between the rows of databases and local files. The engine moves those files.
 //!
-//! A [`database`] and a [`mod@format`] exchange each [`row`] as text. An [`Exporter`] and a [`Loader`] connect the two.
+//! A [`database`] and a [`mod@format`] exchange each [`row`] as text. An [`Exporter`] and a [`Loader`] connect the two,
+//! and [`Between`] connects two databases.
 //! All functions block, so call them on a thread that may block.
 
 #![cfg_attr(
@@ -8,6 +9,7 @@
     allow(dead_code, reason = "the databases and formats share code, and each one uses a part of it")
 )]
 
+mod between;
 mod database;
 mod error;
 mod export;
@@ -18,8 +20,9 @@ mod row;
 mod tally;
 mod time;
 
+pub use between::Between;
 pub use database::Login;
 pub use error::{Error, Result};
 pub use export::{Exporter, PartFile};
-pub use load::{LoadJob, Loader};
+pub use load::{LoadJob, Loader, NewTable};
 pub use tally::Tally;

@@ -3,6 +3,8 @@
 mod fit;
 mod loaded_files;
 mod mapping;
+mod mark;
+mod new_table;
 mod own_table;
 mod receipt;
 
@@ -13,6 +15,8 @@ use crate::row::{Column, Row};
 use crate::tally::Tally;
 use loaded_files::LoadedFiles;
 use mapping::Mapping;
+pub(crate) use mark::Mark;
+pub use new_table::NewTable;
 use receipt::Receipt;
 use relais_copy_spec::{Load, TableCopy};
 use std::collections::BTreeSet;
@@ -47,8 +51,15 @@ pub struct Loader {
 
 /// What the rows of one file share.
 struct Origin<'a> {
-    name: &'a str,
+    /// A temporary file has no name, and its lines mean nothing to the user.
+    name: Option<&'a str>,
     target: Target,
+}
+
+impl Origin<'_> {
+    fn place(&self, line: u64) -> Option<(&str, u64)> {
+        self.name.map(|name| (name, line))
+    }
 }
 
 impl Loader {
@@ -98,6 +109,14 @@ impl Loader {
         }
     }
 
+    /// Moves a schedule's mark. It fails if another run has moved it since it was `before`.
+    pub(crate) fn move_mark(&mut self, mark: &Mark, before: Option<&str>, after: Option<&str>) -> Result<()> {
+        if mark.read(&mut *self.session)?.as_deref() != before {
+            return Err(Error::Failed("another run has copied these rows meanwhile; retry the job".to_owned()));
+        }
+        after.filter(|_| self.receipt.is_some()).map_or(Ok(()), |after| mark.write(&mut *self.session, after))
+    }
+
     /// Tells the server that the load still runs. Call it at least once a minute between the other calls.
     ///
     /// # Errors
@@ -110,7 +129,7 @@ impl Loader {
     ///
     /// # Errors
     /// If the file does not fit its format or the table, the database fails, or a bad row may not be put aside.
-    pub fn load(&mut self, name: &str, partition: &[(String, Option<String>)], file: File) -> Result<()> {
+    pub fn load(&mut self, name: Option<&str>, partition: &[(String, Option<String>)], file: File) -> Result<()> {
         let keep_alive = &mut || self.session.execute("SELECT 1");
         let mut reader = format::reader(&self.spec.format, &self.mapping.accepted, file, keep_alive)?;
         let mut columns: Vec<Column> = reader.columns().to_vec();
@@ -133,7 +152,7 @@ impl Loader {
                     rows.push(fitted.clone());
                     lines.push(line);
                 }
-                Err(why) => self.tally.reject(Some((name, line)), columns, &read, &why.to_string())?,
+                Err(why) => self.tally.reject(origin.place(line), columns, &read, &why.to_string())?,
             }
             bytes += read.memory();
             if bytes >= BATCH_BYTES {
@@ -153,7 +172,7 @@ impl Loader {
     fn insert(&mut self, origin: &Origin, rows: &[Row], lines: &[u64]) -> Result<()> {
         match self.insert_all_or_none(origin, rows) {
             Err(Error::BadRow(why)) if rows.len() == 1 => {
-                self.tally.reject(Some((origin.name, lines[0])), &origin.target.columns, &rows[0], &why)
+                self.tally.reject(origin.place(lines[0]), &origin.target.columns, &rows[0], &why)
             }
             Err(Error::BadRow(_)) if rows.len() > 1 => {
                 let half = rows.len() / 2;
@@ -186,7 +205,7 @@ impl Loader {
         if self.load.replace && self.tally.rows() == 0 {
             let why = self.tally.first_problem().map(|problem| format!(" ({problem})")).unwrap_or_default();
             return Err(Error::Fatal(format!(
-                "the source has no good row{why}, so `replace` would empty the table; check the files"
+                "the source has no good row{why}, so `replace` would empty the table; check the source"
             )));
         }
         let Some(receipt) = &self.receipt else { return Ok(()) };

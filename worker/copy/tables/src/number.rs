@@ -25,6 +25,11 @@ impl<'a> Number<'a> {
         (!whole.is_empty() || !fraction.is_empty()).then_some(number)
     }
 
+    /// Returns whether it is written like `007`.
+    pub(crate) fn has_leading_zero(&self) -> bool {
+        matches!(self.whole, [b'0', _, ..])
+    }
+
     fn digits(&self) -> impl DoubleEndedIterator<Item = u8> {
         self.whole.iter().chain(self.fraction).map(|digit| digit - b'0')
     }

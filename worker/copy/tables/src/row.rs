@@ -38,6 +38,8 @@ pub(crate) enum Type {
     Guarded(Guard),
     /// A column of a file that is not loaded.
     LeftOut,
+    /// A column of a file whose table does not exist yet. A value of NDJSON is its JSON text.
+    Unknown,
 }
 
 /// The way in which a column could change a text.
@@ -87,6 +89,14 @@ pub(crate) fn find<'a>(columns: &'a [Column], name: &str) -> Result<&'a Column> 
         let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
         Error::Fatal(format!("the table has no column \"{name:.200}\"; use one of {:.1000}", names.join(", ")))
     })
+}
+
+/// Like [`find`]. If there is no table yet, `columns` is empty, and each name is a column.
+pub(crate) fn find_or_add(columns: &[Column], name: &str) -> Result<Column> {
+    match columns {
+        [] => Ok(Column { name: name.trim().to_owned(), kind: Type::Unknown }),
+        _ => find(columns, name).cloned(),
+    }
 }
 
 pub(crate) fn check_unique(columns: &[Column]) -> Result<()> {

@@ -58,6 +58,11 @@ impl Tally {
         self.bad_rows.fetch_add(bad_rows, Relaxed);
     }
 
+    /// Returns the number of good rows, and begins to count them again.
+    pub(crate) fn take_rows(&self) -> u64 {
+        self.rows.swap(0, Relaxed)
+    }
+
     pub(crate) fn first_problem(&self) -> Option<String> {
         self.first_problem.lock().clone()
     }

@@ -1,10 +1,12 @@
 //! Copies between databases and files.
 
+mod between;
 mod connections;
 mod exports;
 mod increments;
 mod loads;
 mod lost_rows;
+mod new_tables;
 mod spreadsheets;
 mod text_files;
 mod types;

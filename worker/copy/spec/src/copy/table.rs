@@ -1,19 +1,20 @@
-//! The fields of a copy between a database and files.
+//! The fields of a copy from a database, into one, or both.
 
 use super::{CopySpec, End};
 use crate::connection::{Connection, Service};
-use crate::format::{self, FileType, Format};
+use crate::format::{self, Format};
 use crate::json::{Field, Invalid, Parsed};
 use crate::path;
 use std::collections::BTreeMap;
 
 /// The fields that the ends have only in such a copy.
-pub(super) const FIELDS: [&str; 11] = [
+pub(super) const FIELDS: [&str; 12] = [
     "query",
     "table",
     "split",
     "since",
     "format",
+    "create",
     "replace",
     "upsert",
     "columns",
@@ -22,14 +23,14 @@ pub(super) const FIELDS: [&str; 11] = [
     "allow_inexact",
 ];
 
-/// A copy between a database and files.
+/// A copy of rows.
 #[derive(Clone, Debug)]
 pub struct TableCopy {
     /// Which end is the database, with its fields.
     pub direction: Direction,
-    /// The format of the files.
+    /// The format of the files. Between two databases, it is that of the temporary files.
     pub format: Format,
-    /// The folder for the rows that can't be copied. It is in the store of the files.
+    /// The folder for the rows that can't be copied. It is in the store of the files, or on the node if there is none.
     pub bad_rows: Option<End>,
     /// The most rows that may be put there.
     pub max_bad_rows: Option<u32>,
@@ -44,6 +45,8 @@ pub enum Direction {
     Export(Export),
     /// From files into a table.
     Load(Load),
+    /// From a database into a table.
+    Between(Export, Load),
 }
 
 /// What an export reads.
@@ -57,7 +60,7 @@ pub struct Export {
     pub since: Option<String>,
     /// The value of that column after which the first run begins.
     pub after: Option<String>,
-    /// Whether the target is one file, and not a folder.
+    /// Whether each part is one file, whatever its size. For a target of files, this means that it is not a folder.
     pub is_one_file: bool,
 }
 
@@ -75,6 +78,8 @@ pub enum Relation {
 pub struct Load {
     /// The name of the table, after that of its schema if it has one.
     pub table: Vec<String>,
+    /// Whether the load creates the table if it is missing.
+    pub create: bool,
     /// Whether the load deletes the rows that the table has.
     pub replace: bool,
     /// The columns by which a row of a file finds the row that it updates. Without them, each row is inserted.
@@ -94,32 +99,40 @@ impl TableCopy {
                 Err(field.invalid("this field applies only to tables; name a `table` or a `query`, or remove it"))
             });
         }
-        if exports && to.has("table") {
-            return Err(to.get("table").invalid("one end must be files; export to a folder, and then load that"));
-        }
+        let is_between = exports && to.has("table");
         if let Some(name) = ["mode", "existing", "layout", "skip", "shards"].into_iter().find(|name| root.has(name)) {
             return Err(root.get(name).invalid(format!("`{name}` does not apply to tables; remove it")));
         }
         let (database, files) = if exports { (&from, &to) } else { (&to, &from) };
-        if !database.has("connection") || database.value["path"].as_str().is_some_and(|path| !path.is_empty()) {
-            return Err(database.get("path").invalid("a database has no path here; name only its `connection`"));
+        for end in [database].into_iter().chain(is_between.then_some(&to)) {
+            if !end.has("connection") || end.value["path"].as_str().is_some_and(|path| !path.is_empty()) {
+                return Err(end.get("path").invalid("a database has no path here; name only its `connection`"));
+            }
         }
         let url = files.value["url"].as_str().and_then(|url| url.split(['?', '#']).next());
         let path = url.or(files.value["path"].as_str()).unwrap_or_default();
         if to.has("max_bad_rows") && !to.has("bad_rows") {
             return Err(to.get("max_bad_rows").invalid("bad rows have no place; name a folder in `bad_rows`"));
         }
-        let folder = |f: &Field| match files.optional("connection", Field::text)? {
+        let folder = |f: &Field| match files.optional("connection", Field::text)?.filter(|_| !is_between) {
             Some(name) => Ok(End::Connection { name, path: f.parsed(path::relative)? }),
             None if url.is_some() => Err(no_place_for_bad_rows()),
             None => f.parsed(path::absolute).map(End::Local),
         };
-        let direction = if exports { export(&from, &to, path)? } else { load(&from, &to)? };
-        let format = Format::parse(&files.get("format"), path, exports)?;
-        if to.has("columns") && format.kind == FileType::Csv && !format.header {
-            return Err(to
-                .get("columns")
-                .invalid("without a header, the columns of a file have no names; remove this"));
+        let direction = if is_between {
+            between(&from, &to)?
+        } else if exports {
+            Direction::Export(export_to_files(&from, &to, path)?)
+        } else {
+            from.only(&["connection", "path", "url", "format", "include", "exclude", "modified"])?;
+            Direction::Load(load(&to)?)
+        };
+        let format = if is_between { Format::lossless() } else { Format::parse(&files.get("format"), path, exports)? };
+        let needs_names = ["columns", "create"].map(|name| to.get(name));
+        if !format.header
+            && let Some(field) = needs_names.iter().find(|field| !field.value.is_null())
+        {
+            return Err(field.invalid("without a header, the columns of a file have no names; remove this"));
         }
         Ok(Some(Self {
             direction,
@@ -133,11 +146,20 @@ impl TableCopy {
     /// Returns whether the source is the database.
     #[must_use]
     pub fn exports(&self) -> bool {
-        matches!(self.direction, Direction::Export(_))
+        !matches!(self.direction, Direction::Load(_))
+    }
+
+    /// Returns the fields of the target, if that is a database.
+    #[must_use]
+    pub fn load(&self) -> Option<&Load> {
+        match &self.direction {
+            Direction::Load(load) | Direction::Between(_, load) => Some(load),
+            Direction::Export(_) => None,
+        }
     }
 
     pub(super) fn is_incremental(&self) -> bool {
-        matches!(self.direction, Direction::Export(Export { since: Some(_), .. }))
+        matches!(&self.direction, Direction::Export(export) | Direction::Between(export, _) if export.since.is_some())
     }
 }
 
@@ -145,16 +167,18 @@ fn no_place_for_bad_rows() -> Invalid {
     Invalid::new("/to/bad_rows", "a web server can't take the bad rows; copy the file to a folder, and load that")
 }
 
-/// Checks that exactly the end with a table or a query is a database.
+/// Checks that exactly the ends with a table or a query are databases.
 pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: Option<&Connection>) -> Parsed<()> {
     let table = spec.table.as_ref();
     for (connection, pointer, is_source) in [(from, "/from/connection", true), (to, "/to/connection", false)] {
         let Some(Connection { service, .. }) = connection else { continue };
-        let detail = match (service, table.is_some_and(|table| table.exports() == is_source)) {
+        let detail = match (
+            service,
+            table.is_some_and(|table| if is_source { table.exports() } else { table.load().is_some() }),
+        ) {
             (Service::Database(_), true) => continue,
-            (Service::Database(_), false) => {
-                "this connection is a database; name a `table` or a `query`, with files at the other end"
-            }
+            (Service::Database(_), false) if is_source => "this connection is a database; name a `table` or a `query`",
+            (Service::Database(_), false) => "this connection is a database; name its `table` (--into)",
             (_, true) => "this connection has no tables; use one of the type postgres, mysql or sqlite",
             (Service::Http(_), _) if table.is_some_and(|table| table.bad_rows.is_some()) => {
                 return Err(no_place_for_bad_rows());
@@ -166,22 +190,34 @@ pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: 
     Ok(())
 }
 
-fn export(from: &Field, to: &Field, path: &str) -> Parsed<Direction> {
-    from.only(&["connection", "path", "table", "query", "split", "since"])?;
+fn export_to_files(from: &Field, to: &Field, path: &str) -> Parsed<Export> {
     to.only(&["connection", "path", "format", "bad_rows", "max_bad_rows", "allow_inexact"])?;
-    if from.has("table") && from.has("query") {
-        return Err(from.get("query").invalid("`table` and `query` exclude each other; remove one"));
-    }
-    from.get("split").only(&["column", "parts"])?;
-    from.get("since").only(&["column", "after"])?;
     let is_one_file = format::names_file(path).map_err(|detail| to.get("path").invalid(detail))?;
     let of_folders = [from.get("split"), from.get("since"), to.get("format").get("rows_per_file")];
     if is_one_file && let Some(field) = of_folders.iter().find(|field| !field.value.is_null()) {
         return Err(field.invalid("this makes several files, but the target is one; end its path with /"));
     }
+    export(from, is_one_file)
+}
+
+fn between(from: &Field, to: &Field) -> Parsed<Direction> {
+    let (export, load) = (export(from, true)?, load(to)?);
+    if export.since.is_some() && load.replace {
+        return Err(to.get("replace").invalid("with `since`, this would keep only the new rows; use `upsert`"));
+    }
+    Ok(Direction::Between(export, load))
+}
+
+fn export(from: &Field, is_one_file: bool) -> Parsed<Export> {
+    from.only(&["connection", "path", "table", "query", "split", "since"])?;
+    if from.has("table") && from.has("query") {
+        return Err(from.get("query").invalid("`table` and `query` exclude each other; remove one"));
+    }
+    from.get("split").only(&["column", "parts"])?;
+    from.get("since").only(&["column", "after"])?;
     let column = |f: &Field| f.required("column", Field::identifier);
     let split = |f: &Field| Ok((column(f)?, f.optional("parts", |f| f.number(1..=16))?.unwrap_or(4)));
-    Ok(Direction::Export(Export {
+    Ok(Export {
         relation: match from.optional("query", |f| f.parsed(query))? {
             Some(query) => Relation::Query(query),
             None => Relation::Table(from.required("table", table)?),
@@ -190,15 +226,15 @@ fn export(from: &Field, to: &Field, path: &str) -> Parsed<Direction> {
         since: from.optional("since", column)?,
         after: from.get("since").optional("after", |f| f.parsed(|text| Ok(text.to_owned())))?,
         is_one_file,
-    }))
+    })
 }
 
-fn load(from: &Field, to: &Field) -> Parsed<Direction> {
-    from.only(&["connection", "path", "url", "format", "include", "exclude", "modified"])?;
+fn load(to: &Field) -> Parsed<Load> {
     to.only(&[
         "connection",
         "path",
         "table",
+        "create",
         "replace",
         "upsert",
         "columns",
@@ -210,12 +246,13 @@ fn load(from: &Field, to: &Field) -> Parsed<Direction> {
     if replace && to.has("upsert") {
         return Err(to.get("upsert").invalid("`replace` and `upsert` exclude each other; remove one"));
     }
-    Ok(Direction::Load(Load {
+    Ok(Load {
         table: to.required("table", table)?,
+        create: to.optional("create", Field::flag)?.unwrap_or(false),
         replace,
         upsert: to.optional("upsert", key)?.unwrap_or_default(),
         columns: to.optional("columns", columns)?.unwrap_or_default(),
-    }))
+    })
 }
 
 fn key(field: &Field) -> Parsed<Vec<String>> {

@@ -146,6 +146,31 @@ impl Session for Mysql {
         )))
     }
 
+    fn type_name(&self, kind: &Type, is_key: bool) -> String {
+        match *kind {
+            Type::Decimal { precision: precision @ ..=65, scale: scale @ 0..=30 } if scale <= precision => {
+                return format!("decimal({precision}, {scale})");
+            }
+            Type::Time { digits } => return format!("time({digits})"),
+            // A `timestamp` holds only the years 1970 to 2038.
+            Type::Timestamp { digits, .. } => return format!("datetime({digits})"),
+            Type::Bool => "boolean",
+            Type::Int32 => "int",
+            Type::Int64 => "bigint",
+            Type::Uint64 => "bigint unsigned",
+            Type::Float32 => "float",
+            Type::Float64 => "double",
+            Type::Decimal { .. } | Type::Numeric => "decimal(65, 30)",
+            Type::Date => "date",
+            Type::Bytes if is_key => "varbinary(255)",
+            Type::Bytes => "longblob",
+            // With the usual collation, an upsert would take `a` and `A` for one key.
+            _ if is_key => "varchar(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+            _ => "longtext CHARACTER SET utf8mb4",
+        }
+        .to_owned()
+    }
+
     fn begin_writing(&mut self) -> Result<()> {
         // `encode` depends on NO_BACKSLASH_ESCAPES.
         self.execute(&format!(

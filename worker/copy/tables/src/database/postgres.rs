@@ -1,4 +1,7 @@
 //! PostgreSQL. Rows travel in the text format of `COPY`.
+//!
+//! Behind a connection pool, each transaction may get another connection to the server. So no prepared statement may outlive
+//! one. The driver keeps some to look up the types of a query, which is why a load reads its types from the catalog.
 
 use super::network::Driver;
 use super::{Login, SILENCE_MAX_SECONDS, Session, Target, tls};
@@ -13,7 +16,7 @@ use std::time::Duration;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Kind;
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// These hold only for a transaction, so they don't reach the other clients of a connection pool.
@@ -83,6 +86,16 @@ impl Session for Postgres {
         Ok(self.driver.run(self.client.prepare(query))?.columns().iter().map(column).collect())
     }
 
+    fn values(&mut self, query: &str) -> Result<Vec<Option<String>>> {
+        let mut values = Vec::new();
+        for message in self.driver.run(self.client.simple_query(query))? {
+            if let SimpleQueryMessage::Row(row) = message {
+                values.extend((0..row.len()).map(|index| row.get(index).map(str::to_owned)));
+            }
+        }
+        Ok(values)
+    }
+
     fn begin_reading(&mut self) -> Result<()> {
         self.execute(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {SETTINGS}"))
     }
@@ -108,7 +121,7 @@ impl Session for Postgres {
     }
 
     fn all_of(&mut self, table: &[String]) -> Result<String> {
-        if self.texts(&format!("SELECT row_security_active({})", self.class(table)))? == ["true"] {
+        if self.texts(&format!("SELECT row_security_active({})::text", self.class(table)))? == ["true"] {
             return Err(Error::Fatal(
                 "row-level security can hide rows of this table; use a user with BYPASSRLS, or export the visible \
                  rows with a `query`"
@@ -119,18 +132,28 @@ impl Session for Postgres {
     }
 
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>> {
-        let statement = self.driver.run(self.client.prepare(&format!("SELECT * FROM {}", self.quote_table(table))))?;
-        // Versions before 12 have no such column.
-        let generated = self.texts(&format!(
-            "SELECT attname FROM pg_attribute WHERE attrelid = {} AND to_json(pg_attribute) ->> 'attgenerated' <> ''",
+        // A domain stands for its base type. Versions before 12 have no `attgenerated`.
+        let found = self.texts(&format!(
+            "WITH RECURSIVE columns(place, name, id, modifier, is_generated) AS ( \
+                 SELECT attnum, attname, atttypid, atttypmod, (to_json(pg_attribute) ->> 'attgenerated' <> '') IS TRUE \
+                 FROM pg_attribute WHERE attrelid = {} AND attnum > 0 AND NOT attisdropped \
+                 UNION ALL SELECT place, name, typbasetype, typtypmod, is_generated \
+                 FROM columns JOIN pg_type ON pg_type.oid = id AND typtype = 'd') \
+             SELECT name, CASE WHEN own.typtype = 'e' THEN 'text' ELSE coalesce(item.typname || '[]', own.typname::text) END, \
+                 modifier, is_generated \
+             FROM columns JOIN pg_type AS own ON own.oid = id AND own.typtype <> 'd' \
+             LEFT JOIN pg_type AS item ON item.oid = own.typelem AND own.typcategory = 'A' ORDER BY place",
             self.class(table)
         ))?;
-        let target = |sent: &tokio_postgres::Column| match (column(sent), sent.type_().name()) {
-            (Column { name, .. }, _) if generated.contains(&name) => Column { name, kind: Type::LeftOut },
-            (Column { name, .. }, "json" | "jsonb") => Column { name, kind: Type::Guarded(Guard::Json) },
-            (column, _) => column,
+        let target = |[name, type_name, modifier, is_generated]: &[String; 4]| Column {
+            name: name.clone(),
+            kind: match type_name.as_str() {
+                _ if is_generated == "t" => Type::LeftOut,
+                "json" | "jsonb" => Type::Guarded(Guard::Json),
+                other => kind(other, modifier.parse().unwrap_or(-1)),
+            },
         };
-        Ok(statement.columns().iter().map(target).collect())
+        Ok(found.as_chunks().0.iter().map(target).collect())
     }
 
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
@@ -160,6 +183,28 @@ impl Session for Postgres {
         Ok(())
     }
 
+    fn type_name(&self, kind: &Type, _is_key: bool) -> String {
+        match *kind {
+            Type::Decimal { precision, scale } if (0..=precision).contains(&scale) => {
+                return format!("numeric({precision}, {scale})");
+            }
+            Type::Time { digits } => return format!("time({digits})"),
+            Type::Timestamp { digits, has_zone: false } => return format!("timestamp({digits})"),
+            Type::Timestamp { digits, has_zone: true } => return format!("timestamptz({digits})"),
+            Type::Bool => "boolean",
+            Type::Int32 => "integer",
+            Type::Int64 => "bigint",
+            Type::Uint64 => "numeric(20)",
+            Type::Float32 => "real",
+            Type::Float64 => "double precision",
+            Type::Decimal { .. } | Type::Numeric => "numeric",
+            Type::Date => "date",
+            Type::Bytes => "bytea",
+            _ => "text",
+        }
+        .to_owned()
+    }
+
     fn begin_writing(&mut self) -> Result<()> {
         self.execute(&format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED; {SETTINGS}; \
@@ -183,30 +228,33 @@ impl Session for Postgres {
 }
 
 fn column(column: &tokio_postgres::Column) -> Column {
-    let modifier = column.type_modifier();
-    let digits = u32::try_from(modifier).unwrap_or(6);
-    let kind = match (column.type_().kind(), column.type_().name()) {
-        (Kind::Enum(_), _) => Type::Text,
-        (Kind::Array(item), _) => Type::Other(format!("{}[]", item.name())),
-        (_, "bool") => Type::Bool,
-        (_, "int2" | "int4") => Type::Int32,
-        (_, "int8" | "oid") => Type::Int64,
-        (_, "float4") => Type::Float32,
-        (_, "float8") => Type::Float64,
-        (_, "numeric") if modifier < 4 => Type::Numeric,
-        // The scale is in the low 11 bits, with a sign.
-        (_, "numeric") => Type::Decimal { precision: (modifier - 4) >> 16, scale: ((modifier - 4) << 21) >> 21 },
-        (_, "date") => Type::Date,
-        (_, "time") => Type::Time { digits },
-        (_, "timestamp") => Type::Timestamp { digits, has_zone: false },
-        (_, "timestamptz") => Type::Timestamp { digits, has_zone: true },
-        (_, "bytea") => Type::Bytes,
-        (_, "text" | "varchar" | "bpchar" | "char" | "name" | "citext" | "uuid" | "json" | "jsonb" | "xml") => {
-            Type::Text
-        }
-        (_, name) => Type::Other(name.to_owned()),
+    let kind = match column.type_().kind() {
+        Kind::Enum(_) => Type::Text,
+        Kind::Array(item) => Type::Other(format!("{}[]", item.name())),
+        _ => kind(column.type_().name(), column.type_modifier()),
     };
     Column { name: column.name().to_owned(), kind }
+}
+
+fn kind(name: &str, modifier: i32) -> Type {
+    let digits = u32::try_from(modifier).unwrap_or(6);
+    match name {
+        "bool" => Type::Bool,
+        "int2" | "int4" => Type::Int32,
+        "int8" | "oid" => Type::Int64,
+        "float4" => Type::Float32,
+        "float8" => Type::Float64,
+        "numeric" if modifier < 4 => Type::Numeric,
+        // The scale is in the low 11 bits, with a sign.
+        "numeric" => Type::Decimal { precision: (modifier - 4) >> 16, scale: ((modifier - 4) << 21) >> 21 },
+        "date" => Type::Date,
+        "time" => Type::Time { digits },
+        "timestamp" => Type::Timestamp { digits, has_zone: false },
+        "timestamptz" => Type::Timestamp { digits, has_zone: true },
+        "bytea" => Type::Bytes,
+        "text" | "varchar" | "bpchar" | "char" | "name" | "citext" | "uuid" | "json" | "jsonb" | "xml" => Type::Text,
+        _ => Type::Other(name.to_owned()),
+    }
 }
 
 fn decode(line: &[u8], columns: &[Column], row: &mut Row) -> Option<()> {

@@ -119,6 +119,20 @@ impl Session for Sqlite {
         self.names(query, table)
     }
 
+    fn type_name(&self, kind: &Type, _is_key: bool) -> String {
+        match kind {
+            Type::Bool => "BOOLEAN",
+            Type::Int32 | Type::Int64 | Type::Uint64 => "INTEGER",
+            Type::Float32 | Type::Float64 => "REAL",
+            Type::Decimal { .. } | Type::Numeric => "NUMERIC",
+            Type::Date => "DATE",
+            Type::Timestamp { .. } => "TIMESTAMP",
+            Type::Bytes => "BLOB",
+            _ => "TEXT",
+        }
+        .to_owned()
+    }
+
     fn begin_writing(&mut self) -> Result<()> {
         Ok(self.0.execute_batch("PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?)
     }

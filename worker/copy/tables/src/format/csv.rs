@@ -80,7 +80,7 @@ pub(super) fn reader(format: &Format, table: &[Column], file: File) -> Result<Bo
     if format.header && reader.record(&mut names)?.is_some() {
         let named = reader.filled(&names).max(1);
         reader.unnamed = names.values().len() - named;
-        let columns = names.values().take(named).map(|name| row::find(table, name.unwrap_or(&format.null)).cloned());
+        let columns = names.values().take(named).map(|name| row::find_or_add(table, name.unwrap_or(&format.null)));
         reader.columns = columns.collect::<Result<_>>().map_err(|error| {
             Error::Fatal(format!(
                 "{error} in the header, or set `columns`, `format.header`, `format.skip_lines` or `format.delimiter`"

@@ -53,7 +53,7 @@ pub(super) fn reader(
     while let Some(line) = lines.read()? {
         for key in object(line).unwrap_or_default().into_keys() {
             if let Err(place) = keys.binary_search(&key) {
-                columns.insert(place, row::find(table, &key)?.clone());
+                columns.insert(place, row::find_or_add(table, &key)?);
                 keys.insert(place, key);
                 row::check_unique(&columns)?;
             }
@@ -71,7 +71,9 @@ fn decode(line: &str, keys: &[String], columns: &[Column], row: &mut Row) -> ser
         match object.get(key).map(|value| value.get()) {
             None | Some("null") => row.push_null(),
             Some(json) if json.starts_with('"') && column.kind == Type::Guarded(Guard::Json) => push_json(json, row)?,
-            Some(json) if json.starts_with('"') => row.push(&serde_json::from_str::<String>(json)?),
+            Some(json) if json.starts_with('"') && column.kind != Type::Unknown => {
+                row.push(&serde_json::from_str::<String>(json)?)
+            }
             Some(json) => row.push(json),
         }
     }

@@ -3,5 +3,5 @@
 mod read;
 mod write;
 
-pub(super) use read::reader;
+pub(super) use read::{columns, reader};
 pub(super) use write::writer;

@@ -18,6 +18,8 @@ const NO_DATE: &str = "is not a date like 2026-12-31 (for another form, set `for
 pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Row) -> Result<()> {
     read.check()?;
     out.clear();
+    // The user has not chosen the types of such a table, so a postal code may have got a column of numbers.
+    let keeps_zeros = spec.load().is_some_and(|load| load.create) && !spec.allow_inexact;
     for (Column { name, kind }, text) in columns.iter().zip(read.values()) {
         if *kind == Type::LeftOut {
             continue;
@@ -26,6 +28,9 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
             out.push_null();
             continue;
         };
+        if keeps_zeros && kind.is_number() && Number::parse(text.trim()).is_some_and(|it| it.has_leading_zero()) {
+            return Err(Error::bad_value(name, text, "would lose its leading zeros (make it a column of text)"));
+        }
         let fit = match spec.format.decimal_comma && kind.is_number() {
             true if text.contains('.') => Err("has a point, but `format.decimal` is a comma"),
             true => value(&text.replace(',', "."), kind, out),
@@ -103,7 +108,7 @@ fn value(whole: &str, kind: &Type, out: &mut Row) -> Fit {
             array(text, name.starts_with("json"), &mut literal).map_err(|_| "is not a valid list")?;
             out.push(&literal);
         }
-        Type::Text | Type::Other(_) | Type::LeftOut => out.push(whole),
+        Type::Text | Type::Other(_) | Type::LeftOut | Type::Unknown => out.push(whole),
         Type::Guarded(ref guard) => return guarded(whole, guard, out),
         Type::Bytes if text.is_empty() || bytes(text).is_some() => out.push(if text.is_empty() { "\\x" } else { text }),
         Type::Bytes => return Err("is not binary data like \\x00ff"),

@@ -16,11 +16,8 @@ pub(super) struct LoadedFiles {
 impl LoadedFiles {
     /// Call it outside of a transaction. A dry run gets `None` if no run has created the table.
     pub(super) fn prepare(session: &mut dyn Session, target: &[String], writes: bool) -> Result<Option<Self>> {
-        let name = "relais_loaded_files";
-        if !writes && session.describe_target(&[&target[..target.len() - 1], &[name.to_owned()]].concat()).is_err() {
-            return Ok(None);
-        }
-        Ok(Some(Self { table: own_table::prepare(session, target, name, COLUMNS)?, writes }))
+        let table = own_table::prepare_unless_dry(session, target, "relais_loaded_files", COLUMNS, writes)?;
+        Ok(table.map(|table| Self { table, writes }))
     }
 
     /// Stores the ids that it does not have yet, and returns those.

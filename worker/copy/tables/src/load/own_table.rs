@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 
 /// Creates such a table if it is missing, and returns its quoted name. In MySQL, that would commit a transaction.
 pub(super) fn prepare(session: &mut dyn Session, beside: &[String], name: &str, columns: &str) -> Result<String> {
-    let names = [&beside[..beside.len() - 1], &[name.to_owned()]].concat();
+    let names = in_schema_of(beside, name);
     let table = session.quote_table(&names);
     if session.describe_target(&names).is_ok() {
         return Ok(table);
@@ -19,6 +19,24 @@ pub(super) fn prepare(session: &mut dyn Session, beside: &[String], name: &str, 
         ))),
         (Err(error), _) | (_, Err(error)) => Err(error),
     }
+}
+
+/// Like [`prepare`], but a dry run creates nothing. It gets `None` if the table is missing.
+pub(super) fn prepare_unless_dry(
+    session: &mut dyn Session,
+    beside: &[String],
+    name: &str,
+    columns: &str,
+    writes: bool,
+) -> Result<Option<String>> {
+    if !writes && session.describe_target(&in_schema_of(beside, name)).is_err() {
+        return Ok(None);
+    }
+    prepare(session, beside, name, columns).map(Some)
+}
+
+fn in_schema_of(table: &[String], name: &str) -> Vec<String> {
+    [&table[..table.len() - 1], &[name.to_owned()]].concat()
 }
 
 /// Returns a literal that each database reads alike.

@@ -103,6 +103,28 @@ impl Database {
         Self { end: server.end.with("database", name), server: Some(server), _home: None }
     }
 
+    /// Starts PgBouncer before this database. Each transaction gets the connection that has waited longest.
+    pub(crate) fn pool(&self) -> Server {
+        let (pgbouncer, home, port) = (program("pgbouncer"), Folder::new(), free_port());
+        let config = format!(
+            "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+             unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = users\npool_mode = transaction\n\
+             server_round_robin = 1\nmin_pool_size = 3\n{}",
+            self.end.connection["port"],
+            if rustix::process::geteuid().is_root() { "user = nobody\n" } else { "" }
+        );
+        home.write("config", &config, THEN);
+        home.write("users", &format!("\"tests\" \"{KEY}\"\n"), THEN);
+        let mut end = self.end.with("port", port).with("tls", "off");
+        end.connection.as_object_mut().unwrap().remove("ca");
+        output(Command::new("chmod").args(["-R", "a+rX"]).arg(&*home));
+        Server::start(pgbouncer, "config", home, port, end)
+    }
+
+    pub(crate) fn copy(&self, table: &str, to: &Self, into: &str) -> Copy {
+        self.export(table, &to.end).set("to.table", into)
+    }
+
     /// Returns an authority that has not signed the server's certificate.
     pub(crate) fn other_authority(&self) -> String {
         self.server.unwrap().home.read("other.pem")

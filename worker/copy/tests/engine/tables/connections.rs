@@ -49,7 +49,7 @@ fn fields_that_do_not_fit_are_refused() {
         (Copy::new(&database.end, &file), "is a database"),
         (Copy::new(&folder.end(), &file).set("from.table", "t"), "has no tables"),
         (Copy::new(&file, &file).set("to.format", "csv"), "only to tables"),
-        (database.export("t", &database.end).set("to.table", "u"), "one end must be files"),
+        (database.export("t", &database.end).set("to.format", "csv"), "name its `table`"),
         (database.export("t", &folder.end()), "set `format`"),
         (database.export("t", &file).set("from.split.column", "id"), "several files"),
         (database.export("t", &file).set("mode", "move"), "does not apply"),
@@ -58,4 +58,25 @@ fn fields_that_do_not_fit_are_refused() {
     ] {
         copy.run().fails(2, words);
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and PgBouncer"]
+fn copies_work_behind_a_pool_that_gives_each_transaction_another_connection() {
+    let (database, folder) = (postgres(), Folder::new());
+    database.sql(
+        "CREATE TYPE mood AS ENUM ('low', 'high'); CREATE DOMAIN cents AS numeric(5, 2);
+         CREATE TABLE t (id serial PRIMARY KEY, now mood, past mood[], price cents)",
+    );
+    let pool = database.pool();
+    let load = || Copy::new(&folder.end().at("a.csv"), &pool.end).set("to.table", "t");
+    for id in 1..=6 {
+        folder.write("a.csv", &format!("id,now,past,price\n{id},low,\"[\"\"high\"\"]\",1.50\n"), THEN);
+        if id % 2 == 0 { load().set("to.upsert", "id") } else { load() }.run().ok();
+        let mut export = Copy::new(&pool.end, &folder.end().at("out/")).set("from.table", "t").set("to.format", "csv");
+        assert_eq!(export.run().ok().result["rows"], id);
+    }
+    assert_eq!(database.sql("SELECT count(*), now, past, price FROM t GROUP BY 2, 3, 4"), "6|low|{high}|1.50");
+    folder.write("a.csv", "price\n1.505\n", THEN);
+    load().run().fails(2, "can't be stored exactly");
 }

@@ -118,3 +118,48 @@ fn an_export_says_when_its_column_could_hide_new_rows() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn rows_arrive_once_in_files_and_in_a_table_while_runs_fail_and_results_are_lost() {
+    for (seed, database) in (1..).zip(all()) {
+        let (mut dice, folder, mut count) = (Dice(seed), Folder::new(), 0);
+        let (mut to_files, mut to_table) = (Schedule::default(), Schedule::default());
+        database.sql("CREATE TABLE a (id int)");
+        let export = || database.export("a", &folder.end()).set("to.format.type", "csv").set("from.since.column", "id");
+        let copy = || database.copy("a", &database, "b").set("to.create", true).set("from.since.column", "id");
+        let mut add_rows = |dice: &mut Dice| {
+            for _ in 0..dice.below(3) {
+                count += 1;
+                database.sql(&format!("INSERT INTO a VALUES ({count})"));
+            }
+        };
+        database.sql("INSERT INTO a VALUES (0)");
+        for now in (0..10).map(|run| THEN + run * 100) {
+            add_rows(&mut dice);
+            let (before, mut export, mut copy) = (to_files.last_success.clone(), export(), copy());
+            match dice.below(5) {
+                0 => export = export.set("to.format.rows_per_file", 1).set("from.split.column", "id"),
+                1 => [export, copy] = [export, copy].map(|run| run.set("from.split.column", "missing")),
+                // An attempt commits, its node is lost, and the next attempt finds more rows.
+                2 => {
+                    copy.task.increments_key = Some("schedule".to_owned());
+                    copy.run().ok();
+                    add_rows(&mut dice);
+                }
+                _ => {}
+            }
+            to_files.run(export, now);
+            to_table.run(copy, now);
+            if dice.below(3) == 0 {
+                (to_files.last_success, to_table.last_success) = (before, None);
+            }
+        }
+        to_files.run(export(), THEN + 10_000).ok();
+        to_table.run(copy(), THEN + 10_000).ok();
+        assert_eq!(ids(&folder), (0..=count).collect::<Vec<u32>>(), "seed {seed}");
+        assert_eq!(database.sql("SELECT id FROM b ORDER BY id"), database.sql("SELECT id FROM a ORDER BY id"));
+        database.sql("DROP TABLE b");
+        assert_eq!(to_table.run(copy(), THEN + 20_000).ok().result["rows"], count + 1, "a new table gets all rows");
+    }
+}

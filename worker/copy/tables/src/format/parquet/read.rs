@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::format::Reader;
 use crate::row::{self, Column, Row, Type};
 use crate::time::{DAY, Moment};
-use parquet::basic::{Compression, ConvertedType, LogicalType, TimeUnit};
+use parquet::basic::{Compression, ConvertedType, LogicalType, TimeUnit, Type as Physical};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::{DataType, Int96};
 use parquet::errors::{ParquetError, Result as ParquetResult};
@@ -73,6 +73,36 @@ pub(crate) fn reader(table: &[Column], file: File) -> Result<Box<dyn Reader>> {
         columns.push(column.clone());
     }
     Ok(Box::new(ParquetReader { file, columns, meanings, cursors: vec![], next_group: 0, left_in_group: 0, rows: 0 }))
+}
+
+/// Returns the columns of a file with the types that hold their values. One that can't be read is [`Type::Unknown`].
+pub(crate) fn columns(file: File) -> Result<Vec<Column>> {
+    let file = guarded(|| SerializedFileReader::new(file))?;
+    let fields = file.metadata().file_metadata().schema_descr().columns().iter();
+    let mut columns: Vec<Column> =
+        fields.map(|field| Column { name: field.path().parts()[0].clone(), kind: kind(field) }).collect();
+    columns.dedup_by(|one, other| one.kind == Type::Unknown && one.name == other.name);
+    Ok(columns)
+}
+
+fn kind(field: &ColumnDescriptor) -> Type {
+    let is_uuid = matches!(field.logical_type_ref(), Some(LogicalType::Uuid));
+    let Some(meaning) = meaning(field, if is_uuid { &Type::Text } else { &Type::Bytes }) else { return Type::Unknown };
+    match (meaning, field.physical_type()) {
+        (Meaning::Text | Meaning::Uuid, _) => Type::Text,
+        (Meaning::Decimal { scale }, _) => Type::Decimal { precision: field.type_precision(), scale: scale as i32 },
+        (Meaning::Date, _) => Type::Date,
+        (Meaning::Time { .. }, _) => Type::Time { digits: 6 },
+        (Meaning::Timestamp { has_zone, .. }, _) => Type::Timestamp { digits: 6, has_zone },
+        (Meaning::Unsigned, Physical::INT64) => Type::Uint64,
+        (Meaning::Unsigned, _) | (_, Physical::INT64) => Type::Int64,
+        (_, Physical::INT96) => Type::Timestamp { digits: 6, has_zone: false },
+        (_, Physical::BOOLEAN) => Type::Bool,
+        (_, Physical::INT32) => Type::Int32,
+        (_, Physical::FLOAT) => Type::Float32,
+        (_, Physical::DOUBLE) => Type::Float64,
+        (_, Physical::BYTE_ARRAY | Physical::FIXED_LEN_BYTE_ARRAY) => Type::Bytes,
+    }
 }
 
 fn meaning(field: &ColumnDescriptor, target: &Type) -> Option<Meaning> {

@@ -108,9 +108,13 @@ fn field(column: &Column) -> ParquetResult<Schema> {
         Type::Time { .. } => typed(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
         Type::Timestamp { has_zone, .. } => typed(Physical::INT64, LogicalType::timestamp(has_zone, TimeUnit::MICROS)),
         Type::Bytes => plain(Physical::BYTE_ARRAY),
-        Type::Text | Type::Numeric | Type::IntegerOrFloat | Type::Other(_) | Type::Guarded(_) | Type::LeftOut => {
-            typed(Physical::BYTE_ARRAY, LogicalType::String)
-        }
+        Type::Text
+        | Type::Numeric
+        | Type::IntegerOrFloat
+        | Type::Other(_)
+        | Type::Guarded(_)
+        | Type::LeftOut
+        | Type::Unknown => typed(Physical::BYTE_ARRAY, LogicalType::String),
     };
     field.build()
 }
@@ -144,9 +148,13 @@ impl Buffer {
             }
             Type::Decimal { scale, .. } => self.bytes.extend(Number::parse(text)?.scaled(scale)?.to_be_bytes()),
             Type::Bytes => self.bytes.extend(row::bytes(text)?),
-            Type::Text | Type::Numeric | Type::IntegerOrFloat | Type::Other(_) | Type::Guarded(_) | Type::LeftOut => {
-                self.bytes.extend_from_slice(text.as_bytes())
-            }
+            Type::Text
+            | Type::Numeric
+            | Type::IntegerOrFloat
+            | Type::Other(_)
+            | Type::Guarded(_)
+            | Type::LeftOut
+            | Type::Unknown => self.bytes.extend_from_slice(text.as_bytes()),
         }
         Some((self.bytes.len() - before) as i64)
     }

@@ -1,0 +1,96 @@
+//! Creates the table of a load from the columns of its source.
+
+use crate::database::{Login, Session};
+use crate::error::{Error, Result};
+use crate::format;
+use crate::row::{self, Column, Type};
+use relais_copy_spec::{Format, Load};
+use std::fs::File;
+
+/// The table of a load, which does not exist yet.
+pub struct NewTable {
+    login: Login,
+    load: Load,
+    /// A dry run only makes the statement.
+    writes: bool,
+}
+
+impl NewTable {
+    /// Returns `None` unless the load may create its table, and that is missing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    pub fn of(login: &Login, load: &Load, writes: bool) -> Result<Option<Self>> {
+        if !load.create {
+            return Ok(None);
+        }
+        match login.connect()?.describe_target(&load.table) {
+            Err(Error::Fatal(_)) => Ok(Some(Self { login: login.clone(), load: load.clone(), writes })),
+            described => described.map(|_| None),
+        }
+    }
+
+    /// Creates the table for a file and the names in its folders like `country=DE`. Returns the statement, or `None` if the
+    /// file has no columns.
+    ///
+    /// # Errors
+    /// If the file does not fit its format, or the database refuses the table.
+    pub fn create_for_file(&self, format: &Format, file: File, partition: Vec<String>) -> Result<Option<String>> {
+        let mut columns = format::columns(format, file)?;
+        if columns.is_empty() {
+            return Ok(None);
+        }
+        for name in partition {
+            if row::find(&columns, &name).is_err() {
+                columns.push(Column { name, kind: Type::Text });
+            }
+        }
+        self.create(columns).map(Some)
+    }
+
+    /// Creates the table for these columns of the source, and returns the statement.
+    pub(crate) fn create(&self, columns: Vec<Column>) -> Result<String> {
+        let mut session = self.login.connect()?;
+        let statement = self.statement(&*session, &self.in_table(columns)?)?;
+        // Another job may create it at the same time.
+        if self.writes
+            && let Err(error) = session.execute(&statement)
+            && session.describe_target(&self.load.table).is_err()
+        {
+            return Err(error);
+        }
+        Ok(statement)
+    }
+
+    /// Renames the columns, and leaves some out, as the load says.
+    fn in_table(&self, of_source: Vec<Column>) -> Result<Vec<Column>> {
+        let mut columns = Vec::new();
+        for Column { name, kind } in of_source {
+            let changed = self.load.columns.iter().find(|(old, _)| old.to_lowercase() == name.to_lowercase());
+            let Some(name) = changed.map_or(Some(name), |(_, new)| new.clone()) else { continue };
+            let problem = match kind {
+                _ if name.is_empty() => "a column has no name; give it one in the header".to_owned(),
+                Type::Unknown => format!("the column {name:?} has an unsupported type; leave it out with `columns`"),
+                _ => {
+                    columns.push(Column { name, kind });
+                    continue;
+                }
+            };
+            return Err(Error::Fatal(problem));
+        }
+        row::check_unique(&columns)?;
+        Ok(columns)
+    }
+
+    fn statement(&self, session: &dyn Session, columns: &[Column]) -> Result<String> {
+        let key = self.load.upsert.iter().map(|name| Ok(session.quote(&row::find(columns, name)?.name)));
+        let key = key.collect::<Result<Vec<_>>>()?;
+        let definition = |column: &Column| {
+            let name = session.quote(&column.name);
+            format!("{name} {}", session.type_name(&column.kind, key.contains(&name)))
+        };
+        let mut parts: Vec<String> = columns.iter().map(definition).collect();
+        parts.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
+        Ok(format!("CREATE TABLE {} ({})", session.quote_table(&self.load.table), parts.join(", ")))
+    }
+}
