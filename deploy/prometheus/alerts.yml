@@ -113,6 +113,32 @@ groups:
           description: "All slots are in use, a limit applies, or no node meets the job's requirements."
           next_step: "Run `relais jobs --queue {{ $labels.queue }} --state queued`, then `relais explain ID` to see why a job waits."
 
+      - alert: RelaisScheduleFails
+        expr: max by (schedule) (relais_schedule_status{job="relais", status=~"failing|late"})
+        labels: {severity: critical}
+        annotations:
+          summary: "The last run of schedule {{ $labels.schedule }} has failed or is late"
+          description: "The alert ends when a run has succeeded, or when the schedule is paused."
+          next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais logs ID`."
+
+      - alert: RelaisScheduleFallsBehind
+        expr: max by (schedule) (relais_schedule_status{job="relais", status=~"skipping|missed|waiting|cancelled"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The runs of schedule {{ $labels.schedule }} are skipped, missed or cancelled, or they wait"
+          description: "No run has failed, but the work is not done either."
+          next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais explain ID`."
+
+      - alert: RelaisAlertsUndelivered
+        expr: max(relais_alerts_undelivered{job="relais"}) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} alerts of Relais have not reached their channels"
+          description: "Each is tried for a day."
+          next_step: "Run `relais alerts` to see the error, and `relais channels test NAME` after a repair."
+
       - alert: RelaisJobsFail
         expr: |
           max(rate(relais_jobs_finished_total{job="relais", outcome="failed"}[15m]))

@@ -81,6 +81,40 @@ tests:
               description: "All slots are in use, a limit applies, or no node meets the job's requirements."
               next_step: "Run `relais jobs --queue slow --state queued`, then `relais explain ID` to see why a job waits."
 
+  - name: each schedule in trouble has one alert although every node reports it
+    interval: 15s
+    input_series:
+      - {series: 'relais_schedule_status{job="relais", instance="a", schedule="bills", status="failing"}', values: '1x80'}
+      - {series: 'relais_schedule_status{job="relais", instance="b", schedule="bills", status="failing"}', values: '1x80'}
+      - {series: 'relais_schedule_status{job="relais", instance="a", schedule="sync", status="skipping"}', values: '1x80'}
+      - {series: 'relais_schedule_status{job="relais", instance="a", schedule="fine", status="ok"}', values: '1x80'}
+      - {series: 'relais_alerts_undelivered{job="relais", instance="a"}', values: '2x80'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RelaisScheduleFails
+        exp_alerts:
+          - exp_labels: {severity: critical, schedule: bills}
+            exp_annotations:
+              summary: "The last run of schedule bills has failed or is late"
+              description: "The alert ends when a run has succeeded, or when the schedule is paused."
+              next_step: "Run `relais schedules show bills`, then `relais logs ID`."
+      - eval_time: 16m
+        alertname: RelaisScheduleFallsBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, schedule: sync}
+            exp_annotations:
+              summary: "The runs of schedule sync are skipped, missed or cancelled, or they wait"
+              description: "No run has failed, but the work is not done either."
+              next_step: "Run `relais schedules show sync`, then `relais explain ID`."
+      - eval_time: 11m
+        alertname: RelaisAlertsUndelivered
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "2 alerts of Relais have not reached their channels"
+              description: "Each is tried for a day."
+              next_step: "Run `relais alerts` to see the error, and `relais channels test NAME` after a repair."
+
   - name: the share of failed jobs is right although every node counts all jobs
     interval: 15s
     input_series:

@@ -1,5 +1,5 @@
-//! Documents: named texts in one table of the ledger. An administrator sets secrets and connections, and jobs refer to them by
-//! name. The cluster writes the other kinds itself.
+//! Documents: named texts in one table of the ledger. An administrator sets secrets, connections and channels, and jobs refer
+//! to them by name. The cluster writes the other kinds itself.
 
 use crate::feature::Feature;
 use crate::fields::{Field, Fields, Owner};
@@ -11,7 +11,7 @@ use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The most secrets in a cluster, and the most connections.
+/// The most secrets in a cluster, and the most connections and channels.
 pub const DOCUMENTS_MAX: usize = 1_000;
 
 /// The [`DocumentKind::State`] with the [key](crate::secret::CurrentKey) that seals new values.
@@ -34,6 +34,12 @@ pub enum DocumentKind {
     State,
     /// How far the incremental copy of a schedule has come.
     CopyMark,
+    /// A place where alerts go.
+    Channel,
+    /// The [trouble](crate::alert::Incident) of one subject.
+    Incident,
+    /// An [alert](crate::alert::AlertMessage) that waits for its channel.
+    Message,
 }
 
 impl DocumentKind {
@@ -45,6 +51,9 @@ impl DocumentKind {
             Self::Connection => "connection",
             Self::State => "state",
             Self::CopyMark => "mark",
+            Self::Channel => "channel",
+            Self::Incident => "incident",
+            Self::Message => "message",
         }
     }
 
@@ -54,7 +63,21 @@ impl DocumentKind {
         match self {
             Self::Secret | Self::Connection => Feature::Documents,
             Self::State | Self::CopyMark => Feature::OwnDocuments,
+            Self::Channel | Self::Incident | Self::Message => Feature::Alerts,
         }
+    }
+
+    /// Returns whether the cluster writes such documents itself.
+    #[must_use]
+    pub fn is_own(self) -> bool {
+        !matches!(self, Self::Secret | Self::Connection | Self::Channel)
+    }
+
+    /// Returns whether the row of a deleted one is removed. There are many of these, and one that a merge brings back only
+    /// repeats a message.
+    #[must_use]
+    pub fn is_short_lived(self) -> bool {
+        matches!(self, Self::Incident | Self::Message)
     }
 
     /// Returns the id of the document with this name.
@@ -138,7 +161,7 @@ impl DocumentChange {
 }
 
 /// A stored document. The row of a deleted one stays, so that no merge brings it back and no version repeats. Only
-/// the deletion of its owner removes the row.
+/// the deletion of its owner removes the row, unless its kind is [short-lived](DocumentKind::is_short_lived).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DocumentRow {
     /// The document.

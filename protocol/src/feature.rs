@@ -44,6 +44,18 @@ pub enum Feature {
     OwnDocuments,
     /// The state of a job that has waited is a row of its own.
     StateRows,
+    /// Copies and `exec` jobs have the fields that version 0.6.0 has added to their payloads and connections.
+    NewPayloadFields,
+    /// A schedule knows how its runs end. It can have an interval, hold a group, and let its runs wait for each other.
+    ScheduleRuns,
+    /// There are channels and alerts, and a cluster can be paused.
+    Alerts,
+    /// A job can depend on a group, and learns the ids of its parents.
+    GroupParents,
+    /// A node is kept free for a job that smaller ones would always overtake.
+    NodesKeptFree,
+    /// A lost attempt says whether its node has stopped, has restarted or was silent.
+    LossReasons,
 }
 
 impl Feature {
@@ -66,7 +78,13 @@ impl Feature {
             | Self::SealedCheckpoints
             | Self::SecretUrls
             | Self::OwnDocuments
-            | Self::StateRows => 6,
+            | Self::StateRows
+            | Self::NewPayloadFields
+            | Self::ScheduleRuns
+            | Self::Alerts
+            | Self::GroupParents
+            | Self::NodesKeptFree
+            | Self::LossReasons => 6,
         }
     }
 

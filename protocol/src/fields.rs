@@ -5,12 +5,15 @@
 //! before, so old data opens unchanged, and nodes of the last release can read it. Any other value names its layout in its
 //! version byte: see [`crate::codec`].
 
+use crate::alert_rule::AlertRule;
 use crate::codec;
 use crate::feature::Feature;
 use crate::file::JobFile;
 use crate::history::Stamp;
+use crate::ids::JobId;
 use crate::limits::Limits;
 use crate::queue_name::QueuePattern;
+use crate::run::{Health, Run, RunArray, RunEnd};
 use crate::time::UnixMs;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -85,6 +88,32 @@ fields! {
     Queues(Vec<QueuePattern>), read by queues, since AddedFields;
     /// Of a retry: the job forgets its checkpoint.
     FromStart(()), read by from_start, since AddedFields;
+    /// Of a schedule, a job or a queue: who hears of its trouble.
+    Alert(AlertRule), read by alert, since Alerts;
+    /// Of a job: when it becomes late. The field is removed then.
+    LateAt(UnixMs), read by late_at, since Alerts;
+    /// Of a schedule: the interval that stands in place of its cron expression, in ms.
+    Every(u64), read by every, since ScheduleRuns;
+    /// Of a schedule: so long after its time, a run that has not started expires, in ms.
+    StartDeadline(u64), read by start_deadline, since ScheduleRuns;
+    /// Of a schedule: the longest random delay of a run, in ms.
+    RandomDelay(u64), read by random_delay, since ScheduleRuns;
+    /// Of a schedule: the dates on which it does not run, like `2026-12-31`, or `12-31` for each year.
+    SkipDates(Vec<String>), read by skip_dates, since ScheduleRuns;
+    /// Of a schedule: the group that each run is.
+    Array(RunArray), read by array, since ScheduleRuns;
+    /// Of a job or an order: the run that it belongs to.
+    Run(Run), read by run, since ScheduleRuns;
+    /// Of a trigger and its firing: the time for which it runs. Of missed times: the first of them.
+    Time(UnixMs), read by time, since ScheduleRuns;
+    /// Of a firing: how its run has ended.
+    Ended(RunEnd), read by ended, since ScheduleRuns;
+    /// Of a schedule's log: how its runs fare.
+    Health(Health), read by health, since ScheduleRuns;
+    /// Of a schedule's log: the runs that wait for their turn, in order.
+    Waiting(Vec<JobId>), read by waiting, since ScheduleRuns;
+    /// Of an order: the jobs and groups that its job depends on.
+    Parents(Vec<JobId>), read by parents, since GroupParents;
 }
 
 /// An object that can own documents.
@@ -247,8 +276,8 @@ mod tests {
         assert_eq!(decode(FORMAT, &stored, 99), Ok(grown));
         let filled = Grown::<2> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
         assert_eq!(decode(FORMAT, &encode(FORMAT, &filled), 99), Ok(filled));
-        let later = Grown::<4> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
-        assert!(matches!(decode::<Grown<4>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
+        let later = Grown::<5> { fields: Fields::from_iter([Field::Sealed("a".into())]), row: row([]) };
+        assert!(matches!(decode::<Grown<5>>(FORMAT, &encode(FORMAT, &later), 99), Err(CodecError::Version { .. })));
     }
 
     #[test]

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
+pub use crate::run::GroupSize;
+
 /// The most jobs in a group.
 pub const MEMBERS_MAX: u32 = 1_000_000;
 /// The most bytes in all inputs of an array together, as JSON texts.
@@ -123,17 +125,6 @@ pub struct GroupSubmit {
     pub body_hash: u64,
     /// The name of the token that submitted it.
     pub submitted_by: String,
-}
-
-/// The number of members of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GroupSize {
-    /// This number.
-    Count(u32),
-    /// One for each line of this text. Each line is the JSON text of an input.
-    Inputs(String),
-    /// One for each node that matches when the record is applied. Each member runs only on its node.
-    EveryNode,
 }
 
 /// Why no more members of a group are started.

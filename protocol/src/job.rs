@@ -107,6 +107,12 @@ impl Job {
         1 + (self.spec.input_bytes() + self.spec.options().metadata.len() + result) / PLAIN_BYTES
     }
 
+    /// Returns the name of the schedule that has made the job. Earlier versions noted it only for scheduled times.
+    #[must_use]
+    pub fn schedule(&self) -> Option<&str> {
+        self.spec.fields.run().map(|run| run.schedule.as_str()).or_else(|| self.submitted_by.strip_prefix("schedule/"))
+    }
+
     /// Returns the current ending, if the job has ended.
     #[must_use]
     pub fn ending(&self) -> Option<Ending> {

@@ -3,6 +3,8 @@
 //! This crate defines ids, timestamps, jobs, records and messages, and the codec that encodes them. It does no IO and
 //! reads no clock: its `Cargo.toml` has no runtime, socket or store.
 
+pub mod alert;
+pub mod alert_rule;
 pub mod audit;
 pub mod authority;
 pub mod backup;
@@ -29,6 +31,7 @@ pub mod queue;
 mod queue_name;
 pub mod record;
 pub mod redaction;
+pub mod run;
 pub mod schedule;
 pub mod secret;
 pub mod settings;

@@ -7,6 +7,9 @@ use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The label that has the name of a node, unless its operator gives it another value.
+pub const NODE_LABEL: &str = "node";
+
 /// A node, as stored in the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {

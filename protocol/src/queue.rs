@@ -57,11 +57,14 @@ pub struct QueueConfig {
     pub rate: Option<Rate>,
     /// How long its finished jobs are kept.
     pub retention: Retention,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<4>,
 }
 
 impl Default for QueueConfig {
     fn default() -> Self {
-        Self { weight: 1, concurrency: None, rate: None, retention: Retention::default() }
+        Self { weight: 1, concurrency: None, rate: None, retention: Retention::default(), fields: Fields::default() }
     }
 }
 

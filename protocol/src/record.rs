@@ -18,7 +18,7 @@ use crate::lease::{LeaseEnd, LeaseRequest};
 use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
 use crate::queue::{Purged, QueueChange};
-use crate::schedule::{DueSchedule, ScheduleName, ScheduleSet};
+use crate::schedule::{DueSchedule, Overlap, ScheduleName, ScheduleSet};
 use crate::spec::JobSpec;
 use crate::state::StateName;
 use crate::time::UnixMs;
@@ -186,6 +186,9 @@ pub enum Record {
         job: JobId,
         /// The name of the token that triggered it.
         by: String,
+        /// Its optional fields.
+        #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+        fields: Fields<4>,
     },
     /// Creates the job of a schedule that is due.
     ScheduleFired(Box<DueSchedule>),
@@ -242,6 +245,10 @@ pub enum Record {
         /// The job.
         job: JobId,
     },
+    /// Says why the scheduled backups are overdue, or with `None` that they are not.
+    BackupOverdue(Option<String>),
+    /// Says that a voter has seen no dispatcher for so many ms.
+    MajorityWasLost(u64),
 }
 
 /// The value of a secret under two keys.
@@ -308,7 +315,6 @@ impl Record {
             | Self::FailoverReported(_)
             | Self::Forget { .. }
             | Self::Queue(_)
-            | Self::ScheduleSet(_)
             | Self::ScheduleRemoved(_)
             | Self::SchedulePaused { .. }
             | Self::ScheduleTriggered { .. }
@@ -320,6 +326,8 @@ impl Record {
             | Self::LeaseEnd(_)
             | Self::SubmitGroup(_)
             | Self::CancelGroup { .. } => None,
+            Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),
+            Self::BackupOverdue(_) | Self::MajorityWasLost(_) => Some(Feature::Alerts),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),
             Self::NodeRemoved(_) => Some(Feature::NodeRemoval),

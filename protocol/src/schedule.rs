@@ -4,12 +4,14 @@
 //! it. The id of the job that a schedule creates follows from the schedule's name and the scheduled time. So a time
 //! that is proposed twice, by a retry or on both sides of a split, creates one job.
 
-use crate::fields::Fields;
+use crate::fields::{Field, Fields};
 use crate::history::Stamp;
 use crate::ids::JobId;
+use crate::run::Health;
 use crate::spec::JobSpec;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The number of firings that are kept for display, the newest.
@@ -93,6 +95,8 @@ pub enum Overlap {
     Forbid,
     /// Cancel the earlier job and create the new one.
     Replace,
+    /// Create the job, and let it wait until the earlier ones have ended.
+    Queue,
 }
 
 impl Missed {
@@ -112,7 +116,7 @@ impl Missed {
 
 impl Overlap {
     /// All values.
-    pub const ALL: [Self; 3] = [Self::Allow, Self::Forbid, Self::Replace];
+    pub const ALL: [Self; 4] = [Self::Allow, Self::Forbid, Self::Replace, Self::Queue];
 
     /// Returns the name that the API uses.
     #[must_use]
@@ -121,6 +125,7 @@ impl Overlap {
             Self::Allow => "allow",
             Self::Forbid => "forbid",
             Self::Replace => "replace",
+            Self::Queue => "queue",
         }
     }
 }
@@ -130,7 +135,7 @@ impl Overlap {
 pub struct Schedule {
     /// Its name.
     pub name: ScheduleName,
-    /// The cron expression: five fields, or six with seconds first.
+    /// The cron expression: five fields, or six with seconds first. It is empty if [`Fields::every`] stands for it.
     pub cron: String,
     /// The IANA name of the time zone of the cron expression.
     pub time_zone: String,
@@ -140,6 +145,9 @@ pub struct Schedule {
     pub missed: Missed,
     /// The policy while an earlier job of the schedule has not ended.
     pub overlap: Overlap,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<4>,
 }
 
 /// Creates or replaces a schedule.
@@ -161,6 +169,9 @@ pub struct DueSchedule {
     /// The scheduled time.
     #[serde(rename = "slot")]
     pub scheduled_at: UnixMs,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<4>,
 }
 
 /// A schedule, as stored in the ledger.
@@ -196,6 +207,29 @@ pub struct FiringLog {
     pub firings: Vec<Firing>,
     /// The last change to this row.
     pub changed: Stamp,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<4>,
+}
+
+impl FiringLog {
+    /// Returns how the runs fare.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.fields.health().copied().unwrap_or_default()
+    }
+
+    /// Returns the runs that wait for their turn, in order.
+    #[must_use]
+    pub fn waiting(&self) -> &[JobId] {
+        self.fields.waiting().map_or(&[], Vec::as_slice)
+    }
+
+    /// Replaces the runs that wait for their turn.
+    pub fn set_waiting(&mut self, runs: BTreeSet<JobId>) {
+        self.fields.retain(|field| !matches!(field, Field::Waiting(_)));
+        self.fields.extend((!runs.is_empty()).then(|| Field::Waiting(runs.into_iter().collect())));
+    }
 }
 
 /// How often a schedule fired, or did not.
@@ -225,12 +259,15 @@ pub struct Firing {
     pub at: UnixMs,
     /// The result.
     pub outcome: FiringOutcome,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields<4>,
 }
 
 /// The outcome of a scheduled time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FiringOutcome {
-    /// This job was created.
+    /// This job or group was created.
     Job(JobId),
     /// It was skipped because this earlier job had not ended.
     Skipped(JobId),

@@ -4,6 +4,9 @@
 //! never fails: keys and values that this version does not know are stored and ignored ([`Settings::of`]), so that
 //! replicas of different versions stay equal.
 
+use crate::alert_rule::CHANNELS_MAX;
+use crate::document::check_name;
+use crate::feature::Feature;
 use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::time::{duration_text, is_plain_number, parse_duration_ms};
@@ -18,8 +21,8 @@ pub const CLUSTER_NAME_CHARS_MAX: usize = 64;
 pub const OUTPUT_COPIES_MAX: usize = 5;
 /// The most bytes in the text of a setting.
 pub const SETTING_BYTES_MAX: usize = 4_096;
-/// The text of a path that is not set.
-const NO_PATH: &str = "none";
+/// The text of a value that is not set.
+const NONE: &str = "none";
 
 /// All settings of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +66,16 @@ pub struct Settings {
     pub backup_passphrase_file: Option<String>,
     /// On how many nodes the output of an ended job is kept, with the node that ran it.
     pub output_copies: usize,
+    /// The channels for the trouble of the cluster, and for that of work which names none.
+    pub alert_to: Vec<String>,
+    /// When work without a rule for that is late, in ms.
+    pub alert_late_ms: Option<u64>,
+    /// The URL that the dispatcher calls each minute.
+    pub heartbeat_url: Option<String>,
+    /// The address of the web page, for the links in alerts.
+    pub page_url: Option<String>,
+    /// Whether no job starts, no schedule fires, and nothing is sent.
+    pub paused: bool,
 }
 
 /// A cluster setting.
@@ -139,13 +152,18 @@ impl Default for Settings {
             backup_keep: 7,
             backup_passphrase_file: None,
             output_copies: 2,
+            alert_to: Vec::new(),
+            alert_late_ms: None,
+            heartbeat_url: None,
+            page_url: None,
+            paused: false,
         }
     }
 }
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 19] = [
+    pub const KEYS: [&'static str; 24] = [
         "name",
         "takeover",
         "takeover_after",
@@ -165,7 +183,18 @@ impl Settings {
         "backup_keep",
         "backup_passphrase_file",
         "output_copies",
+        "alert_to",
+        "alert_late",
+        "heartbeat_url",
+        "page_url",
+        "paused",
     ];
+
+    /// Returns the feature that all nodes must have before a setting is changed, if it is new.
+    #[must_use]
+    pub fn feature_of(key: &str) -> Option<Feature> {
+        matches!(key, "alert_to" | "alert_late" | "heartbeat_url" | "page_url" | "paused").then_some(Feature::Alerts)
+    }
 
     /// Returns the settings that a journal stores. Unknown ones are ignored. If two concurrent changes left values that
     /// do not fit together, the lease of a pair is extended.
@@ -216,6 +245,12 @@ impl Settings {
                 self.backup_passphrase_file = checked("backup_passphrase_file", text, path)?;
             }
             "output_copies" => self.output_copies = checked("output_copies", text, output_copies)?,
+            "alert_to" => self.alert_to = checked("alert_to", text, channels)?,
+            "alert_late" if text == NONE => self.alert_late_ms = None,
+            "alert_late" => self.alert_late_ms = Some(span("alert_late", text, 1_000, 366 * 86_400_000)?),
+            "heartbeat_url" => self.heartbeat_url = checked("heartbeat_url", text, url)?,
+            "page_url" => self.page_url = checked("page_url", text, url)?,
+            "paused" => self.paused = checked("paused", text, switch)?,
             _ => return Err(SettingError::Unknown(key.to_owned())),
         }
         Ok(())
@@ -252,7 +287,7 @@ impl Settings {
         }
         Err(SettingError::Value {
             key: "backup_passphrase_file",
-            value: NO_PATH.to_owned(),
+            value: NONE.to_owned(),
             reason:
                 "does not go with a backup_folder, because backups are encrypted; in the same request, set it to a \
                      file with a passphrase that each voter has"
@@ -278,11 +313,17 @@ impl Settings {
             "audit_retention_count" => self.audit_retention_count.to_string(),
             "priority_aging" => duration_text(self.priority_aging_ms),
             "plain_http" => if self.refuse_plain_http { "refuse" } else { "allow" }.to_owned(),
-            "backup_folder" => self.backup_folder.clone().unwrap_or_else(|| NO_PATH.to_owned()),
+            "backup_folder" => self.backup_folder.clone().unwrap_or_else(|| NONE.to_owned()),
             "backup_every" => duration_text(self.backup_every_ms),
             "backup_keep" => self.backup_keep.to_string(),
-            "backup_passphrase_file" => self.backup_passphrase_file.clone().unwrap_or_else(|| NO_PATH.to_owned()),
+            "backup_passphrase_file" => self.backup_passphrase_file.clone().unwrap_or_else(|| NONE.to_owned()),
             "output_copies" => self.output_copies.to_string(),
+            "alert_to" if self.alert_to.is_empty() => NONE.to_owned(),
+            "alert_to" => self.alert_to.join(","),
+            "alert_late" => self.alert_late_ms.map_or_else(|| NONE.to_owned(), duration_text),
+            "heartbeat_url" => self.heartbeat_url.clone().unwrap_or_else(|| NONE.to_owned()),
+            "page_url" => self.page_url.clone().unwrap_or_else(|| NONE.to_owned()),
+            "paused" => self.paused.to_string(),
             _ => return None,
         })
     }
@@ -338,9 +379,28 @@ fn count(text: &str, min: u64, max: u64) -> Result<u64, String> {
 
 fn path(text: &str) -> Result<Option<String>, String> {
     match text {
-        NO_PATH => Ok(None),
+        NONE => Ok(None),
         path if path.starts_with('/') && !path.contains('\0') => Ok(Some(path.to_owned())),
-        _ => Err(format!("is not a path; use an absolute path like /var/backups/relais, or `{NO_PATH}`")),
+        _ => Err(format!("is not a path; use an absolute path like /var/backups/relais, or `{NONE}`")),
+    }
+}
+
+fn channels(text: &str) -> Result<Vec<String>, String> {
+    let mut names: Vec<String> = text.split(',').filter(|_| text != NONE).map(|name| name.trim().to_owned()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let is_valid = names.len() <= CHANNELS_MAX && names.iter().all(|name| check_name(name).is_ok());
+    is_valid.then_some(names).ok_or_else(|| format!("is not a list of channels; write it like ops,mail, or `{NONE}`"))
+}
+
+fn url(text: &str) -> Result<Option<String>, String> {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
+    let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>|".contains(&byte));
+    match text {
+        NONE => Ok(None),
+        _ if is_plain && !host.is_empty() && !host.contains('@') => Ok(Some(text.to_owned())),
+        _ => Err(format!("is not a URL without a password; write it like https://example.org/path, or `{NONE}`")),
     }
 }
 

@@ -20,6 +20,13 @@ pub struct UnixMs(pub u64);
 pub struct Mono(pub u64);
 
 impl UnixMs {
+    /// Returns what the clocks of a time zone show. An unknown zone counts as UTC.
+    #[must_use]
+    pub fn in_zone(self, zone: &str) -> jiff::Zoned {
+        let time = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        time.unwrap_or(jiff::Timestamp::MAX).to_zoned(jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
+    }
+
     /// Returns this time plus `ms` milliseconds, without overflow.
     #[must_use]
     pub fn plus(self, ms: u64) -> Self {

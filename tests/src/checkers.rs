@@ -7,6 +7,7 @@ pub mod placement;
 pub mod queues;
 pub mod replicas;
 pub mod retention;
+pub mod starvation;
 
 use crate::history::History;
 use std::fmt;
@@ -32,7 +33,7 @@ type Check = fn(&History) -> Vec<String>;
 /// Runs all checkers and returns all violations.
 #[must_use]
 pub fn check_all(history: &History) -> Vec<Violation> {
-    let all: [(&'static str, Check); 15] = [
+    let all: [(&'static str, Check); 16] = [
         ("acked-is-kept", jobs::acknowledged_jobs_are_kept),
         ("one-terminal", jobs::one_terminal_state),
         ("job-history", jobs::legal_state_changes),
@@ -40,6 +41,7 @@ pub fn check_all(history: &History) -> Vec<Violation> {
         ("limits-hold", queues::limits_hold),
         ("queues-hold", queues::rates_and_pauses_hold),
         ("room-holds", placement::capacity_holds),
+        ("no-job-waits-for-ever", starvation::large_jobs_get_room),
         ("each-node-once", placement::one_member_per_node),
         ("forgets-by-rule", retention::only_expired_jobs_are_deleted),
         ("ends-are-true", executions::recorded_outcomes_are_true),

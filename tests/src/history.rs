@@ -113,6 +113,8 @@ pub struct JobRequirements {
     pub job: JobId,
     /// The requirements.
     pub requires: Requires,
+    /// Its priority.
+    pub priority: u8,
 }
 
 /// The facts about a job when it was first seen.
@@ -206,6 +208,8 @@ pub struct NodeCapacity {
     pub memory_bytes: u64,
     /// Labels.
     pub labels: Labels,
+    /// Whether it is online and not drained.
+    pub takes_jobs: bool,
 }
 
 /// The placement of an attempt.

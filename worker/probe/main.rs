@@ -42,6 +42,7 @@ fn hold(command: &[String]) -> ExitCode {
             leased: false,
             group: None,
             user: None,
+            umask: None,
         };
         spawner.run(start).exit().await.map(drop).map_err(io::Error::other)
     })

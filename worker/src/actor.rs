@@ -57,6 +57,7 @@ pub trait WorkerContext: Send + Sync + 'static {
 enum InboxItem {
     Orders(Orders, oneshot::Sender<OrdersAnswer>),
     Input(Input),
+    Terminate,
 }
 
 #[derive(Default)]
@@ -119,6 +120,11 @@ impl WorkerHandle {
         while !self.state().is_finishing {
             tokio::time::sleep(STATUS_POLL_INTERVAL).await;
         }
+    }
+
+    /// Tells all running attempts that the node stops. Processes get SIGTERM, and SIGKILL after their grace period.
+    pub fn terminate(&self) {
+        self.put(InboxItem::Terminate);
     }
 
     /// Returns the worker's status as of the last time that it processed its inbox.
@@ -288,6 +294,11 @@ impl WorkerActor {
             match item {
                 InboxItem::Orders(orders, tx) => self.handle_orders(orders, tx, ctx),
                 InboxItem::Input(input) => self.step(input, ctx),
+                InboxItem::Terminate => {
+                    for stop in self.running.values().filter(|stop| stop.borrow().is_none()) {
+                        stop.send_replace(Some(StopReason::Shutdown));
+                    }
+                }
             }
         }
     }

@@ -1,9 +1,11 @@
-//! The client that sends the HTTP requests of `http` jobs and webhooks.
+//! The client that sends the HTTP requests of `http` jobs, webhooks and alerts.
 //!
 //! It trusts the built-in certificate authorities and those of the machine: its certificate store, or the files that
 //! `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Those are read again while there are requests, so that a new authority
 //! needs no restart.
 
+use relais_protocol::time::UnixMs;
+use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Url};
 use rustls::pki_types::CertificateDer;
@@ -11,7 +13,7 @@ use rustls::{CertificateError, RootCertStore};
 use rustls_native_certs::CertificateResult;
 use std::error::Error;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -140,5 +142,32 @@ fn next_step(error: &CertificateError) -> Option<&'static str> {
              `basicConstraints=CA:FALSE`",
         ),
         _ => None,
+    }
+}
+
+/// Returns the wait in the header `Retry-After`, which has seconds or a date.
+#[must_use]
+pub fn retry_after_ms(headers: &HeaderMap, now: UnixMs) -> Option<u64> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse::<u64>() {
+        return Some(seconds.saturating_mul(1_000));
+    }
+    let at = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(UnixMs(at.as_millis() as u64).since(now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let wait = |text: &str| {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]);
+            retry_after_ms(&headers, UnixMs(1_445_412_470_000))
+        };
+        assert_eq!((wait("8"), wait("Wed, 21 Oct 2015 07:28:00 GMT")), (Some(8_000), Some(10_000)));
+        assert_eq!((wait("Wed, 21 Oct 2015 07:00:00 GMT"), wait("soon"), wait("-1")), (Some(0), None, None));
+        assert_eq!(wait("18446744073709551615"), Some(u64::MAX));
     }
 }

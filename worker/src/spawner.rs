@@ -7,7 +7,7 @@
 //!    └── reads the jobs' stdout and stderr itself: the write ends of the pipes are sent with the requests
 //! ```
 //!
-//! Each job gets its own process group, umask 077, default signal dispositions, and no descriptors except the three
+//! Each job gets its own process group, its umask or 077, default signal dispositions, and no descriptors except the three
 //! standard ones. When the leader of the group ends, the spawner kills the rest of the group. It also kills descendants
 //! that have left the group, if it can find out which job they belong to. When the socket closes, because the node died
 //! or shut down, the spawner kills all descendants and exits. Exception: a job with [`KEEP_VARIABLE`] in its environment

@@ -433,7 +433,8 @@ impl DispatcherCore {
             return 0;
         }
         let stamp = self.stamp(now, ledger);
-        let times = [ledger.next_due(), self.schedules.next_due()].into_iter().flatten().map(|at| at.since(stamp));
+        let next_firing = self.schedules.next_due().filter(|_| !ledger.settings().paused);
+        let times = [ledger.next_due(), next_firing].into_iter().flatten().map(|at| at.since(stamp));
         let deadlines = [
             Some(self.hash_at),
             self.retention.next_at(),
@@ -470,7 +471,8 @@ impl DispatcherCore {
         if self.batches.is_idle() && ledger.next_due().is_some_and(|due| due <= stamp) {
             self.batches.add_own(vec![Record::Tick]);
         }
-        if self.batches.is_open() && self.batches.space() == Space::Enough && self.trusts_clock(now) {
+        let has_room = self.batches.is_open() && self.batches.space() == Space::Enough;
+        if has_room && self.trusts_clock(now) && !ledger.settings().paused {
             for records in self.schedules.due(stamp) {
                 self.batches.add_own(records);
             }

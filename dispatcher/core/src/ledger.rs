@@ -18,6 +18,7 @@
 //! To follow a job through the ledger, read `jobs` (submit and state changes), `placement` (the start of an attempt),
 //! and `jobs` again (the end of an attempt, retries).
 
+mod alerts;
 mod apply;
 mod audit_trail;
 mod check;
@@ -48,6 +49,7 @@ mod removed_nodes;
 mod resources;
 mod restore;
 mod retention;
+mod runs;
 mod schedules;
 mod search;
 mod tables;
@@ -66,9 +68,11 @@ pub use relais_protocol::node::NodeRow;
 pub use removed_nodes::RemovedNodes;
 pub use resources::Resources;
 pub use restore::RestoredNode;
+pub use runs::ScheduleStatus;
 pub use search::JobSearch;
 
 use crate::rows::{Changes, Overlay, Rows};
+use alerts::Alerts;
 use audit_trail::AuditTrail;
 use clock::ClockRow;
 use dependencies::Dependencies;
@@ -88,6 +92,7 @@ use relais_protocol::job::JobPosition;
 use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::merge::Merged;
 use relais_protocol::record::{BATCH_DECODE_CAP, Batch, Outcome, Outcomes, Record, Refusal};
+use relais_protocol::run::Run;
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::settings::{SettingRow, Settings};
 use relais_protocol::state::StateName;
@@ -241,6 +246,9 @@ pub struct Ledger {
     typed_settings: Settings,
     tombstones: Tombstones,
     schedules: Schedules,
+    /// The runs of which a job or group has ended or was retried in this entry, with the id of that.
+    changed_runs: Vec<(Run, JobId)>,
+    alerts: Alerts,
     groups: Groups,
     failovers: BTreeMap<Epoch, Failover>,
     lineage: Vec<Lineage>,
@@ -278,6 +286,8 @@ impl Ledger {
             typed_settings: Settings::default(),
             tombstones: Tombstones::default(),
             schedules: Schedules::default(),
+            changed_runs: Vec::new(),
+            alerts: Alerts::default(),
             groups: Groups::default(),
             failovers: BTreeMap::new(),
             lineage: Vec::new(),
@@ -338,6 +348,7 @@ impl Ledger {
         self.continue_clock_correction();
         self.process_due();
         self.process_follow_ups();
+        self.process_due_alerts();
         self.place_jobs();
         self.write_queue_flows();
         self.write_head();
@@ -423,6 +434,7 @@ impl Ledger {
         ledger.load_old_tokens(&*rows)?;
         ledger.audit_trail = AuditTrail::load(&*rows)?;
         ledger.documents = tables::load_table(&*rows, tables::DOCUMENT, |row: &DocumentRow| row.id.clone())?;
+        ledger.documents.values().for_each(|row| ledger.alerts.index_document(&row.id, Some(row)));
         tables::each_row(&*rows, tables::JOB_CHECKPOINT, |row: JobCheckpointRow| {
             ledger.job_checkpoints.insert(row.job);
         })?;

@@ -15,4 +15,5 @@ pub mod removal;
 pub mod rotation;
 pub mod rows;
 pub mod takeover;
+pub mod timetable;
 pub mod voters;

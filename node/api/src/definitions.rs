@@ -1,27 +1,35 @@
-//! The parts that secrets and connections have in common: names, versions, and who may use them.
+//! The parts that secrets, connections and channels have in common: names, versions, and who may use them.
 
+pub(crate) mod channels;
 pub(crate) mod connections;
 pub(crate) mod secrets;
 
 use crate::commit::{commit, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
-use relais_protocol::document::{DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentRow, check_name};
+use relais_protocol::document::{
+    DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, check_name,
+};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::Labels;
 use relais_spec::access::missing;
+use relais_spec::json;
 use serde::Serialize;
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 /// The maximum number of queues to which a definition can be limited.
 const QUEUES_MAX: usize = 64;
+/// The fields of a response that a client may send back, although it can't set them.
+const READ_ONLY: [&str; 5] = ["name", "version", "updated_at", "last_used_at", "last_used_by"];
 
-/// A secret or a connection, without its content.
+/// A secret, a connection or a channel, without its content.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definition)]
 pub(crate) struct DefinitionView {
@@ -51,6 +59,61 @@ impl DefinitionView {
             last_used_at: row.last_use.map(|(at, _)| Time(at)),
             last_used_by: row.last_use.map(|(_, job)| Id(job)),
         }
+    }
+}
+
+/// A connection or a channel with its settings. They name secrets, but have no values of them.
+#[derive(Serialize)]
+struct SettingsView {
+    #[serde(flatten)]
+    definition: DefinitionView,
+    #[serde(flatten)]
+    settings: Map<String, Value>,
+}
+
+impl SettingsView {
+    fn of(found: (&DocumentRow, &Document)) -> Self {
+        let settings = serde_json::from_str(&found.1.text).unwrap_or_default();
+        Self { definition: DefinitionView::of(found), settings }
+    }
+}
+
+/// `GET` for a connection or a channel.
+pub(crate) async fn show(api: &Api, request: &Request, kind: DocumentKind) -> HandlerResult {
+    let freshness = read::refresh(api, request.query.is_local_read()?).await;
+    let (ledger, id) = (api.backend.ledger(), kind.named(&request.object));
+    let not_found = || freshness.not_found(Problem::new(ProblemKind::NotFound, missing(&ledger, &id)));
+    let view = SettingsView::of(ledger.document(&id).ok_or_else(not_found)?);
+    Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
+}
+
+/// The body of a `PUT` for a connection or a channel.
+struct RawSettings {
+    settings: Map<String, Value>,
+    queues: Option<Vec<QueuePattern>>,
+}
+
+impl RawSettings {
+    fn read(body: &[u8]) -> Result<Self, Problem> {
+        let mut settings: Map<String, Value> = json::read(body)?;
+        settings.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+        let queues: Option<Vec<String>> = serde_json::from_value(settings.remove("queues").unwrap_or_default())
+            .map_err(|_| Problem::invalid_field("/queues", "must be an array of names of queues"))?;
+        Ok(Self { settings, queues: queues.map(parse_queues).transpose()? })
+    }
+
+    /// Stores valid settings, if the secrets that they name exist.
+    async fn store(self, api: &Api, change: Change, nodes: Option<Labels>) -> HandlerResult {
+        let Self { settings, queues } = self;
+        for (field, value) in &settings {
+            let (ledger, secret) =
+                (api.backend.ledger(), value["secret"].as_str().map(|name| DocumentKind::Secret.named(name)));
+            if let Some(id) = secret.filter(|id| ledger.document(id).is_none()) {
+                return Err(Problem::invalid_field(format!("/{field}"), missing(&ledger, &id)));
+            }
+        }
+        let (status, definition) = change.set(api, Value::from(settings.clone()).to_string(), queues, nodes).await?;
+        Response::json_with_status(status, &SettingsView { definition, settings })
     }
 }
 
@@ -84,11 +147,7 @@ impl Change {
     /// Looks up the current version.
     async fn begin(api: &Api, id: DocumentId) -> Result<Self, Problem> {
         check_name(&id.name).map_err(|why| Problem::new(ProblemKind::InvalidRequest, why))?;
-        if read::refresh(api, false).await.stale_ms.is_some() {
-            let detail =
-                "there is no dispatcher to confirm the current version. Nothing was changed; try again in a moment";
-            return Err(Problem::new(ProblemKind::NoDispatcher, detail));
-        }
+        read::refresh(api, false).await.require_current()?;
         let ledger = api.backend.ledger();
         let before = ledger.document(&id).map(|(_, definition)| definition.clone());
         Ok(Self { version: ledger.next_version(&id), id, before })
@@ -134,7 +193,7 @@ impl Change {
     }
 }
 
-/// `DELETE /v1/secrets/{name}` and `DELETE /v1/connections/{name}`.
+/// `DELETE` for a secret, a connection or a channel.
 pub(crate) async fn delete(api: &Api, id: DocumentId) -> HandlerResult {
     let change = Change::begin(api, id).await?;
     if change.before.is_some() {

@@ -1,9 +1,10 @@
-//! Jobs: listing, counting, cancelling, retrying and deleting.
+//! Jobs: listing, counting, cancelling and deleting.
 
 pub(crate) mod advice;
 pub(crate) mod batch;
 pub(crate) mod bulk;
 pub(crate) mod clone;
+pub(crate) mod dry_run;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod fields;
@@ -14,6 +15,7 @@ pub(crate) mod hidden;
 pub(crate) mod logs;
 pub(crate) mod members;
 pub(crate) mod progress;
+pub(crate) mod retry;
 pub(crate) mod secrets;
 pub(crate) mod submit;
 pub(crate) mod trace;
@@ -35,6 +37,7 @@ use relais_protocol::fields::Field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::schedule::ScheduleName;
 use relais_protocol::spec::{QueueName, split_label};
 use relais_protocol::state::StateName;
 use relais_spec::json;
@@ -43,8 +46,20 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The query parameters that filter jobs.
-pub(crate) const FILTER_PARAMETERS: [&str; 11] =
-    ["state", "queue", "label", "name", "name_is", "submitted_by", "node", "since", "until", "group", "search"];
+pub(crate) const FILTER_PARAMETERS: [&str; 12] = [
+    "state",
+    "queue",
+    "label",
+    "name",
+    "name_is",
+    "submitted_by",
+    "node",
+    "since",
+    "until",
+    "group",
+    "schedule",
+    "search",
+];
 /// The value of `submitted_by` for the jobs of the caller.
 const SUBMITTED_BY_CALLER: &str = "@me";
 /// The number of rows to read before releasing the lock on the ledger, because the node can't apply journal entries
@@ -183,6 +198,10 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
         let group = group.parse().map_err(|_| wrong(format!("`group` is `{group}`, which is not a group id")))?;
         filter.group = Some(group);
     }
+    if let Some(name) = query.one("schedule")? {
+        filter.schedule =
+            Some(ScheduleName::parse(name).map_err(|why| wrong(format!("`schedule`: {why}")))?.to_string());
+    }
     if let Some(name) = query.one("node")? {
         let node = names.id(name);
         filter.node =
@@ -296,31 +315,6 @@ pub(crate) async fn cancel(api: &Api, request: &Request, text: &str) -> HandlerR
         _ => StatusCode::OK,
     };
     job_response(api, id, index, status).await
-}
-
-#[derive(Debug, Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, expecting = "an object")]
-pub(crate) struct RetryBody {
-    /// Forget the job's checkpoint.
-    from_start: Option<bool>,
-}
-
-impl RetryBody {
-    /// Reads a body, and returns the function that makes the record for a job.
-    pub(crate) fn read(body: &[u8]) -> Result<fn(JobId) -> Record, Problem> {
-        if json::read_optional::<Self>(body)?.from_start != Some(true) {
-            return Ok(Record::retry);
-        }
-        Ok(|job| Record::Retry { job, fields: [Field::FromStart(())].into_iter().collect() })
-    }
-}
-
-/// `POST /v1/jobs/{id}:retry`.
-pub(crate) async fn retry(api: &Api, request: &Request, text: &str) -> HandlerResult {
-    let record = RetryBody::read(&request.body)?;
-    let id = resolve(api, text).await?;
-    let (_, index) = commit(api, record(id)).await?;
-    job_response(api, id, index, StatusCode::OK).await
 }
 
 /// `DELETE /v1/jobs/{id}`.

@@ -22,6 +22,7 @@ pub mod backend;
 pub mod exposition;
 pub mod samples;
 
+mod alerts;
 mod audit;
 mod auth;
 mod cluster;

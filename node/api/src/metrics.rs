@@ -4,6 +4,7 @@
 //! row, whose name no queue can have.
 
 mod requests;
+mod schedules;
 
 pub(crate) use requests::RequestMetrics;
 
@@ -29,6 +30,7 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
     let mut page = Page::default();
     if api.backend.has_ledger() {
         add_ledger_metrics(api, &mut page);
+        schedules::add(api, &mut page);
     }
     let stand = api.backend.response_metadata();
     let dispatches = stand.dispatcher.as_ref() == Some(&stand.node);

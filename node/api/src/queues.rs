@@ -20,6 +20,8 @@ use relais_protocol::spec::QueueName;
 use relais_protocol::state::StateName;
 use relais_protocol::time::{UnixMs, is_plain_number, parse_duration_ms};
 use relais_spec::Warning;
+use relais_spec::access::authorize_alert;
+use relais_spec::alert::{AlertRuleView, RawAlert};
 use relais_spec::json::{self, EmptyBody, Object};
 use relais_spec::number::{number, text};
 use serde::{Deserialize, Serialize};
@@ -47,6 +49,10 @@ pub(crate) struct QueueRow {
     concurrency: Option<u32>,
     rate: Option<RateView>,
     retention: RetentionView,
+    /// The rule for its jobs and schedules. Left out if there is none.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alert: Option<AlertRuleView>,
     paused: bool,
     /// Why no job of the queue can start: `paused`, `concurrency` or `rate`.
     #[schema(value_type = Option<schema::HeldBy>)]
@@ -103,6 +109,7 @@ fn row(queue: QueueView, now: UnixMs) -> QueueRow {
             age: queue.config.retention.age_ms.map(Duration),
             count: queue.config.retention.count,
         },
+        alert: AlertRuleView::of(&queue.config.fields),
         paused: queue.paused,
         held_by: queue.held.as_ref().map(|hold| match hold {
             Hold::Paused => "paused",
@@ -168,7 +175,11 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let name = parse_name(name)?;
     let raw: RawQueue = json::read(&request.body)?;
-    let config = config(&raw)?;
+    let config = config(raw)?;
+    if let Some(rule) = config.fields.alert() {
+        read::refresh(api, false).await;
+        authorize_alert(&api.backend.ledger(), api.backend.now(), rule, &name)?;
+    }
     change(api, name, QueueCommand::Set(config), Vec::new()).await
 }
 
@@ -250,6 +261,8 @@ pub(crate) struct RawQueue {
     rate: Option<Object<RawRate>>,
     #[schema(value_type = Option<RawRetention>)]
     retention: Option<Object<RawRetention>>,
+    #[schema(value_type = Option<RawAlert>)]
+    alert: Option<Object<RawAlert>>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -275,8 +288,9 @@ struct RawRetention {
     count: Option<i64>,
 }
 
-fn config(raw: &RawQueue) -> Result<QueueConfig, Problem> {
+fn config(raw: RawQueue) -> Result<QueueConfig, Problem> {
     let mut errors = Vec::new();
+    let fields = raw.alert.and_then(|alert| alert.0.check(&mut errors)).into_iter().collect();
     let (rate, retention) = (raw.rate.as_ref().map(|rate| &rate.0), raw.retention.as_ref().map(|kept| &kept.0));
     for (pointer, is_missing) in [
         ("/rate/count", rate.is_some_and(|rate| rate.count.is_none())),
@@ -324,5 +338,5 @@ fn config(raw: &RawQueue) -> Result<QueueConfig, Problem> {
         return Err(Problem::invalid_fields(errors));
     }
     let rate = count.zip(per_ms).map(|(count, per_ms)| Rate { count, per_ms });
-    Ok(QueueConfig { weight, concurrency, rate, retention: Retention { age_ms, count: kept } })
+    Ok(QueueConfig { weight, concurrency, rate, retention: Retention { age_ms, count: kept }, fields })
 }

@@ -60,6 +60,13 @@ pub(crate) async fn in_turn<T: Send + 'static>(
 }
 
 impl Freshness {
+    /// Refuses a change that builds on the data of this node, if that may be outdated.
+    pub(crate) fn require_current(self) -> Result<(), Problem> {
+        let detail =
+            "there is no dispatcher to confirm the current version. Nothing was changed; try again in a moment";
+        self.stale_ms.map_or(Ok(()), |_| Err(Problem::new(ProblemKind::NoDispatcher, detail)))
+    }
+
     /// Returns `problem`, or "no dispatcher" if the object may exist without this node knowing it.
     pub(crate) fn not_found(self, problem: Problem) -> Problem {
         if !self.may_miss_objects {

@@ -1,28 +1,27 @@
-//! Schedules: previewing, setting, showing, triggering, pausing and deleting.
+//! Schedules: previewing, showing, triggering, pausing and deleting. [`edit`] sets and changes them.
 
+pub(crate) mod edit;
 pub(crate) mod view;
 
-use crate::commit::{commit, only_outcome, wait_until_applied};
+use crate::commit::{check_feature, commit, wait_until_applied};
 use crate::http::problem::{FieldError, Problem};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::jobs::files::commit_with_files;
-use crate::jobs::hidden::{self, NotRestored, Reuse};
-use crate::jobs::secrets::Authorizer;
-use crate::jobs::view::JobTemplateView;
-use crate::jobs::{job_response, members};
-use crate::{Api, queue_access, read};
+use crate::jobs::{groups, job_response};
+use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use bytes::Bytes;
-use relais_copy_spec::increments_identity;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Field, Fields};
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::redaction::replaced;
-use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
-use relais_protocol::spec::{COPY, JobSpec};
+use relais_protocol::schedule::{FIRINGS_KEPT, SCHEDULES_MAX, ScheduleName};
+use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::schedule as spec;
-use view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
+use serde::Deserialize;
+use utoipa::ToSchema;
+use view::{FiringsView, PreviewView, RUNS_SHOWN, SchedulePage, ScheduleView, Snapshot};
 
 /// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found".
 fn parse_name(text: &str) -> Result<ScheduleName, Problem> {
@@ -33,28 +32,25 @@ fn parse_name(text: &str) -> Result<ScheduleName, Problem> {
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let limit = request.query.integer("limit", 1, SCHEDULES_MAX as u64)?.map_or(SCHEDULES_MAX, |limit| limit as usize);
     let after = request.query.one("cursor")?.unwrap_or_default().to_owned();
+    let only_troubled = request.query.boolean("needs_attention")?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (backend, caller) = (api.backend.clone(), request.caller.clone());
     let page = move || {
-        let is_listed = |schedule: &&Schedule| {
-            schedule.name.as_str() > after.as_str() && caller.may_use(schedule.job.queue.as_str())
-        };
-        let mut names: Vec<_> = backend
-            .ledger()
-            .schedules()
-            .map(|(row, _)| &row.schedule)
-            .filter(is_listed)
-            .take(limit + 1)
-            .map(|schedule| schedule.name.clone())
-            .collect();
-        let next_cursor = (names.len() > limit).then(|| names[limit - 1].to_string());
-        names.truncate(limit);
+        let names: Vec<ScheduleName> = backend.ledger().schedules().map(|(_, log)| log.name.clone()).collect();
         // Copied one by one, because the node can't apply journal entries while the ledger is held.
-        let copy = |name| backend.ledger().schedule(name).map(|(row, log)| (row.clone(), log.clone()));
-        let (rows, now) = (names.iter().filter_map(copy).collect::<Vec<_>>(), backend.now());
-        let rows = rows.iter().filter(|(row, _)| is_listed(&&row.schedule));
+        let copy = |name: &ScheduleName| {
+            let ledger = backend.ledger();
+            let (row, log) =
+                ledger.schedule(name).filter(|(row, _)| caller.may_use(row.schedule.job.queue.as_str()))?;
+            let is_listed = !only_troubled || ledger.schedule_status(row, log).needs_attention();
+            is_listed.then(|| Snapshot::of(&ledger, name, RUNS_SHOWN))?
+        };
+        let later = names.iter().filter(|name| name.as_str() > after.as_str());
+        let mut found: Vec<Snapshot> = later.filter_map(copy).take(limit + 1).collect();
+        let (next_cursor, now) = ((found.len() > limit).then(|| found[limit - 1].name().to_owned()), backend.now());
+        found.truncate(limit);
         Response::json(&SchedulePage {
-            schedules: rows.map(|(row, log)| ScheduleView::of(row, log, now)).collect(),
+            schedules: found.iter().map(|one| ScheduleView::of(one, now)).collect(),
             next_cursor,
         })
     };
@@ -64,71 +60,24 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `GET /v1/schedules/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let found = parse_name(name).map(|name| shown(api, &name, StatusCode::OK, None));
-    let response = found?.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
-    Ok(response?.with_staleness(freshness.stale_ms))
+    let found = Snapshot::of(&api.backend.ledger(), &parse_name(name)?, RUNS_SHOWN);
+    let found = found.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
+    Ok(Response::json(&ScheduleView::of(&found, api.backend.now()))?.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/schedules/{name}/firings`.
 pub(crate) async fn firings(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let found = api.backend.ledger().schedule(&parse_name(name)?).map(|(_, log)| log.clone());
-    let log = found.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
-    Ok(Response::json(&FiringsView::of(&log))?.with_staleness(freshness.stale_ms))
+    let found = Snapshot::of(&api.backend.ledger(), &parse_name(name)?, FIRINGS_KEPT);
+    let found = found.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
+    Ok(Response::json(&FiringsView::of(&found))?.with_staleness(freshness.stale_ms))
 }
 
-/// `POST /v1/schedules:preview`: describes a cron expression, or explains why it is invalid.
+/// `POST /v1/schedules:preview`: describes the times of a schedule, or explains why they are invalid.
 pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
     let now = api.backend.now();
     let preview = spec::check_preview(&request.body, now)?;
     Response::json(&PreviewView::of(&preview, now))
-}
-
-/// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
-pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let body = match with_hidden_values(api, request, name).await {
-        Ok(body) => body,
-        Err(NotRestored::NoKeys) => return hidden::ask_dispatcher(api, request).await,
-        Err(NotRestored::Refused(problem)) => return Err(problem.with_pointer_prefix("/job")),
-    };
-    let (mut set, files) = spec::check(&body, name, api.backend.now())?;
-    queue_access::check_spec(api, &request.caller, &set.schedule.job)
-        .map_err(|problem| problem.with_pointer_prefix("/job"))?;
-    Authorizer::default()
-        .check(api, &mut set.schedule.job)
-        .await
-        .map_err(|problem| problem.with_pointer_prefix("/job"))?;
-    let name = set.schedule.name.clone();
-    let before = api.backend.ledger().schedule(&name).map(|(row, _)| row.schedule.job.clone());
-    let warning = before.as_ref().and_then(|before| increments_warning(before, &set.schedule.job));
-    let committed = commit_with_files(api, vec![Record::ScheduleSet(Box::new(set))], &files).await;
-    let (_, index) = committed.and_then(only_outcome).map_err(|problem| problem.with_pointer_prefix("/job"))?;
-    wait_until_applied(api, index).await;
-    let status = if before.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-    result(api, &name, status, warning).map(|response| response.with_header(LOCATION, &format!("/v1/schedules/{name}")))
-}
-
-/// Warns if an incremental copy will not continue where its last run has ended.
-fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<FieldError> {
-    let identity = |job: &JobSpec| increments_identity(&job.payload).filter(|_| job.kind == COPY);
-    let detail = "the source or the target of this incremental copy has changed, so its next run begins anew and takes again \
-        what earlier runs have taken; to undo that, set the old ones again before it runs";
-    (identity(before)? != identity(after)?)
-        .then(|| FieldError { pointer: "/job/payload".to_owned(), detail: detail.to_owned() })
-}
-
-/// Returns the body of a `PUT` with the stored values of the schedule in place of `(left out)`.
-async fn with_hidden_values(api: &Api, request: &Request, name: &str) -> Result<Bytes, NotRestored> {
-    let body = str::from_utf8(&request.body).ok();
-    let job = body.and_then(members::of).and_then(|body| members::find(&body, "job"));
-    let (Some(body), Some(job), Ok(name)) = (body, job, parse_name(name)) else { return Ok(request.body.clone()) };
-    read::refresh(api, false).await;
-    let stored = api.backend.ledger().schedule(&name).map(|(row, _)| row.schedule.job.clone());
-    let Some(stored) = stored else { return Ok(request.body.clone()) };
-    let shown = serde_json::to_string(&JobTemplateView::of(&stored)).unwrap_or_default();
-    // Who may change a schedule may also trigger it.
-    let restored = hidden::restore(api, job, &shown, &stored, Reuse::of(&request.caller, true)).await?;
-    Ok(replaced(body, [(job, restored)]).into())
 }
 
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.
@@ -144,28 +93,41 @@ pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) ->
     let name = parse_name(name)?;
     let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
     wait_until_applied(api, index).await;
-    result(api, &name, StatusCode::OK, None)
+    result(api, &name, StatusCode::OK, Vec::new())
+}
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct TriggerBody {
+    /// The time for which it runs; by default now.
+    #[schema(value_type = Option<schema::Time>)]
+    time: Option<String>,
 }
 
 /// `POST /v1/schedules/{name}:trigger`: submits the job now, and responds like a submit.
 pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let _: EmptyBody = json::read_optional(&request.body)?;
-    let (name, job) = (parse_name(name)?, api.backend.new_job_id());
-    let by = request.caller.name.clone();
-    let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by }).await?;
+    let mut fields = Fields::default();
+    if let Some(time) = json::read_optional::<TriggerBody>(&request.body)?.time {
+        fields.set(Field::Time(UnixMs::parse_rfc3339(&time).map_err(|why| Problem::invalid_field("/time", why))?));
+        check_feature(api, Feature::ScheduleRuns, "/time")?;
+    }
+    let (name, job, by) = (parse_name(name)?, api.backend.new_job_id(), request.caller.name.clone());
+    let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;
+    if let Outcome::Grouped { id, count, .. } = outcome {
+        wait_until_applied(api, index).await;
+        return groups::submitted(api, id, count, false, Vec::new());
+    }
     let id = if let Outcome::Submitted { id, .. } = outcome { id } else { job };
     Ok(job_response(api, id, index, StatusCode::CREATED).await?.with_header(LOCATION, &format!("/v1/jobs/{id}")))
 }
 
-/// The schedule, if this node knows it.
-fn shown(api: &Api, name: &ScheduleName, status: StatusCode, warning: Option<FieldError>) -> Option<HandlerResult> {
-    let found = api.backend.ledger().schedule(name).map(|(row, log)| (row.clone(), log.clone()));
-    let (row, log) = found?;
-    Some(Response::json_with_status(status, &ScheduleView::of(&row, &log, api.backend.now()).with_warning(warning)))
-}
-
 /// The schedule after a change. If this node has not applied the change yet, the response has only the name.
-fn result(api: &Api, name: &ScheduleName, status: StatusCode, warning: Option<FieldError>) -> HandlerResult {
-    let brief = || Response::json_with_status(status, &serde_json::json!({ "name": name.as_str() }));
-    shown(api, name, status, warning).unwrap_or_else(brief)
+fn result(api: &Api, name: &ScheduleName, status: StatusCode, warnings: Vec<FieldError>) -> HandlerResult {
+    let found = Snapshot::of(&api.backend.ledger(), name, RUNS_SHOWN);
+    match found {
+        Some(found) => {
+            Response::json_with_status(status, &ScheduleView::of(&found, api.backend.now()).with_warnings(warnings))
+        }
+        None => Response::json_with_status(status, &serde_json::json!({ "name": name.as_str(), "warnings": warnings })),
+    }
 }

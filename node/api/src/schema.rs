@@ -3,6 +3,7 @@
 
 pub(crate) use relais_spec::schema::*;
 
+use relais_core::ledger::ScheduleStatus as Fares;
 use relais_protocol::authority::RotationStep as RotationStepName;
 use relais_protocol::failover::FailoverOutcome as Moved;
 use relais_protocol::job::{AttemptOutcome, ErrorKind};
@@ -24,6 +25,10 @@ schemas! {
         ErrorKind::WorkerFinal,
     ].map(ErrorKind::as_str));
     FiringOutcome = one_of("The outcome of a scheduled time.", &["fired", "skipped", "missed", "refused"]);
+    RunState = one_of("The state of a run, or why its time had none. `unknown` is a job of an earlier version that was deleted.",
+        &[&StateName::ALL.map(StateName::as_str)[..], &["skipped", "missed", "refused", "unknown"]].concat());
+    ScheduleStatus = one_of("How a schedule fares: see the manual.", &Fares::ALL.map(Fares::as_str));
+    AlertEvent = one_of("What an alert says of its subject.", &["failed", "late", "recovered", "test"]);
     Durability = one_of("The disks that hold acknowledged data: those of a `majority` of the voters, or a `single` \
                          one.",
         &["majority", "single"]);
@@ -63,6 +68,16 @@ schemas! {
             "queues": {"type": "array", "items": {"$ref": "#/components/schemas/QueuePattern"}}}});
     Connection = json!({"description": "A connection with its settings.", "allOf": [
         {"$ref": "#/components/schemas/Definition"}, {"$ref": "#/components/schemas/ConnectionSpec"}]});
+    ChannelSpec = json!({"type": "object", "required": ["type"],
+        "description": "A place where alerts go. Each type has more fields: see the manual. Credentials are named secrets.",
+        "example": {"type": "slack", "url": {"secret": "slack-url"}},
+        "properties": {
+            "type": {"type": "string", "enum": ["slack", "teams", "email", "webhook"]},
+            "queues": {"type": "array", "items": {"$ref": "#/components/schemas/QueuePattern"}}}});
+    Channel = json!({"description": "A channel with its settings.", "allOf": [
+        {"$ref": "#/components/schemas/Definition"}, {"$ref": "#/components/schemas/ChannelSpec"}]});
+    ScheduleChanges = json!({"type": "object", "example": {"cron": "0 10 * * *", "job": {"timeout": "1h"}},
+        "description": "The fields of a `ScheduleSpec` that change. `null` removes a field."});
     JobChanges = json!({"type": "object", "example": {"priority": 80, "payload": {"command": ["echo", "again"]}},
         "description": "The fields of a `JobSpec` that change, at most 2 MiB. `null` removes a field."});
     JobSpecs = json!({"type": "array", "maxItems": 10_000, "items": {"$ref": "#/components/schemas/JobSpec"},
@@ -80,6 +95,7 @@ schemas! {
             "status": {"type": "integer", "minimum": 200, "maximum": 599},
             "id": {"$ref": "#/components/schemas/Id"},
             "deduplicated": {"type": "boolean", "description": "Present and true if the job already existed."},
+            "dry_run": {"type": "boolean", "description": "Present and true if the job has passed a dry run."},
             "problem": {"$ref": "#/components/schemas/Problem"},
             "warnings": {"type": "array", "items": {"$ref": "#/components/schemas/Warning"},
                 "description": "Values of the item that may be mistakes, if there are any."}}});
@@ -133,6 +149,7 @@ fn settings(to_change: bool) -> Value {
 
 fn setting(key: &str) -> (Value, &'static str) {
     let duration = || json!({"type": "string", "format": "relais-duration"});
+    let url = || json!({"type": "string", "pattern": "^(none|https?://.+)$"});
     match key {
         "name" => (
             json!({"type": "string", "minLength": 1, "maxLength": 64, "pattern": "\\S"}),
@@ -186,6 +203,19 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "integer", "minimum": 1, "maximum": OUTPUT_COPIES_MAX}),
             "On how many nodes the output of an ended job is kept, with the node that ran it.",
         ),
+        "alert_to" => (
+            json!({"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]*(,[A-Za-z0-9][A-Za-z0-9._-]*)*$"}),
+            "The channels for the trouble of the cluster, and of work that names none: `ops,mail`, or `none`.",
+        ),
+        "alert_late" => (
+            json!({"type": "string", "pattern": "^(none|([0-9]+(d|h|m|s))+)$"}),
+            "When work without a rule of its own is late: 1s to 366d, or `none`.",
+        ),
+        "heartbeat_url" => (url(), "The URL that the dispatcher calls each minute, or `none`."),
+        "page_url" => {
+            (url(), "The address of the web page for the links in alerts; with `none`, that of the dispatcher.")
+        }
+        "paused" => (json!({"type": "boolean"}), "No job starts, no schedule fires, and nothing is sent."),
         _ => (duration(), "The additional waiting time for each point of priority below 100: 1ms to 1d."),
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of the API over real HTTP, with a real ledger that applies each batch at once.
 
+mod alerts;
 mod audit;
 mod auth;
 mod availability;
@@ -26,6 +27,8 @@ mod nodes;
 mod queue_access;
 mod queues;
 mod repeats;
+mod retries;
+mod schedule_edits;
 mod schedules;
 mod settings;
 mod tokens;

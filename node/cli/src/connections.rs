@@ -1,7 +1,7 @@
 //! `relais connections`: names the stores that copy jobs read and write.
 
 use crate::args::{ClientOptions, label};
-use crate::definitions::{self, secret_for};
+use crate::definitions::{self, secret_for, setting};
 use crate::failure::Failure;
 use crate::jobs::wait::until_ended;
 use crate::output::table::Table;
@@ -9,7 +9,7 @@ use crate::output::{Format, Printer};
 use crate::submit::submit_spec;
 use relais_client::{Client, Request};
 use relais_protocol::document::DocumentKind::Connection;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// How long a test waits for a free slot on a node, in ms.
 const TEST_WAIT_MS: u64 = 30_000;
@@ -92,16 +92,6 @@ struct Set {
     reset_scope: bool,
 }
 
-fn setting(text: &str) -> Result<(String, Value), String> {
-    let (field, value) = text.split_once('=').ok_or("not a setting; write FIELD=VALUE, like path=/srv/export")?;
-    let value = match value.starts_with('[') {
-        true => serde_json::from_str(value).map_err(|error| format!("not valid JSON: {error}"))?,
-        false if field == "in_place" => value.parse::<bool>().map_err(|_| "write true or false")?.into(),
-        false => value.into(),
-    };
-    Ok((field.to_owned(), value))
-}
-
 impl Set {
     async fn body(&self, client: &Client) -> Result<Value, Failure> {
         let secrets = self.secret.iter().map(|(field, name)| (field.clone(), json!({ "secret": name })));
@@ -133,7 +123,7 @@ impl Connections {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         match self.command.unwrap_or(Command::Ls) {
             Command::Ls => definitions::list(printer, &client, Connection).await?,
-            Command::Show(Name { name }) => show(printer, &client, &name).await?,
+            Command::Show(Name { name }) => definitions::show(printer, &client, Connection, &name).await?,
             Command::Set(set) => {
                 definitions::set(printer, &client, Connection, &set.name.name, &set.body(&client).await?).await?;
             }
@@ -141,23 +131,6 @@ impl Connections {
             Command::Test { name, queue } => return test(printer, &client, &name.name, queue).await,
         }
         Ok(0)
-    }
-}
-
-async fn show(printer: Printer, client: &Client, name: &str) -> Result<(), Failure> {
-    let response = client.send(&Request::get(format!("/v1/connections/{name}"))).await?;
-    match printer.format {
-        Format::Json | Format::Jsonl => printer.json(&response),
-        Format::Quiet => printer.line(name),
-        Format::Table => {
-            let mut table = Table::key_values(printer);
-            for (field, value) in response.json::<Map<String, Value>>()? {
-                if ![Value::Null, json!([]), json!({})].contains(&value) {
-                    table.field(&field, value.as_str().unwrap_or(&value.to_string()));
-                }
-            }
-            table.print()
-        }
     }
 }
 

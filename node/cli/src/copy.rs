@@ -3,6 +3,7 @@
 mod figures;
 mod tables;
 
+use crate::alerts::AlertOptions;
 use crate::args::{ClientOptions, label};
 use crate::definitions;
 use crate::failure::{Failure, one_line};
@@ -75,7 +76,7 @@ pub(crate) struct CopyData {
     #[arg(long, value_name = "RATE")]
     bandwidth: Option<String>,
     /// Spread the files over this number of jobs
-    #[arg(long, value_name = "NUMBER", conflicts_with = "schedule")]
+    #[arg(long, value_name = "NUMBER")]
     shards: Option<u32>,
     /// Do not copy now, but at the times of this cron expression
     #[arg(long, value_name = "CRON", requires = "name")]
@@ -98,6 +99,8 @@ pub(crate) struct CopyData {
     /// Print the id of the job, and do not wait for its end
     #[arg(long, conflicts_with = "schedule")]
     no_wait: bool,
+    #[command(flatten)]
+    alert: AlertOptions,
     #[command(flatten)]
     tables: tables::TableOptions,
     #[command(flatten)]
@@ -153,7 +156,9 @@ impl CopyData {
         if let (Some(cron), Some(name)) = (&self.schedule, &self.name) {
             return self.set_schedule(printer, &client, cron, name).await.map(|()| 0);
         }
-        let ids = submit_spec(&client, &self.spec()).await?;
+        let mut spec = self.spec();
+        self.alert.add_to(&mut spec);
+        let ids = submit_spec(&client, &spec).await?;
         if self.no_wait {
             return ids.iter().try_for_each(|id| printer.line(id)).map(|()| 0);
         }
@@ -183,7 +188,11 @@ impl CopyData {
 
     async fn set_schedule(&self, printer: Printer, client: &Client, cron: &str, name: &str) -> Result<(), Failure> {
         let name = schedule_name(name).map_err(|why| Failure::Usage(format!("--name: {why}")))?;
-        let body = json!({ "cron": cron, "time_zone": self.time_zone, "overlap": "forbid", "job": self.spec() });
+        let mut body = json!({ "cron": cron, "overlap": "forbid", "job": self.spec() });
+        if let Some(zone) = &self.time_zone {
+            body["time_zone"] = json!(zone);
+        }
+        self.alert.add_to(&mut body);
         let response = client.send(&Request::put(format!("/v1/schedules/{name}"), body.to_string())).await?;
         crate::schedules::print_set(printer, &name, &response)
     }

@@ -1,4 +1,4 @@
-//! The parts that `relais secrets` and `relais connections` have in common.
+//! The parts that `relais secrets`, `relais connections` and `relais channels` have in common.
 
 use crate::failure::Failure;
 use crate::output::humanize::relative_time;
@@ -7,9 +7,9 @@ use crate::output::{Format, Printer};
 use relais_client::types::Definition;
 use relais_client::{Client, Request};
 use relais_protocol::document::{DocumentKind, check_name};
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
-/// Parses the name of a secret or a connection.
+/// Parses the name of a secret, a connection or a channel.
 pub(crate) fn name(text: &str) -> Result<String, String> {
     check_name(text).map(|()| text.to_owned()).map_err(str::to_owned)
 }
@@ -20,6 +20,17 @@ pub(crate) fn secret_for(text: &str) -> Result<(String, String), String> {
         Some((key, secret)) if !key.is_empty() => Ok((key.to_owned(), name(secret)?)),
         _ => Err("write KEY=SECRET, with the name of a secret from `relais secrets ls`".to_owned()),
     }
+}
+
+/// Parses `FIELD=VALUE`.
+pub(crate) fn setting(text: &str) -> Result<(String, Value), String> {
+    let (field, value) = text.split_once('=').ok_or("not a setting; write FIELD=VALUE, like path=/srv/export")?;
+    let value = match value.starts_with('[') {
+        true => serde_json::from_str(value).map_err(|error| format!("not valid JSON: {error}"))?,
+        false if field == "in_place" => value.parse::<bool>().map_err(|_| "write true or false")?.into(),
+        false => value.into(),
+    };
+    Ok((field.to_owned(), value))
 }
 
 fn or_all(items: &[String]) -> String {
@@ -57,6 +68,24 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
     table.print()
 }
 
+/// Prints the settings of a connection or a channel.
+pub(crate) async fn show(printer: Printer, client: &Client, kind: DocumentKind, name: &str) -> Result<(), Failure> {
+    let response = client.send(&Request::get(format!("/v1/{}s/{name}", kind.as_str()))).await?;
+    match printer.format {
+        Format::Json | Format::Jsonl => printer.json(&response),
+        Format::Quiet => printer.line(name),
+        Format::Table => {
+            let mut table = Table::key_values(printer);
+            for (field, value) in response.json::<Map<String, Value>>()? {
+                if ![Value::Null, json!([]), json!({})].contains(&value) {
+                    table.field(&field, value.as_str().unwrap_or(&value.to_string()));
+                }
+            }
+            table.print()
+        }
+    }
+}
+
 /// Creates or changes a definition.
 pub(crate) async fn set(
     printer: Printer,
@@ -85,6 +114,7 @@ pub(crate) async fn delete(
         match printer.format {
             Format::Json | Format::Jsonl => {}
             Format::Quiet => printer.line(name)?,
+            Format::Table if kind == DocumentKind::Channel => printer.line(&format!("{name} is deleted"))?,
             Format::Table => printer.line(&format!("{name} is deleted; attempts that need it will fail"))?,
         }
     }

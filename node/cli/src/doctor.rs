@@ -5,6 +5,7 @@
 mod cluster;
 mod connections;
 mod machine;
+mod schedules;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
@@ -18,8 +19,8 @@ use std::path::PathBuf;
 #[command(after_help = "\
 Checks the settings and limits of this machine, the disk of the data directory, each address in
 RELAIS_ADDR, the API token, the status of the cluster, the health, version and clock of each node,
-the queues, and the failovers of the last day. It changes nothing. The exit code is 1 if something
-does not work, and 0 otherwise.
+the queues, the schedules, and the failovers of the last day. It changes nothing. The exit code is 1
+if something does not work, and 0 otherwise.
 
 Examples:
   relais doctor

@@ -22,9 +22,11 @@ mod piped_input;
 mod signals;
 mod typed;
 
+mod alerts;
 mod audit;
 mod backup;
 mod bench;
+mod channels;
 mod cluster;
 mod completions;
 mod config;
@@ -101,6 +103,8 @@ enum Command {
     Retry(actions::Retry),
     Wait(wait::Wait),
     Schedules(schedules::Schedules),
+    Alerts(alerts::Alerts),
+    Channels(channels::Channels),
     Copy(Box<copy::CopyData>),
     Connections(connections::Connections),
     Secrets(secrets::Secrets),
@@ -173,6 +177,8 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Retry(retry) => retry.run().await,
         Command::Wait(wait) => wait.run().await,
         Command::Schedules(schedules) => schedules.run().await,
+        Command::Alerts(alerts) => alerts.run().await,
+        Command::Channels(channels) => channels.run().await,
         Command::Copy(copy) => copy.run().await,
         Command::Connections(connections) => connections.run().await,
         Command::Secrets(secrets) => secrets.run().await,

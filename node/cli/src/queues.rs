@@ -9,7 +9,8 @@ use relais_client::{Client, Request, Response, types};
 use serde_json::{Map, Value, json};
 
 const PATH: &str = "/v1/queues";
-const SETTINGS: [&str; 5] = ["concurrency", "rate", "weight", "retention_age", "retention_count"];
+const SETTINGS: [&str; 7] =
+    ["concurrency", "rate", "weight", "retention_age", "retention_count", "alert_to", "alert_late"];
 const COLUMNS: [&str; 9] = ["QUEUE", "STATE", "QUEUED", "RUNNING", "DELAYED", "OLDEST", "LIMIT", "RATE", "WEIGHT"];
 
 /// List and configure queues
@@ -41,6 +42,8 @@ Settings (the value `none` removes a limit):
   weight=N                  share of the slots when several queues are busy, 1 to 1000
   retention_age=DURATION    delete ended jobs after this time
   retention_count=N         keep only the newest N ended jobs
+  alert_to=CHANNEL,...      these channels hear when a job or a schedule of the queue fails
+  alert_late=DURATION       and when it has not succeeded in this time
 
 Examples:
   relais queues set reports concurrency=4 rate=100/1s weight=2
@@ -176,11 +179,8 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
     let current = queues.into_iter().find(|queue| queue.name == name);
     let mut body = current.map_or_else(Map::new, |queue| settings_of(&queue));
     for (key, value) in changes {
-        match key.strip_prefix("retention_") {
-            Some(field) => {
-                let retention = body.entry("retention").or_insert_with(|| json!({}));
-                retention[field] = value;
-            }
+        match key.split_once('_') {
+            Some((object, field)) => body.entry(object).or_insert_with(|| json!({}))[field] = value,
             None => drop(body.insert(key.to_owned(), value)),
         }
     }
@@ -191,12 +191,15 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
 /// Returns the settings of a queue as the API accepts them.
 fn settings_of(queue: &types::Queue) -> Map<String, Value> {
     let retention = json!({"age": queue.retention.age, "count": queue.retention.count});
-    let body = json!({
+    let mut body = json!({
         "weight": queue.weight,
         "concurrency": queue.concurrency,
         "rate": queue.rate.as_ref().map(|rate| json!({ "count": rate.count, "per": rate.per })),
         "retention": retention,
     });
+    if let Some(rule) = &queue.alert {
+        body["alert"] = json!({"to": rule.to, "late": rule.late});
+    }
     body.as_object().cloned().unwrap_or_default()
 }
 
@@ -233,7 +236,8 @@ fn parse_setting(text: &str) -> Result<(&'static str, Value), Failure> {
             let count: u64 = count.parse().map_err(|_| invalid())?;
             json!({ "count": count, "per": per })
         }
-        "retention_age" => Value::from(value),
+        "retention_age" | "alert_late" => Value::from(value),
+        "alert_to" => value.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
         _ => value.parse::<u64>().map(Value::from).map_err(|_| usage("must be a whole number or none".to_owned()))?,
     };
     Ok((key, value))

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 The new cluster continues with everything that the backup has. Its certificate authority and its
 tokens are those of the old cluster, but nodes of the old cluster can't connect to it. Jobs that were
 running count as lost and run again. Stop the old cluster first if it still runs: otherwise both run
-the same jobs.
+the same jobs. For a rehearsal, use --paused.
 
 Example:
   relais restore cluster.backup --passphrase-file passphrase --data-dir /var/lib/relais
@@ -40,6 +40,9 @@ pub(crate) struct Restore {
     /// The name of the node; if an old node had the same name, the new one takes its place [default: the host name]
     #[arg(long, env = "RELAIS_NAME")]
     name: Option<NodeName>,
+    /// Start no job, fire no schedule and send nothing until `relais cluster set paused=false`
+    #[arg(long)]
+    paused: bool,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
     output: Format,
@@ -64,7 +67,7 @@ impl Restore {
         let mut backup = open(&self.file, &passphrase).map_err(refused)?;
         let journal = new.folders().journal().join("current");
         let now = Clock::from_env().unix();
-        let node = restore(&journal, &mut backup, cluster, name.as_str(), now).map_err(refused)?;
+        let node = restore(&journal, &mut backup, cluster, name.as_str(), now, self.paused).map_err(refused)?;
         Identity::restore(&new.folders().identity(), &manifest.authority, (cluster, node.id), now).map_err(local)?;
         let finished = new.finish(|file| {
             (file.cluster, file.node, file.name) = (Some(cluster), Some(node.id), name.to_string());
@@ -89,7 +92,13 @@ impl Restore {
             Format::Table => {
                 printer.line(&one_line(&format!("restored the cluster `{}` as it was at {at}", manifest.cluster)))?;
                 printer.line(&format!("start its first node, `{name}`:\n  relais start --data-dir {dir}"))?;
-                printer.line("then let other machines join it with a new token:\n  relais token create")
+                printer.line("then let other machines join it with a new token:\n  relais token create")?;
+                printer.line(match self.paused {
+                    true => "it does no work until:\n  relais cluster set paused=false",
+                    false => {
+                        "its jobs and schedules run as soon as it starts; for a rehearsal, restore it with --paused"
+                    }
+                })
             }
         }
     }

@@ -57,10 +57,16 @@ pub(crate) struct Submit {
     /// Idempotency key: submits with the same key create only one job [default: a random key]
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     key: Option<String>,
-    /// Start the job only after this one has ended: an id, the beginning of one, or `last`. The condition is succeeded,
+    /// Start the job only after this job or group has ended: an id, the beginning of one, or `last`. The condition is succeeded,
     /// finished or failed [default: succeeded]. Can be repeated
     #[arg(long, value_name = "ID[=CONDITION]")]
     depends_on: Vec<Dependency>,
+    /// Only check the jobs, and submit nothing
+    #[arg(long, conflicts_with = "until_end")]
+    dry_run: bool,
+    /// If some jobs of a file are invalid, submit the others [default: submit none]
+    #[arg(long, conflicts_with = "dry_run")]
+    partial: bool,
     /// Wait until the job has ended, and exit with its exit code
     #[arg(long, group = "until_end")]
     wait: bool,
@@ -94,17 +100,30 @@ impl Submit {
             }
             Input::Many(jobs) => {
                 let batch = batch::Batch { jobs, key, wait: self.waits(), progress: self.progress };
-                return batch.run(&self.options.client()?, printer).await;
+                let client = self.options.client()?;
+                if self.dry_run {
+                    return batch.dry_run(&client, printer).await;
+                }
+                if !self.partial && !batch.is_valid(&client, printer).await? {
+                    return Ok(1);
+                }
+                return batch.run(&client, printer).await;
             }
         };
         if let Some(time) = self.work.start_time().filter(|_| printer.format == Format::Table) {
             tell!("relais: {time}");
         }
         let client = self.options.client()?;
-        let response =
-            client.send(&Request::post("/v1/jobs", job).idempotency_key(key)).await.map_err(files_unknown)?;
+        let path = if self.dry_run { "/v1/jobs?dry_run=true" } else { "/v1/jobs" };
+        let response = client.send(&Request::post(path, job).idempotency_key(key)).await.map_err(files_unknown)?;
         if printer.format == Format::Table {
             Warnings::of(&response.body).print(None);
+        }
+        match printer.format {
+            _ if !self.dry_run => {}
+            Format::Json | Format::Jsonl => return printer.json(&response).map(|()| 0),
+            Format::Table => return printer.line("the job is valid; nothing was submitted").map(|()| 0),
+            Format::Quiet => return Ok(0),
         }
         if let Some(group) = group::submitted(&response) {
             let last = LastSubmit { job: group.first_id.clone(), group: Some(group.group.clone()) };
@@ -133,13 +152,11 @@ impl Submit {
         let client = self.options.client()?;
         let mut parents = Vec::new();
         for Dependency { job, on } in &self.depends_on {
-            let found = job.find(&client, Owner::User).await?;
-            if found.group.is_some() {
-                let text = "a job can't depend on a group; use `on_complete` of the group, in a job file";
-                return Err(Failure::Usage(text.to_owned()));
+            let mut id = job.find(&client, Owner::User).await?.group_or_job();
+            if !group::is_group_id(&id) {
+                id = job_id(&client.send(&Request::get(format!("/v1/jobs/{id}"))).await?)?;
             }
-            let response = client.send(&Request::get(format!("/v1/jobs/{}", found.job))).await?;
-            parents.push(json!({ "id": job_id(&response)?, "on": on }));
+            parents.push(json!({ "id": id, "on": on }));
         }
         let mut job: Value = serde_json::from_str(job).map_err(|error| Failure::Usage(error.to_string()))?;
         match &mut job["depends_on"] {

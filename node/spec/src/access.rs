@@ -1,18 +1,19 @@
-//! Decides whether a job may use the secrets and connections that it names, and limits it to the nodes that may.
+//! Decides whether a job may use the secrets, connections and channels that it names, and limits it to the nodes that may.
 
 use crate::error::{Cause, SpecError};
 use crate::spelling;
 use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload};
 use relais_core::ledger::Ledger;
+use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::secret::references;
-use relais_protocol::spec::{COPY, JobSpec};
+use relais_protocol::spec::{COPY, JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 
-/// Returns whether a job or its `on_complete` job names a secret or a connection. Only those need [`authorize`].
+/// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].
 #[must_use]
 pub fn names_any(spec: &JobSpec) -> bool {
     let options = spec.options();
@@ -20,6 +21,7 @@ pub fn names_any(spec: &JobSpec) -> bool {
         options.notify.as_ref().and_then(|webhook| webhook.fields.secret_name().or(webhook.fields.url_secret()));
     spec.kind == COPY
         || of_webhook.is_some()
+        || spec.fields.alert().is_some()
         || !references(&spec.kind, &spec.payload).is_empty()
         || options.on_complete.as_deref().is_some_and(names_any)
 }
@@ -31,6 +33,14 @@ pub fn names_any(spec: &JobSpec) -> bool {
 /// The first name that is unknown or not allowed.
 pub fn authorize(ledger: &Ledger, now: UnixMs, spec: &mut JobSpec, suggests: bool) -> Result<(), SpecError> {
     Access { ledger, now, suggests }.check(spec)
+}
+
+/// Checks that the jobs of a queue may use the channels of a rule. The pointers of errors begin with `/alert`.
+///
+/// # Errors
+/// The first channel that is unknown or not allowed, or that the cluster is still being upgraded.
+pub fn authorize_alert(ledger: &Ledger, now: UnixMs, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
+    Access { ledger, now, suggests: true }.check_alert(rule, queue)
 }
 
 struct Access<'a> {
@@ -52,15 +62,18 @@ impl Access<'_> {
         if !named.is_empty() && self.ledger.check_feature(Feature::AddedFields, self.now).is_ok() {
             spec.options.get_or_insert_default().fields.set(Field::NamesSecrets(()));
         }
+        if let Some(rule) = spec.fields.alert() {
+            self.check_alert(rule, &spec.queue)?;
+        }
         if spec.kind == COPY {
             self.check_copy(spec)?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
-            self.find(spec, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
+            self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.url_secret()) {
             self.check_secret_url("/notify/webhook/url")?;
-            self.find(spec, &DocumentKind::Secret.named(name), "/notify/webhook/url")?;
+            self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/url")?;
         }
         match spec.options.as_mut().and_then(|options| options.on_complete.as_mut()).map(|follows| self.check(follows))
         {
@@ -69,6 +82,13 @@ impl Access<'_> {
             }
             result => result.unwrap_or(Ok(())),
         }
+    }
+
+    fn check_alert(&self, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
+        let allowed = self.ledger.check_feature(Feature::Alerts, self.now);
+        allowed.map_err(|why| SpecError::field(Cause::TooNew, "/alert", why))?;
+        let mut channels = rule.to.iter().flatten().map(|name| DocumentKind::Channel.named(name));
+        channels.try_for_each(|id| self.find(queue, &id, "/alert/to").map(drop))
     }
 
     fn check_secret_url(&self, pointer: &str) -> Result<(), SpecError> {
@@ -124,13 +144,13 @@ impl Access<'_> {
     }
 
     /// Returns the labels and the settings of a definition, if the job may use it.
-    fn find(&self, spec: &JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
+    fn find(&self, queue: &QueueName, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
         let Some((_, definition)) = self.ledger.document(id) else {
             let is_brief = !self.suggests && check_name(&id.name).is_ok();
             let detail = if is_brief { format!("there is no {id}") } else { missing(self.ledger, id) };
             return Err(SpecError::field(Cause::Missing, pointer, detail));
         };
-        definition.check_queue(id, &spec.queue).map_err(|why| SpecError::field(Cause::Forbidden, pointer, why))?;
+        definition.check_queue(id, queue).map_err(|why| SpecError::field(Cause::Forbidden, pointer, why))?;
         // Nothing here reads the sealed value of a secret. It can be long, and a batch can name it very often.
         let text = if id.kind == DocumentKind::Secret { String::new() } else { definition.text.clone() };
         Ok(Document { text, queues: Vec::new(), nodes: definition.nodes.clone() })
@@ -138,7 +158,7 @@ impl Access<'_> {
 
     /// Like [`Access::find`], and adds the labels of the definition to those that the job requires.
     fn require(&self, spec: &mut JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
-        let definition = self.find(spec, id, pointer)?;
+        let definition = self.find(&spec.queue, id, pointer)?;
         for (key, value) in &definition.nodes {
             let labels = &mut spec.options.get_or_insert_default().requires.labels;
             if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| other != value) {

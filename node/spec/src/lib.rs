@@ -2,10 +2,13 @@
 //!
 //! ```text
 //!   JSON text ─► job::check ─► access::authorize ─► a JobSpec that later code does not check again
-//!                its fields    the secrets and connections that it names
+//!                its fields    the secrets, connections and channels that it names
 //! ```
 
 pub mod access;
+pub mod added_fields;
+pub mod alert;
+pub mod channel;
 pub mod fields;
 pub mod job;
 pub mod json;

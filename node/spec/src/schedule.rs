@@ -1,29 +1,62 @@
 //! Validation of schedules: JSON text becomes a [`ScheduleSet`] or a list of all errors with their JSON pointers. Later
 //! code does not check schedules again.
 
+use crate::alert::RawAlert;
 use crate::error::{Cause, SpecError};
 use crate::fields::{FieldErrors, one_of, push};
-use crate::job::{self, NewFile, RawSpec};
-use crate::json;
+use crate::job::{self, Array, NewFile, RawSpec, ValidSpec};
+use crate::json::{self, Object};
+use crate::number::text;
 use crate::schema;
-use relais_core::cron::{Cron, CronError};
+use crate::warning::Warning;
+use relais_copy_spec::increments_identity;
+use relais_core::cron::CronError;
+use relais_core::timetable::{Timetable, is_skip_date};
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::run::{GroupSize, RunArray};
 use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
-use relais_protocol::spec::{JobSpec, StartTime};
-use relais_protocol::time::UnixMs;
+use relais_protocol::spec::{COPY, JobSpec, StartTime};
+use relais_protocol::time::{UnixMs, parse_duration_ms};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-/// A schedule. `null` is the same as an omitted field.
+/// The fields of a response that a client may send back, although it can't set them. They are ignored.
+pub const READ_ONLY: [&str; 12] = [
+    "name",
+    "description",
+    "warnings",
+    "created_at",
+    "next",
+    "last",
+    "counts",
+    "status",
+    "runs",
+    "last_success_at",
+    "consecutive_failures",
+    "channels",
+];
+/// The most dates that a schedule skips.
+const SKIP_DATES_MAX: usize = 1_000;
+/// The most bytes in the inputs of an array. All schedules are kept in memory.
+const INPUTS_BYTES_MAX: usize = 64 << 10;
+
+/// A schedule, with either `cron` or `every`. `null` is the same as an omitted field. The other fields of a response are ignored.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = ScheduleSpec)]
 pub struct RawSchedule<'a> {
-    #[schema(required = true, value_type = schema::Cron)]
+    #[schema(value_type = Option<schema::Cron>)]
     cron: Option<String>,
+    /// An interval of whole seconds. The times are its multiples since 1970.
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "text")]
+    every: Option<String>,
     #[schema(value_type = Option<schema::TimeZone>, default = "UTC")]
     time_zone: Option<String>,
+    /// The dates on which it does not run, in its time zone.
+    #[schema(value_type = Option<Vec<schema::SkipDate>>, max_items = 1000)]
+    skip_dates: Option<Vec<String>>,
     #[schema(required = true, value_type = RawSpec)]
     #[serde(borrow)]
     job: Option<&'a RawValue>,
@@ -31,14 +64,17 @@ pub struct RawSchedule<'a> {
     missed: Option<String>,
     #[schema(value_type = Option<schema::Overlap>)]
     overlap: Option<String>,
+    /// A run that has not started so long after its time expires.
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "text")]
+    start_deadline: Option<String>,
+    /// Each run waits for a random part of this time.
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "text")]
+    random_delay: Option<String>,
+    #[schema(value_type = Option<RawAlert>)]
+    alert: Option<Object<RawAlert>>,
     paused: Option<bool>,
-    /// Derived from `cron`. It is ignored, like `warnings`, so that clients can send back what they got.
-    #[schema(ignore)]
-    #[serde(rename = "description")]
-    _description: Option<IgnoredAny>,
-    #[schema(ignore)]
-    #[serde(rename = "warnings")]
-    _warnings: Option<IgnoredAny>,
 }
 
 /// The times of a schedule, without a job.
@@ -46,76 +82,133 @@ pub struct RawSchedule<'a> {
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = SchedulePreviewSpec)]
 pub struct RawPreview {
-    #[schema(required = true, value_type = schema::Cron)]
+    #[schema(value_type = Option<schema::Cron>)]
     cron: Option<String>,
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "text")]
+    every: Option<String>,
     #[schema(value_type = Option<schema::TimeZone>, default = "UTC")]
     time_zone: Option<String>,
+    #[schema(value_type = Option<Vec<schema::SkipDate>>, max_items = 1000)]
+    skip_dates: Option<Vec<String>>,
 }
 
-/// A valid expression, as the user wrote it, and its time zone.
-pub struct Preview {
-    /// The expression.
+/// The valid times of a schedule.
+pub struct Times {
+    /// The cron expression, as the user wrote it. It is empty for an interval.
     pub text: String,
     /// The name of the time zone.
     pub time_zone: String,
-    /// Both, parsed.
-    pub cron: Cron,
+    /// The interval and the skipped dates.
+    fields: Fields<4>,
+    /// All of that, parsed.
+    pub timetable: Timetable,
+}
+
+/// A valid schedule.
+#[derive(Debug)]
+pub struct ValidSchedule {
+    /// The change to commit.
+    pub set: ScheduleSet,
+    /// The files of its job.
+    pub files: Vec<NewFile>,
+    /// Values of its job that may be mistakes. Their pointers begin at the job.
+    pub warnings: Vec<Warning>,
 }
 
 /// Checks the body of a preview like that of a `PUT`.
 ///
 /// # Errors
 /// The pointers of all invalid fields.
-pub fn check_preview(text: &[u8], now: UnixMs) -> Result<Preview, SpecError> {
-    let raw: RawPreview = json::read(text)?;
+pub fn check_preview(text: &[u8], now: UnixMs) -> Result<Times, SpecError> {
     let mut errors = Vec::new();
-    let time_zone = raw.time_zone.unwrap_or_else(default_time_zone);
-    match cron(raw.cron.as_deref(), &time_zone, now, &mut errors) {
-        Some(cron) => Ok(Preview { text: raw.cron.unwrap_or_default(), time_zone, cron }),
-        None => Err(SpecError::Fields(Cause::Invalid, errors)),
-    }
+    let times = times(json::read(text)?, now, &mut errors).filter(|_| errors.is_empty());
+    times.ok_or(SpecError::Fields(Cause::Invalid, errors))
 }
 
-fn default_time_zone() -> String {
-    "UTC".to_owned()
-}
-
-/// Checks the body of a `PUT`. Returns the schedule and the files of its job. `now` is needed to refuse schedules that
-/// will never be due.
+/// Checks the body of a `PUT`, without the fields in [`READ_ONLY`]. `now` is needed to refuse schedules that will never be due.
 ///
 /// # Errors
 /// The pointers of all invalid fields. `/name` stands for the name in the path.
-pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<(ScheduleSet, Vec<NewFile>), SpecError> {
+pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<ValidSchedule, SpecError> {
     let raw: RawSchedule<'_> = json::read(text)?;
     let mut errors = Vec::new();
     let name = ScheduleName::parse(name).map_err(|why| push(&mut errors, "/name", &why)).ok();
-    let time_zone = raw.time_zone.unwrap_or_else(default_time_zone);
-    let cron = cron(raw.cron.as_deref(), &time_zone, now, &mut errors);
+    let when = RawPreview { cron: raw.cron, every: raw.every, time_zone: raw.time_zone, skip_dates: raw.skip_dates };
+    let times = times(when, now, &mut errors);
     let missed = one_of(raw.missed.as_deref(), "/missed", &Missed::ALL.map(|one| (one.as_str(), one)), &mut errors);
     let overlap = one_of(raw.overlap.as_deref(), "/overlap", &Overlap::ALL.map(|one| (one.as_str(), one)), &mut errors);
+    let deadline = duration(raw.start_deadline.as_deref(), "/start_deadline", &mut errors);
+    let delay = duration(raw.random_delay.as_deref(), "/random_delay", &mut errors);
+    let alert = raw.alert.and_then(|alert| alert.0.check(&mut errors));
     let job = job(raw.job, &mut errors);
-    match (name, cron, job) {
-        (Some(name), Some(cron), Some((job, files))) if errors.is_empty() => {
-            let cron = cron.text().to_owned();
-            let schedule = Schedule { name, cron, time_zone, job, missed, overlap };
-            Ok((ScheduleSet { schedule, paused: raw.paused }, files))
+    let own_delay = match job.as_ref().map(|job| job.spec.options().start) {
+        Some(StartTime::After(ms)) => ms,
+        _ => 0,
+    };
+    if deadline.is_some_and(|ms| ms <= own_delay + delay.unwrap_or(0)) {
+        push(
+            &mut errors,
+            "/start_deadline",
+            "must be longer than the delays of a run, or runs expire before they may start",
+        );
+    }
+    match (name, times, job) {
+        (Some(name), Some(Times { time_zone, mut fields, timetable, .. }), Some(job)) if errors.is_empty() => {
+            let array = job.array.map(|Array { size, first, max_failures }| RunArray { size, first, max_failures });
+            let others =
+                [deadline.map(Field::StartDeadline), delay.map(Field::RandomDelay), alert, array.map(Field::Array)];
+            fields.extend(others.into_iter().flatten());
+            let cron = timetable.cron_text().to_owned();
+            let schedule = Schedule { name, cron, time_zone, job: job.spec, missed, overlap, fields };
+            Ok(ValidSchedule {
+                set: ScheduleSet { schedule, paused: raw.paused },
+                files: job.files,
+                warnings: job.warnings,
+            })
         }
         _ => Err(SpecError::Fields(Cause::Invalid, errors)),
     }
 }
 
-/// Returns the parsed expression, or adds an error.
-fn cron(text: Option<&str>, time_zone: &str, now: UnixMs, errors: &mut FieldErrors) -> Option<Cron> {
-    let Some(text) = text else {
-        push(
-            errors,
-            "/cron",
-            "is missing; use a cron expression such as `0 30 2 * * *` (second minute hour day month weekday)",
-        );
-        return None;
-    };
-    let (pointer, error) = match Cron::parse(text, time_zone) {
-        Ok(cron) if cron.next_after(now).is_some() => return Some(cron),
+fn duration(text: Option<&str>, pointer: &str, errors: &mut FieldErrors) -> Option<u64> {
+    let ms = parse_duration_ms(text?).map_err(|why| push(errors, pointer, &why)).ok()?;
+    if ms < 1_000 {
+        push(errors, pointer, "must be 1s or more");
+    }
+    Some(ms)
+}
+
+/// Returns the parsed times, or adds an error.
+fn times(raw: RawPreview, now: UnixMs, errors: &mut FieldErrors) -> Option<Times> {
+    let mut fields = Fields::default();
+    // Responses have an empty `cron` beside an interval.
+    match (raw.cron.as_ref().filter(|cron| raw.every.is_none() || !cron.is_empty()), &raw.every) {
+        (Some(_), None) => {}
+        (None, Some(every)) => {
+            let ms = duration(Some(every), "/every", errors)?;
+            if ms > 1_000 && ms % 1_000 != 0 {
+                push(errors, "/every", "must be a whole number of seconds");
+            }
+            fields.set(Field::Every(ms));
+        }
+        (Some(_), Some(_)) => push(errors, "/every", "can't be combined with `cron`; use only one of them"),
+        (None, None) => {
+            let detail = "is missing; use a cron expression such as `0 30 2 * * *` (second minute hour day month weekday), \
+                          or an interval in `every`";
+            push(errors, "/cron", detail);
+            return None;
+        }
+    }
+    fields.extend(skip_dates(raw.skip_dates.unwrap_or_default(), errors));
+    let (text, time_zone) = (raw.cron.unwrap_or_default(), raw.time_zone.unwrap_or_else(|| "UTC".to_owned()));
+    let (pointer, error) = match Timetable::new(&text, &time_zone, &fields) {
+        Ok(timetable) if timetable.next_after(now).is_some() => {
+            return Some(Times { text, time_zone, fields, timetable });
+        }
+        Ok(_) if fields.skip_dates().is_some() => {
+            ("/skip_dates", "leave no time at which the schedule runs".to_owned())
+        }
         Ok(_) => ("/cron", format!("`{text}` never runs, because no date matches; check day, month and weekday")),
         Err(error @ CronError::Text(_)) => ("/cron", error.to_string()),
         Err(error @ CronError::Zone(_)) => ("/time_zone", error.to_string()),
@@ -124,34 +217,55 @@ fn cron(text: Option<&str>, time_zone: &str, now: UnixMs, errors: &mut FieldErro
     None
 }
 
+fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<Field> {
+    if dates.len() > SKIP_DATES_MAX {
+        push(errors, "/skip_dates", &format!("has more than {SKIP_DATES_MAX} dates"));
+        return None;
+    }
+    if let Some(index) = dates.iter().position(|date| !is_skip_date(date)) {
+        push(
+            errors,
+            &format!("/skip_dates/{index}"),
+            "must be a date like 2026-12-31, or a day of each year like 12-31",
+        );
+        return None;
+    }
+    dates.sort_unstable();
+    dates.dedup();
+    (!dates.is_empty()).then_some(Field::SkipDates(dates))
+}
+
+fn check_array(array: &Array, spec: &JobSpec, errors: &mut FieldErrors) {
+    if matches!(&array.size, GroupSize::Inputs(lines) if lines.len() > INPUTS_BYTES_MAX) {
+        push(errors, "/job/array/inputs", "is longer than 64 KiB, the limit in a schedule; use `count` and a file");
+    }
+    if spec.kind == COPY && increments_identity(&spec.payload).is_some() {
+        let detail = "makes several jobs, but only a single one can continue where the last run has ended; remove it";
+        push(errors, &format!("/job{}", array.pointer(spec)), detail);
+    }
+}
+
 /// Checks the job of the schedule. It must not have fields that only make sense for a single job or point in time.
-fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<(JobSpec, Vec<NewFile>)> {
+fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     let Some(text) = text else {
         push(errors, "/job", "is missing; use a job spec, as in POST /v1/jobs");
         return None;
     };
-    let (spec, files) = match job::check_single(text.get().as_bytes(), None) {
-        Ok(checked) => {
-            if let Some(array) = &checked.array {
-                push(
-                    errors,
-                    &format!("/job{}", array.pointer(&checked.spec)),
-                    "is not supported, because a schedule submits a single job; use a job that submits the group",
-                );
-            }
-            (checked.spec, checked.files)
-        }
-        Err(error) => {
-            errors.extend(error.errors_under("/job"));
-            return None;
-        }
-    };
-    let options = spec.options();
+    let checked = job::check_single(text.get().as_bytes(), None);
+    let valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
+    if let Some(array) = &valid.array {
+        check_array(array, &valid.spec, errors);
+    }
+    let options = valid.spec.options();
     if matches!(options.start, StartTime::At(_)) {
         push(errors, "/job/run_at", "is a fixed time, but the schedule determines the time; remove it or use `delay`");
     }
     if options.expires_at.is_some() {
-        push(errors, "/job/expires_at", "is a fixed time, and all later jobs would expire at once; remove it");
+        push(
+            errors,
+            "/job/expires_at",
+            "is a fixed time, and all later jobs would expire at once; use `start_deadline`",
+        );
     }
     if options.idempotency_key.is_some() {
         push(
@@ -168,7 +282,7 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<(JobSpec, Ve
             "is not supported in schedules, because the parent jobs end only once; remove it",
         );
     }
-    Some((spec, files))
+    Some(valid)
 }
 
 #[cfg(test)]
@@ -192,7 +306,7 @@ mod tests {
     #[test]
     fn defaults_are_filled_in() {
         let text = with("time_zone", Value::Null).to_string();
-        let (set, _) = check(text.as_bytes(), "nightly", UnixMs(0)).unwrap();
+        let set = check(text.as_bytes(), "nightly", UnixMs(0)).unwrap().set;
         let schedule = set.schedule;
         assert_eq!((schedule.time_zone.as_str(), set.paused), ("UTC", None));
         assert_eq!((schedule.missed, schedule.overlap), (Missed::Skip, Overlap::Allow));
@@ -219,6 +333,13 @@ mod tests {
             (with("overlap", json!("maybe")), "/overlap"),
             (with("overlap", json!("ALLOW")), "/overlap"),
             (with("overlap", json!([])), "/overlap"),
+            (with("every", json!("1h")), "/every"),
+            (json!({"every": "1500ms", "job": {"kind": "noop", "payload": {}}}), "/every"),
+            (with("skip_dates", json!(["12-24", "24.12.2026"])), "/skip_dates/1"),
+            (with("start_deadline", json!("0s")), "/start_deadline"),
+            (with("random_delay", json!("soon")), "/random_delay"),
+            (with("alert", json!({"to": "ops"})), "/alert/to"),
+            (with("alert", json!({"late": "1ms"})), "/alert/late"),
             (with("paused", json!("yes")), "/paused"),
             (with("colour", json!("red")), "/colour"),
             (with("job", Value::Null), "/job"),

@@ -87,7 +87,7 @@ schemas! {
                      or run `all`.",
         &MissedName::ALL.map(MissedName::as_str));
     Overlap = one_of("The handling of a scheduled time while the previous job is still running: `allow` both, `forbid` \
-                      the new one, or `replace` the old one.", &OverlapName::ALL.map(OverlapName::as_str));
+                      the new one, `replace` the old one, or `queue` the new one behind it.", &OverlapName::ALL.map(OverlapName::as_str));
     OnDisconnect = one_of("The reaction of a node that loses the connection to the cluster while it runs the job.",
         &["stop", "continue"]);
     OnConflict = one_of("The reaction if another job has the same unique key.", &["return", "reject", "replace"]);
@@ -108,6 +108,8 @@ schemas! {
                         them."});
     TimeZone = json!({"type": "string", "format": "relais-time-zone", "example": "Europe/Paris",
         "description": "A name from the IANA time zone database."});
+    SkipDate = json!({"type": "string", "format": "relais-skip-date", "pattern": "^([0-9]{4}-)?[0-9]{2}-[0-9]{2}$",
+        "example": "12-25", "description": "A date like `2026-12-31`, or a day of each year like `12-31`."});
     FinalError = text("An error after which the job is not retried: a type of error, `exit:CODE` or `worker:TYPE`.",
         "^(exit|signal|timeout|spawn|http|worker|exit:\\+?0*(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])|worker:[A-Za-z0-9._-]{1,64})$",
         "exit:2");
@@ -121,7 +123,7 @@ schemas! {
                                      format.", "anyOf": [{"$ref": "#/components/schemas/ExecPayload"},
         {"$ref": "#/components/schemas/HttpPayload"}, {"$ref": "#/components/schemas/NoopPayload"},
         {"type": ["object", "array", "string", "number", "boolean"]}]});
-    DefinitionName = text("The name of a secret or a connection.", "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", "db-password");
+    DefinitionName = text("The name of a secret, a connection or a channel.", "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", "db-password");
     TextOrSecret = json!({"description": "A text, or a named secret that stands for its value.", "anyOf": [
         {"type": "string"},
         {"type": "object", "required": ["secret"], "additionalProperties": false, "properties": {
@@ -136,13 +138,16 @@ schemas! {
                 "description": "The program and its arguments."},
             "env": {"type": ["object", "null"],
                 "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"},
-                "description": "Additional environment variables. Names that begin with RELAIS_ are reserved."},
+                "description": "Additional environment variables. Names that begin with RELAIS_ are reserved, except RELAIS_ADDR \
+                    and RELAIS_TOKEN."},
             "cwd": {"type": ["string", "null"], "pattern": "^/",
                 "description": "The working directory; by default a new private one."},
             "stdin": {"anyOf": [{"$ref": "#/components/schemas/TextOrSecret"}, {"type": "null"}],
                 "description": "The standard input of the program."},
             "background": {"type": ["string", "null"], "enum": ["kill", "keep", null], "description":
                 "What happens to processes that the program leaves running: `kill` (default), or `keep`."},
+            "umask": {"type": ["string", "null"], "pattern": "^0?[0-7]{3}$", "default": "077", "description":
+                "The permissions that new files of the program don't get."},
             "user": {"type": ["string", "null"], "minLength": 1, "example": "backup", "description":
                 "The user that the program runs as. The node must run as root, and allow this user."}}});
     HttpPayload = json!({"type": "object", "required": ["url"], "additionalProperties": false,

@@ -68,6 +68,14 @@ impl Departure {
         }
     }
 
+    /// Tells the running jobs to stop, and waits until they have. Each has its grace period.
+    pub(crate) async fn terminate_jobs(&self) {
+        while self.node.worker.state().running > 0 {
+            self.node.worker.terminate();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     /// Kills the running jobs and leaves the cluster. Returns when the dispatcher has confirmed it, or can't.
     pub(crate) async fn leave(self: Arc<Self>) {
         let left = self.left.notified();

@@ -12,7 +12,7 @@ use relais_protocol::fields::Owner;
 use relais_protocol::job::Job;
 use relais_protocol::old_form::copy_mark_name;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{Firing, FiringOutcome};
+use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome};
 use relais_protocol::spec::COPY;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -40,9 +40,11 @@ impl Success {
 pub(crate) fn recall(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
     let job_of = |firing: &Firing| if let FiringOutcome::Job(id) = firing.outcome { Some(id) } else { None };
     let mut copies = ledger.schedules().filter(|(row, _)| row.schedule.job.kind == COPY);
-    let Some((row, log)) = copies.find(|(_, log)| log.firings.iter().filter_map(job_of).any(|id| id == job.id)) else {
-        return;
+    let has_job = |log: &FiringLog| match job.spec.fields.run() {
+        Some(run) => run.id == job.id && run.schedule == log.name.as_str(),
+        None => log.firings.iter().filter_map(job_of).any(|id| id == job.id),
     };
+    let Some((row, log)) = copies.find(|(_, log)| has_job(log)) else { return };
     let id = DocumentKind::CopyMark.named(&copy_mark_name(row, &job.spec.payload));
     let identity = increments_identity(&job.spec.payload);
     let key = identity.as_deref().map(|identity| copy_mark_name(row, identity));

@@ -47,7 +47,8 @@ pub(crate) fn engine_env(node: &Node) -> impl Iterator<Item = (String, String)> 
 /// Returns the process that runs a task that [`input`] has made.
 pub(crate) fn engine(task: String) -> ExecPayload {
     let command = ["/proc/self/exe", ENGINE_COMMAND].map(str::to_owned).into();
-    ExecPayload { command, env: Vec::new(), cwd: None, stdin: Some(task), background: Background::Kill, user: None }
+    let (stdin, background) = (Some(task), Background::Kill);
+    ExecPayload { command, env: Vec::new(), cwd: None, stdin, background, user: None, umask: None }
 }
 
 /// Returns the end of a copy that a node does not see, if it sees the other one.
@@ -128,6 +129,7 @@ pub(crate) async fn input(
                 increments_key: None,
                 seen: None,
                 schedule: None,
+                run: job.spec.fields.run().cloned(),
             };
             if is_incremental {
                 copy_increments::recall(&node.ledger.read(), job, &mut copy);

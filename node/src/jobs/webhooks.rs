@@ -119,7 +119,7 @@ impl WebhookSender {
         let mut chosen = Vec::new();
         {
             let ledger = self.node.ledger.read();
-            let mut room = AT_ONCE.saturating_sub(self.in_progress.len());
+            let mut room = if ledger.settings().paused { 0 } else { AT_ONCE.saturating_sub(self.in_progress.len()) };
             for id in ledger.pending_webhooks() {
                 if room == 0 {
                     break;

@@ -14,6 +14,7 @@ use crate::base::replica::Replica;
 use crate::base::shortages;
 use crate::base::shortages::Shortages;
 use crate::jobs::output::JobOutput;
+use crate::operations::alerts;
 use crate::operations::backup;
 use parking_lot::Mutex;
 use relais_api::backend::{BackupStatus, ClusterStatus, NodeStatus, Readiness};
@@ -133,9 +134,9 @@ impl Status {
         // A node that was admitted, but never served, is not missing.
         let missing = rows.iter().filter(|row| !up.contains(&row.id) && is_awaited(row));
         let missing: Vec<&str> = missing.map(|row| row.name.as_str()).collect();
-        let (settings, backups) = {
+        let (settings, backups, of_alerts) = {
             let ledger = self.node.ledger.read();
-            (ledger.settings().clone(), ledger.backup_state())
+            (ledger.settings().clone(), ledger.backup_state(), alerts::warnings(&ledger))
         };
         let now = self.node.clock.unix();
         let backup_warning = backup::warning(&settings, &backups, now);
@@ -156,7 +157,7 @@ impl Status {
             name: settings.name,
             status,
             reason,
-            warnings: self.clocks.cluster_time_warning().into_iter().chain(backup_warning).collect(),
+            warnings: self.clocks.cluster_time_warning().into_iter().chain(backup_warning).chain(of_alerts).collect(),
             backups,
             mode: if self.replica.is_pair() { "pair" } else { mode(&view.voters, &rows) }.to_owned(),
             dispatcher_term: view.dispatcher_term,

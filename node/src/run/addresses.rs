@@ -168,6 +168,14 @@ pub(super) fn warn_of_loopback(advertised: SocketAddr, peers: &[SocketAddr]) {
     }
 }
 
+/// Returns the address at which programs of this machine reach a socket that listens at `address`.
+pub(super) fn from_own_machine(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { [127, 0, 0, 1].into() } else { std::net::Ipv6Addr::LOCALHOST.into() });
+    }
+    address
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,6 +29,7 @@ use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
 use crate::jobs::webhooks;
+use crate::operations::alerts;
 use crate::operations::backup::Backups;
 use crate::operations::drill::Drills;
 use crate::operations::status::Status;
@@ -202,6 +203,8 @@ impl Services {
         runtime.spawn(self.output.clone().enforce_quota());
         runtime.spawn(self.output.clone().copy_to_others());
         runtime.spawn(upgrade::run(self.node.clone()));
+        runtime.spawn(alerts::deliver(self.node.clone(), self.inputs.secrets.keys.clone()));
+        runtime.spawn(alerts::watch::run(self.node.clone(), self.client.clone()));
         runtime.spawn(webhooks::deliver(
             self.node.clone(),
             self.client.clone(),

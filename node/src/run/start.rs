@@ -19,7 +19,7 @@ use crate::run::inbound::NodeInbound;
 use crate::run::runtime::CoreRuntime;
 use crate::run::service_manager;
 use crate::run::services::{Services, ServicesParts};
-use crate::run::worker::{CustomHandlers, JobLimits, start_worker};
+use crate::run::worker::{CustomHandlers, JobSetup, start_worker};
 use ::{relais_api, relais_journal};
 use actix_rt::ArbiterHandle;
 use parking_lot::Mutex;
@@ -33,6 +33,7 @@ use relais_host::entropy;
 use relais_journal::{Journal, OpenError, Opened, PlantedBug, RaftJournal, Store, StoreOptions, SyncMode};
 use relais_protocol::ids::{Incarnation, RaftId};
 use relais_protocol::limits::LABEL;
+use relais_protocol::node::NODE_LABEL;
 use relais_transport::{Net, NetConfig, VersionRange};
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::executor::{JobUsers, clear_work_folder};
@@ -130,6 +131,7 @@ pub(super) async fn start(
     if !config.witness {
         let limited = groups.iter().map(|groups| (LABEL.to_owned(), groups.limited().to_owned()));
         facts.labels.extend(limited);
+        facts.labels.entry(NODE_LABEL.to_owned()).or_insert_with(|| name.clone());
         facts.kinds = custom.iter().flat_map(|custom| custom.handlers.kinds()).map(str::to_owned).collect();
     }
     let (folders, dispatcher_term, is_moved) = (dir.folders().clone(), dir.node().dispatcher_term, dir.is_moved());
@@ -164,8 +166,8 @@ pub(super) async fn start(
     }
     let shutdown = Shutdown::default();
     start_dispatcher(&services, arbiter, journal.clone(), &shutdown);
-    let limits = JobLimits { groups, users };
-    start_worker(&services, spawner.clone(), custom, limits, (folders.work(), dispatcher_term), &shutdown);
+    let setup = JobSetup { groups, users, api: addresses::from_own_machine(config.http) };
+    start_worker(&services, spawner.clone(), custom, setup, (folders.work(), dispatcher_term), &shutdown);
     services.run();
     election_thread::start(&services, seed)
         .map_err(|e| StartFailed(format!("cannot start the election thread: {e}")))?;

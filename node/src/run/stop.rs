@@ -23,8 +23,8 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 /// Time for the HTTP server, and for the journal, to close.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 
-/// Waits for a signal, then stops the node. After SIGTERM or SIGINT, running jobs may finish within the stop timeout;
-/// after SIGUSR1, they have as long as they need. A further SIGTERM or SIGINT kills them.
+/// Waits for a signal, then stops the node. After SIGTERM or SIGINT, running jobs may finish within the stop timeout,
+/// and then get SIGTERM and their grace period; after SIGUSR1, they have as long as they need. A further SIGTERM or SIGINT kills them.
 /// SIGUSR2 is like SIGUSR1, but the node starts again in the same process.
 /// A node that has left the cluster for good stops by itself.
 pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending {
@@ -54,13 +54,21 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
         tracing::warn!(why, "could not give up the vote of this node; the other node takes over after its timeout");
     }
+    let out_of_time = async {
+        report_running_jobs(&node.services.node, limit).await;
+        tracing::info!("the stop timeout has passed; the jobs that run here get SIGTERM");
+        tokio::select! {
+            () = departure.terminate_jobs() => {}
+            () = report_running_jobs(&node.services.node, None) => {}
+        }
+    };
     tokio::select! {
-        () = node.services.departure.clone().wait_for_jobs() => {}
+        () = departure.clone().wait_for_jobs() => {}
         () = stop_signal(&mut term, &mut int) => {
             restart::set_requested(false);
             tracing::warn!("second stop signal; killing the jobs that run here");
         }
-        () = report_running_jobs(&node.services.node, limit) => {}
+        () = out_of_time => {}
     }
     // What is left is copied after the next start.
     let _ = timeout(COPY_LIMIT, node.services.output.wait_until_copied()).await;

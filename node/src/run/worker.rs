@@ -30,18 +30,19 @@ pub(super) struct CustomHandlers<'a> {
     pub(super) runtime: &'a Handle,
 }
 
-/// What the processes of jobs may use, and which users they may run as.
-pub(super) struct JobLimits {
+/// What the processes of jobs may use, which users they may run as, and where they reach this node.
+pub(super) struct JobSetup {
     /// The control groups; `None` if this node can't limit jobs.
     pub(super) groups: Option<ControlGroups>,
     pub(super) users: JobUsers,
+    pub(super) api: std::net::SocketAddr,
 }
 
 pub(super) fn start_worker(
     services: &Arc<Services>,
     spawner: Option<Spawner>,
     custom: Option<CustomHandlers<'_>>,
-    limits: JobLimits,
+    setup: JobSetup,
     (work_dir, dispatcher_term): (std::path::PathBuf, relais_protocol::ids::DispatcherTerm),
     shutdown: &Shutdown,
 ) {
@@ -54,7 +55,7 @@ pub(super) fn start_worker(
             let own = custom.iter().flat_map(|custom| custom.handlers.executors(&clock, custom.runtime));
             let files = Arc::new(WorkerFiles(services.files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock)).with_files(files);
-            let exec = Arc::new(exec.with_control_groups(limits.groups).with_users(limits.users));
+            let exec = Arc::new(exec.with_control_groups(setup.groups).with_users(setup.users).with_address(setup.api));
             let copy = Arc::new(CopyExecutor {
                 node: node.clone(),
                 exec: exec.clone(),

@@ -76,6 +76,7 @@ pub fn capacity_holds(history: &History) -> Vec<String> {
     seen
 }
 
-fn room_at(history: &History, node: NodeId, index: Index) -> Option<&NodeCapacity> {
+/// Returns what a node has after the entry `index`.
+pub(super) fn room_at(history: &History, node: NodeId, index: Index) -> Option<&NodeCapacity> {
     history.capacities.iter().rev().find(|room| room.node == node && room.index <= index)
 }

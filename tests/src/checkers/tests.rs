@@ -167,6 +167,7 @@ fn exceeded_capacity_is_found() {
     let spoil = |second: u64, room: u64| {
         move |h: &mut History| {
             let asks = |job: u128, memory_bytes: u64| JobRequirements {
+                priority: 50,
                 job: JobId(job),
                 requires: Requires { memory_bytes, ..Requires::default() },
             };
@@ -174,6 +175,7 @@ fn exceeded_capacity_is_found() {
             h.requirements = vec![asks(8, 600), asks(9, second)];
             h.capacities = vec![
                 NodeCapacity {
+                    takes_jobs: true,
                     index: Index(1),
                     node,
                     slots: 2,
@@ -182,6 +184,7 @@ fn exceeded_capacity_is_found() {
                     labels: Labels::new(),
                 },
                 NodeCapacity {
+                    takes_jobs: true,
                     index: Index(99),
                     node,
                     slots: 0,

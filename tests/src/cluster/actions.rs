@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 impl Options {
-    /// Returns options for `count` nodes, each with a label `node` that is its name ([`Cluster::requires_node`]).
+    /// Returns options for `count` nodes, each with a label `node` that is its name. Released versions don't have it by themselves.
     #[must_use]
     pub fn labelled(count: usize, slots: u32) -> Self {
         let label = |number: usize| (number, "RELAIS_LABELS", format!("node=n{}", number + 1));
@@ -78,7 +78,7 @@ impl Cluster {
         gate
     }
 
-    /// Returns the `requires` of a job that may run on one node of [`Options::labelled`] only.
+    /// Returns the `requires` of a job that may run on one node only.
     #[must_use]
     pub fn requires_node(&self, number: usize) -> Value {
         json!({"labels": {"node": self.nodes[number].name}})

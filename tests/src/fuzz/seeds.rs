@@ -155,14 +155,24 @@ fn schedules() -> Vec<Record> {
         job: spec(),
         missed: Missed::Once,
         overlap: Overlap::Forbid,
+        fields: Default::default(),
     };
-    let fire =
-        DueSchedule { name: name.clone(), of: (DISPATCHER_TERM.generation, Index(3)), scheduled_at: UnixMs(9_000) };
+    let fire = DueSchedule {
+        name: name.clone(),
+        of: (DISPATCHER_TERM.generation, Index(3)),
+        scheduled_at: UnixMs(9_000),
+        fields: Default::default(),
+    };
     vec![
         Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: Some(false) })),
         Record::ScheduleFired(Box::new(fire.clone())),
         Record::ScheduleMissed(Box::new(fire), 7),
-        Record::ScheduleTriggered { name: name.clone(), job: JobId(8), by: "somebody".to_owned() },
+        Record::ScheduleTriggered {
+            name: name.clone(),
+            job: JobId(8),
+            by: "somebody".to_owned(),
+            fields: Default::default(),
+        },
         Record::SchedulePaused { name: name.clone(), on: true },
         Record::ScheduleRemoved(name),
     ]

@@ -20,7 +20,7 @@ use relais_protocol::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every feature that a sweep must use.
-pub const FEATURES: [&str; 82] = [
+pub const FEATURES: [&str; 83] = [
     "retry: failed and tried again",
     "retry: timed out",
     "retry: non_retryable",
@@ -60,6 +60,7 @@ pub const FEATURES: [&str; 82] = [
     "schedule: overlap allow",
     "schedule: overlap forbid",
     "schedule: overlap replace",
+    "schedule: overlap queue",
     "schedule: fired",
     "schedule: slots missed",
     "schedule: skipped",
@@ -371,6 +372,7 @@ fn features_of_schedule(record: &Record, outcome: &Outcome) -> Vec<&'static str>
                 Overlap::Allow => "schedule: overlap allow",
                 Overlap::Forbid => "schedule: overlap forbid",
                 Overlap::Replace => "schedule: overlap replace",
+                Overlap::Queue => "schedule: overlap queue",
             };
             vec![missed, overlap]
         }

@@ -131,3 +131,9 @@ fn markup_from_jobs_is_shown_as_text() {
 fn jobs_and_schedules_are_managed_in_the_page() {
     browse("manage");
 }
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn two_hundred_schedules_show_how_they_fare() {
+    browse("schedules");
+}

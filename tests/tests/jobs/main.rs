@@ -1,9 +1,12 @@
 //! Jobs, queues, schedules, retries, groups, external workers and webhooks on clusters of real processes.
 
+mod alert_receivers;
+mod alerts;
 mod attempts;
 mod cancel;
 mod checkpoints;
 mod copy;
+mod environment;
 mod executors;
 mod failover;
 mod files;

@@ -14,8 +14,8 @@ pub(crate) const SECRET: &str = "whsec_c2VjcmV0";
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     path: String,
-    headers: BTreeMap<String, String>,
-    body: String,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) body: String,
 }
 
 /// A webhook receiver. It refuses `/later` until it is opened, always refuses `/gone`, never answers `/never`, and asks
@@ -46,8 +46,12 @@ impl Receiver {
         self.open.store(true, Ordering::SeqCst);
     }
 
+    pub(crate) fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.addr)
+    }
+
     pub(crate) fn job(&self, path: &str, payload: &Value) -> Value {
-        let url = format!("http://{}{path}", self.addr);
+        let url = self.url(path);
         json!({"kind": "noop", "payload": payload, "notify": {"webhook": {"url": url, "secret": SECRET}}})
     }
 
@@ -90,7 +94,7 @@ fn read(reader: &mut BufReader<&TcpStream>) -> Option<Message> {
         let Some((name, value)) = line.trim_end().split_once(": ") else { break };
         headers.insert(name.to_ascii_lowercase(), value.to_owned());
     }
-    let mut body = vec![0; headers.get("content-length")?.parse().ok()?];
+    let mut body = vec![0; headers.get("content-length").map_or(Some(0), |bytes| bytes.parse().ok())?];
     reader.read_exact(&mut body).ok()?;
     Some(Message { path, headers, body: String::from_utf8(body).ok()? })
 }

@@ -50,6 +50,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("dedupe-skipped", "ledger", Profile::Any, 17),
     ("limit-in-memory", "ledger", Profile::Any, 1),
     ("memory-ignored", "ledger", Profile::Any, 1),
+    ("no-node-kept-free", "ledger", Profile::Any, 1),
     ("cancel-not-kept", "ledger", Profile::Any, 8),
     ("late-report-accepted", "ledger", Profile::Any, 8),
     ("terminal-overwritten", "ledger", Profile::Any, 8),

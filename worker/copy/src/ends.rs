@@ -14,7 +14,7 @@ use crate::store::{Opened, Settings, Source, Store, as_folder, short_hash, split
 use crate::throttle::Throttle;
 use percent_encoding::percent_decode_str;
 use relais_copy_spec::{
-    self as spec, Connection, CopySpec, CopyTask, Direction, Http, Layout, Mode, Service, TestTask, Verify, expand,
+    self as spec, Connection, CopySpec, CopyTask, Direction, Http, Layout, Mode, Service, TestTask, Verify,
 };
 use relais_copy_tables::Login;
 use relais_protocol::time::UnixMs;
@@ -57,15 +57,15 @@ impl Place {
                 let missing =
                     || Kind::Fatal.because(format!("there is no connection {name}; run `relais connections set`"));
                 let connection = Connection::parse(task.connections.get(name).ok_or_else(missing)?)?;
-                let (service, path) = (connection.service.clone(), expand(path, task.submitted_at));
+                let (service, path) = (connection.service.clone(), task.expand(path));
                 Self { connection: Some((name.clone(), connection)), service, path, is_far }
             }
             spec::End::Local(path) => {
-                let path = without_links(&expand(path, task.submitted_at)).trim_start_matches('/').to_owned();
+                let path = without_links(&task.expand(path)).trim_start_matches('/').to_owned();
                 Self { connection: None, service: Service::File("/".to_owned()), path, is_far }
             }
             spec::End::Url(url) => {
-                let http = Http { endpoint: expand(url, task.submitted_at), login: None, token: None };
+                let http = Http { endpoint: task.expand(url), login: None, token: None };
                 Self { connection: None, service: Service::Http(http), path: String::new(), is_far }
             }
         })
@@ -129,7 +129,7 @@ impl Ends {
         let (mut source, mut source_store) = from.open(settings(&from), &reading).await.map_err(Error::of_source)?;
         let (_, target) = to.open(settings(&to), &writing).await.map_err(Error::of_target)?;
         let file_name = match (&spec.from, &from.service) {
-            (spec::End::Local(path), _) => expand(split(path).1, task.submitted_at),
+            (spec::End::Local(path), _) => task.expand(split(path).1),
             (_, Service::Http(http)) if from.path.is_empty() => {
                 let path = http.endpoint.split(['?', '#']).next().unwrap_or_default();
                 split(&percent_decode_str(path).decode_utf8_lossy()).1.to_owned()

@@ -11,7 +11,7 @@ use crate::store::{Entry, Proof, Type, as_folder};
 use crate::survey::Survey;
 use crate::transfer::Transfer;
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{CopySpec, CopyTask, Existing, Layout, Mode, SEEN_VARIABLE, Verify, check_name, expand};
+use relais_copy_spec::{CopySpec, CopyTask, Existing, Layout, Mode, SEEN_VARIABLE, Verify, check_name};
 use relais_worker::planted::is_planted;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -338,7 +338,7 @@ impl<'a> Job<'a> {
     async fn delete_extra(&self, folder: &str, name: &str, file: &mut Entry) -> Result<()> {
         let target = &*self.ends.target;
         if let Some(trash) = &self.spec.delete.keep_in {
-            let kept = format!("{folder}{}{name}", as_folder(&expand(trash, self.task.submitted_at)));
+            let kept = format!("{folder}{}{name}", as_folder(&self.task.expand(trash)));
             let within = Transfer { source: target, reading: &self.ends.writing, ..self.transfer };
             Box::pin(within.copy(file, &kept)).await?;
             target.flush().await?;

@@ -86,12 +86,18 @@ impl Exec {
         Self {
             spawner,
             clock,
-            env: Arc::new(NodeEnv::of_this_process()),
+            env: Arc::new(NodeEnv::of_this_process(None)),
             grace: Grace::default(),
             store: None,
             groups: None,
             users: Arc::default(),
         }
+    }
+
+    /// Tells jobs where the API of their node is.
+    #[must_use]
+    pub fn with_address(self, address: std::net::SocketAddr) -> Self {
+        Self { env: Arc::new(NodeEnv::of_this_process(Some(address))), ..self }
     }
 
     /// Changes the grace period.

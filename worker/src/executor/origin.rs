@@ -1,6 +1,7 @@
-//! Environment variables about the origin of a job: its place in an array, the job that it follows, and the trace
-//! context of its submit.
+//! Environment variables about the origin of a job: its schedule, its place in an array, the jobs that it follows, and
+//! the trace context of its submit.
 
+use relais_protocol::fields::Fields;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::spec::Origin;
@@ -40,6 +41,16 @@ pub fn env_vars(job: JobId, origin: Option<&Origin>, traced: Option<&str>) -> Ve
         all.extend(trace.state().map(|state| pair(TRACE_STATE, state.to_owned())));
     }
     all
+}
+
+/// Returns the variables for the run and the parents in the fields of an order.
+pub(super) fn field_vars(fields: &Fields<2>) -> impl Iterator<Item = (String, String)> {
+    let of_run = fields.run().into_iter().flat_map(|run| {
+        let date = run.time.in_zone(&run.time_zone).date().to_string();
+        [("RELAIS_SCHEDULE", run.schedule.clone()), ("RELAIS_TIME", run.time.rfc3339()), ("RELAIS_DATE", date)]
+    });
+    let parents = fields.parents().map(|ids| ids.iter().map(JobId::to_string).collect::<Vec<_>>().join(" "));
+    of_run.chain(parents.map(|ids| ("RELAIS_PARENT_IDS", ids))).map(|(name, value)| (name.to_owned(), value))
 }
 
 /// The trace context in a job's metadata.

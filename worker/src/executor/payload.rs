@@ -36,7 +36,12 @@ pub struct ExecPayload {
     pub background: Background,
     /// The user that the command runs as; `None` for the one that the node chooses.
     pub user: Option<String>,
+    /// The permissions that the command's new files don't get; `None` for all but those of their owner.
+    pub umask: Option<u32>,
 }
+
+/// The variables of the command line that a job may set, although their names begin with `RELAIS_`.
+pub const CLIENT_VARIABLES: [&str; 2] = ["RELAIS_ADDR", "RELAIS_TOKEN"];
 
 /// What happens to the processes that a command leaves running when it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -188,7 +193,7 @@ impl ExecPayload {
         if payload.get("files").is_some() {
             return invalid("/payload/files", "belongs beside `payload`, not into it");
         }
-        let fields = fields(payload, &["command", "env", "cwd", "stdin", "background", "user"])?;
+        let fields = fields(payload, &["command", "env", "cwd", "stdin", "background", "user", "umask"])?;
         let command = Self::command(fields.get("command"))?;
         let env = string_map(fields, "env")?;
         for (key, value) in &env {
@@ -196,7 +201,7 @@ impl ExecPayload {
             if key.is_empty() || key.contains(['=', '\0']) {
                 return invalid(pointer, "is not a valid name of an environment variable");
             }
-            if key.starts_with("RELAIS_") {
+            if key.starts_with("RELAIS_") && !CLIENT_VARIABLES.contains(&key.as_str()) {
                 return invalid(pointer, "is reserved; choose a name that does not start with RELAIS_");
             }
             if let Err(message) = fits(value.len(), string_bytes_max().saturating_sub(key.len() + 1), "a variable") {
@@ -228,7 +233,16 @@ impl ExecPayload {
             return invalid("/payload/user", "must be the name of a user, such as `backup`");
         }
         let (stdin, user) = (stdin.filter(|text| !text.is_empty()), user.map(str::to_owned));
-        Ok(Self { command, env, cwd, stdin, background, user })
+        let umask = optional(fields, "umask").map(Self::umask).transpose()?;
+        Ok(Self { command, env, cwd, stdin, background, user, umask })
+    }
+
+    fn umask(value: &Value) -> Result<u32, PayloadError> {
+        let digits = value.as_str().filter(|text| (3..=4).contains(&text.len()) && !text.starts_with('+'));
+        match digits.and_then(|digits| u32::from_str_radix(digits, 8).ok()) {
+            Some(mask @ ..=0o777) => Ok(mask),
+            _ => invalid("/payload/umask", "must be three octal digits in quotes, such as \"022\""),
+        }
     }
 
     fn command(value: Option<&Value>) -> Result<Vec<String>, PayloadError> {

@@ -53,6 +53,8 @@ pub struct ProcessSpec {
     pub group: Option<GroupSpec>,
     /// The user that it runs as, which only root can choose; `None` for the user of the node.
     pub user: Option<RunAs>,
+    /// Its umask; `None` for 077.
+    pub umask: Option<u32>,
 }
 
 /// The reasons why the end of a process is unknown.
@@ -346,6 +348,7 @@ fn into_request(request: QueuedRequest, descriptors: &mut Vec<OwnedFd>) -> Reque
                 leased: start.leased,
                 group: start.group,
                 user: start.user,
+                umask: start.umask,
             })
         }
         QueuedRequest::Signal(token, signal) => Request::Signal { token, signal },

@@ -53,6 +53,8 @@ pub(super) struct StartRequest {
     pub(super) group: Option<GroupSpec>,
     /// The user that the process runs as; `None` for the spawner's own.
     pub(super) user: Option<RunAs>,
+    /// Its umask; `None` for the spawner's own.
+    pub(super) umask: Option<u32>,
 }
 
 /// The user that a process runs as.

@@ -12,6 +12,7 @@ use super::orphans::Orphans;
 use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
 use crate::control_groups::{self, AttemptGroup};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::stat::{Mode, umask};
 use rustix::process::{Signal, WaitStatus};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::collections::{BTreeMap, HashMap};
@@ -121,7 +122,7 @@ fn prepare(spawner_signalled: &Arc<AtomicBool>) -> io::Result<UnixStream> {
     use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
     close_inherited()?;
     nix::sys::prctl::set_child_subreaper(true)?;
-    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
+    umask(Mode::from_bits_truncate(0o077));
     let (wakeups, waker) = UnixStream::pair()?;
     wakeups.set_nonblocking(true)?;
     waker.set_nonblocking(true)?;
@@ -239,6 +240,8 @@ impl Supervisor {
             Ok(prepared) => prepared,
             Err(error) => return self.failed(token, error.errno, &error.message),
         };
+        // The process inherits it. The spawner has no other thread that creates files meanwhile.
+        let own_umask = command.umask.map(|mask| umask(Mode::from_bits_truncate(mask)));
         // Only use options that `posix_spawn` supports. Otherwise the standard library forks, which costs far more.
         let spawned = process
             .stdin(stdin.map_or_else(Stdio::null, Stdio::from))
@@ -246,6 +249,7 @@ impl Supervisor {
             .stderr(Stdio::from(stderr))
             .process_group(0)
             .spawn();
+        own_umask.map(umask);
         match spawned {
             Ok(child) => {
                 let pid = child.id() as i32;

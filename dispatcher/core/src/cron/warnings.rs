@@ -31,8 +31,38 @@ pub(super) fn find(written: &str, text: &str, values: &Fields) -> Vec<String> {
             found.push(format!("{} `{field}` has a comma without a value, which is ignored", unit.name));
         }
     }
+    found.extend(forgotten_zero(&fields));
+    found.extend(day_step(fields[3], fields[5]));
     found.extend(weekday_warnings(fields[5], text.contains('?')));
     found
+}
+
+/// `* */4 * * *` runs 60 times in every fourth hour. A range such as `9-17` shows that its author wants that.
+fn forgotten_zero(fields: &[&str]) -> Option<String> {
+    let first = if fields[0] == "*" { 0 } else { 1 };
+    let coarse = (first..4).find(|index| fields[*index] != "*").filter(|index| *index > first)?;
+    let is_points = fields[coarse].split(',').all(|item| item.parse::<u16>().is_ok() || item.starts_with("*/"));
+    if !is_points || fields[coarse] == "*/1" {
+        return None;
+    }
+    let zeros = fields.iter().enumerate().map(|(index, field)| if index < coarse { "0" } else { field });
+    let meant: Vec<&str> = zeros.skip(usize::from(coarse > 1 || first == 1)).collect();
+    let (fine, unit) = (UNITS[first].name, UNITS[coarse].name);
+    Some(format!(
+        "it runs each {fine} of the {unit}s `{}`; to run once in each, write `{}`",
+        fields[coarse],
+        meant.join(" ")
+    ))
+}
+
+/// `*/14` days are the 1st, 15th and 29th. With a weekday, a step is a known way to choose a week.
+fn day_step(day: &str, weekday: &str) -> Option<String> {
+    let step: u16 = day.strip_prefix("*/")?.parse().ok().filter(|step| (2..=31).contains(step))?;
+    matches!(weekday, "*" | "?").then(|| {
+        format!(
+            "day `{day}` starts again on the 1st of each month; for an even interval, use `every: {step}d` (--every)"
+        )
+    })
 }
 
 /// `*/90` minutes: cron counts from 0 again in each hour. Returns the reason and some advice.

@@ -11,8 +11,10 @@
 //! are processed a limited number at a time, so that the dispatcher is not blocked after a long outage. When it has
 //! caught up, it proposes the number of missed times, and fires those that the schedule wants to make up for.
 
-use crate::cron::Cron;
 use crate::ledger::{Event, Ledger};
+use crate::timetable::Timetable;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, ScheduleName, ScheduleRow};
@@ -35,7 +37,9 @@ pub(super) struct Schedules {
 
 /// The state of one schedule.
 struct ActiveSchedule {
-    cron: Cron,
+    times: Timetable,
+    /// Whether all replicas can read the first of the missed times.
+    tells_first: bool,
     of: Stamp,
     missed: Missed,
     next: Option<UnixMs>,
@@ -49,6 +53,7 @@ struct MissedTimes {
     kept: VecDeque<UnixMs>,
     /// The newest of the remaining ones, and their number.
     dropped: Option<(UnixMs, u64)>,
+    first: Option<UnixMs>,
 }
 
 impl MissedTimes {
@@ -58,6 +63,7 @@ impl MissedTimes {
             Missed::Once => 1,
             Missed::All => CATCH_UP_MAX,
         };
+        self.first.get_or_insert(scheduled_at);
         self.kept.push_back(scheduled_at);
         while self.kept.len() > kept_max
             && let Some(dropped) = self.kept.pop_front()
@@ -68,13 +74,13 @@ impl MissedTimes {
 }
 
 impl ActiveSchedule {
-    fn of(row: &ScheduleRow, log: &FiringLog) -> Option<Self> {
+    fn of(row: &ScheduleRow, log: &FiringLog, tells_first: bool) -> Option<Self> {
         let schedule = &row.schedule;
-        let cron = Cron::parse(&schedule.cron, &schedule.time_zone)
+        let times = Timetable::of(schedule)
             .inspect_err(|error| tracing::error!(schedule = %schedule.name, %error, "a stored schedule has an invalid cron expression or time zone and will not run"))
             .ok()?;
-        let next = cron.next_after(log.settled);
-        Some(Self { cron, of: row.defined, missed: schedule.missed, next, late: MissedTimes::default() })
+        let next = times.next_after(log.settled);
+        Some(Self { times, tells_first, of: row.defined, missed: schedule.missed, next, late: MissedTimes::default() })
     }
 
     /// Processes at most `budget` times up to `now`, and returns the records to propose.
@@ -91,7 +97,7 @@ impl ActiveSchedule {
                 self.finish_missed(name, &mut records);
                 records.push(self.fire_record(name, scheduled_at));
             }
-            self.next = self.cron.next_after(scheduled_at);
+            self.next = self.times.next_after(scheduled_at);
         }
         self.finish_missed(name, &mut records);
         records
@@ -100,7 +106,9 @@ impl ActiveSchedule {
     fn finish_missed(&mut self, name: &ScheduleName, records: &mut Vec<Record>) {
         let late = std::mem::take(&mut self.late);
         if let Some((scheduled_at, count)) = late.dropped {
-            records.push(Record::ScheduleMissed(Box::new(self.fire(name, scheduled_at)), count));
+            let fields = late.first.filter(|_| self.tells_first).map(Field::Time).into_iter().collect();
+            records
+                .push(Record::ScheduleMissed(Box::new(DueSchedule { fields, ..self.fire(name, scheduled_at) }), count));
         }
         records.extend(late.kept.into_iter().map(|scheduled_at| self.fire_record(name, scheduled_at)));
     }
@@ -110,7 +118,7 @@ impl ActiveSchedule {
     }
 
     fn fire(&self, name: &ScheduleName, scheduled_at: UnixMs) -> DueSchedule {
-        DueSchedule { name: name.clone(), of: self.of, scheduled_at }
+        DueSchedule { name: name.clone(), of: self.of, scheduled_at, fields: Default::default() }
     }
 }
 
@@ -119,7 +127,7 @@ impl Schedules {
     pub(super) fn begin(&mut self, ledger: &Ledger) {
         *self = Self::default();
         for (row, log) in ledger.schedules() {
-            self.schedule(row, log);
+            self.schedule(ledger, row, log);
         }
     }
 
@@ -131,14 +139,15 @@ impl Schedules {
                 self.next.remove(&(next, name.clone()));
             }
             if let Some((row, log)) = ledger.schedule(name) {
-                self.schedule(row, log);
+                self.schedule(ledger, row, log);
             }
         }
     }
 
-    fn schedule(&mut self, row: &ScheduleRow, log: &FiringLog) {
+    fn schedule(&mut self, ledger: &Ledger, row: &ScheduleRow, log: &FiringLog) {
         let name = &row.schedule.name;
-        let Some(schedule) = ActiveSchedule::of(row, log).filter(|_| !row.paused) else { return };
+        let tells_first = Feature::ScheduleRuns.is_in(ledger.rules());
+        let Some(schedule) = ActiveSchedule::of(row, log, tells_first).filter(|_| !row.paused) else { return };
         self.next.extend(schedule.next.map(|next| (next, name.clone())));
         self.active.insert(name.clone(), schedule);
     }

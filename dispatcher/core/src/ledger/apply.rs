@@ -50,7 +50,9 @@ impl Ledger {
             Record::ScheduleSet(change) => self.set_schedule(*change),
             Record::ScheduleRemoved(name) => self.remove_schedule(&name),
             Record::SchedulePaused { name, on } => self.pause_schedule(&name, on),
-            Record::ScheduleTriggered { name, job, by } => self.trigger_schedule(position, &name, job, by),
+            Record::ScheduleTriggered { name, job, by, fields } => {
+                self.trigger_schedule(position, &name, job, by, fields.time().copied())
+            }
             Record::ScheduleFired(fire) => self.fire_schedule(position, *fire),
             Record::ScheduleMissed(fire, count) => self.record_missed(*fire, count),
             Record::NodeSet(change) => self.set_node(*change),
@@ -70,6 +72,8 @@ impl Ledger {
             Record::JobCheckpoint(checkpoint) => self.set_job_checkpoint(*checkpoint),
             Record::JobResumed(job, fence) => self.resume_job(job, fence),
             Record::RetryFromStart { job } => self.retry_from_start(job),
+            Record::BackupOverdue(why) => self.note_backups(why),
+            Record::MajorityWasLost(ms) => self.note_lost_majority(ms),
         }
     }
 
@@ -127,7 +131,11 @@ impl Ledger {
 
     fn set_setting(&mut self, key: String, value: String) -> Outcome {
         let (changed, fields) = (self.stamp(), self.set_now(self.settings.get(&key).map(|row| &row.fields)));
+        let changes_late = key == "alert_late";
         self.store_setting(SettingRow { key, value, changed, fields });
+        if changes_late {
+            self.update_late_times();
+        }
         Outcome::Done
     }
 

@@ -34,7 +34,7 @@ impl Ledger {
             expected.counts[job.state.name() as usize] += 1;
             match job.state {
                 JobState::Blocked => {
-                    expected.parents.insert(job.id, ParentCounts::of(job, |id| self.jobs.state(&self.overlay, id)));
+                    expected.parents.insert(job.id, ParentCounts::of(job, |id| self.state_of_work(id)));
                 }
                 JobState::Running { node, fence, .. } => {
                     expected.running.insert((node, job.id), fence);
@@ -58,7 +58,7 @@ impl Ledger {
         if indexed != *parents {
             return Some(format!("the parents are {parents:?}, but the index has {indexed:?}"));
         }
-        let outdated = self.dependencies.states().find(|(id, state)| self.jobs.state(&self.overlay, *id) != *state);
+        let outdated = self.dependencies.states().find(|(id, state)| self.state_of_work(*id) != *state);
         outdated.map(|(id, state)| format!("the cached state {state:?} of job {id} is outdated"))
     }
 

@@ -223,6 +223,7 @@ impl Ledger {
         self.ready_queues.correct_times(error.ms, to);
         self.metrics.correct_since(from, to);
         for name in self.schedules.correct_times(error, to, by) {
+            self.review_health(&name);
             self.events.push(Event::Schedule(name));
         }
         self.events.push(Event::ClockCorrected(correction));

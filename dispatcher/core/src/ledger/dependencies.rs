@@ -4,7 +4,7 @@
 //! ends in a state that does not meet the condition, the job is cancelled, and so are the jobs that depend on it. A job
 //! can only depend on jobs that already exist, so there are no cycles.
 //!
-//! Here, a *parent* is a job that others depend on, and those are its *children*.
+//! Here, a *parent* is a job or a group that others depend on, and those are its *children*.
 //!
 //! The index depends only on stored rows: the blocked jobs, their dependencies, and the states of those. So a restarted
 //! replica makes the same decisions as the others, also if an entry left some jobs to the next one. If a parent is
@@ -16,6 +16,7 @@ mod index;
 use super::Ledger;
 use index::parents_of;
 pub(super) use index::{Dependencies, ParentCounts};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Refusal;
@@ -34,14 +35,26 @@ pub(super) fn start_at(start: StartTime, created_at: UnixMs) -> UnixMs {
 
 impl Ledger {
     fn state_of(&self, id: JobId) -> Option<StateName> {
-        self.dependencies.state(id).unwrap_or_else(|| self.jobs.state(&self.overlay, id))
+        self.dependencies.state(id).unwrap_or_else(|| self.state_of_work(id))
+    }
+
+    /// Returns the state of a job or a group. A group that has not ended counts as running.
+    #[must_use]
+    pub fn state_of_work(&self, id: JobId) -> Option<StateName> {
+        self.groups.state(id).or_else(|| self.jobs.state(&self.overlay, id))
+    }
+
+    /// Returns a blocked job that depends on this job, or on its group.
+    pub(super) fn waiting_child_of(&self, id: JobId) -> Option<JobId> {
+        self.dependencies.child_of(id).or_else(|| self.dependencies.child_of(self.groups.group_of(id)?.as_job()))
     }
 
     /// Returns the refusal for a new job if it depends on a job that does not exist.
     pub(super) fn unknown_parent(&mut self, depends_on: &[Dependency]) -> Option<Refusal> {
-        let (jobs, overlay) = (&self.jobs, &self.overlay);
-        self.dependencies.cache_states(depends_on, |id| jobs.state(overlay, id));
-        let unknown = depends_on.iter().find(|dependency| self.state_of(dependency.job).is_none());
+        let (jobs, groups, overlay) = (&self.jobs, &self.groups, &self.overlay);
+        self.dependencies.cache_states(depends_on, |id| groups.state(id).or_else(|| jobs.state(overlay, id)));
+        let is_too_new = |id| self.groups.state(id).is_some() && !self.entry_has(Feature::GroupParents);
+        let unknown = depends_on.iter().find(|parent| self.state_of(parent.job).is_none() || is_too_new(parent.job));
         unknown.map(|dependency| Refusal::NoSuchParent(dependency.job))
     }
 
@@ -59,15 +72,16 @@ impl Ledger {
         if at > self.head.now { JobState::Scheduled { at } } else { JobState::Queued }
     }
 
-    /// Returns whether a parent of `job` has not ended.
+    /// Returns whether a parent of `job` has not ended, or an earlier run that it waits for.
     pub(super) fn has_unfinished_parent(&self, job: &Job) -> bool {
         let depends_on = &job.spec.options().depends_on;
         depends_on.iter().any(|dependency| !self.state_of(dependency.job).is_some_and(StateName::is_terminal))
+            || self.waits_for_turn(job)
     }
 
     pub(super) fn block(&mut self, job: &Job) {
-        let (jobs, overlay) = (&self.jobs, &self.overlay);
-        self.dependencies.add(job, |id| jobs.state(overlay, id));
+        let (jobs, groups, overlay) = (&self.jobs, &self.groups, &self.overlay);
+        self.dependencies.add(job, |id| groups.state(id).or_else(|| jobs.state(overlay, id)));
         if self.deleted_parent(job).is_some() {
             self.dependencies.ready.insert(job.id);
         }
@@ -90,7 +104,7 @@ impl Ledger {
                 self.cancel_unmet(job, parent, state.as_str());
             } else if let Some(parent) = self.deleted_parent(&job) {
                 self.cancel_unmet(job, parent, "deleted on the other side of a split");
-            } else if counts.unfinished == 0 {
+            } else if counts.unfinished == 0 && !self.waits_for_turn(&job) {
                 let state = self.unblocked_state(&job);
                 self.change_state(job, state);
             } else {

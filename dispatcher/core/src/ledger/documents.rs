@@ -38,7 +38,8 @@ impl Ledger {
 
     /// Returns the documents of a kind that are not deleted, by name.
     pub fn documents(&self, kind: DocumentKind) -> impl Iterator<Item = (&DocumentRow, &Document)> {
-        let rows = self.documents.values().filter(move |row| row.id.kind == kind);
+        let rows =
+            self.documents.range(kind.named("")..).map(|(_, row)| row).take_while(move |row| row.id.kind == kind);
         rows.filter_map(|row| Some((row, row.content.as_ref()?)))
     }
 
@@ -57,11 +58,22 @@ impl Ledger {
     pub(super) fn store_document(&mut self, row: DocumentRow) {
         let row = DocumentRow { changed: self.stamp(), ..row };
         self.overlay.write(row_key(&row.id), Some(codec::encode(codec::FORMAT, &row)));
+        self.alerts.index_document(&row.id, Some(&row));
         self.documents.insert(row.id.clone(), row);
+    }
+
+    pub(super) fn remove_document(&mut self, id: &DocumentId) {
+        self.overlay.write(row_key(id), None);
+        self.alerts.index_document(id, None);
+        self.documents.remove(id);
     }
 
     pub(super) fn change_document(&mut self, change: DocumentChange) -> Outcome {
         let DocumentChange { id, version, content, fields: given } = change;
+        if content.is_none() && id.kind.is_short_lived() {
+            self.remove_document(&id);
+            return Outcome::Done;
+        }
         let version = if version == 0 { self.next_version(&id) } else { version };
         let known = self.documents.get(&id);
         if known.is_none_or(|known| known.version <= version) && !self.lacks_owner(&given) {
@@ -90,8 +102,7 @@ impl Ledger {
     pub(super) fn delete_documents_without_owner(&mut self) {
         let orphans = self.documents.values().filter(|row| self.lacks_owner(&row.fields));
         for id in orphans.map(|row| row.id.clone()).collect::<Vec<_>>() {
-            self.overlay.write(row_key(&id), None);
-            self.documents.remove(&id);
+            self.remove_document(&id);
         }
     }
 
@@ -122,7 +133,7 @@ impl Ledger {
         let (last_use, changed) = (own.last_use.max(row.last_use), own.changed);
         let joined = DocumentRow { last_use, changed, ..if is_newer { row } else { own.clone() } };
         // Nobody needs to hear of the documents that the cluster writes itself.
-        if is_conflict && joined.id.kind.feature() != Feature::OwnDocuments {
+        if is_conflict && !joined.id.kind.is_own() {
             self.note_conflict(&joined.id, &joined.fields, merged);
         }
         if joined != own {

@@ -23,6 +23,7 @@ impl Ledger {
     pub(super) fn begin_entry(&mut self, rules: u16) {
         self.entry_rules = rules;
         self.transitions_left = if Feature::LimitedEntries.is_in(rules) { self.max_transitions } else { usize::MAX };
+        self.alerts.begin_entry();
         self.dependencies.begin(Feature::LimitedEntries.is_in(rules));
     }
 
@@ -49,7 +50,10 @@ impl Ledger {
     pub fn next_due(&self) -> Option<UnixMs> {
         let immediately = (self.groups.has_due() || self.has_ready_dependents() || self.is_correcting_jobs())
             .then_some(self.head.now);
-        immediately.into_iter().chain(self.ready_queues.next_due()).chain(self.deadlines.next()).min()
+        [immediately, self.ready_queues.next_due(), self.deadlines.next(), self.next_alert_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns whether the next entry will move jobs whose dependencies have ended. By the first rules, no such jobs

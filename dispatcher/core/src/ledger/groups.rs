@@ -173,6 +173,31 @@ impl Groups {
         Some(Outcome::Grouped { id: row.id, count: row.count, deduplicated: true })
     }
 
+    /// Returns the row of a group.
+    pub(super) fn row(&self, id: GroupId) -> Option<&GroupRow> {
+        self.entries.get(&id).map(|entry| &entry.row)
+    }
+
+    /// Returns the state of the group with this id, if there is one. Until it has ended, it counts as running.
+    pub(super) fn state(&self, id: JobId) -> Option<StateName> {
+        let group = Some(GroupId::of(id)).filter(|group| group.as_job() == id)?;
+        Some(self.row(group)?.ended.map_or(StateName::Running, |(_, state)| state))
+    }
+
+    /// Returns the group of which this job is a member.
+    pub(super) fn group_of(&self, id: JobId) -> Option<GroupId> {
+        self.entry_of(id).map(|entry| entry.row.id)
+    }
+
+    pub(super) fn unfinished_members(&self, id: GroupId) -> Vec<JobId> {
+        self.entries.get(&id).into_iter().flat_map(|entry| entry.unfinished.iter().copied()).collect()
+    }
+
+    /// Returns whether the current entry will submit the `on_complete` job of this job or group.
+    pub(super) fn will_complete(&self, id: JobId) -> bool {
+        self.completions.iter().any(|completion| completion.of == id)
+    }
+
     fn entry_of(&self, id: JobId) -> Option<&Entry> {
         let group = GroupId::of(id);
         let index = group.index_of(id)?;

@@ -11,6 +11,7 @@ use super::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::Rows;
 use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{AttemptEnd, AttemptOutcome, Cancel, ErrorKind, Job, JobError, JobPosition};
@@ -26,7 +27,7 @@ impl Ledger {
         (self.head.dispatcher_term.generation, self.applied)
     }
 
-    pub(super) fn submit(&mut self, position: JobPosition, submit: Submit) -> Outcome {
+    pub(super) fn submit(&mut self, position: JobPosition, mut submit: Submit) -> Outcome {
         if let Some(known) = self.jobs.read(&self.overlay, submit.id) {
             return Outcome::Submitted { id: known.id, deduplicated: true, state: known.state.name() };
         }
@@ -47,6 +48,7 @@ impl Ledger {
             Err(answer) => return answer,
         };
         self.store_idempotency_key(&submit.spec, submit.id, submit.body_hash);
+        self.set_late_at(&mut submit.spec);
         let now = self.head.now;
         let job = Job {
             id: submit.id,
@@ -86,6 +88,20 @@ impl Ledger {
         self.metrics.job_created(self.head.now);
         self.enter_state(job, state);
         Outcome::Submitted { id, deduplicated: false, state: name }
+    }
+
+    /// Returns why a submit would be refused now. The parents in `coming` will be submitted before it.
+    #[must_use]
+    pub fn would_refuse(&self, submit: &Submit, coming: impl Fn(JobId) -> bool) -> Option<Refusal> {
+        let mut parents = submit.spec.options().depends_on.iter().map(|parent| parent.job);
+        let answer = self.find_by_idempotency_key(&submit.spec, submit.body_hash).or_else(|| {
+            if !self.is_known_kind(&submit.spec.kind) {
+                return Some(Outcome::Refused(Refusal::UnknownKind(submit.spec.kind.clone())));
+            }
+            let unknown = parents.find(|id| !coming(*id) && self.state_of_work(*id).is_none());
+            unknown.map(|id| Outcome::Refused(Refusal::NoSuchParent(id))).or_else(|| self.unique_conflict(submit).err())
+        });
+        if let Some(Outcome::Refused(refusal)) = answer { Some(refusal) } else { None }
     }
 
     pub(super) fn cancel(&mut self, id: JobId, reason: String) -> Outcome {
@@ -156,10 +172,15 @@ impl Ledger {
         {
             options.expires_at = None;
         }
+        job.spec.fields.retain(|field| !matches!(field, Field::LateAt(_)));
         self.acquire_unique_key(&job);
         self.forget_deleted_parents(&mut job);
         let state = if self.has_unfinished_parent(&job) { JobState::Blocked } else { JobState::Queued };
         self.change_state(job, state);
+        // The next record may retry a job that depends on the group.
+        if self.entry_has(Feature::GroupParents) {
+            self.reopen_group_of(id);
+        }
         Outcome::Done
     }
 
@@ -174,7 +195,7 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::GroupNotEnded(group));
         }
-        if let Some(child) = self.dependencies.child_of(id) {
+        if let Some(child) = self.waiting_child_of(id) {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::JobNeeded(child));
         }
@@ -212,9 +233,18 @@ impl Ledger {
             job.finished_at = Some(self.head.now);
             self.release_unique_key(&job);
             self.groups.job_ended(&job);
+            self.alert_on_end(&job);
         } else {
             job.ended_by = None;
         }
+        // The deadline of a run is for its start, not for further attempts.
+        if matches!(job.state, JobState::Running { .. })
+            && job.spec.fields.run().is_some()
+            && let Some(options) = job.spec.options.as_mut()
+        {
+            options.expires_at = None;
+        }
+        self.note_run(&job);
         self.create_webhook(&mut job);
         self.index_and_store(job);
     }
@@ -237,6 +267,7 @@ impl Ledger {
         self.ready_queues.add(job);
         self.deadlines.add(job);
         self.pending_webhooks.add(job);
+        self.alerts.add_job(job);
         if let JobState::Running { node, fence, .. } = job.state {
             let options = job.spec.options();
             let demand = Resources::required_by(&options.requires);
@@ -249,6 +280,7 @@ impl Ledger {
         self.ready_queues.remove(job);
         self.deadlines.remove(job);
         self.pending_webhooks.remove(job.id);
+        self.alerts.remove_job(job);
         self.groups.remove_member(job.id, job.state.name());
         if job.state == JobState::Blocked {
             self.dependencies.remove(job.id);
@@ -339,11 +371,12 @@ impl Ledger {
 
     pub(super) fn lose_attempt(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
-        let JobState::Running { node, fence, .. } = job.state else {
+        let JobState::Running { node, fence, incarnation } = job.state else {
             self.jobs.put_back(job);
             return;
         };
         let now = self.head.now;
+        let message = self.why_lost(node, incarnation).to_owned();
         if let Some(attempt) = job.attempts.last_mut() {
             self.metrics.attempt_ended(now, attempt.started_at, AttemptOutcome::Lost);
             attempt.end = Some(AttemptEnd {
@@ -351,10 +384,7 @@ impl Ledger {
                 outcome: AttemptOutcome::Lost,
                 exit_code: None,
                 signal: None,
-                error: Some(JobError {
-                    kind: ErrorKind::Lost,
-                    message: "its node was not heard of for a lease".into(),
-                }),
+                error: Some(JobError { kind: ErrorKind::Lost, message }),
                 progress: None,
                 output_tail: Vec::new(),
             });

@@ -55,6 +55,9 @@ impl Ledger {
         self.process_due();
         self.ready_queues.end_throttling(self.head.now);
         let mut granted = Vec::new();
+        if self.settings().paused {
+            return Outcome::Leased(granted);
+        }
         self.serve_queues(
             &ask.queues,
             |_, requires| ask.takes(requires),
@@ -155,6 +158,7 @@ impl Ledger {
     /// Returns roughly how many jobs a request could lease now, up to `limit`. The result is 0 only if there is none.
     #[must_use]
     pub fn count_leasable(&self, ask: &LeaseRequest, limit: usize) -> usize {
+        let limit = if self.settings().paused { 0 } else { limit };
         self.ready_queues.count_startable(&ask.queues, limit, |requires| ask.takes(requires))
     }
 

@@ -91,6 +91,7 @@ impl Ledger {
         if merge.last {
             self.resolve_contested_keys(&mut merged);
             self.finish_healing();
+            self.give_turns();
             self.delete_documents_without_owner();
         }
         self.head.duplicates += u64::from(merged.duplicates);
@@ -307,6 +308,7 @@ impl Ledger {
         merged.jobs += 1;
         merged.duplicates += job.duplicate_executions().saturating_sub(duplicates);
         self.groups.mark_healing(id, job.changed);
+        self.keep_waiting(&job);
         self.index_and_store(job);
         self.after_merge(id, merged);
     }

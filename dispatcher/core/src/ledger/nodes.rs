@@ -7,6 +7,7 @@ use super::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows};
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
@@ -32,6 +33,8 @@ pub(super) struct Nodes {
     running: BTreeMap<NodeId, BTreeMap<JobId, RunningAttempt>>,
     used: BTreeMap<NodeId, Resources>,
     changed: BTreeSet<NodeId>,
+    /// The nodes that get no further jobs in the current placement, each with the job that waits for it.
+    pub(super) kept_free: BTreeMap<NodeId, JobId>,
 }
 
 impl Nodes {
@@ -113,7 +116,27 @@ impl Nodes {
     /// Returns whether a matching node has enough free resources now.
     pub(super) fn has_room(&self, requires: &Requires) -> bool {
         let demand = Resources::required_by(requires);
-        self.matching(requires).any(|row| self.used(row.id).has_room(Resources::capacity_of(row), demand))
+        self.open_to(requires).any(|row| self.used(row.id).has_room(Resources::capacity_of(row), demand))
+    }
+
+    /// Returns the matching nodes that are not kept free for another job.
+    fn open_to(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
+        self.matching(requires).filter(|row| !self.kept_free.contains_key(&row.id))
+    }
+
+    /// Returns the node to keep free for a job that has no room: the one that lacks least. There is none if no other job could
+    /// start on its nodes anyway, or if one of them is kept free already.
+    pub(super) fn to_keep_free(&self, requires: &Requires) -> Option<NodeId> {
+        let demand = Resources::required_by(requires);
+        let is_large = |row: &&NodeRow| Resources::default().has_room(Resources::capacity_of(row), demand);
+        let nodes = || self.matching(requires).filter(is_large);
+        if nodes().all(|row| self.used(row.id).slots >= row.slots())
+            || nodes().any(|row| self.kept_free.contains_key(&row.id))
+        {
+            return None;
+        }
+        let lack = |row: &NodeRow| self.used(row.id).lack(Resources::capacity_of(row), demand);
+        nodes().min_by_key(|row| (lack(row), row.id)).map(|row| row.id)
     }
 
     /// Returns the best matching node with enough free resources. Prefers any other node to `avoid`, then those
@@ -126,7 +149,7 @@ impl Nodes {
         spare: &[NodeId],
     ) -> Option<(NodeId, Incarnation)> {
         let demand = Resources::required_by(requires);
-        let fit = self.matching(requires).filter_map(|row| {
+        let fit = self.open_to(requires).filter_map(|row| {
             let (used, capacity) = (self.used(row.id), Resources::capacity_of(row));
             used.has_room(capacity, demand).then(|| (row, used.fullness(capacity)))
         });
@@ -241,6 +264,7 @@ impl Ledger {
         if incarnation > known && !is_planted("restart-not-noticed") {
             self.lose_attempts_on(node, true);
         }
+        self.alert_on_node(node, false);
         self.events.push(Event::Node(node));
         Outcome::Done
     }
@@ -261,13 +285,24 @@ impl Ledger {
             NodeState::Offline => {
                 if has_changed {
                     self.metrics.lease_ended(now);
+                    self.alert_on_node(node, true);
                 }
                 self.lose_attempts_on(node, false);
             }
-            NodeState::Joining | NodeState::Online | NodeState::Suspect | NodeState::Leaving => {}
+            NodeState::Online => self.alert_on_node(node, false),
+            NodeState::Joining | NodeState::Suspect | NodeState::Leaving => {}
         }
         self.events.push(Event::Node(node));
         Outcome::Done
+    }
+
+    /// Says why an attempt is lost that this run of a node had.
+    pub(super) fn why_lost(&self, node: NodeId, incarnation: Incarnation) -> &'static str {
+        match self.nodes.row(node).filter(|_| self.entry_has(Feature::LossReasons)) {
+            Some(row) if row.incarnation > incarnation => "its node was started again",
+            Some(row) if row.node_state == NodeState::Left => "its node was stopped before the attempt had ended",
+            _ => "its node was not heard of for a lease",
+        }
     }
 
     pub(super) fn drain_node(&mut self, node: NodeId, on: bool) -> Outcome {

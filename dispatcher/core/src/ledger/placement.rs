@@ -6,6 +6,7 @@
 use super::nodes::{accepts_work, is_match};
 use super::resources::Resources;
 use super::{Event, Ledger};
+use crate::planted::is_planted;
 use relais_protocol::document::VOTER_IDS;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, Incarnation, NodeId};
@@ -76,17 +77,26 @@ impl Ledger {
     }
 
     /// Fills the free slots. Takes the jobs from the queue that was served least, in scheduling order, and puts each on
-    /// the best suitable node. If the first job of a resource class fits nowhere, the other classes can still start
-    /// jobs.
+    /// the best suitable node. If the first job of a resource class fits nowhere, one node is kept free for it, and the
+    /// other classes can still start jobs on the others.
     pub(super) fn place_jobs(&mut self) {
         self.ready_queues.end_throttling(self.head.now);
+        self.nodes.kept_free.clear();
+        if self.settings().paused {
+            return;
+        }
         // The free capacity only shrinks during this loop, so a class that does not fit once will not fit later.
         let mut too_large = BTreeSet::new();
         self.serve_queues(
             &[],
-            |ledger, requires| ledger.nodes.has_room(requires),
+            |ledger, requires| ledger.nodes.has_room(requires) || ledger.node_to_keep_free(requires).is_some(),
             |ledger, queue| ledger.nodes.has_free_slot().then(|| ledger.place_next_of(queue, &mut too_large)),
         );
+    }
+
+    fn node_to_keep_free(&self, requires: &Requires) -> Option<NodeId> {
+        (self.entry_has(Feature::NodesKeptFree) && !is_planted("no-node-kept-free"))
+            .then(|| self.nodes.to_keep_free(requires))?
     }
 
     /// Starts the first job of a queue that fits on a node. Returns whether there was one.
@@ -99,6 +109,8 @@ impl Ledger {
             }
             // Check this before reading the job: jobs that wait for capacity must not cost a read in each entry.
             if !self.nodes.has_room(&requires) {
+                let node = self.node_to_keep_free(&requires);
+                self.nodes.kept_free.extend(node.map(|node| (node, key.2)));
                 too_large.insert(requires);
                 continue;
             }
@@ -254,7 +266,24 @@ impl Ledger {
     }
 
     /// Explains why a job can't start now although some node could run it if it were idle.
-    pub(super) fn why_no_node_is_free(&self, requires: &Requires) -> String {
+    pub(super) fn why_no_node_is_free(&self, job: &Job) -> String {
+        let requires = &job.spec.options().requires;
+        let kept = self.nodes.matching(requires).find_map(|row| Some((row, *self.nodes.kept_free.get(&row.id)?)));
+        let has_room = |row: &NodeRow| {
+            self.nodes.used(row.id).has_room(Resources::capacity_of(row), Resources::required_by(requires))
+        };
+        match kept {
+            Some((row, waits)) if waits == job.id => {
+                format!("{}; node {} is kept free for it", self.what_nodes_lack(requires), row.name)
+            }
+            Some((row, _)) if has_room(row) => {
+                format!("node {} is kept free for a larger job that is ahead of it", row.name)
+            }
+            _ => self.what_nodes_lack(requires),
+        }
+    }
+
+    fn what_nodes_lack(&self, requires: &Requires) -> String {
         let demand = Resources::required_by(requires);
         let free = |row: &NodeRow| self.nodes.used(row.id).remaining_of(Resources::capacity_of(row));
         let most =

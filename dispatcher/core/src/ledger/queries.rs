@@ -44,6 +44,8 @@ pub struct JobFilter {
     pub until: Option<UnixMs>,
     /// The job is a member of this group.
     pub group: Option<GroupId>,
+    /// The schedule with this name has made the job.
+    pub schedule: Option<String>,
     /// The search finds the job.
     pub search: Option<JobSearch>,
 }
@@ -63,6 +65,7 @@ impl JobFilter {
             && self.node.is_none_or(|node| job.attempts.last().is_some_and(|a| a.node == node))
             && self.since.is_none_or(|since| job.created_at >= since)
             && self.until.is_none_or(|until| job.created_at < until)
+            && self.schedule.as_deref().is_none_or(|name| job.schedule() == Some(name))
             && self.search.as_ref().is_none_or(|search| search.finds(job))
     }
 }
@@ -214,6 +217,9 @@ impl Ledger {
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),
             fields: job.spec.fields.iter().cloned().chain(limits.map(Field::Limits)).collect(),
         };
+        if !options.depends_on.is_empty() && Feature::GroupParents.is_in(self.rules()) {
+            order.fields.set(Field::Parents(options.depends_on.iter().map(|parent| parent.job).collect()));
+        }
         if order.fields.iter().next().is_some() && !Feature::AddedFields.is_in(self.rules()) {
             order.use_old_form();
         }

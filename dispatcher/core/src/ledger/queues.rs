@@ -89,7 +89,15 @@ impl Ledger {
     pub(super) fn change_queue(&mut self, position: JobPosition, change: QueueChange) -> Outcome {
         let name = change.queue;
         match change.act {
-            QueueCommand::Set(config) => self.set_queue(&name, |row| row.config = config),
+            QueueCommand::Set(config) => {
+                let rule = self.ready_queues.queue(&name).and_then(|queue| queue.config().fields.alert());
+                let changes_rule = rule != config.fields.alert();
+                let outcome = self.set_queue(&name, |row| row.config = config);
+                if changes_rule {
+                    self.update_late_times();
+                }
+                outcome
+            }
             QueueCommand::Pause(on) => self.set_queue(&name, |row| row.paused = on),
             QueueCommand::Purge { upto } => Outcome::Purged(self.purge(&name, upto.unwrap_or(position))),
         }
@@ -196,7 +204,7 @@ impl Ledger {
     }
 
     /// Returns the configurations of all queues, by name.
-    pub(super) fn queue_rows(&self) -> impl Iterator<Item = &QueueRow> {
+    pub fn queue_rows(&self) -> impl Iterator<Item = &QueueRow> {
         self.ready_queues.queues().filter_map(|(_, queue)| queue.row.as_deref())
     }
 
@@ -295,6 +303,9 @@ impl Ledger {
         };
         let requires = &job.spec.options().requires;
         let is_external = requires.kind.as_deref() == Some(EXTERNAL);
+        if self.settings().paused {
+            return format!("the cluster is paused; {ahead}");
+        }
         if let Some(never) = self.why_no_node_fits(requires).filter(|_| !is_external) {
             return format!("{never}; {ahead}");
         }
@@ -308,7 +319,7 @@ impl Ledger {
             None if is_external => {
                 format!("{ahead}; it waits for an external worker to lease it (POST /v1/leases)")
             }
-            None => format!("{ahead}; {}", self.why_no_node_is_free(requires)),
+            None => format!("{ahead}; {}", self.why_no_node_is_free(job)),
         }
     }
 

@@ -61,6 +61,14 @@ impl Resources {
         demand.slots <= left.slots && demand.cpu_millis <= left.cpu_millis && demand.memory_bytes <= left.memory_bytes
     }
 
+    /// Returns how much of `demand` does not fit into `capacity` if `self` is in use: the sum of the shares of its resources.
+    pub(super) fn lack(self, capacity: Self, demand: Self) -> u64 {
+        let missing = self.remaining_of(capacity).remaining_of(demand);
+        permille(missing.slots.into(), demand.slots.into())
+            + permille(missing.cpu_millis, demand.cpu_millis)
+            + permille(missing.memory_bytes, demand.memory_bytes)
+    }
+
     /// Returns the used share of the scarcest resource, in thousandths.
     pub(super) fn fullness(self, capacity: Self) -> u64 {
         let slots = permille(self.slots.into(), capacity.slots.into());

@@ -5,6 +5,7 @@
 //! from which no changes will come.
 
 use super::Ledger;
+use super::upgrade::allow_rules;
 use relais_protocol::feature::RULES;
 use relais_protocol::history::TakeoverCause;
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, Index, NodeId};
@@ -56,6 +57,14 @@ impl Ledger {
         self.write_head();
         self.events.clear();
         node
+    }
+
+    /// Pauses a cluster that is being restored, before any job can start. Earlier versions would ignore that, so there is no way
+    /// back to them.
+    pub fn restore_paused(&mut self) {
+        let DispatcherTerm { generation, epoch } = self.head.dispatcher_term;
+        let records = vec![Record::Setting { key: "paused".to_owned(), value: true.to_string() }, allow_rules(RULES)];
+        self.apply_batch(self.applied, Batch { rules: RULES, generation, epoch, stamp: self.head.now, records });
     }
 
     fn restored_node(&mut self, name: &str) -> RestoredNode {

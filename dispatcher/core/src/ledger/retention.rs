@@ -229,7 +229,7 @@ impl Ledger {
     /// Returns whether nothing but the retention limits keeps the job.
     fn is_removable(&self, job: &Job, now: UnixMs) -> bool {
         let has_ended = job.state.is_terminal() || is_planted("forgets-what-runs");
-        let is_needed = self.dependencies.has_children(job.id) || self.pending_webhooks.contains(job.id);
+        let is_needed = self.waiting_child_of(job.id).is_some() || self.pending_webhooks.contains(job.id);
         let has_key = (has_key(job, now) || claims(job, now)) && !is_planted("forgets-keyed");
         let is_of_group = self.groups.retaining_group(job.id, now).is_some() && !is_planted("forgets-members");
         let is_new = job.created_at.plus(RESUBMIT_MS) > now;

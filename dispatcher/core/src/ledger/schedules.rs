@@ -11,21 +11,25 @@
 
 use super::clock::ClockError;
 use super::merge::join::{join_logs, join_schedules};
+use super::runs::{NewRun, run_id};
 use super::tables;
 use super::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows};
+use relais_protocol::alert::Cause;
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Field, Fields};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::JobPosition;
 use relais_protocol::merge::{Merged, TombstoneId};
-use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::run::Health;
 use relais_protocol::schedule::{
-    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, Overlap, SCHEDULES_MAX, ScheduleName,
+    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, SCHEDULES_MAX, Schedule, ScheduleName,
     ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
 };
-use relais_protocol::spec::JobSpec;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +44,10 @@ struct Entry {
 }
 
 impl Entry {
+    fn late_key(&self) -> Option<(UnixMs, ScheduleName)> {
+        Some((self.log.health().late_at?, self.log.name.clone()))
+    }
+
     fn correct_times(&mut self, error: ClockError, now: UnixMs) {
         self.row.created_at = error.correct(self.row.created_at, UnixMs(0));
         self.log.settled = self.log.settled.min(now);
@@ -52,6 +60,8 @@ pub(super) struct Schedules {
     entries: BTreeMap<ScheduleName, Entry>,
     changed_rows: BTreeSet<ScheduleName>,
     changed_logs: BTreeSet<ScheduleName>,
+    /// The schedules by the time at which they become late.
+    late: BTreeSet<(UnixMs, ScheduleName)>,
 }
 
 impl Schedules {
@@ -61,7 +71,27 @@ impl Schedules {
         let mut logs = tables::load_table(rows, tables::FIRINGS, |log: &FiringLog| log.name.clone())?;
         // Both rows are always written together, so a schedule without a log is invalid.
         let entry = |(name, row)| logs.remove(&name).map(|log| (name, Entry { row, log }));
-        Ok(Self { entries: schedules.into_iter().filter_map(entry).collect(), ..Self::default() })
+        let entries: BTreeMap<_, _> = schedules.into_iter().filter_map(entry).collect();
+        Ok(Self { late: entries.values().filter_map(Entry::late_key).collect(), entries, ..Self::default() })
+    }
+
+    /// Returns the schedule that becomes late first, with that time.
+    pub(super) fn next_late(&self) -> Option<&(UnixMs, ScheduleName)> {
+        self.late.first()
+    }
+
+    pub(super) fn set_health(&mut self, name: &ScheduleName, health: Health, stamp: Stamp) {
+        self.unindex(name);
+        if let Some(log) = self.log(name, stamp) {
+            log.fields.set(Field::Health(health));
+            self.late.extend(health.late_at.map(|at| (at, name.clone())));
+        }
+    }
+
+    fn unindex(&mut self, name: &ScheduleName) {
+        if let Some(key) = self.entries.get(name).and_then(Entry::late_key) {
+            self.late.remove(&key);
+        }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (&ScheduleRow, &FiringLog)> {
@@ -109,17 +139,20 @@ impl Schedules {
         let name = entry.row.schedule.name.clone();
         self.changed_rows.insert(name.clone());
         self.changed_logs.insert(name.clone());
+        self.unindex(&name);
+        self.late.extend(entry.late_key());
         self.entries.insert(name, entry);
     }
 
     fn remove(&mut self, name: &ScheduleName) -> Option<Entry> {
         self.changed_rows.insert(name.clone());
         self.changed_logs.insert(name.clone());
+        self.unindex(name);
         self.entries.remove(name)
     }
 
     /// Returns the log for a change. `stamp` marks it as changed.
-    fn log(&mut self, name: &ScheduleName, stamp: Stamp) -> Option<&mut FiringLog> {
+    pub(super) fn log(&mut self, name: &ScheduleName, stamp: Stamp) -> Option<&mut FiringLog> {
         let log = &mut self.entries.get_mut(name)?.log;
         self.changed_logs.insert(name.clone());
         log.changed = stamp;
@@ -170,7 +203,10 @@ impl Ledger {
         if old == new && paused == entry.row.paused {
             return Outcome::Done;
         }
-        let times_changed = (&old.cron, &old.time_zone) != (&new.cron, &new.time_zone);
+        let times = |one: &Schedule| {
+            (one.cron.clone(), one.time_zone.clone(), one.fields.every().copied(), one.fields.skip_dates().cloned())
+        };
+        let (times_changed, name) = (times(old) != times(new), new.name.clone());
         if times_changed || entry.row.paused {
             entry.log.settled = entry.log.settled.max(now);
         }
@@ -178,6 +214,7 @@ impl Ledger {
         entry.row = ScheduleRow { schedule, paused, defined: stamp, changed: stamp, fields, ..entry.row };
         entry.log.changed = stamp;
         self.store_schedule(entry);
+        self.review_health(&name);
         Outcome::Done
     }
 
@@ -186,6 +223,7 @@ impl Ledger {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
         self.release_files(&removed.row.schedule.job);
+        self.cancel_waiting_runs(removed.log.waiting());
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
         self.events.push(Event::Schedule(name.clone()));
@@ -207,6 +245,7 @@ impl Ledger {
         (entry.row.paused, entry.row.defined, entry.row.changed, entry.log.changed) = (on, stamp, stamp, stamp);
         entry.row.fields = self.set_now(Some(&entry.row.fields));
         self.store_schedule(entry);
+        self.review_health(name);
         Outcome::Done
     }
 
@@ -218,85 +257,87 @@ impl Ledger {
         name: &ScheduleName,
         job: JobId,
         by: String,
+        time: Option<UnixMs>,
     ) -> Outcome {
-        let Some((row, _)) = self.schedules.find(name) else {
+        let Some(schedule) = self.schedules.find(name).map(|(row, _)| row.schedule.clone()) else {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
-        let (spec, overlap) = (row.schedule.job.clone(), row.schedule.overlap);
-        if let Some(known) = self.jobs.read(&self.overlay, job) {
-            return Outcome::Submitted { id: job, deduplicated: true, state: known.state.name() };
+        let (id, now) = (run_id(&schedule, job), self.head.now);
+        if let Some(known) = self.jobs.read(&self.overlay, id) {
+            return Outcome::Submitted { id, deduplicated: true, state: known.state.name() };
         }
-        if let Some(open) = self.resolve_overlap(name, overlap) {
+        if let Some(known) = self.groups.find_submitted(id) {
+            return known;
+        }
+        if let Some(open) = self.resolve_overlap(name, schedule.overlap) {
             return Outcome::Refused(Refusal::Overlaps(open));
         }
-        let outcome = self.create_job(position, job, spec, by.clone());
-        if let Outcome::Submitted { id, .. } = outcome {
-            let now = self.head.now;
-            self.log_firing(
-                name,
-                Firing { scheduled_at: now, by_hand: Some(by), at: now, outcome: FiringOutcome::Job(id) },
-            );
+        let new = NewRun { id, time: time.unwrap_or(now), by: Some(by) };
+        let answer = self.create_run(position, &schedule, &new);
+        if let Some(outcome) = created(&answer) {
+            let fields = time.map(Field::Time).into_iter().collect();
+            self.log_firing(name, Firing { scheduled_at: now, by_hand: new.by, at: now, outcome, fields });
         }
-        outcome
+        answer
     }
 
     /// Creates the job of a scheduled time.
     pub(super) fn fire_schedule(&mut self, position: JobPosition, fire: DueSchedule) -> Outcome {
-        let Some((spec, overlap)) = self.job_if_due(&fire) else {
+        let Some(schedule) = self.schedule_if_due(&fire).cloned() else {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         };
+        let (name, time) = (&fire.name, fire.scheduled_at);
         self.mark_settled(&fire);
-        if self.was_fired_early(&fire) {
+        let id = run_id(&schedule, self.job_of(&fire));
+        if self.was_fired_early(&fire, id) {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         }
-        let outcome = match self.resolve_overlap(&fire.name, overlap) {
-            Some(open) => FiringOutcome::Skipped(open),
-            None => match self.create_job(position, self.job_of(&fire), spec, format!("schedule/{}", fire.name)) {
-                Outcome::Submitted { id, .. } => FiringOutcome::Job(id),
-                _ => FiringOutcome::Refused,
-            },
+        self.owe(name, time);
+        let (answer, outcome) = match self.resolve_overlap(name, schedule.overlap) {
+            Some(open) => (Outcome::Done, FiringOutcome::Skipped(open)),
+            None => {
+                let answer = self.create_run(position, &schedule, &NewRun { id, time, by: None });
+                let outcome = created(&answer).unwrap_or(FiringOutcome::Refused);
+                (answer, outcome)
+            }
         };
-        let done = match outcome {
-            FiringOutcome::Job(id) => self.jobs.read(&self.overlay, id).map(|job| job.state.name()),
-            _ => None,
-        };
-        let answer = match (&outcome, done) {
-            (FiringOutcome::Job(id), Some(state)) => Outcome::Submitted { id: *id, deduplicated: false, state },
+        let (at, fields) = (self.head.now, Fields::default());
+        self.log_firing(name, Firing { scheduled_at: time, by_hand: None, at, outcome, fields });
+        match answer {
+            Outcome::Submitted { id, state, .. } => Outcome::Submitted { id, deduplicated: false, state },
+            Outcome::Refused(refusal) if self.entry_has(Feature::ScheduleRuns) => {
+                self.run_failed(name, time, Cause { text: why_refused(&refusal), ..Cause::default() });
+                Outcome::Done
+            }
             _ => Outcome::Done,
-        };
-        self.log_firing(
-            &fire.name,
-            Firing { scheduled_at: fire.scheduled_at, by_hand: None, at: self.head.now, outcome },
-        );
-        answer
+        }
     }
 
     /// Records that `count` scheduled times, up to this one, were missed because there was no dispatcher.
     pub(super) fn record_missed(&mut self, fire: DueSchedule, count: u64) -> Outcome {
-        if self.job_if_due(&fire).is_none() {
+        if self.schedule_if_due(&fire).is_none() {
             return Outcome::Refused(Refusal::ScheduledTimeHandled);
         }
         self.mark_settled(&fire);
-        let at = self.head.now;
-        self.log_firing(
-            &fire.name,
-            Firing { scheduled_at: fire.scheduled_at, by_hand: None, at, outcome: FiringOutcome::Missed(count) },
-        );
+        let DueSchedule { name, scheduled_at, fields, .. } = fire;
+        self.owe(&name, fields.time().copied().unwrap_or(scheduled_at));
+        let (at, outcome) = (self.head.now, FiringOutcome::Missed(count));
+        self.log_firing(&name, Firing { scheduled_at, by_hand: None, at, outcome, fields });
         Outcome::Done
     }
 
-    /// Returns the job and the overlap policy of a scheduled time, unless it is settled or the schedule has changed.
-    fn job_if_due(&self, fire: &DueSchedule) -> Option<(JobSpec, Overlap)> {
+    /// Returns the schedule of a scheduled time, unless that is settled or the schedule has changed.
+    fn schedule_if_due(&self, fire: &DueSchedule) -> Option<&Schedule> {
         let (row, log) = self.schedules.find(&fire.name)?;
         // The dispatcher proposed this record before its clock was corrected.
         let is_future =
             self.corrects_time() && fire.scheduled_at > self.head.now && fire.scheduled_at <= self.ahead_until();
         let is_due = !row.paused && row.defined == fire.of && fire.scheduled_at > log.settled && !is_future;
-        is_due.then(|| (row.schedule.job.clone(), row.schedule.overlap))
+        is_due.then_some(&row.schedule)
     }
 
     /// Returns whether the job of this time was already created too early because of a wrong clock.
-    fn was_fired_early(&self, fire: &DueSchedule) -> bool {
+    fn was_fired_early(&self, fire: &DueSchedule, id: JobId) -> bool {
         if fire.scheduled_at > self.ahead_until() || !self.corrects_time() {
             return false;
         }
@@ -306,7 +347,7 @@ impl Ledger {
                 && matches!(firing.outcome, FiringOutcome::Job(_))
         };
         let is_logged = self.schedules.find(&fire.name).is_some_and(|(_, log)| log.firings.iter().any(has_job));
-        is_logged || self.jobs.read(&self.overlay, self.job_of(fire)).is_some()
+        is_logged || self.state_of_work(id).is_some()
     }
 
     fn mark_settled(&mut self, fire: &DueSchedule) {
@@ -329,31 +370,6 @@ impl Ledger {
         }
     }
 
-    /// Applies the overlap policy before a new job is created. Returns the unfinished job that prevents it, if any.
-    fn resolve_overlap(&mut self, name: &ScheduleName, overlap: Overlap) -> Option<JobId> {
-        if overlap == Overlap::Allow {
-            return None;
-        }
-        let known = self.schedules.find(name).map(|(_, log)| log.open.clone()).unwrap_or_default();
-        let is_unfinished = |id: &JobId| self.jobs.read(&self.overlay, *id).is_some_and(|job| !job.state.is_terminal());
-        let open: Vec<JobId> = known.into_iter().filter(is_unfinished).collect();
-        let stamp = self.stamp();
-        if let Some(log) = self.schedules.log(name, stamp) {
-            log.open.clone_from(&open);
-        }
-        if overlap == Overlap::Forbid {
-            return open.last().copied();
-        }
-        for id in open {
-            self.cancel(id, format!("schedule {name} replaces it"));
-        }
-        None
-    }
-
-    fn create_job(&mut self, position: JobPosition, id: JobId, spec: JobSpec, submitted_by: String) -> Outcome {
-        self.submit(position, Submit { id, spec, body_hash: 0, submitted_by })
-    }
-
     /// Adds an event to the log of a schedule.
     fn log_firing(&mut self, name: &ScheduleName, firing: Firing) {
         let stamp = self.stamp();
@@ -367,6 +383,7 @@ impl Ledger {
             (FiringOutcome::Refused, _) => counts.refused += 1,
         }
         if let FiringOutcome::Job(id) = firing.outcome
+            && !log.waiting().contains(&id)
             && let Err(position) = log.open.binary_search(&id)
         {
             log.open.insert(position, id);
@@ -419,17 +436,54 @@ impl Ledger {
         self.store_schedule(Entry { row, log: FiringLog { changed: stamp, ..log } });
     }
 
+    /// Lets the runs go on that wait for one which has ended on the other side of a split.
+    pub(super) fn give_turns(&mut self) {
+        let with_line = self.schedules.all().filter(|(_, log)| !log.waiting().is_empty());
+        for name in with_line.map(|(_, log)| log.name.clone()).collect::<Vec<_>>() {
+            self.give_turn(&name);
+        }
+    }
+
     /// Removes a schedule that the other side of a split removed, unless it was changed here later.
     pub(super) fn merge_schedule_removal(&mut self, number: u128, up_to: Stamp) {
         let removed = |entry: &&Entry| entry.row.schedule.name.number() == number && entry.row.defined <= up_to;
         let name = self.schedules.entries.values().find(removed).map(|entry| entry.row.schedule.name.clone());
         if let Some(removed) = name.and_then(|name| self.schedules.remove(&name)) {
             self.release_files(&removed.row.schedule.job);
+            self.cancel_waiting_runs(removed.log.waiting());
             self.events.push(Event::Schedule(removed.row.schedule.name));
         }
     }
 }
 
+/// Returns the outcome of a firing whose submit has this answer, unless that was refused.
+fn created(answer: &Outcome) -> Option<FiringOutcome> {
+    match answer {
+        Outcome::Submitted { id, .. } => Some(FiringOutcome::Job(*id)),
+        Outcome::Grouped { id, .. } => Some(FiringOutcome::Job(id.as_job())),
+        _ => None,
+    }
+}
+
+fn why_refused(refusal: &Refusal) -> String {
+    let why = match refusal {
+        Refusal::UniqueHeld(_) => "another job has its unique key",
+        Refusal::NoNodeMatches => "no online node meets its requirements",
+        Refusal::UnknownKind(_) => "no node offers its kind",
+        Refusal::FileMissing => "one of its files is missing; set the schedule again",
+        _ => "another job has its id",
+    };
+    format!("its job was refused: {why}")
+}
+
 fn empty_log(name: ScheduleName, settled: UnixMs, changed: Stamp) -> FiringLog {
-    FiringLog { name, settled, open: Vec::new(), counts: FiringCounts::default(), firings: Vec::new(), changed }
+    FiringLog {
+        name,
+        settled,
+        open: Vec::new(),
+        counts: FiringCounts::default(),
+        firings: Vec::new(),
+        changed,
+        fields: Fields::default(),
+    }
 }

@@ -12,6 +12,7 @@ use relais_protocol::record::{Finish, Submit};
 use relais_protocol::spec::{Condition, Dependency, JobOptions, JobSpec, OnLost, QueueName, RetryPolicy, StartTime};
 use relais_protocol::state::JobState;
 
+mod alerts;
 mod attempts;
 mod audit_trail;
 mod clocks;
@@ -32,6 +33,7 @@ mod removed_nodes;
 mod resources;
 mod restore;
 mod retention;
+mod runs;
 mod schedules;
 mod scheduling_order;
 mod search;

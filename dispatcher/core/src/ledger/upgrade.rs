@@ -29,6 +29,11 @@ fn setting(key: &str, value: String) -> Record {
     Record::Setting { key: key.to_owned(), value }
 }
 
+/// Returns the record that lets the cluster use these rules.
+pub(super) fn allow_rules(rules: u16) -> Record {
+    setting(RULES_KEY, rules.to_string())
+}
+
 impl Ledger {
     /// Returns the newest version of the rules that every node supports, and that the last upgrade allows. The dispatcher
     /// uses it for new entries. Offline nodes count, too: they return with their journal and apply the entries that they
@@ -90,7 +95,7 @@ impl Ledger {
     /// also ends the way back to a version that is older than [`OLDEST_PEER_RULES`].
     pub(crate) fn begin_upgrade(&self) -> Option<Record> {
         let is_stored = self.stored_rules().is_some_and(|rules| rules >= OLDEST_PEER_RULES);
-        (!is_stored && self.rules() < RULES).then(|| setting(RULES_KEY, self.rules().to_string()))
+        (!is_stored && self.rules() < RULES).then(|| allow_rules(self.rules()))
     }
 
     /// Returns the record that finishes the upgrade, if all running nodes know newer rules. The others may never return,
@@ -99,7 +104,7 @@ impl Ledger {
     pub fn finish_upgrade(&self) -> Option<Record> {
         let allowed = self.allowed_rules()?;
         let known = self.nodes().filter(|row| !is_away(row)).map(|row| rules_of(&row.facts.version)).min()?;
-        (known > allowed).then(|| setting(RULES_KEY, known.to_string()))
+        (known > allowed).then(|| allow_rules(known))
     }
 
     /// Returns when the upgrade finishes by itself, if all running nodes have the new version.

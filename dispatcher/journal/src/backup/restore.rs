@@ -23,7 +23,8 @@ use std::sync::Arc;
 /// The number of the first journal of a node.
 const FIRST_JOURNAL: u32 = 1;
 
-/// Creates the journal of `cluster` in `dir`, which must not exist. Its only voter is the node with this name. Blocks.
+/// Creates the journal of `cluster` in `dir`, which must not exist. Its only voter is the node with this name. With
+/// `paused`, the cluster starts no work. Blocks.
 ///
 /// # Errors
 /// The backup can't be read, or the journal can't be written. Incomplete files can remain beside `dir`.
@@ -33,8 +34,9 @@ pub fn restore(
     cluster: ClusterId,
     name: &str,
     now: UnixMs,
+    paused: bool,
 ) -> io::Result<RestoredNode> {
-    let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name, now));
+    let restored = folder::create_with(dir, |new| create_checkpoint(new, backup, cluster, name, now, paused));
     restored.map_err(|error| match error {
         StoreError::Io(error) => error,
         error => io::Error::other(error),
@@ -48,6 +50,7 @@ fn create_checkpoint(
     cluster: ClusterId,
     name: &str,
     now: UnixMs,
+    paused: bool,
 ) -> Result<(RestoredNode, VoteState), StoreError> {
     let store = import_rows(new, backup)?;
     let summary = &backup.manifest().ledger;
@@ -58,6 +61,9 @@ fn create_checkpoint(
     let mut ledger = Ledger::load(store.clone(), Index(summary.index)).map_err(|error| damaged(&error))?;
     let index = summary.index + 1;
     let node = ledger.restore(Index(index), cluster, name, now);
+    if paused {
+        ledger.restore_paused();
+    }
     let (changes, generation) = (ledger.drain_changes(), ledger.dispatcher_term().generation);
     drop(ledger);
     if store.syncer.has_failed() {

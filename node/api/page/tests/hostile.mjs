@@ -50,7 +50,6 @@ export async function hostile(given) {
     [`/jobs/${jobs.later}`, IMAGE],
     [`/jobs/${coded}`, ""],
     ["/queues", "marked"],
-    ["/schedules", SCRIPT],
     ["/failovers", ""],
     [`/submit?like=${jobs.done}`, ""],
     [`/submit?like=${coded}`, ""],

@@ -111,9 +111,14 @@ async function scheduled(given, page) {
   await until("the job as JSON", async () => (await job.inputValue()).includes("echo 1"));
   await job.fill('{"kind": "external", "payload": {"n": 899999999999999990}}');
   await page.getByLabel("Missed times").selectOption("once");
+  await page.getByLabel("Cron expression").fill("");
+  await page.getByLabel("Or an interval").fill("90m");
+  await page.getByLabel("Not on these dates").fill("12-25, 12-26");
   await page.getByRole("button", { name: "Save the schedule" }).click();
   await until("the change", async () => (await (await fetch(new URL("/v1/schedules/by-hand", given.nodes[0].url))).text()).includes("899999999999999990"));
-  assert.equal((await ask(given.nodes[0], "/v1/schedules/by-hand")).missed, "once");
+  const { missed, every, skip_dates } = await ask(given.nodes[0], "/v1/schedules/by-hand");
+  assert.deepEqual([missed, every, skip_dates], ["once", "1h30m", ["12-25", "12-26"]]);
+  await page.getByRole("button", { name: "by-hand", exact: true }).click();
   await page.getByRole("button", { name: "Delete by-hand" }).click();
   await page.locator("dialog").getByRole("button", { name: "Delete it" }).click();
   await until("the end of the schedule", async () => (await ask(given.nodes[0], "/v1/schedules")).schedules.every((one) => one.name !== "by-hand"));

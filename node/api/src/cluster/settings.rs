@@ -1,12 +1,14 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{commit_all, wait_until_applied};
+use crate::commit::{check_feature, commit_all, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
+use relais_protocol::document::DocumentKind;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::settings::{SettingError, Settings};
+use relais_spec::access::missing;
 use relais_spec::json;
 use serde_json::{Map, Value};
 
@@ -15,6 +17,7 @@ fn view(settings: &Settings) -> Map<String, Value> {
         let value = match *key {
             "voters" => Value::from(settings.voters),
             "drill" => Value::from(settings.drill),
+            "paused" => Value::from(settings.paused),
             "retention_count" => Value::from(settings.retention_count),
             "audit_retention_count" => Value::from(settings.audit_retention_count),
             "backup_keep" => Value::from(settings.backup_keep),
@@ -40,7 +43,16 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     // The new values are checked together with the current ones.
     read::refresh(api, false).await;
     let mut settings = api.backend.ledger().settings().clone();
-    let keys = apply(&mut settings, &changes)?;
+    let mut keys = apply(&mut settings, &changes)?;
+    let before = api.backend.ledger().settings().clone();
+    // A client may send back all that it has read, also during an upgrade.
+    keys.retain(|key| Settings::feature_of(key).is_none() || settings.text(key) != before.text(key));
+    for (key, feature) in keys.iter().filter_map(|key| Some((key, Settings::feature_of(key)?))) {
+        check_feature(api, feature, &pointer(key))?;
+    }
+    if keys.contains(&"alert_to") {
+        check_channels(api, &settings.alert_to)?;
+    }
     let records: Vec<Record> = keys
         .iter()
         .map(|key| Record::Setting { key: (*key).to_owned(), value: settings.text(key).unwrap_or_default() })
@@ -59,6 +71,12 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     }
     wait_until_applied(api, committed.index).await;
     Response::json(&view(api.backend.ledger().settings()))
+}
+
+fn check_channels(api: &Api, names: &[String]) -> Result<(), Problem> {
+    let ledger = api.backend.ledger();
+    let unknown = names.iter().map(|name| DocumentKind::Channel.named(name)).find(|id| ledger.document(id).is_none());
+    unknown.map_or(Ok(()), |id| Err(Problem::invalid_field("/alert_to", missing(&ledger, &id))))
 }
 
 /// Applies the changes to `settings`. Returns the keys of the changed settings.
@@ -88,6 +106,10 @@ fn text_of(key: &str, value: &Value) -> Result<String, String> {
         Value::Bool(on) => Ok(on.to_string()),
         // Unknown settings have no default; `Settings::set` reports them.
         Value::Null => Ok(Settings::default().text(key).unwrap_or_default()),
+        Value::Array(names) if key == "alert_to" && names.is_empty() => text_of(key, &Value::Null),
+        Value::Array(names) if key == "alert_to" => {
+            Ok(names.iter().map(|name| name.as_str().unwrap_or_default()).collect::<Vec<_>>().join(","))
+        }
         Value::Array(_) | Value::Object(_) => Err("must be a string, a number, true, false or null".to_owned()),
     }
 }

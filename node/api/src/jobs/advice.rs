@@ -5,6 +5,7 @@ use crate::Api;
 use crate::http::request::Caller;
 use parking_lot::RwLockReadGuard;
 use relais_core::ledger::Ledger;
+use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::limits;
 use relais_protocol::node::{NodeRow, NodeState};
@@ -44,6 +45,9 @@ impl<'a> Reviewer<'a> {
         if spec.queue.as_str() != QueueName::DEFAULT {
             warnings.extend(self.misspelt_queue(&spec.queue));
         }
+        if spec.fields.alert().is_some_and(|rule| rule.to.is_none()) {
+            warnings.extend(self.unheard_alert(None, spec));
+        }
         let Some(options) = spec.options.as_deref() else { return };
         if options.start != StartTime::Now || options.expires_at.is_some() {
             warnings.extend(unusual_times(options, self.now));
@@ -56,6 +60,12 @@ impl<'a> Reviewer<'a> {
             let unmet = self.unmet_requirements(&options.requires);
             warnings.extend(unmet.or_else(|| self.unenforced_memory(spec)));
         }
+    }
+
+    /// Warns of a rule that says when work is late, if no channel would hear of that. `own` is the rule of a schedule.
+    pub(crate) fn unheard_alert(&mut self, own: Option<&AlertRule>, spec: &JobSpec) -> Option<Warning> {
+        let detail = "names no channel, and neither the queue nor the cluster has one, so nobody hears of trouble";
+        self.ledger()?.channels_for(own, spec).is_empty().then(|| Warning::new("/alert", detail))
     }
 
     /// Jobs of other kinds than these have no process of their own, so they only reserve their memory on any node.

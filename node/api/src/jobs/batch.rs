@@ -12,7 +12,7 @@ use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_sealed;
 use crate::jobs::secrets::{self, Authorizer};
 use crate::jobs::submit::record;
-use crate::jobs::trace;
+use crate::jobs::{dry_run, trace};
 use crate::{Api, forwarding, queue_access};
 use actix_web::http::StatusCode;
 use notes::Notes;
@@ -65,10 +65,21 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
             "the Idempotency-Key of a batch may have at most 250 characters, because the item number is appended";
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
+    let is_dry_run = request.query.boolean("dry_run")?;
+    if is_dry_run && !api.backend.has_ledger() {
+        return forwarding::forward(api, request).await;
+    }
     let jobs_max = if atomic { ATOMIC_JOBS_MAX } else { JOBS_MAX };
     let Some(mut batch) = parse(api, request, jobs_max).await? else { return forwarding::forward(api, request).await };
     references::resolve(&mut batch);
     batch.review(api, &request.caller);
+    if is_dry_run {
+        if atomic && let Some((index, problem)) = first_problem(&batch.items) {
+            return Err(batch_problem(index, problem));
+        }
+        check_keys(&batch)?;
+        return Ok(response(api, &batch.items, &batch.notes, dry_run::outcomes(api, &batch.records).await?));
+    }
     secrets::seal(api, &mut batch.records).await?;
     if atomic {
         return submit_atomic(api, batch).await;
@@ -94,7 +105,7 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>, files: &[NewFile]) 
     Err(Problem::new(ProblemKind::Internal, detail))
 }
 
-/// Returns `None` if a job names a secret or a connection, and this node has no ledger to look it up.
+/// Returns `None` if a job names a secret, a connection or a channel, and this node has no ledger to look it up.
 async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<Batch>, Problem> {
     let items = items(&request.body, request.ndjson, jobs_max)?;
     let (records, indexes) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
@@ -316,6 +327,7 @@ fn write_result(text: &mut String, outcome: Option<Outcome>, warnings: &[Warning
         Some(Outcome::Submitted { id, .. }) => {
             write!(text, "{{\"status\":200,\"id\":\"{id}\",\"deduplicated\":true")
         }
+        Some(Outcome::Done) => write!(text, "{{\"status\":200,\"dry_run\":true"),
         Some(Outcome::Refused(refusal)) => return write_problem(text, &refusal.into()),
         other => {
             let detail = format!("unexpected outcome of a submit: {other:?}");

@@ -7,7 +7,8 @@ use crate::commit::{changes_despite_refusal, commit_all};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::jobs::{CancelBody, FILTER_PARAMETERS, RetryBody, each_match, filter};
+use crate::jobs::retry::{Candidate, RetryBody, with_dependents};
+use crate::jobs::{CancelBody, FILTER_PARAMETERS, each_match, filter};
 use crate::read::{self, NodeNames};
 use crate::{Api, audit};
 use relais_protocol::ids::JobId;
@@ -48,7 +49,15 @@ pub(crate) struct BulkOutcome {
     changed: usize,
     /// Jobs whose state no longer allowed the change.
     refused: usize,
+    /// Further jobs that were retried, because they had been cancelled for those. Left out if there are none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "is_zero")]
+    dependents: usize,
     dry_run: bool,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// Applies `action` to all jobs that match the filter of the request.
@@ -77,21 +86,24 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     if filter.states.is_empty() {
         filter.states = action.states();
     }
-    let mut ids = Vec::new();
-    each_match(api, &filter, |job| ids.push(job.id)).await?;
-    // Oldest first, so that parents are retried before their children.
-    ids.reverse();
-    let mut outcome = BulkOutcome { matched: ids.len(), dry_run, ..BulkOutcome::default() };
-    if dry_run || ids.is_empty() {
-        audit::nothing_changed();
-        return Response::json(&outcome);
+    let mut jobs = Vec::new();
+    each_match(api, &filter, |job| jobs.push(Candidate::selected(job))).await?;
+    let mut outcome = BulkOutcome { matched: jobs.len(), dry_run, ..BulkOutcome::default() };
+    match action {
+        BulkAction::Cancel => jobs.reverse(),
+        BulkAction::Retry => jobs = with_dependents(api, &request.caller, jobs).await?,
     }
-    for part in ids.chunks(JOBS_AN_ENTRY) {
-        let records = part.iter().map(|id| record(*id)).collect();
-        let committed = commit_all(api, records).await?;
-        count(&committed.outcomes.each, &mut outcome)?;
+    if dry_run || jobs.is_empty() {
+        audit::nothing_changed();
+        return Response::json(&BulkOutcome { dependents: jobs.len() - outcome.matched, ..outcome });
+    }
+    for part in jobs.chunks(JOBS_AN_ENTRY) {
+        let records = part.iter().map(|job| if job.is_selected { record(job.id) } else { Record::retry(job.id) });
+        let committed = commit_all(api, records.collect()).await?;
+        count(part, &committed.outcomes.each, &mut outcome)?;
         if let Some(changed) = changes_despite_refusal(api, &committed).await {
-            let by_earlier_tries = (changed as usize).saturating_sub(outcome.changed).min(outcome.refused);
+            let by_earlier_tries =
+                (changed as usize).saturating_sub(outcome.changed + outcome.dependents).min(outcome.refused);
             outcome.changed += by_earlier_tries;
             outcome.refused -= by_earlier_tries;
         }
@@ -99,14 +111,16 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     Response::json(&outcome)
 }
 
-fn count(outcomes: &[Outcome], total: &mut BulkOutcome) -> Result<(), Problem> {
-    for outcome in outcomes {
+fn count(jobs: &[Candidate], outcomes: &[Outcome], total: &mut BulkOutcome) -> Result<(), Problem> {
+    for (job, outcome) in jobs.iter().zip(outcomes) {
         match outcome {
             Outcome::Refused(stale @ (Refusal::StaleTerm | Refusal::NotBootstrapped)) => {
                 return Err(stale.clone().into());
             }
-            Outcome::Refused(_) => total.refused += 1,
-            _ => total.changed += 1,
+            // A dependent stays cancelled while another one of its parents has failed.
+            Outcome::Refused(_) => total.refused += usize::from(job.is_selected),
+            _ if job.is_selected => total.changed += 1,
+            _ => total.dependents += 1,
         }
     }
     Ok(())

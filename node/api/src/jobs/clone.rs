@@ -8,12 +8,11 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
-use crate::jobs::members::{self, is_same};
+use crate::jobs::members::{self, is_same, merged};
 use crate::jobs::submit::submit_spec;
-use crate::jobs::view::JobTemplateView;
+use crate::jobs::view::{JobTemplateView, has_shards};
 use crate::{Api, read};
-use relais_copy_spec::Payload;
-use relais_protocol::spec::{COPY, JobSpec, Origin};
+use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
 use relais_spec::json;
 use serde::de::IgnoredAny;
@@ -34,7 +33,8 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     let kind = members::of(&changes).and_then(|changes| changes.get("kind").copied());
     let merges_payload = MERGED_KINDS.contains(&job.spec.kind.as_str())
         && kind.is_none_or(|kind| is_same(kind, &format!("\"{}\"", job.spec.kind)));
-    let changed = merged(&shown, &changes, "", merges_payload);
+    let changed =
+        merged(&shown, &changes, "", &|pointer| MERGED.contains(&pointer) && (merges_payload || pointer != "/payload"));
     // A job that has not succeeded can be retried.
     let may_repeat = job.state.name() != StateName::Succeeded || job.submitted_by == request.caller.name;
     match hidden::restore(api, &changed, &shown, &job.spec, Reuse::of(&request.caller, may_repeat)).await {
@@ -48,30 +48,12 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
 fn template(spec: &JobSpec) -> Result<String, Problem> {
     let shown = serde_json::to_string(&JobTemplateView::of(spec))
         .map_err(|error| Problem::new(ProblemKind::Internal, format!("can't serialize the job: {error}")))?;
-    let has_shards =
-        spec.kind == COPY && matches!(Payload::parse(&spec.payload), Ok(Payload::Copy(copy)) if copy.shards() > 1);
     let array = match &spec.options().origin {
         // The payload or the placement makes the group again.
-        _ if has_shards || spec.options().requires.node.is_some() => "null".to_owned(),
+        _ if has_shards(spec) || spec.options().requires.node.is_some() => "null".to_owned(),
         Some(Origin::Member { index, input: Some(input) }) => format!(r#"{{"first":{index},"inputs":[{input}]}}"#),
         Some(Origin::Member { index, input: None }) => format!(r#"{{"first":{index},"count":1}}"#),
         _ => "null".to_owned(),
     };
-    Ok(merged(&shown, &format!(r#"{{"delay":null,"array":{array}}}"#), "", false))
-}
-
-/// Applies changes to the object at `pointer`. `null` removes a member.
-fn merged(before: &str, changes: &str, pointer: &str, merges_payload: bool) -> String {
-    let Some((before, changed)) = members::of(before).zip(members::of(changes)) else { return changes.to_owned() };
-    let mut all: BTreeMap<String, String> = before.into_iter().map(|(name, json)| (name, json.to_owned())).collect();
-    for (name, json) in changed {
-        let (pointer, before) = (format!("{pointer}/{}", json::escaped(&name)), all.remove(&name));
-        let is_merged = MERGED.contains(&pointer.as_str()) && (merges_payload || pointer != "/payload");
-        match before {
-            _ if json == "null" => {}
-            Some(before) if is_merged => drop(all.insert(name, merged(&before, json, &pointer, merges_payload))),
-            _ => drop(all.insert(name, json.to_owned())),
-        }
-    }
-    members::write(&all)
+    Ok(merged(&shown, &format!(r#"{{"delay":null,"array":{array}}}"#), "", &|_| false))
 }

@@ -80,6 +80,9 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         JobState::Failed => how_it_failed(job, names),
         JobState::Cancelled => how_it_was_cancelled(job),
         JobState::Expired => message(job).unwrap_or("it did not start in time").to_owned(),
+        JobState::Blocked if api.backend.ledger().waits_for_turn(job) => {
+            "it waits for the earlier runs of its schedule, which has `overlap: queue`".to_owned()
+        }
         JobState::Blocked => {
             let (open, all) = api.backend.ledger().waits_for(job, SHOWN_MAX);
             let ids: Vec<String> = open.iter().map(ToString::to_string).collect();

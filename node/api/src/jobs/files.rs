@@ -6,10 +6,12 @@ use crate::Api;
 use crate::commit::{check_feature, commit_all};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
+use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::old_form;
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
+use relais_spec::added_fields;
 use relais_spec::job::NewFile;
 use std::collections::BTreeMap;
 
@@ -44,11 +46,21 @@ pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewF
     Ok(committed)
 }
 
-async fn commit_allowed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
-    let jobs = records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up);
-    for field in jobs.flat_map(|spec| spec.fields.iter()).filter(|field| !old_form::holds(field)) {
-        check_feature(api, field.feature(), &format!("/{}", field.name()))?;
+/// Refuses jobs with fields that some nodes don't know yet.
+pub(crate) fn check_features(api: &Api, records: &[Record]) -> Result<(), Problem> {
+    for spec in records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up) {
+        for field in spec.fields.iter().filter(|field| !old_form::holds(field)) {
+            check_feature(api, field.feature(), &format!("/{}", field.name()))?;
+        }
+        if let Some(pointer) = added_fields::in_payload(spec) {
+            check_feature(api, Feature::NewPayloadFields, &pointer)?;
+        }
     }
+    Ok(())
+}
+
+async fn commit_allowed(api: &Api, records: Vec<Record>, files: &[NewFile]) -> Result<Committed, Problem> {
+    check_features(api, &records)?;
     if files.is_empty() {
         return commit_all(api, records).await;
     }

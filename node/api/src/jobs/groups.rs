@@ -105,6 +105,17 @@ pub(crate) async fn submit(
         return Err(Problem::new(ProblemKind::Internal, format!("unexpected outcome of a group submit: {outcome:?}")));
     };
     wait_until_applied(api, index).await;
+    submitted(api, known, count, deduplicated, warnings)
+}
+
+/// Returns the response to the submit of a group.
+pub(crate) fn submitted(
+    api: &Api,
+    known: GroupId,
+    count: u32,
+    deduplicated: bool,
+    warnings: Vec<Warning>,
+) -> HandlerResult {
     let response = GroupSubmitted {
         group: Id(known.as_job()),
         count,

@@ -52,6 +52,22 @@ pub(crate) fn write<T: AsRef<str>>(members: &BTreeMap<String, T>) -> String {
     format!("{{{}}}", members.iter().map(member).collect::<Vec<_>>().join(","))
 }
 
+/// Applies changes to the object at `pointer`. `null` removes a member. The objects for whose pointers `is_merged` holds are
+/// changed in the same way; all other values are replaced as a whole.
+pub(crate) fn merged(before: &str, changes: &str, pointer: &str, is_merged: &dyn Fn(&str) -> bool) -> String {
+    let Some((before, changed)) = of(before).zip(of(changes)) else { return changes.to_owned() };
+    let mut all: BTreeMap<String, String> = before.into_iter().map(|(name, json)| (name, json.to_owned())).collect();
+    for (name, json) in changed {
+        let (pointer, before) = (format!("{pointer}/{}", relais_spec::json::escaped(&name)), all.remove(&name));
+        match before {
+            _ if json == "null" => {}
+            Some(before) if is_merged(&pointer) => drop(all.insert(name, merged(&before, json, &pointer, is_merged))),
+            _ => drop(all.insert(name, json.to_owned())),
+        }
+    }
+    write(&all)
+}
+
 /// Parses a value that is short enough to be a part of a job.
 pub(crate) fn value(json: &str) -> Option<Value> {
     (json.len() <= 2 * PAYLOAD_BYTES_MAX).then(|| serde_json::from_str(json).ok())?

@@ -7,7 +7,7 @@ use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
 use crate::jobs::secrets::Authorizer;
 use crate::jobs::view::JobView;
-use crate::jobs::{groups, progress, trace};
+use crate::jobs::{dry_run, groups, progress, trace};
 use crate::read::{self, current_job};
 use crate::schema::{self, Id};
 use crate::{Api, queue_access};
@@ -72,6 +72,9 @@ pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8]) -> Ha
     trace::store(&mut valid.spec, request.trace.as_ref());
     let mut warnings = std::mem::take(&mut valid.warnings);
     Reviewer::new(api, &request.caller).review(&valid.spec, &mut warnings);
+    if request.query.boolean("dry_run")? {
+        return dry_run::respond(api, record(request.job_id(api), valid, &request.caller.name), warnings).await;
+    }
     if let Some(array) = valid.array.take() {
         return groups::submit(api, request, valid, array, warnings).await;
     }

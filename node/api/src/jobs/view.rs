@@ -1,9 +1,11 @@
 //! Jobs in responses: the spec with all defaults, and the state of the job.
 
 mod parts;
+mod template;
 mod webhook;
 
 pub(crate) use parts::{ConcurrencyView, RequiresView, RetryView, UniqueView, on_disconnect, placement, retry};
+pub(crate) use template::{JobTemplateView, has_shards};
 
 use crate::Api;
 use crate::jobs::progress::Progress;
@@ -18,11 +20,12 @@ use relais_protocol::redaction;
 use relais_protocol::spec::{Dependency, JobSpec, Labels, Origin, StartTime};
 use relais_protocol::state::JobState;
 use relais_spec::Warning;
+use relais_spec::alert::AlertRuleView;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use utoipa::ToSchema;
-use webhook::{NotifyTemplateView, NotifyView};
+use webhook::NotifyView;
 
 /// A job.
 #[derive(Serialize, ToSchema)]
@@ -58,6 +61,10 @@ pub(crate) struct JobView<'a> {
     labels: &'a Labels,
     #[schema(value_type = schema::Anything)]
     metadata: &'a RawValue,
+    alert: Option<AlertRuleView>,
+    /// The schedule that has made the job, and the time for which it runs.
+    schedule: Option<&'a str>,
+    scheduled_at: Option<Time>,
     group: Option<Id>,
     /// The index of the job in its array, and its own input.
     array: Option<ArrayView<'a>>,
@@ -104,6 +111,10 @@ pub(crate) struct JobView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     deduplicated: Option<bool>,
+    /// After a retry: the jobs that were retried with it, because they had been cancelled for it.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retried_dependents: Option<usize>,
     /// Values of the submit that may be mistakes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
@@ -330,6 +341,9 @@ impl<'a> JobView<'a> {
             depends_on: options.depends_on.iter().map(dependency).collect(),
             labels: &options.labels,
             metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
+            alert: AlertRuleView::of(&job.spec.fields),
+            schedule: job.schedule(),
+            scheduled_at: job.spec.fields.run().map(|run| Time(run.time)),
             group: matches!(options.origin, Some(Origin::Member { .. })).then(|| Id(GroupId::of(job.id).as_job())),
             array: options.origin.as_ref().and_then(ArrayView::of),
             on_complete: options.on_complete.as_deref().map(|follows| Box::new(JobTemplateView::of(follows))),
@@ -363,6 +377,7 @@ impl<'a> JobView<'a> {
             checkpoint: None,
             checkpoint_at: None,
             deduplicated: None,
+            retried_dependents: None,
             warnings: Vec::new(),
         }
     }
@@ -402,74 +417,15 @@ impl<'a> JobView<'a> {
         self
     }
 
+    /// Sets how many jobs were retried with this one.
+    pub(crate) fn retried_dependents(mut self, count: usize) -> Self {
+        self.retried_dependents = Some(count);
+        self
+    }
+
     /// Adds the warnings about a submit.
     pub(crate) fn warnings(mut self, warnings: Vec<Warning>) -> Self {
         self.warnings = warnings;
         self
-    }
-}
-
-/// The job that a schedule submits, or that follows another job.
-#[derive(Serialize, ToSchema)]
-#[schema(as = JobTemplate)]
-pub(crate) struct JobTemplateView<'a> {
-    #[schema(value_type = schema::Kind)]
-    kind: &'a str,
-    name: Option<&'a str>,
-    #[schema(value_type = schema::QueueName)]
-    queue: &'a str,
-    #[schema(value_type = schema::Priority)]
-    priority: u8,
-    #[schema(value_type = Value)]
-    payload: Cow<'a, RawValue>,
-    files: Vec<FileView>,
-    delay: Option<Duration>,
-    timeout: Option<Duration>,
-    grace: Option<Duration>,
-    retry: RetryView<'a>,
-    #[schema(value_type = schema::OnDisconnect)]
-    on_disconnect: &'static str,
-    unique: Option<UniqueView<'a>>,
-    concurrency: Option<ConcurrencyView<'a>>,
-    requires: RequiresView<'a>,
-    #[schema(value_type = schema::Placement)]
-    placement: &'static str,
-    #[schema(value_type = schema::Labels)]
-    labels: &'a Labels,
-    #[schema(value_type = schema::Anything)]
-    metadata: &'a RawValue,
-    notify: Option<NotifyTemplateView<'a>>,
-    #[schema(no_recursion)]
-    on_complete: Option<Box<JobTemplateView<'a>>>,
-}
-
-impl<'a> JobTemplateView<'a> {
-    pub(crate) fn of(spec: &'a JobSpec) -> Self {
-        let options = spec.options();
-        let (payload, files) = payload_and_files(spec);
-        Self {
-            kind: &spec.kind,
-            name: non_empty(&spec.name),
-            queue: spec.queue.as_str(),
-            priority: spec.priority,
-            payload,
-            files,
-            delay: match options.start {
-                StartTime::After(ms) => Some(Duration(ms)),
-                StartTime::Now | StartTime::At(_) => None,
-            },
-            timeout: options.timeout_ms.map(Duration),
-            grace: spec.fields.grace().copied().map(Duration),
-            retry: retry(options),
-            on_disconnect: on_disconnect(options),
-            unique: options.unique.as_ref().map(UniqueView::of),
-            concurrency: options.concurrency.as_ref().map(ConcurrencyView::of),
-            requires: RequiresView::of(&options.requires),
-            placement: placement(options),
-            labels: &options.labels,
-            metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
-            notify: options.notify.as_ref().map(NotifyTemplateView::of),
-            on_complete: options.on_complete.as_deref().map(|follows| Box::new(Self::of(follows))),
-        }
     }
 }

@@ -57,7 +57,9 @@ fn change(row: &NodeRow, changes: &Map<String, Value>) -> Result<NodeChange, Pro
     }
     let mut after = row.clone();
     after.change(change.clone(), Stamp::default());
-    if after.labels().len() > LABELS_MAX || after.set.labels.len() > LABELS_MAX {
+    if after.labels().keys().filter(|key| *key != relais_protocol::node::NODE_LABEL).count() > LABELS_MAX
+        || after.set.labels.len() > LABELS_MAX
+    {
         wrong("/labels".into(), format!("the node would have more than {LABELS_MAX} labels"));
     }
     if !errors.is_empty() {

@@ -1,20 +1,26 @@
-//! The routes of secrets and connections.
+//! The routes of secrets, connections, channels and alerts.
 
+use crate::alerts::{self, AlertPage};
 use crate::definitions::DefinitionView;
+use crate::definitions::channels::{ChannelPage, ChannelTest};
 use crate::definitions::connections::ConnectionPage;
 use crate::definitions::secrets::{KeyRotation, RawSecret, SecretPage};
-use crate::definitions::{self, connections, secrets};
+use crate::definitions::{self, channels, connections, secrets};
 use crate::http::route::{Permission, QueueAccess};
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::CONSISTENCY;
 use crate::routes::type_schema::schema_of;
-use crate::schema::{Connection, ConnectionSpec};
+use crate::schema::{Channel, ChannelSpec, Connection, ConnectionSpec};
 use futures::FutureExt;
 use relais_protocol::document::DocumentKind;
 use relais_spec::json::EmptyBody;
 
 pub(crate) fn operations() -> Vec<Operation> {
+    [for_jobs(), for_alerts()].into_iter().flatten().collect()
+}
+
+fn for_jobs() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/secrets", "listSecrets", "List all secrets")
             .served(Permission::Read, QueueAccess::Refused, |api, request| secrets::list(api, request).boxed())
@@ -47,7 +53,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .response(200, Json(schema_of::<ConnectionPage>()), "The connections."),
         operation("GET", "/v1/connections/{name}", "showConnection", "Show a connection")
             .served(Permission::Read, QueueAccess::Refused, |api, request| {
-                connections::one(api, request, &request.object).boxed()
+                definitions::show(api, request, DocumentKind::Connection).boxed()
             })
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<Connection>()), "The connection."),
@@ -66,5 +72,43 @@ pub(crate) fn operations() -> Vec<Operation> {
             })
             .no_content("The connection is deleted. Attempts that need it fail.")
             .problems(&[409]),
+    ]
+}
+
+fn for_alerts() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/channels", "listChannels", "List all channels")
+            .served(Permission::Read, QueueAccess::Refused, |api, request| channels::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<ChannelPage>()), "The channels."),
+        operation("GET", "/v1/channels/{name}", "showChannel", "Show a channel")
+            .served(Permission::Read, QueueAccess::Refused, |api, request| {
+                definitions::show(api, request, DocumentKind::Channel).boxed()
+            })
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<Channel>()), "The channel."),
+        operation("PUT", "/v1/channels/{name}", "setChannel", "Create or replace a channel")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                channels::set(api, request, &request.object).boxed()
+            })
+            .details("Only work in its `queues` may name it. If they are omitted, the channel keeps them. `[]` opens it to all.")
+            .request_body(schema_of::<ChannelSpec>())
+            .response(201, Json(schema_of::<Channel>()), "The channel is created.")
+            .response(200, Json(schema_of::<Channel>()), "The channel is replaced.")
+            .problems(&[409]),
+        operation("DELETE", "/v1/channels/{name}", "deleteChannel", "Delete a channel that no rule names")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| channels::delete(api, &request.object).boxed())
+            .no_content("The channel is deleted.")
+            .problems(&[409]),
+        operation("POST", "/v1/channels/{name}:test", "testChannel", "Send a message to a channel")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                channels::test(api, request, &request.object).boxed()
+            })
+            .optional_request_body(schema_of::<EmptyBody>())
+            .response(200, Json(schema_of::<ChannelTest>()), "Whether the receiver has taken it."),
+        operation("GET", "/v1/alerts", "listAlerts", "List what is in trouble")
+            .served(Permission::Read, QueueAccess::Refused, |api, request| alerts::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<AlertPage>()), "The open alerts, and the messages that wait."),
     ]
 }

@@ -1,14 +1,15 @@
 //! The routes of jobs and groups.
 
 use crate::http::route::{Permission, QueueAccess, Waits};
-use crate::jobs::RetryBody;
 use crate::jobs::bulk::BulkAction;
 use crate::jobs::bulk::BulkOutcome;
+use crate::jobs::dry_run::DryRun;
 use crate::jobs::events::JobEvents;
 use crate::jobs::explain::Explanation;
 use crate::jobs::fields::JobFieldsPage;
 use crate::jobs::groups::{GroupDetails, GroupSubmitted};
 use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
+use crate::jobs::retry::{self, RetryBody};
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
 use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
@@ -16,7 +17,7 @@ use crate::jobs::{CancelBody, Counts, Page};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY, IDEMPOTENCY_KEY,
-    LAST_EVENT_ID, LIMIT, OFFSET, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
+    LAST_EVENT_ID, LIMIT, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
 };
 use crate::routes::type_schema::schema_of;
 use crate::schema;
@@ -42,12 +43,16 @@ fn submits() -> Vec<Operation> {
                 "An `array`, or `placement: every`, creates a group of jobs. If there is no dispatcher, the node holds \
                  the request for up to 3 s and sends it again with the same job id.",
             )
-            .query(&[WAIT])
+            .query(&[WAIT, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
             .request_body(schema_of::<RawSpec<'_>>())
             .response(201, submitted(), "The job or group is committed.")
             .response_headers(&["Location"])
-            .response(200, submitted(), "The job or group already existed, with the same key.")
+            .response(
+                200,
+                known_or_checked(),
+                "The job or group already existed, with the same key; or a dry run has passed.",
+            )
             .response_headers(&["Location"])
             .response(202, job(), "The waiting time ended before the job.")
             .response_headers(&["Location"])
@@ -65,12 +70,12 @@ fn submits() -> Vec<Operation> {
                  the members that the body names change. `(left out)` keeps a hidden value. Only an admin can keep \
                  one and change what the job does or where it runs.",
             )
-            .query(&[WAIT])
+            .query(&[WAIT, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, PREFER, TRACEPARENT, TRACESTATE])
             .optional_request_body(schema_of::<schema::JobChanges>())
             .response(201, submitted(), "The copy is committed.")
             .response_headers(&["Location"])
-            .response(200, submitted(), "A job with the same key already existed.")
+            .response(200, known_or_checked(), "A job with the same key already existed; or a dry run has passed.")
             .response_headers(&["Location"])
             .response(202, job(), "The waiting time ended before the copy.")
             .response_headers(&["Location"])
@@ -85,7 +90,7 @@ fn submits() -> Vec<Operation> {
                 "The body is a JSON array or has one job per line: at most 10,000 jobs and 16 MiB. An invalid item \
                  affects only itself and the jobs that depend on it, unless the batch is atomic.",
             )
-            .query(&[ATOMIC])
+            .query(&[ATOMIC, ONLY_CHECK])
             .header(&[IDEMPOTENCY_KEY, TRACEPARENT, TRACESTATE])
             .request_body(schema_of::<schema::JobSpecs>())
             .or_ndjson()
@@ -96,6 +101,11 @@ fn submits() -> Vec<Operation> {
 
 fn submitted() -> Content {
     Content::AnyOf(vec![schema_of::<JobView<'_>>(), schema_of::<JobSummary>(), schema_of::<GroupSubmitted>()])
+}
+
+fn known_or_checked() -> Content {
+    let known = [schema_of::<JobView<'_>>(), schema_of::<JobSummary>(), schema_of::<GroupSubmitted>()];
+    Content::AnyOf([&known[..], &[schema_of::<DryRun>()]].concat())
 }
 
 fn lists() -> Vec<Operation> {
@@ -152,10 +162,10 @@ fn changes() -> Vec<Operation> {
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry an ended job")
             .served(Permission::Submit, QueueAccess::Job, |api, request| {
-                jobs::retry(api, request, &request.object).boxed()
+                retry::one(api, request, &request.object).boxed()
             })
             .optional_request_body(schema_of::<RetryBody>())
-            .response(200, job(), "The job is queued again.")
+            .response(200, job(), "The job is queued again, and so are the jobs that were cancelled because of it.")
             .problems(&[409, 422]),
     ]
 }

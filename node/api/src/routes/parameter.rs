@@ -55,7 +55,7 @@ fn one_of(values: &[&str]) -> Value {
 }
 
 /// The filter for jobs, in the same order as in the handler.
-pub(crate) const FILTER: [Parameter; 11] = [
+pub(crate) const FILTER: [Parameter; 12] = [
     parameter(
         "state",
         "Jobs in any of these states. Repeat the parameter or separate the states by commas.",
@@ -78,6 +78,7 @@ pub(crate) const FILTER: [Parameter; 11] = [
     parameter("since", "Jobs that were created at this time or later.", time),
     parameter("until", "Jobs that were created before this time.", time),
     parameter("group", "Jobs of this group.", || named("Id")),
+    parameter("schedule", "Jobs of the schedule with this name.", || named("QueueName")),
     parameter(
         "search",
         "Jobs whose id begins with this text (at least 4 digits), or whose name, command, URL or label (`KEY=VALUE`) \
@@ -99,6 +100,8 @@ pub(crate) const FIELDS: Parameter =
     parameter("fields", "Return only `id` and these fields of each job, such as `state,name`.", any_text);
 pub(crate) const SCHEDULE_LIMIT: Parameter =
     parameter("limit", "The maximum number of schedules per page; all by default.", || number(1, 10_000));
+pub(crate) const NEEDS_ATTENTION: Parameter =
+    parameter("needs_attention", "Leave out the schedules whose status is `ok`, `new` or `paused`.", switch);
 pub(crate) const SCHEDULE_CURSOR: Parameter = parameter("cursor", "The `next_cursor` of the previous page.", any_text);
 pub(crate) const QUEUE_LIMIT: Parameter = parameter(
     "limit",
@@ -125,6 +128,7 @@ pub(crate) const GROUP_BY: Parameter = parameter(
     || json!({"type": "string", "enum": ["state", "queue"], "default": "state"}),
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
+pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Check the request, but submit nothing.", switch);
 pub(crate) const ALL: Parameter =
     parameter("all", "Confirms that all jobs should be changed, if there is no filter.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
@@ -247,6 +251,9 @@ pub(crate) fn in_path(path: &str) -> Vec<Parameter> {
         _ if path.starts_with("/v1/secrets/") => parameter("name", "The name of a secret.", || named("DefinitionName")),
         _ if path.starts_with("/v1/connections/") => {
             parameter("name", "The name of a connection.", || named("DefinitionName"))
+        }
+        _ if path.starts_with("/v1/channels/") => {
+            parameter("name", "The name of a channel.", || named("DefinitionName"))
         }
         // The name of a schedule has the same format as the name of a queue.
         _ => parameter("name", "The name of a schedule.", || named("QueueName")),

@@ -1,6 +1,7 @@
 //! The routes of queues, schedules and leases.
 
 use crate::http::route::{Permission, QueueAccess, Waits};
+use crate::jobs::groups::GroupSubmitted;
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
 use crate::leases::LeaseAction;
@@ -9,9 +10,13 @@ use crate::leases::{
 };
 use crate::queues::{PurgedView, QueuePage, QueueRow, RawQueue};
 use crate::routes::operation::{Content, Operation, operation};
-use crate::routes::parameter::{CONSISTENCY, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT};
+use crate::routes::parameter::{
+    CONSISTENCY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
+};
 use crate::routes::type_schema::{TypeSchema, schema_of};
 use crate::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
+use crate::schedules::{TriggerBody, edit};
+use crate::schema::ScheduleChanges;
 use crate::{leases, queues, schedules};
 use futures::FutureExt;
 use relais_spec::json::EmptyBody;
@@ -79,7 +84,7 @@ fn schedules() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/schedules", "listSchedules", "List all schedules")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| schedules::list(api, request).boxed())
-            .query(&[SCHEDULE_CURSOR, SCHEDULE_LIMIT, CONSISTENCY])
+            .query(&[SCHEDULE_CURSOR, SCHEDULE_LIMIT, NEEDS_ATTENTION, CONSISTENCY])
             .response(200, json(schema_of::<SchedulePage<'_>>()), "All schedules, with their next five times."),
         operation("POST", "/v1/schedules:preview", "previewSchedule", "Show what a cron expression means")
             .served(Permission::Read, QueueAccess::NoJobs, |api, request| {
@@ -98,7 +103,7 @@ fn schedules() -> Vec<Operation> {
             .response(200, schedule(), "The schedule."),
         operation("PUT", "/v1/schedules/{name}", "setSchedule", "Create or replace a schedule")
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
-                schedules::set(api, request, &request.object).boxed()
+                edit::set(api, request, &request.object).boxed()
             })
             // As much as a job with files.
             .body_bytes_max(24 << 20)
@@ -112,6 +117,19 @@ fn schedules() -> Vec<Operation> {
             .response(200, schedule(), "The schedule is replaced.")
             .response_headers(&["Location"])
             .problems(&[409, 422]),
+        operation("PATCH", "/v1/schedules/{name}", "changeSchedule", "Change some fields of a schedule")
+            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+                edit::change(api, request, &request.object).boxed()
+            })
+            .body_bytes_max(24 << 20)
+            .details(
+                "A JSON merge patch. But `array`, `metadata`, `on_complete` and the payloads of your own kinds are replaced as \
+                 a whole, and `cron` and `every` replace each other.",
+            )
+            .request_body(schema_of::<ScheduleChanges>())
+            .response(200, schedule(), "The schedule is changed.")
+            .response_headers(&["Location"])
+            .problems(&[409, 422]),
         operation("DELETE", "/v1/schedules/{name}", "removeSchedule", "Delete a schedule")
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
                 schedules::remove(api, &request.object).boxed()
@@ -121,8 +139,12 @@ fn schedules() -> Vec<Operation> {
             .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
                 schedules::trigger(api, request, &request.object).boxed()
             })
-            .optional_request_body(schema_of::<EmptyBody>())
-            .response(201, Content::AnyOf(vec![schema_of::<JobView<'_>>(), schema_of::<JobSummary>()]), "The job.")
+            .optional_request_body(schema_of::<TriggerBody>())
+            .response(
+                201,
+                Content::AnyOf(vec![schema_of::<JobView<'_>>(), schema_of::<JobSummary>(), schema_of::<GroupSubmitted>()]),
+                "The job or group.",
+            )
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("POST", "/v1/schedules/{name}:pause", "pauseSchedule", "Pause a schedule")

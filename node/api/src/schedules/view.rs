@@ -1,15 +1,23 @@
-//! Schedules in responses: the configuration with all defaults, so that it can be sent back, and the next times.
+//! Schedules in responses: the settings with all defaults, so that they can be sent back, the next times, and the last runs.
 
 use crate::http::problem::FieldError;
 use crate::jobs::view::{JobTemplateView, non_empty};
-use crate::schema::{self, Id, Time};
-use relais_core::cron::{Cron, CronError};
-use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
+use crate::schema::{self, Duration, Id, Time};
+use relais_core::cron::CronError;
+use relais_core::ledger::{Ledger, ScheduleStatus};
+use relais_core::timetable::Timetable;
+use relais_protocol::schedule::{
+    Firing, FiringLog, FiringOutcome, Missed, Overlap, Schedule, ScheduleName, ScheduleRow,
+};
+use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
-use relais_spec::schedule::Preview;
+use relais_spec::alert::AlertRuleView;
+use relais_spec::schedule::Times;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+/// The number of runs that a schedule shows.
+pub(crate) const RUNS_SHOWN: usize = 20;
 /// The number of next times to show.
 const NEXT_SHOWN: usize = 5;
 /// The number of next times in a preview.
@@ -40,17 +48,87 @@ pub(crate) struct SchedulePage<'a> {
     pub(crate) next_cursor: Option<String>,
 }
 
+/// What the ledger knows of a schedule.
+pub(crate) struct Snapshot {
+    row: ScheduleRow,
+    log: FiringLog,
+    status: ScheduleStatus,
+    channels: Vec<String>,
+    /// The states of the newest runs, newest first.
+    states: Vec<Option<StateName>>,
+}
+
+impl Snapshot {
+    /// Copies a schedule with so many of its firings.
+    pub(crate) fn of(ledger: &Ledger, name: &ScheduleName, firings: usize) -> Option<Self> {
+        let (row, log) = ledger.schedule(name)?;
+        let states = log.firings.iter().rev().take(firings).map(|firing| ledger.state_of_run(firing)).collect();
+        let channels = ledger.channels_for(row.schedule.fields.alert(), &row.schedule.job);
+        Some(Self { status: ledger.schedule_status(row, log), row: row.clone(), log: log.clone(), channels, states })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.log.name.as_str()
+    }
+
+    fn firings(&self) -> impl Iterator<Item = FiringView<'_>> {
+        self.log.firings.iter().rev().zip(&self.states).map(|(one, state)| firing(one, *state))
+    }
+}
+
+/// The fields of a schedule that a client sets. Optional ones are left out if they have no value.
+#[derive(Serialize)]
+pub(crate) struct SettingsView<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    cron: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every: Option<Duration>,
+    time_zone: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    skip_dates: &'a [String],
+    job: JobTemplateView<'a>,
+    missed: &'static str,
+    overlap: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start_deadline: Option<Duration>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    random_delay: Option<Duration>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alert: Option<AlertRuleView>,
+}
+
+impl<'a> SettingsView<'a> {
+    pub(crate) fn of(schedule: &'a Schedule) -> Self {
+        let fields = &schedule.fields;
+        Self {
+            cron: &schedule.cron,
+            every: fields.every().copied().map(Duration),
+            time_zone: &schedule.time_zone,
+            skip_dates: fields.skip_dates().map_or(&[], Vec::as_slice),
+            job: JobTemplateView::of_schedule(schedule),
+            missed: schedule.missed.as_str(),
+            overlap: schedule.overlap.as_str(),
+            start_deadline: fields.start_deadline().copied().map(Duration),
+            random_delay: fields.random_delay().copied().map(Duration),
+            alert: AlertRuleView::of(fields),
+        }
+    }
+}
+
 /// A schedule.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Schedule)]
 pub(crate) struct ScheduleView<'a> {
     name: &'a str,
+    /// Empty if the schedule has an interval.
     cron: &'a str,
+    every: Option<Duration>,
     time_zone: &'a str,
+    skip_dates: &'a [String],
     /// The times in plain English.
     description: String,
-    /// Parts of the cron expression that probably mean something else than intended.
-    /// After a change, also that an incremental copy begins anew.
+    /// Settings that probably mean something else than intended. After a change, also the warnings that a submit of the job
+    /// would get, the values that were reset, and that an incremental copy begins anew.
     #[schema(value_type = Vec<FieldError>)]
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: Vec<FieldError>,
@@ -59,12 +137,35 @@ pub(crate) struct ScheduleView<'a> {
     missed: &'static str,
     #[schema(value_type = schema::Overlap)]
     overlap: &'static str,
+    start_deadline: Option<Duration>,
+    random_delay: Option<Duration>,
+    alert: Option<AlertRuleView>,
+    /// The channels that hear of its trouble, by its own rule or that of its job, its queue or the cluster.
+    channels: &'a [String],
     paused: bool,
+    #[schema(value_type = schema::ScheduleStatus)]
+    status: &'static str,
+    last_success_at: Option<Time>,
+    consecutive_failures: u32,
     created_at: Time,
     /// The next times; empty while the schedule is paused.
     next: Vec<Time>,
     last: Option<FiringView<'a>>,
+    /// The last 20 times, newest first.
+    runs: Vec<RunView>,
     counts: Counts,
+}
+
+/// A scheduled time, in short.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Run)]
+struct RunView {
+    time: Time,
+    #[schema(value_type = schema::RunState)]
+    state: &'static str,
+    /// Its job or group.
+    job: Option<Id>,
+    duration_ms: Option<u64>,
 }
 
 /// How often each outcome has occurred since the schedule was created.
@@ -93,7 +194,13 @@ struct FiringView<'a> {
     at: Time,
     #[schema(value_type = schema::FiringOutcome)]
     outcome: &'static str,
-    /// The submitted job.
+    /// The time for which it runs. Only a trigger can have another one than `slot`.
+    time: Time,
+    #[schema(value_type = schema::RunState)]
+    state: &'static str,
+    /// From the first start to the end, with retries and the `on_complete` job.
+    duration_ms: Option<u64>,
+    /// The submitted job or group.
     job: Option<Id>,
     /// The earlier job that was still running.
     running: Option<Id>,
@@ -105,33 +212,58 @@ struct FiringView<'a> {
 }
 
 impl<'a> ScheduleView<'a> {
-    pub(crate) fn with_warning(mut self, warning: Option<FieldError>) -> Self {
-        self.warnings.extend(warning);
+    pub(crate) fn with_warnings(mut self, warnings: Vec<FieldError>) -> Self {
+        self.warnings.extend(warnings);
         self
     }
 
-    pub(crate) fn of(row: &'a ScheduleRow, log: &'a FiringLog, now: UnixMs) -> Self {
-        let (schedule, counts) = (&row.schedule, log.counts);
-        let cron = Cron::parse(&schedule.cron, &schedule.time_zone);
-        let (description, warnings) = match &cron {
-            Ok(cron) => (cron.description(), warnings(cron)),
+    pub(crate) fn of(snapshot: &'a Snapshot, now: UnixMs) -> Self {
+        let Snapshot { row, log, status, channels, .. } = snapshot;
+        let (schedule, counts, health) = (&row.schedule, log.counts, log.health());
+        let times = Timetable::of(schedule);
+        let (description, mut warnings) = match &times {
+            Ok(times) => (times.description(), warnings(times)),
             Err(error) => ("never".to_owned(), vec![unreadable(error)]),
         };
-        let cron = cron.ok().filter(|_| !row.paused);
-        let next = cron.map_or_else(Vec::new, |cron| cron.next_times(now.max(log.settled), NEXT_SHOWN));
+        warnings.extend(lost_catch_up(schedule));
+        let times = times.ok().filter(|_| !row.paused);
+        let next = times.map_or_else(Vec::new, |times| times.next_times(now.max(log.settled), NEXT_SHOWN));
+        let run = |FiringView { time, state, job, duration_ms, .. }| RunView { time, state, job, duration_ms };
+        let SettingsView {
+            cron,
+            every,
+            time_zone,
+            skip_dates,
+            job,
+            missed,
+            overlap,
+            start_deadline,
+            random_delay,
+            alert,
+        } = SettingsView::of(schedule);
         Self {
             name: schedule.name.as_str(),
-            cron: &schedule.cron,
-            time_zone: &schedule.time_zone,
+            cron,
+            every,
+            time_zone,
+            skip_dates,
             description,
             warnings,
-            job: JobTemplateView::of(&schedule.job),
-            missed: schedule.missed.as_str(),
-            overlap: schedule.overlap.as_str(),
+            job,
+            missed,
+            overlap,
+            start_deadline,
+            random_delay,
+            alert,
+            channels,
             paused: row.paused,
+            status: status.as_str(),
+            last_success_at: health.succeeded_at.map(Time),
+            consecutive_failures: health.failures,
             created_at: Time(row.created_at),
             next: next.into_iter().map(Time).collect(),
-            last: log.firings.last().map(firing),
+            last: snapshot.firings().next(),
+            runs: snapshot.firings().map(run).collect(),
             counts: Counts {
                 fired: counts.fired,
                 triggered: counts.by_hand,
@@ -144,15 +276,23 @@ impl<'a> ScheduleView<'a> {
 }
 
 impl<'a> PreviewView<'a> {
-    pub(crate) fn of(preview: &'a Preview, now: UnixMs) -> Self {
-        let Preview { text, time_zone, cron } = preview;
-        let next = cron.next_times(now, NEXT_PREVIEWED).into_iter().map(Time).collect();
-        Self { cron: text, time_zone, description: cron.description(), next, warnings: warnings(cron) }
+    pub(crate) fn of(preview: &'a Times, now: UnixMs) -> Self {
+        let Times { text, time_zone, timetable, .. } = preview;
+        let next = timetable.next_times(now, NEXT_PREVIEWED).into_iter().map(Time).collect();
+        Self { cron: text, time_zone, description: timetable.description(), next, warnings: warnings(timetable) }
     }
 }
 
-fn warnings(cron: &Cron) -> Vec<FieldError> {
-    cron.warnings().into_iter().map(|detail| FieldError { pointer: "/cron".to_owned(), detail }).collect()
+fn warnings(times: &Timetable) -> Vec<FieldError> {
+    times.warnings().into_iter().map(|detail| FieldError { pointer: "/cron".to_owned(), detail }).collect()
+}
+
+/// The runs for missed times are created at once, so they overlap each other.
+fn lost_catch_up(schedule: &Schedule) -> Option<FieldError> {
+    let detail =
+        "with `missed: all`, only one of the missed runs would be kept; `overlap: queue` runs one after the other";
+    (schedule.missed == Missed::All && matches!(schedule.overlap, Overlap::Forbid | Overlap::Replace))
+        .then(|| FieldError { pointer: "/overlap".to_owned(), detail: detail.to_owned() })
 }
 
 /// Another version of Relais may have accepted an expression that this one can't parse.
@@ -163,12 +303,12 @@ fn unreadable(error: &CronError) -> FieldError {
 
 impl<'a> FiringsView<'a> {
     /// Newest first.
-    pub(crate) fn of(log: &'a FiringLog) -> Self {
-        Self { firings: log.firings.iter().rev().map(firing).collect() }
+    pub(crate) fn of(snapshot: &'a Snapshot) -> Self {
+        Self { firings: snapshot.firings().collect() }
     }
 }
 
-fn firing(one: &Firing) -> FiringView<'_> {
+fn firing(one: &Firing, state: Option<StateName>) -> FiringView<'_> {
     let (outcome, job, running, missed) = match one.outcome {
         FiringOutcome::Job(job) => ("fired", Some(Id(job)), None, None),
         FiringOutcome::Skipped(running) => ("skipped", None, Some(Id(running)), None),
@@ -180,6 +320,9 @@ fn firing(one: &Firing) -> FiringView<'_> {
         slot: Time(one.scheduled_at),
         at: Time(one.at),
         outcome,
+        time: Time(by.and(one.fields.time().copied()).unwrap_or(one.scheduled_at)),
+        state: state.map_or(if job.is_some() { "unknown" } else { outcome }, StateName::as_str),
+        duration_ms: one.fields.ended().and_then(|end| Some(end.finished_at.since(end.started_at?))),
         job,
         running,
         missed,

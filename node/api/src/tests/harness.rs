@@ -550,6 +550,17 @@ impl TestServer {
     }
 
     /// Begins a request.
+    /// Starts a server whose cluster has all features of this version.
+    pub(crate) fn current(slots: u32) -> Self {
+        let server = Self::with_slots(slots);
+        server.node.set_version(env!("CARGO_PKG_VERSION"));
+        server
+    }
+
+    pub(crate) async fn send_json(&self, method: &str, path: &str, body: &Value) -> TestResponse {
+        self.send(self.request(method, path).body(body.to_string())).await
+    }
+
     pub(crate) fn request(&self, method: &str, path: &str) -> reqwest::RequestBuilder {
         self.client.request(method.parse().unwrap(), format!("{}{path}", self.url))
     }

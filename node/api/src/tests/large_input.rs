@@ -47,7 +47,7 @@ async fn long_values_are_not_repeated_in_full() {
     let server = TestServer::with_slots(0);
     let long = "é".repeat(100_000);
     for (field, value, advice) in [
-        (long.as_str(), json!(1), "`notify`"),
+        (long.as_str(), json!(1), "`alert`"),
         ("delay", json!(long), "\"1h30m\""),
         ("labels", json!({&long: "x"}), "control characters"),
     ] {

@@ -13,17 +13,13 @@ async fn a_shown_schedule_can_be_sent_back() {
         "job":{"kind":"noop","name":"n","payload":{},"queue":"q","labels":{"a":"b"}}}"#;
     let response = put(body.to_owned()).await;
     assert_eq!((response.status, response.header("location")), (201, "/v1/schedules/nightly"), "{}", response.text);
-    let mut schedule = response.json();
+    let schedule = response.json();
     assert_eq!(schedule["next"].as_array().unwrap().len(), 5);
     assert_eq!(schedule["next"][0], "2026-09-22T00:30:00.000Z");
     assert_eq!((&schedule["last"], &schedule["paused"]), (&json!(null), &json!(false)));
     assert_eq!(server.get("/v1/schedules/nightly").await.json(), schedule);
     let listed = server.get("/v1/schedules").await.json();
     assert_eq!(listed["schedules"], json!([schedule.clone()]));
-    // The response without the added fields is a valid request.
-    for added in ["name", "created_at", "next", "last", "counts"] {
-        schedule.as_object_mut().unwrap().remove(added);
-    }
     let again = put(schedule.to_string()).await;
     assert_eq!((again.status, again.json()), (200, server.get("/v1/schedules/nightly").await.json()));
 }

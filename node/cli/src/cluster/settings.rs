@@ -85,6 +85,11 @@ fn description(key: &str) -> &'static str {
         "backup_keep" => "the number of scheduled backups to keep",
         "backup_passphrase_file" => "the file on each voter with the passphrase for scheduled backups",
         "output_copies" => "number of nodes that keep the output of an ended job: 1 to 5",
+        "alert_to" => "the channels for the trouble of the cluster, and of work that names none",
+        "alert_late" => "when work without a rule of its own is late, or none",
+        "heartbeat_url" => "the URL that is called each minute, for a monitor outside, or none",
+        "page_url" => "the address of the web page for the links in alerts, or none",
+        "paused" => "whether the cluster starts no job, fires no schedule and sends nothing",
         "drill" => "whether `relais drill` may inject faults into this cluster",
         _ => "",
     }

@@ -2,7 +2,7 @@
 
 use crate::args::ClientOptions;
 use crate::cluster::describe_rotation;
-use crate::doctor::{Finding, Level, connections};
+use crate::doctor::{Finding, Level, connections, schedules};
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
 use crate::token::state;
@@ -67,6 +67,7 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
     };
     findings.extend(check_nodes(options, &client, &warnings).await?);
     findings.extend(check_rows(&client, "/v1/queues", "queues", check_queues).await);
+    findings.extend(schedules::check(&client).await);
     findings.extend(check_rows(&client, "/v1/cluster/failovers", "failovers", check_failovers).await);
     match read::<types::Certificates>(&client, "/v1/cluster/certificates").await {
         Ok((certificates, now)) => findings.extend(check_certificates(&certificates, now)),

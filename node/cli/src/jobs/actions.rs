@@ -38,6 +38,8 @@ pub(crate) struct Cancel {
 /// Run jobs again that did not succeed
 #[derive(clap::Args)]
 #[command(after_help = "\
+Jobs that were cancelled because they depend on these are retried with them.
+
 Examples:
   relais retry last
   relais retry --state failed --queue reports --dry-run")]
@@ -96,7 +98,10 @@ impl Retry {
         if self.bulk.is_selected(&self.ids)? {
             return self.bulk.run(&self.options, "retry", body.to_string()).await;
         }
-        for_each_id(&self.options, &self.ids, "retry", &body, |_, job| format!("{} is {}", job.id, job.state)).await
+        for_each_id(&self.options, &self.ids, "retry", &body, |_, job| {
+            format!("{} is {}{}", job.id, job.state, with_dependents(job.retried_dependents))
+        })
+        .await
     }
 }
 
@@ -202,12 +207,18 @@ impl BulkSelection {
             Format::Quiet => printer.line(&response.json::<BulkResult>()?.changed.to_string())?,
             Format::Table => printer.line(&summary(action, self.dry_run, &response.json()?))?,
         }
-        Ok(0)
+        // A job that has ended by itself needs no cancel. But one that was not retried is work left undone.
+        Ok(u8::from(action == "retry" && response.json::<BulkResult>()?.refused > 0))
     }
+}
+
+fn with_dependents(count: Option<u64>) -> String {
+    count.map_or_else(String::new, |count| format!(", with {count} cancelled jobs that depend on that"))
 }
 
 fn summary(action: &str, dry_run: bool, result: &BulkResult) -> String {
     let done = if action == "cancel" { "cancelled or being stopped" } else { "queued again" };
+    let done = format!("{done}{}", with_dependents(result.dependents));
     if dry_run {
         return format!("{} jobs would be {done}; nothing was changed", result.matched);
     }

@@ -34,6 +34,9 @@ pub(crate) struct Filter {
     /// Only jobs of this group
     #[arg(long, value_name = "ID")]
     group: Option<String>,
+    /// Only jobs of this schedule
+    #[arg(long, value_name = "NAME")]
+    schedule: Option<String>,
     /// Only jobs created before this time
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     until: Option<String>,
@@ -41,12 +44,13 @@ pub(crate) struct Filter {
 
 impl Filter {
     /// Returns the options that can be given once, with their names in the query string.
-    fn single_values(&self) -> [(&'static str, &Option<String>); 6] {
+    fn single_values(&self) -> [(&'static str, &Option<String>); 7] {
         [
             ("queue", &self.queue),
             ("name", &self.name),
             ("node", &self.node),
             ("group", &self.group),
+            ("schedule", &self.schedule),
             ("since", &self.since),
             ("until", &self.until),
         ]

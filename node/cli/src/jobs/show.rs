@@ -57,6 +57,8 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     let labels: Vec<String> = job.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     table.field("labels", &labels.join(", "));
     table.field("group", job.group.as_deref().unwrap_or_default());
+    let time = job.scheduled_at.as_ref().map_or_else(String::new, |time| format!(", for {time}"));
+    table.field("schedule", &job.schedule.as_ref().map_or_else(String::new, |name| format!("{name}{time}")));
     table.field("submitted by", job.submitted_by.as_deref().unwrap_or_default());
     table.field("created", &relative_time(Some(&job.created_at), now));
     if job.run_at.is_some() && !job.is_terminal() {

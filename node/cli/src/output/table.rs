@@ -101,8 +101,11 @@ fn bold(cell: Cell, printer: Printer) -> Cell {
 fn colour_of(text: &str) -> Option<Color> {
     match text {
         "succeeded" | "online" | "running" | "ok" => Some(Color::Green),
-        "failed" | "wrong" | "lost" | "timed_out" | "expired" | "offline" | "no dispatcher" => Some(Color::Red),
-        "retrying" | "warning" | "suspect" | "limited" | "draining" | "running (limited)" => Some(Color::Yellow),
+        "failed" | "failing" | "late" | "wrong" | "lost" | "timed_out" | "expired" | "offline" | "no dispatcher" => {
+            Some(Color::Red)
+        }
+        "retrying" | "skipping" | "missed" | "waiting" | "warning" | "suspect" | "limited" | "draining"
+        | "running (limited)" => Some(Color::Yellow),
         "cancelled" | "left" => Some(Color::DarkGrey),
         _ => None,
     }

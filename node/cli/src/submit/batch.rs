@@ -62,6 +62,54 @@ struct Results {
 }
 
 impl Batch {
+    /// Has all jobs checked, and prints those that are refused.
+    async fn check(&self, client: &Client, printer: Printer) -> Result<Results, Failure> {
+        let mut results = Results::default();
+        for (number, batch) in split(&self.jobs)?.iter().enumerate() {
+            results.add(&self.send(client, number, batch, "?dry_run=true").await?, batch.start, printer)?;
+        }
+        Ok(results)
+    }
+
+    /// Checks all jobs and prints the result. Returns the exit code.
+    ///
+    /// # Errors
+    /// If a whole batch is refused, or no node answers.
+    pub(crate) async fn dry_run(&self, client: &Client, printer: Printer) -> Result<u8, Failure> {
+        let results = self.check(client, printer).await?;
+        let (all, valid) = (self.jobs.len(), self.jobs.len() - results.refused);
+        match printer.format {
+            Format::Table => printer.line(&format!("{valid} of {all} jobs are valid; nothing was submitted"))?,
+            _ => results.print_rows(printer)?,
+        }
+        Ok(u8::from(valid < all))
+    }
+
+    /// Returns whether the cluster would take all jobs. If not, it has said why.
+    ///
+    /// # Errors
+    /// As [`Batch::dry_run`].
+    pub(crate) async fn is_valid(&self, client: &Client, printer: Printer) -> Result<bool, Failure> {
+        // The warnings come with the submit.
+        let results = match self.check(client, Printer { format: Format::Quiet, ..printer }).await {
+            Err(Failure::Refused(problem)) if problem.status == 400 && problem.to_string().contains("dry_run") => {
+                tell!(
+                    "relais: warning: this node is too old to check all jobs first, so it may take only some of them"
+                );
+                return Ok(true);
+            }
+            checked => checked?,
+        };
+        if results.refused > 0 {
+            results.print_rows(printer)?;
+            let (refused, all) = (results.refused, self.jobs.len());
+            tell!(
+                "relais: {refused} of {all} jobs were refused, so nothing was submitted; correct them, or add --partial"
+            );
+        }
+        Ok(results.refused == 0)
+    }
+
     /// Submits all jobs, prints the results, and waits for the jobs if `wait` is set. Returns the exit code.
     ///
     /// # Errors
@@ -72,7 +120,7 @@ impl Batch {
         let mut results = Results::default();
         let bar = self.progress_bar(printer, self.jobs.len());
         for (number, batch) in batches.iter().enumerate() {
-            let response = self.send(client, number, batch).await.inspect_err(|_| {
+            let response = self.send(client, number, batch, "").await.inspect_err(|_| {
                 self.print_partial_result(&results);
             })?;
             results.add(&response, batch.start, printer)?;
@@ -97,11 +145,18 @@ impl Batch {
         self.progress.then(|| Progress::bar(printer, total as u64))
     }
 
-    async fn send(&self, client: &Client, number: usize, batch: &Range<usize>) -> Result<Response, Failure> {
+    async fn send(
+        &self,
+        client: &Client,
+        number: usize,
+        batch: &Range<usize>,
+        query: &str,
+    ) -> Result<Response, Failure> {
         let key = if number == 0 { self.key.clone() } else { format!("{}.{number}", self.key) };
         let body = format!("[{}]", self.jobs[batch.clone()].join(","));
         // A large batch takes longer to commit than a single job, so it gets the timeout of a long poll.
-        let request = Request::post("/v1/jobs:batch", body).idempotency_key(key).long_poll(client.retry_for());
+        let request =
+            Request::post(format!("/v1/jobs:batch{query}"), body).idempotency_key(key).long_poll(client.retry_for());
         Ok(client.send(&request).await?)
     }
 
@@ -162,7 +217,7 @@ impl Results {
                 Warnings::of(row.get().as_bytes()).print(Some(first + index));
             }
             match result.id {
-                Some(id) if result.status < 300 => self.ids.push(id),
+                id if result.status < 300 => self.ids.extend(id),
                 _ => {
                     self.refused += 1;
                     let problem = result.problem.unwrap_or(Value::Null).to_string();
@@ -175,10 +230,18 @@ impl Results {
         Ok(())
     }
 
+    /// Prints the results, if the output is for a program.
+    fn print_rows(&self, printer: Printer) -> Result<(), Failure> {
+        match printer.format {
+            Format::Json => printer.line(&format!("{{\"results\":[{}]}}", self.rows.join(","))),
+            Format::Jsonl => self.rows.iter().try_for_each(|row| printer.json_text(row)),
+            Format::Table | Format::Quiet => Ok(()),
+        }
+    }
+
     fn print(&self, printer: Printer, waits: bool) -> Result<(), Failure> {
         match printer.format {
-            Format::Json => printer.line(&format!("{{\"results\":[{}]}}", self.rows.join(",")))?,
-            Format::Jsonl => self.rows.iter().try_for_each(|row| printer.json_text(row))?,
+            Format::Json | Format::Jsonl => self.print_rows(printer)?,
             Format::Table if printer.terminal => {
                 printer.line(&format!("{} jobs submitted, {} refused", self.ids.len(), self.refused))?;
                 if !waits {

@@ -13,12 +13,16 @@ use std::path::{Component, Path, PathBuf};
 const MAX_BYTES: u64 = 16 << 20;
 /// The most files of a job.
 const MAX_FILES: usize = 1_000;
+const MAX_WARNINGS: usize = 10;
+/// How the lines begin in which scripts for Slurm, PBS and LSF have their options.
+const DIRECTIVES: [&str; 3] = ["#SBATCH", "#PBS", "#BSUB"];
 
 /// The files of a job, by their paths in the job's folder.
 #[derive(Debug, Default)]
 pub(super) struct JobFiles {
     files: BTreeMap<String, Value>,
     bytes: u64,
+    warnings: Vec<String>,
 }
 
 impl JobFiles {
@@ -47,6 +51,11 @@ impl JobFiles {
         Ok(())
     }
 
+    /// Returns what the job will not get, although its files have it.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.warnings.iter().take(MAX_WARNINGS)
+    }
+
     /// Returns the job's `files`.
     pub(super) fn into_json(self) -> Option<Value> {
         (!self.files.is_empty()).then(|| Value::Array(self.files.into_values().collect()))
@@ -70,6 +79,7 @@ impl JobFiles {
         }
         let bytes = fs::read(local).map_err(|error| unreadable(local, &error.to_string()))?;
         let mut file = json!({ "path": remote, "mode": format!("{:04o}", metadata.permissions().mode() & 0o777) });
+        self.warnings.extend(ignored_directives(remote, &bytes));
         match String::from_utf8(bytes) {
             Ok(text) => file["content"] = text.into(),
             Err(binary) => file["base64"] = STANDARD.encode(binary.as_bytes()).into(),
@@ -85,6 +95,10 @@ impl JobFiles {
     fn add_folder(&mut self, folder: &Path, remote: &str) -> Result<(), Failure> {
         let failed = |error: std::io::Error| unreadable(folder, &error.to_string());
         let entries = fs::read_dir(folder).map_err(failed)?.collect::<Result<Vec<_>, _>>().map_err(failed)?;
+        if entries.is_empty() {
+            self.warnings
+                .push(format!("the folder {} is empty, so it is not sent; let the job create it", folder.display()));
+        }
         for entry in entries {
             let path = entry.path();
             // A link to a folder may lead back to this one.
@@ -98,6 +112,13 @@ impl JobFiles {
         }
         Ok(())
     }
+}
+
+/// Warns of a script with options for another scheduler.
+fn ignored_directives(name: &str, content: &[u8]) -> Option<String> {
+    let lines = || content.split(|byte| *byte == b'\n').filter(|_| content.starts_with(b"#"));
+    let found = DIRECTIVES.iter().find(|start| lines().any(|line| line.starts_with(format!("{start} ").as_bytes())))?;
+    Some(format!("the {found} lines of {name} are ignored; use options such as --array, --timeout, --cpu and --memory"))
 }
 
 /// Returns the path that a file gets in the job's folder: the same as here if it is below the current folder, else only

@@ -3,10 +3,12 @@
 //! Only the syntax of the values is checked here. The server checks the rest.
 
 use super::start_time::StartTime;
+use crate::alerts::AlertOptions;
 use crate::args::label;
 use crate::definitions::secret_for;
 use crate::failure::Failure;
 use relais_protocol::group::MEMBERS_MAX;
+use relais_protocol::node::NODE_LABEL;
 use relais_protocol::size::{bytes_text, parse_bytes, parse_cores};
 use relais_protocol::time::{duration_text, parse_duration_ms};
 use serde_json::{Map, Value, json};
@@ -29,7 +31,7 @@ pub(crate) struct JobOptions {
     /// Stop each attempt after this time
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<String>,
-    /// The time between SIGTERM and SIGKILL when the job is cancelled or times out [default: 5s]
+    /// The time between SIGTERM and SIGKILL when the job is cancelled, times out, or its node stops [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     grace: Option<String>,
     #[command(flatten)]
@@ -66,6 +68,9 @@ pub(crate) struct JobOptions {
     /// Run the job only on nodes with this label
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     require: Vec<(String, String)>,
+    /// Run the job only on the node with this name
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     /// The number of slots that the job takes [default: 1]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     slots: Option<u16>,
@@ -95,6 +100,9 @@ pub(crate) struct JobOptions {
     /// The user that the command runs as. The node must run as root [default: the user of the node]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// The permissions that the command's new files don't get, like 022 [default: 077]
+    #[arg(long, value_name = "MASK")]
+    umask: Option<String>,
     /// What becomes of processes that the command leaves running [default: kill]
     #[arg(long, value_name = "ACTION", value_parser = ["kill", "keep"])]
     background: Option<String>,
@@ -107,6 +115,8 @@ pub(crate) struct JobOptions {
     /// Send a webhook to this URL when the job has ended
     #[arg(long, value_name = "URL")]
     notify: Option<String>,
+    #[command(flatten)]
+    pub(super) alert: AlertOptions,
     /// Create an array of jobs; each gets its number in RELAIS_ARRAY_INDEX
     #[arg(long, value_name = "FIRST-LAST|COUNT", value_parser = array, group = "members")]
     array: Option<(u32, u32)>,
@@ -192,6 +202,7 @@ impl JobOptions {
         put_object(&mut payload, "env", env);
         put(&mut payload, "cwd", self.cwd.as_deref());
         put(&mut payload, "user", self.user.as_deref());
+        put(&mut payload, "umask", self.umask.as_deref());
         put(&mut payload, "background", self.background.as_deref());
         if let Some(path) = &self.stdin {
             payload.insert("stdin".to_owned(), Value::String(read_stdin_file(path)?));
@@ -231,10 +242,13 @@ impl JobOptions {
         put(&mut requires, "slots", self.slots);
         put(&mut requires, "cpu", self.cpu);
         put(&mut requires, "memory", self.memory.as_deref());
-        put_pairs(&mut requires, "labels", &self.require);
+        let node = self.node.iter().map(|name| (NODE_LABEL.to_owned(), name.clone()));
+        put_pairs(&mut requires, "labels", &self.require.iter().cloned().chain(node).collect::<Vec<_>>());
         put_object(&mut job, "requires", requires);
         put(&mut job, "placement", self.placement.as_deref());
-        Ok(Value::Object(job))
+        let mut job = Value::Object(job);
+        self.alert.add_to(&mut job);
+        Ok(job)
     }
 }
 

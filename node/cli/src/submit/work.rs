@@ -3,6 +3,7 @@
 use super::files::JobFiles;
 use super::input::Input;
 use super::spec::JobOptions;
+use crate::alerts::AlertOptions;
 use crate::failure::{Failure, one_line};
 use serde_json::Value;
 use std::io::Read;
@@ -49,6 +50,27 @@ impl Work {
         }
     }
 
+    /// Takes out the options for alerts, which a schedule has itself.
+    pub(crate) fn take_alert(&mut self) -> AlertOptions {
+        std::mem::take(&mut self.spec.alert)
+    }
+
+    /// Reads the changes to the job of a schedule. Unlike a new job, they need no command.
+    ///
+    /// # Errors
+    /// See [`Work::read_one`].
+    pub(crate) fn read_changes(&self) -> Result<Value, Failure> {
+        if !self.command.is_empty() || !self.file.is_empty() {
+            return self.read_one();
+        }
+        let mut job = self.spec.to_json(&[])?;
+        job["payload"].as_object_mut().map(|payload| payload.remove("command"));
+        if let Some(fields) = job.as_object_mut() {
+            fields.retain(|name, value| name != "kind" && *value != serde_json::json!({}));
+        }
+        Ok(job)
+    }
+
     /// Returns how a local time for `--at` was understood.
     pub(super) fn start_time(&self) -> Option<&str> {
         self.spec.start_time()
@@ -78,6 +100,7 @@ impl Work {
             command[0] = script(Path::new(program), &mut files, before, &self.command)?;
         }
         let mut job = self.spec.to_json(&command)?;
+        files.warnings().for_each(|warning| tell!("relais: warning: {}", one_line(warning)));
         if let Some(files) = files.into_json() {
             job["files"] = files;
         }

@@ -1,6 +1,7 @@
 //! The JSON form of a job spec: names and types of its fields, without further checks. Strings borrow from the text
 //! where possible.
 
+use crate::alert::RawAlert;
 use crate::json::Object;
 use crate::number::{number, text};
 use crate::schema;
@@ -68,7 +69,7 @@ pub struct RawSpec<'a> {
     #[schema(value_type = Option<schema::Duration>)]
     #[serde(borrow, default, deserialize_with = "text")]
     pub(crate) timeout: Option<Text<'a>>,
-    /// The time between SIGTERM and SIGKILL when the job is cancelled or times out; 5 s by default, 1 h at most.
+    /// The time between SIGTERM and SIGKILL when the job is cancelled, times out, or its node stops; 5 s by default, 1 h at most.
     #[schema(value_type = Option<schema::Duration>)]
     #[serde(borrow, default, deserialize_with = "text")]
     pub(crate) grace: Option<Text<'a>>,
@@ -113,6 +114,8 @@ pub struct RawSpec<'a> {
     #[schema(value_type = Option<RawNotify>)]
     #[serde(borrow)]
     pub(crate) notify: Option<Object<RawNotify<'a>>>,
+    #[schema(value_type = Option<RawAlert>)]
+    pub(crate) alert: Option<Object<RawAlert>>,
 }
 
 /// The files of a job. Reading stops when there are too many, because each takes more memory than text.

@@ -48,7 +48,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         Some(None) => {}
     }
     let start = start(&raw, errors);
-    let fields = grace(&raw, errors).into_iter().collect();
+    let fields = grace(&raw, errors).into_iter().chain(raw.alert.and_then(|alert| alert.0.check(errors))).collect();
     let options = JobOptions {
         start,
         expires_at: expiry(raw.expires_at.as_ref(), start, errors),

@@ -4,10 +4,9 @@ use relais_protocol::ids::JobId;
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::Webhook;
 use relais_spec::webhook_signature::SigningKey;
-use relais_worker::http_client::{error_text, url_text};
-use reqwest::header::{HeaderMap, LOCATION, RETRY_AFTER};
+use relais_worker::http_client::{error_text, retry_after_ms, url_text};
+use reqwest::header::LOCATION;
 use reqwest::{Response, StatusCode, Url};
-use std::time::UNIX_EPOCH;
 
 /// A webhook that is being delivered.
 pub(super) struct Delivery {
@@ -110,31 +109,5 @@ impl Delivery {
 
     fn receipt(self, answer: Result<u16, Undelivered>) -> Receipt {
         Receipt { job: self.job, rerun: self.rerun, since: self.since, host: self.host, answer }
-    }
-}
-
-/// Returns the wait in the header `Retry-After`, which has seconds or a date.
-fn retry_after_ms(headers: &HeaderMap, now: UnixMs) -> Option<u64> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    if let Ok(seconds) = text.parse::<u64>() {
-        return Some(seconds.saturating_mul(1_000));
-    }
-    let at = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    Some(UnixMs(at.as_millis() as u64).since(now))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_has_seconds_or_a_date() {
-        let wait = |text: &str| {
-            let headers = HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]);
-            retry_after_ms(&headers, UnixMs(1_445_412_470_000))
-        };
-        assert_eq!((wait("8"), wait("Wed, 21 Oct 2015 07:28:00 GMT")), (Some(8_000), Some(10_000)));
-        assert_eq!((wait("Wed, 21 Oct 2015 07:00:00 GMT"), wait("soon"), wait("-1")), (Some(0), None, None));
-        assert_eq!(wait("18446744073709551615"), Some(u64::MAX));
     }
 }

@@ -133,7 +133,7 @@ impl Backups {
     /// Returns the settings and the last state, if it is time for this node to write a backup.
     fn due(&self, failed_at: Option<Mono>) -> Option<(Plan, BackupState)> {
         let ledger = self.node.ledger.read();
-        let plan = Plan::of(ledger.settings())?;
+        let plan = Plan::of(ledger.settings()).filter(|_| !ledger.settings().paused)?;
         let state = ledger.backup_state();
         let is_due = state.written_at.is_none_or(|at| self.node.clock.unix().since(at) >= plan.every_ms);
         let may_try = failed_at.is_none_or(|at| self.node.clock.mono().since(at) >= plan.every_ms.min(RETRY_MS));

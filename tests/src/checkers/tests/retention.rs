@@ -151,10 +151,17 @@ fn wrong_labels_and_retries_after_a_fatal_failure_are_found() {
         let requires = Requires { labels: labels(zone), ..Requires::default() };
         move |h: &mut History| {
             let node = NodeId(1);
-            h.requirements = vec![JobRequirements { job: JOB, requires }];
+            h.requirements = vec![JobRequirements { priority: 50, job: JOB, requires }];
             let (slots, cpu_millis, memory_bytes) = (2, 0, 0);
-            h.capacities =
-                vec![NodeCapacity { index: Index(1), node, slots, cpu_millis, memory_bytes, labels: labels("a") }];
+            h.capacities = vec![NodeCapacity {
+                takes_jobs: true,
+                index: Index(1),
+                node,
+                slots,
+                cpu_millis,
+                memory_bytes,
+                labels: labels("a"),
+            }];
             h.started = vec![Started { index: Index(4), job: JOB, node }];
         }
     };

@@ -8,7 +8,7 @@ use crate::simulator::node::worker::work_ms;
 use crate::simulator::node::{SLOT_BYTES, ZONE, zone};
 use relais_core::ledger::{Effects, Event as LedgerEvent};
 use relais_protocol::ids::{Index, NodeId};
-use relais_protocol::node::NodeChange;
+use relais_protocol::node::{NodeChange, NodeState};
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
 use relais_protocol::record::{Outcome, Record, Submit};
 use relais_protocol::spec::{Concurrency, JobOptions, JobSpec, OnConflict, Placement, QueueName, Requires, Unique};
@@ -144,7 +144,11 @@ impl Simulation {
         for (record, outcome) in records.iter().zip(&applied.outcomes.each) {
             if let (Record::Submit(submit), Outcome::Submitted { deduplicated: false, .. }) = (record, outcome) {
                 let requires = submit.spec.options().requires.clone();
-                self.history.requirements.push(JobRequirements { job: submit.id, requires });
+                self.history.requirements.push(JobRequirements {
+                    job: submit.id,
+                    requires,
+                    priority: submit.spec.priority,
+                });
             }
         }
         let Some(process) = self.nodes[id.0 as usize - 1].process.as_deref() else { return };
@@ -159,6 +163,7 @@ impl Simulation {
                         cpu_millis: row.facts.cpu_millis,
                         memory_bytes: row.facts.memory_bytes,
                         labels: row.labels(),
+                        takes_jobs: row.node_state == NodeState::Online && !row.draining,
                     });
                     self.history.capacities.extend(room);
                 }

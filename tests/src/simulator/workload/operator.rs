@@ -112,6 +112,7 @@ impl Operator {
                 concurrency: rng.chance(30).then(|| rng.range(2, 4) as u32),
                 rate: rng.chance(70).then_some(rate),
                 retention,
+                fields: Default::default(),
             };
             self.act(rng.range(900, 5_000), bulk(), QueueCommand::Set(config));
         }
@@ -162,7 +163,10 @@ impl Operator {
         if rng.chance(50) {
             let at = rng.range(2_500, 8_000);
             let job = JobId::v7(node::wall(at, 0).0, rng.next_u128());
-            self.plan(at, Record::ScheduleTriggered { name: name.clone(), job, by: NAME.to_owned() });
+            self.plan(
+                at,
+                Record::ScheduleTriggered { name: name.clone(), job, by: NAME.to_owned(), fields: Default::default() },
+            );
         }
     }
 }

@@ -61,6 +61,7 @@ fn any_schedule(rng: &mut Rng, number: u64) -> Option<ScheduleSet> {
         job,
         missed: rng.pick(&Missed::ALL)?,
         overlap: rng.pick(&Overlap::ALL)?,
+        fields: Default::default(),
     };
     Some(ScheduleSet { schedule, paused: None })
 }

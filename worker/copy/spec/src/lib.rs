@@ -22,6 +22,6 @@ pub use filter::{Filter, Moment};
 pub use format::{Compression, FileType, Format};
 pub use increments::{FILES_REMEMBERED, increments_identity};
 pub use json::Invalid;
-pub use path::{check_name, expand};
+pub use path::check_name;
 pub use payload::Payload;
 pub use task::{CopyTask, FarEnd, JOURNAL_DEVICE_VARIABLE, SEEN_VARIABLE, SOCKET_VARIABLE, Secrets, Task, TestTask};

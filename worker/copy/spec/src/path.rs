@@ -1,5 +1,6 @@
 //! Paths, URLs and the placeholders in them.
 
+use jiff::tz::AmbiguousOffset;
 use relais_protocol::time::UnixMs;
 
 /// Checks that a relative path stays below its folder and is safe to print.
@@ -21,13 +22,16 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Replaces `{date}`, `{year}`, `{month}`, `{day}` and `{time}` with the values of `time` in UTC.
-#[must_use]
-pub fn expand(path: &str, time: UnixMs) -> String {
-    let text = time.rfc3339().replace(':', "");
-    [("{date}", 0..10), ("{year}", 0..4), ("{month}", 5..7), ("{day}", 8..10), ("{time}", 11..17)]
+/// Replaces `{date}`, `{year}`, `{month}`, `{day}` and `{time}` with what the clocks of `zone` show at `time`. When they show
+/// an hour for the second time, `{time}` ends with their offset, so that two runs never share a name.
+pub(crate) fn expand(path: &str, time: UnixMs, zone: &str) -> String {
+    let local = time.in_zone(zone);
+    let readings = local.time_zone().to_ambiguous_timestamp(local.datetime()).offset();
+    let is_repeated = matches!(readings, AmbiguousOffset::Fold { after, .. } if after == local.offset());
+    let clock = if is_repeated { "%H%M%S%z" } else { "%H%M%S" };
+    [("{date}", "%F"), ("{year}", "%Y"), ("{month}", "%m"), ("{day}", "%d"), ("{time}", clock)]
         .into_iter()
-        .fold(path.to_owned(), |path, (name, range)| path.replace(name, text.get(range).unwrap_or_default()))
+        .fold(path.to_owned(), |path, (name, format)| path.replace(name, &local.strftime(format).to_string()))
 }
 
 /// Parses a path below a root. It drops a slash at the start, and keeps one at the end.

@@ -1,6 +1,7 @@
 //! The input of the engine. It holds the values of secrets, so its types don't implement `Debug`.
 
 use relais_protocol::ids::NodeId;
+use relais_protocol::run::Run;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -79,6 +80,17 @@ pub struct CopyTask {
     pub seen: Option<String>,
     /// The schedule that this success belongs to.
     pub schedule: Option<String>,
+    /// The run of a schedule that the job belongs to.
+    pub run: Option<Run>,
+}
+
+impl CopyTask {
+    /// Replaces the placeholders for the date and the time: with the time of the run in its zone, or that of the submit in UTC.
+    #[must_use]
+    pub fn expand(&self, text: &str) -> String {
+        let (time, zone) = self.run.as_ref().map_or((self.submitted_at, "UTC"), |run| (run.time, &run.time_zone));
+        crate::path::expand(text, time, zone)
+    }
 }
 
 /// The test of a connection.

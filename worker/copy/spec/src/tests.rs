@@ -1,6 +1,7 @@
 //! Tests of what is accepted and what is refused.
 
-use crate::{Connection, CopySpec, Service, expand, increments_identity};
+use crate::path::expand;
+use crate::{Connection, CopySpec, Service, increments_identity};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
 
@@ -78,7 +79,13 @@ fn patterns_work_as_in_gitignore() {
 
 #[test]
 fn placeholders_are_replaced() {
-    assert_eq!(expand("{date}/{year}/{month}/{day}/{time}/{x}", at("08:15")), "2026-12-19/2026/12/19/081500/{x}");
+    assert_eq!(
+        expand("{date}/{year}/{month}/{day}/{time}/{x}", at("08:15"), "UTC"),
+        "2026-12-19/2026/12/19/081500/{x}"
+    );
+    assert_eq!(expand("{date} {time}", at("23:30"), "Europe/Paris"), "2026-12-20 003000");
+    let in_paris = |time| expand("{time}", UnixMs::parse_rfc3339(time).unwrap(), "Europe/Paris");
+    assert_eq!(["2026-10-25T00:30:00Z", "2026-10-25T01:30:00Z"].map(in_paris), ["023000", "023000+0100"]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::host;
 use crate::report::{Action, Outcome, Stage};
 use crate::store::{Entry, Type, Visitor, as_folder, short_hash, split};
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_copy_spec::{Export, Relation, expand};
+use relais_copy_spec::{Export, Relation};
 use relais_copy_tables::{self as tables, Exporter, Login, PartFile};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -118,7 +118,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
 pub(super) fn expanded(attempt: &Attempt<'_>, export: &Export) -> Export {
     let mut export = export.clone();
     if let Relation::Query(query) = &mut export.relation {
-        *query = expand(query, attempt.task.submitted_at);
+        *query = attempt.task.expand(query);
     }
     export
 }

@@ -184,6 +184,7 @@ impl Copy {
             secrets: from.secrets.clone().into_iter().chain(to.secrets.clone()).collect(),
             job_id: files.display().to_string(),
             fence: 0,
+            run: None,
             shard_index: 0,
             shard_count: 1,
             submitted_at: UnixMs(THEN * 1_000),

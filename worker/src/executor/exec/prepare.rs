@@ -1,6 +1,6 @@
 //! Prepares an attempt of an `exec` job: finds the program, creates files and pipes, and explains what is missing.
 
-use super::super::origin::is_trace_var;
+use super::super::origin::{field_vars, is_trace_var};
 use super::super::payload::{Background, ExecPayload, string_bytes_max};
 use super::super::{Task, TaskInput};
 use super::files::{AttemptFiles, MEMORY_FOLDER};
@@ -8,9 +8,10 @@ use super::program::{ProgramError, find_program};
 use super::users::{JobUser, JobUsers, UserError};
 use crate::control_groups::GroupSpec;
 use crate::spawner::{KEEP_VARIABLE, ProcessSpec};
-use nix::unistd::AccessFlags;
+use nix::unistd::{AccessFlags, User, geteuid};
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -69,12 +70,17 @@ pub(super) struct NodeEnv {
 }
 
 impl NodeEnv {
-    /// Copies PATH, HOME, LANG and TZ from this process, if they are set. PATH has a default.
-    pub(super) fn of_this_process() -> Self {
+    /// Copies PATH, HOME, LANG and TZ from this process, if they are set. PATH has a default. USER and LOGNAME have the
+    /// user of this process, and RELAIS_ADDR the `address` of the node.
+    pub(super) fn of_this_process(address: Option<SocketAddr>) -> Self {
         let set = |key: &str| std::env::var(key).ok().filter(|value| !value.is_empty());
         let path = set("PATH").unwrap_or_else(|| DEFAULT_PATH.to_owned());
         let mut env_vars = vec![("PATH".to_owned(), path)];
         env_vars.extend(["HOME", "LANG", "TZ"].iter().filter_map(|key| Some(((*key).to_owned(), set(key)?))));
+        // A container can run with a number that has no name.
+        let user = User::from_uid(geteuid()).ok().flatten().map(|user| user.name).or_else(|| set("USER"));
+        env_vars.extend(user.iter().flat_map(|user| ["USER", "LOGNAME"].map(|key| (key.to_owned(), user.clone()))));
+        env_vars.extend(address.map(|address| ("RELAIS_ADDR".to_owned(), address.to_string())));
         Self { env_vars }
     }
 }
@@ -95,6 +101,7 @@ pub(super) struct AttemptContext {
 impl AttemptContext {
     pub(super) fn of(task: &Task, users: &Arc<JobUsers>, user: Option<&str>) -> Self {
         let mut own_env = task.extra_env.clone();
+        own_env.extend(field_vars(&task.fields));
         own_env.extend([
             ("RELAIS_JOB_ID".to_owned(), task.job.to_string()),
             ("RELAIS_ATTEMPT".to_owned(), task.attempt.to_string()),
@@ -234,6 +241,7 @@ fn open(
         leased: context.leased,
         group: None,
         user,
+        umask: payload.umask,
     };
     Ok((start, stdout.into(), stderr.into()))
 }

@@ -51,7 +51,7 @@ pub(super) fn set(text: &str, cron: &str, missed: Missed) -> Record {
         fields: Default::default(),
     };
     let (cron, time_zone, overlap) = (cron.to_owned(), "UTC".to_owned(), Overlap::Allow);
-    let schedule = Schedule { name: name(text), cron, time_zone, job, missed, overlap };
+    let schedule = Schedule { name: name(text), cron, time_zone, job, missed, overlap, fields: Default::default() };
     Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None }))
 }
 
@@ -293,7 +293,14 @@ fn dispatchers_that_read_an_expression_differently_agree_on_what_was_fired() {
     world.advance(100);
     assert_eq!(world.counts("a"), FiringCounts::default());
     let of = world.ledger.schedule(&name("a")).unwrap().0.defined;
-    let fired = || Record::ScheduleFired(Box::new(DueSchedule { name: name("a"), of, scheduled_at: old }));
+    let fired = || {
+        Record::ScheduleFired(Box::new(DueSchedule {
+            name: name("a"),
+            of,
+            scheduled_at: old,
+            fields: Default::default(),
+        }))
+    };
     world.commit_record(fired());
     world.commit_record(fired());
     world.restart_after(new.0 - old.0);

@@ -166,6 +166,13 @@ impl Dependencies {
         barrier
     }
 
+    /// Has a blocked job looked at again.
+    pub(in crate::ledger) fn wake(&mut self, job: JobId) {
+        if self.barrier_by_child.contains_key(&job) {
+            self.ready.insert(job);
+        }
+    }
+
     /// Removes a job that is no longer blocked.
     pub(in crate::ledger) fn remove(&mut self, job: JobId) {
         self.ready.remove(&job);

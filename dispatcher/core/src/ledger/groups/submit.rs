@@ -31,7 +31,7 @@ fn split_inputs(lines: &str) -> Vec<(u32, String)> {
 }
 
 impl Ledger {
-    pub(in crate::ledger) fn submit_group(&mut self, position: JobPosition, submit: GroupSubmit) -> Outcome {
+    pub(in crate::ledger) fn submit_group(&mut self, position: JobPosition, mut submit: GroupSubmit) -> Outcome {
         let id = submit.id;
         if let Some(known) = self.groups.find_submitted(id.as_job()) {
             return known;
@@ -62,9 +62,11 @@ impl Ledger {
             return Outcome::Refused(Refusal::NoNodeMatches);
         }
         self.store_idempotency_key(&submit.spec, id.as_job(), submit.body_hash);
+        self.set_late_at(&mut submit.spec);
         let row = self.new_row(position, &submit, count);
         self.store_member_specs(submit, nodes);
         self.groups.insert(Entry::new(row));
+        self.group_state_changed(id);
         Outcome::Grouped { id, count, deduplicated: false }
     }
 
@@ -138,6 +140,7 @@ impl Ledger {
         entry.row.changed = changed;
         entry.row.healing = true;
         self.groups.insert(entry);
+        self.group_state_changed(id);
     }
 
     /// Ends the merge of all groups, after the last row has arrived.
@@ -151,6 +154,7 @@ impl Ledger {
                 row.healing = false;
                 row.ended = ended;
             });
+            self.group_state_changed(id);
         }
     }
 

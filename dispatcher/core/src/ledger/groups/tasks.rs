@@ -6,6 +6,7 @@ use crate::planted::is_planted;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
@@ -63,13 +64,14 @@ impl Entry {
 
 impl Ledger {
     /// Processes everything that follows from the changes of an entry: the jobs whose dependencies have ended, the
-    /// tasks of groups, and `on_complete` jobs. Repeats this until nothing is left or the limit is reached.
+    /// tasks of groups, `on_complete` jobs, and the runs of schedules. Repeats this until nothing is left or the limit is reached.
     pub(in crate::ledger) fn process_follow_ups(&mut self) {
         let (mut left, mut position) = (MEMBERS_PER_ENTRY, COMPLETION_POSITION);
         loop {
             self.release_dependents();
             let done = self.run_group_tasks(&mut left);
-            if !(self.submit_completions(&mut position) || done) {
+            let submitted = self.submit_completions(&mut position);
+            if !(self.follow_runs() || submitted || done) {
                 self.forget_parent_states();
                 return;
             }
@@ -97,7 +99,7 @@ impl Ledger {
             return false;
         };
         match task {
-            Task::Reopen => self.groups.change(id, stamp, |row| row.ended = None),
+            Task::Reopen => self.reopen(id),
             Task::Remove => self.remove_group(id),
             Task::Abort => self.abort(id),
             Task::Cancel | Task::Create if *left == 0 => return false,
@@ -107,14 +109,42 @@ impl Ledger {
                 let Some(state) = self.groups.entries.get(&id).map(Entry::final_state) else { return false };
                 let was_completed = self.groups.entries.get(&id).is_some_and(|entry| entry.row.completed);
                 self.groups.change(id, stamp, |row| (row.ended, row.completed) = (Some((now, state)), true));
-                if !was_completed && let Some(spec) = self.group_spec(id).and_then(|row| row.spec.options?.on_complete)
-                {
+                self.group_state_changed(id);
+                let spec = self.group_spec(id).map(|row| row.spec);
+                match spec.as_ref().map(|spec| (spec, spec.fields.run())) {
+                    Some((_, Some(run))) => self.changed_runs.push((run.clone(), id.as_job())),
+                    Some((spec, None)) => self.alert_on_group_end(spec, id.as_job(), state),
+                    None => {}
+                }
+                if !was_completed && let Some(spec) = spec.and_then(|spec| spec.options?.on_complete) {
                     self.groups.completions.push(Completion { of: id.as_job(), state, spec });
                 }
                 self.events.push(Event::Group(id));
             }
         }
         true
+    }
+
+    /// Tells the jobs that depend on a group about its state.
+    pub(super) fn group_state_changed(&mut self, id: GroupId) {
+        if let Some(state) = self.groups.state(id.as_job()) {
+            self.dependencies.state_changed(id.as_job(), state);
+        }
+    }
+
+    /// Continues the group of a job that was retried, if that had ended.
+    pub(in crate::ledger) fn reopen_group_of(&mut self, job: JobId) {
+        if let Some(entry) = self.groups.entry_of(job).filter(|entry| entry.next_task() == Some(Task::Reopen)) {
+            self.reopen(entry.row.id);
+        }
+    }
+
+    fn reopen(&mut self, id: GroupId) {
+        let stamp = self.stamp();
+        self.groups.change(id, stamp, |row| row.ended = None);
+        self.group_state_changed(id);
+        let run = self.group_spec(id).and_then(|row| row.spec.fields.run().cloned());
+        self.changed_runs.extend(run.map(|run| (run, id.as_job())));
     }
 
     /// Submits the pending `on_complete` jobs. Returns whether there were any.
@@ -250,6 +280,11 @@ impl Ledger {
 
     fn remove_group(&mut self, id: GroupId) {
         self.groups.entries.remove(&id);
+        // Only a merge removes a group for which jobs wait.
+        if self.dependencies.has_children(id.as_job()) {
+            self.add_tombstone(TombstoneId::Job { job: id.as_job(), rerun: 0 });
+        }
+        self.dependencies.job_deleted(id.as_job());
         self.groups.due.remove(&id);
         self.groups.changed.remove(&id);
         self.overlay.write(row_key(id), None);

@@ -3,7 +3,9 @@
 use super::super::{Ledger, tables};
 use super::{Entry, Groups, spec_key};
 use relais_protocol::group::{GroupId, GroupRow, GroupSpec};
-use relais_protocol::job::Job;
+use relais_protocol::history::Stamp;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::state::StateName;
 
 /// A group with its statistics.
@@ -53,6 +55,18 @@ impl Ledger {
             None => StateName::Queued,
         };
         Some(GroupView { row, spec, counts, forgotten, state })
+    }
+
+    /// Returns the group that has this id, if there is one.
+    #[must_use]
+    pub fn group_with_id(&self, id: JobId) -> Option<GroupId> {
+        self.groups.state(id).map(|_| GroupId::of(id))
+    }
+
+    /// Returns where a group stands among all submits.
+    #[must_use]
+    pub fn group_position(&self, id: GroupId) -> Option<(Stamp, JobPosition)> {
+        self.groups.row(id).map(|row| (row.submit_stamp, row.place))
     }
 
     /// Returns the ids of all groups, in order.

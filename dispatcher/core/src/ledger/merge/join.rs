@@ -12,6 +12,7 @@
 //!    attempt with an older token is superseded, even if the newer attempt was already lost.
 
 use relais_protocol::codec;
+use relais_protocol::fields::Field;
 use relais_protocol::group::GroupRow;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::Fence;
@@ -241,6 +242,8 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
         FiringOutcome::Refused => 2,
         FiringOutcome::Missed(_) => 3,
     };
+    // Of two runs with the same job, the later end is kept: the job may have been retried.
+    let rank = |firing: &Firing| (rank(firing), Reverse(firing.fields.ended().copied()));
     let mut firings: BTreeMap<_, Firing> = BTreeMap::new();
     for firing in a.firings.iter().chain(&b.firings) {
         firings
@@ -254,7 +257,7 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
     }
     let open: BTreeSet<_> = a.open.iter().chain(&b.open).copied().collect();
     let counts = |of: fn(&FiringCounts) -> u64| of(&a.counts).max(of(&b.counts));
-    FiringLog {
+    let mut joined = FiringLog {
         name: a.name.clone(),
         settled: a.settled.max(b.settled),
         open: open.iter().skip(open.len().saturating_sub(UNFINISHED_JOBS_MAX)).copied().collect(),
@@ -267,7 +270,10 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
         },
         firings: firings.values().skip(firings.len().saturating_sub(FIRINGS_KEPT)).cloned().collect(),
         changed: a.changed.max(b.changed),
-    }
+        fields: a.fields.health().max(b.fields.health()).copied().map(Field::Health).into_iter().collect(),
+    };
+    joined.set_waiting(a.waiting().iter().chain(b.waiting()).copied().collect());
+    joined
 }
 
 /// Joins two versions of a group. Whether the group has ended is decided again after the last row of the merge.

@@ -153,11 +153,18 @@ fn scheduled_times_create_one_job_despite_a_wrong_clock() {
         job: spec(JobOptions::default()),
         missed: Missed::Skip,
         overlap: Overlap::Allow,
+        fields: Default::default(),
     };
     fixture.apply(Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None })));
     let of = fixture.ledger.schedule(&name).unwrap().0.defined;
-    let fire =
-        |minutes: u64| Box::new(DueSchedule { name: name.clone(), of, scheduled_at: UnixMs(START + minutes * MINUTE) });
+    let fire = |minutes: u64| {
+        Box::new(DueSchedule {
+            name: name.clone(),
+            of,
+            scheduled_at: UnixMs(START + minutes * MINUTE),
+            fields: Default::default(),
+        })
+    };
     fixture.set_clock_ahead();
     fixture.apply(Record::ScheduleMissed(fire(50), 5));
     assert!(matches!(fixture.apply(Record::ScheduleFired(fire(60))), Outcome::Submitted { .. }));

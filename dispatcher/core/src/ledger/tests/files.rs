@@ -138,6 +138,7 @@ fn groups_schedules_and_follow_up_jobs_keep_their_files() {
         job: needs(number),
         missed: Missed::Skip,
         overlap: Overlap::Allow,
+        fields: Default::default(),
     };
     for number in [3, 4] {
         fixture.apply(Record::ScheduleSet(Box::new(ScheduleSet { schedule: schedule(number), paused: None })));

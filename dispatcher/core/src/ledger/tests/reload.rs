@@ -124,6 +124,7 @@ fn past(fixture: &mut Fixture) {
         job: spec(JobOptions::default()),
         missed: Missed::Skip,
         overlap: Overlap::Allow,
+        fields: Default::default(),
     };
     fixture.apply(Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None })));
 }
@@ -134,8 +135,10 @@ fn change_rows(fixture: &mut Fixture) {
     fixture.apply(token("after"));
     let of = fixture.ledger.schedule(&schedule()).unwrap().0.defined;
     fixture.now = 60_000;
-    fixture
-        .apply(Record::ScheduleMissed(Box::new(DueSchedule { name: schedule(), of, scheduled_at: UnixMs(50_000) }), 1));
+    fixture.apply(Record::ScheduleMissed(
+        Box::new(DueSchedule { name: schedule(), of, scheduled_at: UnixMs(50_000), fields: Default::default() }),
+        1,
+    ));
 }
 
 /// Ends and deletes each of them.

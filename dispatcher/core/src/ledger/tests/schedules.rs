@@ -9,7 +9,7 @@ use relais_protocol::schedule::{
     DueSchedule, FIRINGS_KEPT, FiringLog, FiringOutcome, Missed, Overlap, Schedule, ScheduleRow, ScheduleSet,
 };
 
-fn name(text: &str) -> ScheduleName {
+pub(super) fn name(text: &str) -> ScheduleName {
     ScheduleName::parse(text).unwrap()
 }
 
@@ -21,13 +21,14 @@ pub(super) fn set(text: &str, cron: &str, overlap: Overlap) -> Record {
         job: spec(JobOptions::default()),
         missed: Missed::Skip,
         overlap,
+        fields: Default::default(),
     };
     Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None }))
 }
 
-fn fire(ledger: &Ledger, text: &str, scheduled_at: u64) -> DueSchedule {
+pub(super) fn fire(ledger: &Ledger, text: &str, scheduled_at: u64) -> DueSchedule {
     let of = ledger.schedule(&name(text)).map_or((Generation(0), Index(0)), |(row, _)| row.defined);
-    DueSchedule { name: name(text), of, scheduled_at: UnixMs(scheduled_at) }
+    DueSchedule { name: name(text), of, scheduled_at: UnixMs(scheduled_at), fields: Default::default() }
 }
 
 /// Returns a random record about one of three schedules. The scheduled times are the same on every side.
@@ -41,7 +42,7 @@ pub(super) fn step(ledger: &Ledger, side: u128, now: u64, (kind, a, b): Step) ->
         (17, 0) => Record::SchedulePaused { name: name(&text), on: a > 5 },
         (17, 1) => {
             let job = JobId(u128::from(now) * 100 + side);
-            Record::ScheduleTriggered { name: name(&text), job, by: format!("side {side}") }
+            Record::ScheduleTriggered { name: name(&text), job, by: format!("side {side}"), fields: Default::default() }
         }
         _ => Record::ScheduleFired(Box::new(fire)),
     }
@@ -137,7 +138,8 @@ fn paused_schedules_miss_nothing() {
     fixture.apply(set("a", "* * * * * *", Overlap::Allow));
     assert_eq!(fixture.apply(Record::SchedulePaused { name: name("a"), on: true }), Outcome::Done);
     assert!(settled(&fixture.fires("a", 2_000)));
-    let by_hand = Record::ScheduleTriggered { name: name("a"), job: JobId(77), by: "ops".into() };
+    let by_hand =
+        Record::ScheduleTriggered { name: name("a"), job: JobId(77), by: "ops".into(), fields: Default::default() };
     assert!(matches!(fixture.apply(by_hand.clone()), Outcome::Submitted { id: JobId(77), deduplicated: false, .. }));
     assert!(matches!(fixture.apply(by_hand), Outcome::Submitted { id: JobId(77), deduplicated: true, .. }));
     fixture.now = 9_000;
@@ -156,7 +158,8 @@ fn overlapping_jobs_are_skipped_or_replaced() {
     fixture.apply(set("f", "* * * * * *", Overlap::Forbid));
     let Outcome::Submitted { id: first, .. } = fixture.fires("f", 2_000) else { panic!("not fired") };
     assert_eq!(fixture.fires("f", 3_000), Outcome::Done);
-    let by_hand = Record::ScheduleTriggered { name: name("f"), job: JobId(77), by: "ops".into() };
+    let by_hand =
+        Record::ScheduleTriggered { name: name("f"), job: JobId(77), by: "ops".into(), fields: Default::default() };
     assert_eq!(fixture.apply(by_hand), Outcome::Refused(Refusal::Overlaps(first)));
     assert_eq!(fixture.log("f").firings.last().unwrap().outcome, FiringOutcome::Skipped(first));
     fixture.apply(finish(first.0, fixture.fence(first.0), AttemptOutcome::Succeeded));

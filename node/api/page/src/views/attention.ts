@@ -1,6 +1,6 @@
 // What somebody should look at, the worst first. Pure: it shows what the API says, and only adds the order.
 
-import type { Cluster, NodeRow, Queue } from "../api/types";
+import type { Cluster, NodeRow, Queue, Schedule } from "../api/types";
 import { plural, span } from "../format";
 import type { Tone } from "../parts/widgets";
 import { hrefOf, hrefOfNode } from "../router";
@@ -18,7 +18,7 @@ const LONG_WAIT_MS = 5 * 60_000;
 /** A node with less free memory than this is shown. */
 const MEMORY_LOW = 256 << 20;
 
-export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Queue[]): Item[] {
+export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Queue[], schedules: Schedule[] = []): Item[] {
   const items: Item[] = [];
   if (cluster !== null && cluster.status !== "running") {
     const tone = cluster.status === "running (limited)" ? "warn" : "bad";
@@ -35,6 +35,10 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
   for (const row of queues) {
     const item = ofQueue(row);
     if (item !== null) items.push(item);
+  }
+  for (const { name, status } of schedules) {
+    const tone = status === "failing" || status === "late" ? "bad" : "warn";
+    items.push({ word: status, tone, text: `schedule ${name}`, href: hrefOf("schedules", { name }), link: "Show the schedule" });
   }
   const rank: Record<Tone, number> = { bad: 0, warn: 1, busy: 2, calm: 3, ok: 4 };
   return items.sort((a, b) => rank[a.tone] - rank[b.tone]);

@@ -19,7 +19,8 @@ import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
-import { hrefOf, hrefOfJob } from "../router";
+import { hrefOf } from "../router";
+import { hrefOfRun } from "./schedules/runs";
 
 const DEBOUNCE_MS = 120;
 /** How often a running job's progress is asked for: no event tells it. */
@@ -262,7 +263,8 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Attempts", `at most ${count(job.retry.max_attempts)} failed, ${count(job.retry.max_lost)} lost`)}
       {fact("Requires", needs.filter(Boolean).join(", "))}
       {fact("Placement", job.placement)}
-      {fact("Depends on", job.depends_on.length === 0 ? null : job.depends_on.map((one) => <span key={one.id} class="block"><a href={hrefOfJob(one.id)}>{one.id}</a> {one.on}</span>))}
+      {fact("Depends on", job.depends_on.length === 0 ? null : job.depends_on.map((one) => <span key={one.id} class="block"><a href={hrefOfRun(one.id)}>{one.id}</a> {one.on}</span>))}
+      {fact("Schedule", job.schedule && <><a href={hrefOf("schedules", { name: job.schedule })}>{job.schedule}</a>{job.scheduled_at && `, for ${moment(job.scheduled_at)}`}</>)}
       {fact("Group", job.group && <a href={hrefOf("jobs", { group: job.group })}>{job.group}</a>)}
       {fact("Number in the array", job.array && String(job.array.index))}
       {fact("Labels", Object.entries(job.labels).map(([key, value]) => `${key}=${value}`).join(", "))}

@@ -16,7 +16,7 @@ import { VirtualRows } from "../parts/virtual";
 import { hrefOf, hrefOfJob, swap, where } from "../router";
 import { type Action, ACTIONS, clearSelection, select, selected, selectOnly } from "./jobs/selection";
 
-const FIELDS = ["search", "state", "queue", "name", "node", "label", "group", "since", "until"] as const;
+const FIELDS = ["search", "state", "queue", "name", "node", "label", "group", "schedule", "since", "until"] as const;
 type Field = (typeof FIELDS)[number];
 
 const SINCE: readonly [string, string][] = [["", "any time"], ["15m", "15 minutes"], ["1h", "1 hour"], ["24h", "24 hours"], ["7d", "7 days"]];
@@ -134,6 +134,7 @@ function Filter() {
       <label>Created within
         <select value={since} onChange={typed("since")}>{choices.map(([one, said]) => <option key={one} value={one}>{said}</option>)}</select>
       </label>
+      {value("schedule") !== "" && <label>Schedule<input value={value("schedule")} onChange={typed("schedule")} /></label>}
       {value("group") !== "" && <label>Group<input value={value("group")} onChange={typed("group")} /></label>}
       {!clean && <a class="button" href={hrefOf("jobs", { state: value("state") })}>Clear</a>}
     </form>

@@ -1,7 +1,7 @@
 // The status of the cluster, in the words of the API, what needs attention, and the history of its jobs.
 
 import { useSignal } from "@preact/signals";
-import type { Job, JobPage } from "../api/types";
+import type { Job, JobPage, SchedulePage } from "../api/types";
 import { acknowledge, acknowledgeAll, isOpen } from "../live/acknowledged";
 import { cluster, counts, dataError, nodes, queueCount, queues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
@@ -14,6 +14,7 @@ import { attention } from "./attention";
 
 /** Failed jobs to read, the newest. */
 const FAILURES_MAX = 50;
+const SCHEDULES_POLL_MS = 10_000;
 const FAILURES_SHOWN = 5;
 
 const STATUS_TONE: Record<string, Tone> = { running: "ok", "running (limited)": "warn", "no dispatcher": "bad", offline: "bad" };
@@ -62,7 +63,8 @@ function Standing() {
 }
 
 function Attention() {
-  const all = attention(cluster.value, nodes.value ?? [], queues.value ?? []);
+  const troubled = useResource<SchedulePage>("v1/schedules?needs_attention=true&limit=20&consistency=local", ["reset"], SCHEDULES_POLL_MS).value.value;
+  const all = attention(cluster.value, nodes.value ?? [], queues.value ?? [], troubled?.schedules ?? []);
   const failed = counts.value?.groups["failed"] ?? 0;
   const failures = useFailures();
   const open = failed === 0 ? [] : failures.jobs.filter(isOpen);

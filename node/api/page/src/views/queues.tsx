@@ -143,7 +143,7 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     if (Object.keys(wrong).length > 0) return;
     const rate = now.rateCount === "" ? null : { count: Number(now.rateCount), per: now.ratePer };
     const retention = { age: now.age || null, count: number(now.keep) };
-    const body = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention };
+    const body = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention, alert: queue.alert };
     try {
       await requestJson(pathOf(queue), { method: "PUT", body });
       onChange();

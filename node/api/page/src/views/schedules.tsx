@@ -1,24 +1,34 @@
-// The schedules: when they run, their last outcome, and the actions on them.
+// The schedules, one in each row: how it fares, its last runs, its next time, and the actions on it.
 
 import { useSignal } from "@preact/signals";
 import { requestJson } from "../api/client";
-import type { Firing, Job, Schedule } from "../api/types";
-import { count, plural, moment } from "../format";
+import type { GroupSubmitted, Job, Schedule } from "../api/types";
+import { count, plural } from "../format";
 import { useResource } from "../live/resource";
-import { described } from "../live/rows";
-import { Ago, Badge, Empty, Loading, type Tone, ErrorMessage } from "../parts/widgets";
 import { confirmed, done, showNotice } from "../parts/dialogs";
-import { hrefOfJob } from "../router";
+import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { swap, where } from "../router";
+import { Details } from "./schedules/details";
 import { pathOf, ScheduleForm } from "./schedules/form";
+import { hrefOfRun, needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
 
-const OUTCOME_TONE: Record<string, Tone> = { fired: "ok", skipped: "warn", missed: "warn", refused: "bad" };
+/** The end of a run is no event of its schedule. */
+const POLL_MS = 5_000;
+/** So many rows are shown at first, and added with each click. */
+const ROWS_STEP = 250;
+const TICK_MS = 5_000;
+
+/** Those that need attention come first, the worst at the top. */
+function rank(row: Schedule): number {
+  return STATUS_TONE[row.status] === "bad" ? 0 : needsAttention(row) ? 1 : 2;
+}
 
 export function Schedules() {
   /** The schedule in the form; a new one has no name yet. */
   const edited = useSignal<{ name: string | null } | null>(null);
-  const { value, error, again } = useResource<{ schedules: Schedule[] }>("v1/schedules?consistency=local", ["schedule.", "reset"], 10_000);
+  const limit = useSignal(ROWS_STEP);
+  const { value, error, again } = useResource<{ schedules: Schedule[] }>("v1/schedules?consistency=local", ["schedule.", "reset"], POLL_MS, { debounceMs: 1_000 });
   if (value.value === null) return error.value === null ? <Loading what="schedules" /> : <ErrorMessage what={error.value} onAgain={again} />;
-  const rows = value.value.schedules;
   if (edited.value !== null) {
     const close = (changed: boolean) => {
       edited.value = null;
@@ -26,82 +36,71 @@ export function Schedules() {
     };
     return <ScheduleForm name={edited.value.name} onClose={close} />;
   }
+  const all = value.value.schedules;
+  const name = where.value.query.get("name") ?? "";
+  const rows = all.filter((row) => row.name.includes(name.trim().toLowerCase())).sort((a, b) => rank(a) - rank(b));
+  const troubled = all.filter(needsAttention).length;
   return (
     <>
-      <div class="bar"><p class="figure">{rows.length > 0 && plural(rows.length, "schedule")}</p><button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button></div>
+      <div class="bar">
+        <p class="figure">{all.length > 0 && plural(all.length, "schedule")}{troubled > 0 && `, ${count(troubled)} ${troubled === 1 ? "needs" : "need"} attention`}</p>
+        <div class="buttons">
+          {all.length > 0 && <input type="search" aria-label="Find a schedule" placeholder="Find a schedule" value={name} onInput={(event) => swap(new URLSearchParams(event.currentTarget.value === "" ? {} : { name: event.currentTarget.value }))} />}
+          <button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button>
+        </div>
+      </div>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      {rows.length === 0 && <Empty title="No schedules yet"><p>A schedule submits a job at the times of a cron expression.</p></Empty>}
-      {rows.map((row) => <One key={row.name} row={row} onChange={again} onEdit={() => (edited.value = { name: row.name })} />)}
+      {all.length === 0 && <Empty title="No schedules yet"><p>A schedule submits a job at the times of a cron expression, or at an interval.</p></Empty>}
+      {all.length > 0 && rows.length === 0 && <Empty title="No schedule has such a name" />}
+      {rows.length > 0 && (
+        <DataTable label="Schedules">
+          <table class="schedules">
+            <thead>
+              <tr>
+                <th scope="col">Schedule</th><th scope="col">Status</th><th scope="col">Last runs</th><th scope="col">Last success</th>
+                <th scope="col">Next</th><th scope="col"><span class="offscreen">Actions</span></th>
+              </tr>
+            </thead>
+            <tbody>{rows.slice(0, limit.value).map((row) => <Row key={row.name} row={row} onChange={again} onEdit={() => (edited.value = { name: row.name })} />)}</tbody>
+          </table>
+        </DataTable>
+      )}
+      {rows.length > limit.value && <p class="note"><button type="button" onClick={() => (limit.value += ROWS_STEP)}>Show more</button></p>}
     </>
   );
 }
 
-function One({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; onEdit: () => void }) {
-  const act = (verb: string, said: string) => done(async () => {
-    await requestJson(pathOf(row.name, `:${verb}`), { method: "POST" });
+function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; onEdit: () => void }) {
+  const isOpen = useSignal(false);
+  const verb = row.paused ? "Resume" : "Pause";
+  const toggle = () => done(async () => {
+    await requestJson(pathOf(row.name, `:${verb.toLowerCase()}`), { method: "POST" });
     onChange();
-    return said;
+    return `${row.name} is ${row.paused ? "resumed" : "paused"}.`;
   });
   return (
-    <section class="panel" aria-labelledby={`schedule-${row.name}`}>
-      <header>
-        <h2 id={`schedule-${row.name}`}>{row.name} {row.paused && <Badge word="paused" tone="warn" />}</h2>
-        <div class="buttons">
-          <button type="button" class="primary" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>Run now</button>
-          <button type="button" aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`} onClick={() => void (row.paused ? act("resume", `${row.name} is resumed.`) : act("pause", `${row.name} is paused.`))}>{row.paused ? "Resume" : "Pause"}</button>
+    <>
+      <tr id={`schedule-${row.name}`}>
+        <th scope="row">
+          <button type="button" class="disclosure" aria-expanded={isOpen.value} onClick={() => (isOpen.value = !isOpen.value)}>{row.name}</button>
+          <small>{row.description}</small>
+        </th>
+        <td class="schedule-status">
+          <Badge word={row.status} tone={STATUS_TONE[row.status]} />
+          {row.consecutive_failures > 1 && <small>{count(row.consecutive_failures)} in a row</small>}
+          {row.warnings !== undefined && <small class="schedule-warning">has a warning</small>}
+        </td>
+        <td class="schedule-runs"><Strip row={row} /></td>
+        <td class="when"><Ago at={row.last_success_at} tick={TICK_MS} /></td>
+        <td class="when"><Ago at={row.next[0]} tick={TICK_MS} /></td>
+        <td class="acts">
+          <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>Run now</button>
+          <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>{verb}</button>
           <button type="button" aria-label={`Edit ${row.name}`} onClick={onEdit}>Edit</button>
-          <button type="button" aria-label={`Delete ${row.name}`} onClick={() => remove(row, onChange)}>Delete …</button>
-        </div>
-      </header>
-      <p class="cron-words">{row.description && `${row.description} `}<code>{row.cron}</code>{!row.description && <span class="muted"> {row.time_zone}</span>}</p>
-      {row.warnings?.map((one) => <p class="warning" key={one.detail}>{one.detail}</p>)}
-      <p class="muted">Submits <b>{row.job.name ?? described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}; missed times: {row.missed}; overlap: {row.overlap}.</p>
-      <div class="schedule-parts">
-        <div>
-          <h3>Next times, in this browser's time zone</h3>
-          {row.next.length === 0 ? <p class="muted">{row.paused ? "None while the schedule is paused." : "None."}</p> : (
-            <ol>{row.next.map((at) => <li key={at}><time dateTime={at}>{moment(at)}</time> <span class="muted"><Ago at={at} /></span></li>)}</ol>
-          )}
-        </div>
-        <div>
-          <h3>Last</h3>
-          {row.last === null ? <p class="muted">No run yet.</p> : <Fired one={row.last} />}
-          <p class="muted">{count(row.counts.fired)} fired, {count(row.counts.triggered)} by hand, {count(row.counts.skipped)} skipped, {count(row.counts.missed)} missed, {count(row.counts.refused)} refused</p>
-        </div>
-        <History name={row.name} />
-      </div>
-    </section>
-  );
-}
-
-function Fired({ one }: { one: Firing }) {
-  return (
-    <p>
-      <Badge word={one.outcome} tone={OUTCOME_TONE[one.outcome] ?? "calm"} /> <Ago at={one.at} />{" "}
-      {one.job && <a href={hrefOfJob(one.job)}>its job</a>}
-      {one.running && <a href={hrefOfJob(one.running)}>the job that was still running</a>}
-      {one.missed !== null && <span>{count(one.missed)} times</span>}
-      {one.triggered && <span class="muted"> by hand{one.triggered_by ? `, ${one.triggered_by}` : ""}</span>}
-    </p>
-  );
-}
-
-function History({ name }: { name: string }) {
-  const shown = useSignal<Firing[] | null>(null);
-  const open = (event: Event) => {
-    if ((event.currentTarget as HTMLDetailsElement).open) {
-      void done(async () => {
-        shown.value = (await requestJson<{ firings: Firing[] }>(pathOf(name, "/firings"))).firings;
-        return null;
-      });
-    }
-  };
-  return (
-    <details onToggle={open}>
-      <summary>History</summary>
-      {shown.value?.length === 0 && <p class="muted">No run yet.</p>}
-      {shown.value?.slice(0, 50).map((one) => <Fired key={one.slot + one.at} one={one} />)}
-    </details>
+        </td>
+      </tr>
+      {isOpen.value && <tr class="schedule-details"><td colSpan={6}><Details row={row} onDelete={() => remove(row, onChange)} /></td></tr>}
+    </>
   );
 }
 
@@ -111,9 +110,9 @@ function runNow(row: Schedule, onChange: () => void): void {
     body: <p>Submits its job once, in addition to the scheduled times.</p>,
     verb: "Run now",
     act: async () => {
-      const job = await requestJson<Job>(pathOf(row.name, ":trigger"), { method: "POST" });
+      const run = await requestJson<Job | GroupSubmitted>(pathOf(row.name, ":trigger"), { method: "POST" });
       onChange();
-      setTimeout(() => showNotice(`${row.name} was triggered.`, false, hrefOfJob(job.id)), 0);
+      setTimeout(() => showNotice(`${row.name} was triggered.`, false, hrefOfRun("id" in run ? run.id : run.group)), 0);
       return `${row.name} was triggered.`;
     },
   });

@@ -11,7 +11,7 @@ pub(super) const MAX_DEPTH: usize = 127;
 const MAX_JSON_BYTES: usize = 64 << 20;
 
 /// The fields of a job that are text, whatever their value looks like. `*` stands for any key or index.
-const TEXT_FIELDS: [&str; 23] = [
+const TEXT_FIELDS: [&str; 25] = [
     "kind",
     "name",
     "queue",
@@ -33,6 +33,8 @@ const TEXT_FIELDS: [&str; 23] = [
     "payload/env/*",
     "payload/headers/*",
     "payload/cwd",
+    "payload/umask",
+    "alert/to/*",
     "payload/stdin",
     "payload/url",
 ];
@@ -92,6 +94,14 @@ impl Writer {
             // The follow-up job is a job of its own.
             Node::Map(_) if *path == ["on_complete"] => self.json += &node.to_job()?,
             Node::Text(text) => self.text(text),
+            // Both formats write an octal number like this.
+            Node::Plain { written, .. }
+                if matches!(path[..], ["files", "*", "mode"] | ["payload", "umask"])
+                    && self.is_text(path)
+                    && written.starts_with("0o") =>
+            {
+                self.text(&format!("{:0>3}", &written["0o".len()..]));
+            }
             Node::Plain { written, json } if self.is_text(path) && (json != "null" || is_item(path)) => {
                 self.text(written);
             }

@@ -1,6 +1,6 @@
 //! Logins, TLS, and payloads that don't fit their connections.
 
-use crate::run::{Copy, Folder};
+use crate::run::{Copy, Folder, THEN};
 use crate::servers::databases::{mysql, postgres, sqlite};
 use serde_json::json;
 

@@ -13,21 +13,48 @@ import { BLANK, build, type Form } from "../submit/spec";
 
 const DEBOUNCE_MS = 300;
 /** The pointers of errors that are shown beside their fields. */
-const PLACED = ["/name", "/cron", "/time_zone"];
+const PLACED = ["/name", "/cron", "/every", "/time_zone", "/skip_dates", "/start_deadline", "/random_delay", "/alert/to", "/alert/late"];
 
 type Errors = NonNullable<Problem["errors"]>;
 
-interface Values {
-  name: string;
-  cron: string;
-  timeZone: string;
+type TextField = "name" | "cron" | "every" | "timeZone" | "skipDates" | "startDeadline" | "randomDelay" | "alertTo" | "alertLate";
+
+interface Values extends Record<TextField, string> {
   missed: string;
   overlap: string;
   /** The job as JSON; `null` while it is in the fields of the form. */
   json: string | null;
 }
 
-const NEW: Values = { name: "", cron: "", timeZone: Intl.DateTimeFormat().resolvedOptions().timeZone, missed: "skip", overlap: "allow", json: null };
+const NEW: Values = {
+  name: "", cron: "", every: "", timeZone: Intl.DateTimeFormat().resolvedOptions().timeZone, skipDates: "", startDeadline: "", randomDelay: "",
+  alertTo: "", alertLate: "", missed: "skip", overlap: "allow", json: null,
+};
+
+function list(text: string): string[] {
+  return text.split(/[\s,]+/).filter((item) => item !== "");
+}
+
+function valuesOf(text: string): Values {
+  const known = JSON.parse(text) as Schedule;
+  const to = known.alert?.to ?? null;
+  return {
+    name: known.name, cron: known.cron, every: known.every ?? "", timeZone: known.time_zone, skipDates: known.skip_dates.join(", "),
+    startDeadline: known.start_deadline ?? "", randomDelay: known.random_delay ?? "", alertTo: to === null ? "" : to.join(", ") || "none",
+    alertLate: known.alert?.late ?? "", missed: known.missed, overlap: known.overlap, json: jobText(text),
+  };
+}
+
+/** The fields that say when the schedule runs. */
+function timesOf(now: Values) {
+  return { cron: now.cron.trim() === "" ? null : now.cron, every: now.every.trim() || null, time_zone: now.timeZone.trim(), skip_dates: list(now.skipDates) };
+}
+
+function settingsOf(now: Values) {
+  const to = now.alertTo.trim() === "" ? null : list(now.alertTo).filter((name) => name !== "none");
+  const limits = { start_deadline: now.startDeadline.trim() || null, random_delay: now.randomDelay.trim() || null };
+  return { ...timesOf(now), ...limits, missed: now.missed, overlap: now.overlap, alert: { to, late: now.alertLate.trim() || null } };
+}
 
 export function pathOf(name: string, rest = ""): string {
   return `v1/schedules/${encodeURIComponent(name)}${rest}`;
@@ -50,10 +77,7 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
   useEffect(() => {
     if (name === null) return;
     requestText(pathOf(name)).then(
-      (text) => {
-        const known = JSON.parse(text) as Schedule;
-        values.value = { name: known.name, cron: known.cron, timeZone: known.time_zone, missed: known.missed, overlap: known.overlap, json: jobText(text) };
-      },
+      (text) => (values.value = valuesOf(text)),
       (error: unknown) => (trouble.value = errorText(error)),
     );
   }, [name]);
@@ -71,8 +95,8 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
     leave: (field) => (touched.value = new Set([...touched.peek(), field])),
     errorOf: (field) => (touched.value.has(field) ? built.errors[field] : undefined),
   };
-  const field = (key: "name" | "cron" | "timeZone", label: string, pointer: string, hint: string) => {
-    const error = errors.value.find((one) => one.pointer === pointer)?.detail;
+  const field = (key: TextField, label: string, pointer: string, hint: string) => {
+    const error = errors.value.find((one) => one.pointer.startsWith(pointer))?.detail;
     return (
       <div>
         <label for={`schedule-${key}`}>{label}</label>
@@ -103,13 +127,13 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
       if (id === "") throw new Error("the schedule needs a name");
       if (name === null && (await exists(id))) throw new Error(`there is a schedule ${id} already; choose another name, or edit that one`);
       const spec = now.json === null ? built.spec : new Raw(now.json);
-      await requestJson(pathOf(id), { method: "PUT", body: { cron: now.cron, time_zone: now.timeZone.trim(), missed: now.missed, overlap: now.overlap, job: spec } });
-      showNotice(`${id} is saved.`);
+      const saved = await requestJson<Schedule>(pathOf(id), { method: "PUT", body: { ...settingsOf(now), job: spec } });
+      showNotice([`${id} is saved.`, ...(saved.warnings ?? []).map((one) => `${one.pointer}: ${one.detail}`)].join(" "));
       onClose(true);
     } catch (error) {
       const found = error instanceof RequestError ? (error.problem?.errors ?? []) : [];
       errors.value = found;
-      const rest = found.filter((one) => !PLACED.includes(one.pointer)).map((one) => `${one.pointer}: ${one.detail}`);
+      const rest = found.filter((one) => !PLACED.some((pointer) => one.pointer.startsWith(pointer))).map((one) => `${one.pointer}: ${one.detail}`);
       trouble.value = found.length === 0 ? errorText(error) : rest.join("; ") || null;
     }
     busy.value = false;
@@ -123,11 +147,21 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
             <div class="fields">
               {field("name", "Name of the schedule", "/name", "nightly-report")}
               {field("cron", "Cron expression", "/cron", "30 2 * * *")}
+              {field("every", "Or an interval", "/every", "90m")}
               {field("timeZone", "Time zone", "/time_zone", "Europe/Paris")}
             </div>
             <div class="fields">
               {choice("missed", "Missed times", [["skip", "skip"], ["once", "run once"], ["all", "run each"]])}
-              {choice("overlap", "If the previous job still runs", [["allow", "run both"], ["forbid", "skip the new one"], ["replace", "cancel the old one"]])}
+              {choice("overlap", "If the previous job still runs", [["allow", "run both"], ["forbid", "skip the new one"], ["replace", "cancel the old one"], ["queue", "wait for it"]])}
+            </div>
+            <div class="fields">
+              {field("skipDates", "Not on these dates", "/skip_dates", "12-25, 2027-01-04")}
+              {field("startDeadline", "Deadline for the start", "/start_deadline", "none")}
+              {field("randomDelay", "Random delay", "/random_delay", "none")}
+            </div>
+            <div class="fields">
+              {field("alertTo", "Channels for alerts", "/alert/to", "those of the queue or cluster")}
+              {field("alertLate", "Late after", "/alert/late", "2h")}
             </div>
           </div>
         </Panel>
@@ -146,7 +180,7 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
       </div>
       <div class="submit-side">
         <Panel title="Next times" id="next">
-          <Preview cron={now.cron} timeZone={now.timeZone} errors={errors} />
+          <Preview times={timesOf(now)} errors={errors} />
           {trouble.value && <p class="field-error" role="alert">{trouble.value}</p>}
           <div class="buttons"><button type="button" onClick={() => onClose(false)}>Go back</button><button class="primary" disabled={busy.value}>Save the schedule</button></div>
         </Panel>
@@ -166,14 +200,15 @@ async function exists(name: string): Promise<boolean> {
 }
 
 /** When the schedule would run, and what is wrong with the expression. */
-function Preview({ cron, timeZone, errors }: { cron: string; timeZone: string; errors: Signal<Errors> }) {
+function Preview({ times, errors }: { times: ReturnType<typeof timesOf>; errors: Signal<Errors> }) {
+  const isBlank = times.cron === null && times.every === null;
   const found = useSignal<SchedulePreview | null>(null);
   useEffect(() => {
     const stop = new AbortController();
     const read = async () => {
       try {
-        const request = { method: "POST", body: { cron, time_zone: timeZone.trim() }, signal: stop.signal };
-        found.value = cron.trim() === "" ? null : await requestJson<SchedulePreview>("v1/schedules:preview", request);
+        const request = { method: "POST", body: times, signal: stop.signal };
+        found.value = isBlank ? null : await requestJson<SchedulePreview>("v1/schedules:preview", request);
       } catch (error) {
         if (stop.signal.aborted) return;
         found.value = null;
@@ -185,9 +220,9 @@ function Preview({ cron, timeZone, errors }: { cron: string; timeZone: string; e
       stop.abort();
       clearTimeout(timer);
     };
-  }, [cron, timeZone]);
+  }, [JSON.stringify(times)]);
   const known = found.value;
-  if (known === null) return cron.trim() === "" ? <p class="muted">Enter a cron expression: minute, hour, day, month, weekday.</p> : null;
+  if (known === null) return isBlank ? <p class="muted">Enter a cron expression: minute, hour, day, month, weekday. Or enter an interval.</p> : null;
   return (
     <div id="preview">
       <p class="cron-words">{known.description}</p>

@@ -1,0 +1,144 @@
+//! Alerts: which changes make a message.
+
+use super::schedules::{fire, name};
+use super::*;
+use relais_protocol::alert::AlertMessage;
+use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::fields::Field;
+use relais_protocol::run::GroupSize;
+use relais_protocol::schedule::Overlap;
+
+use AttemptOutcome::{Failed, Succeeded};
+
+const HOUR_MS: u64 = 3_600_000;
+const NOTHING: [&str; 0] = [];
+
+fn rule(late_ms: Option<u64>) -> Field {
+    Field::Alert(AlertRule { to: Some(vec!["ops".into()]), late_ms })
+}
+
+impl Fixture {
+    /// Takes the waiting messages, as the dispatcher does.
+    fn told(&mut self) -> Vec<String> {
+        self.restart();
+        let names: Vec<String> = self.ledger.message_names().cloned().collect();
+        let take = |name: String| {
+            let AlertMessage { alert, is_reminder, .. } = self.ledger.message(&name).unwrap();
+            self.apply(AlertMessage::remove(&name));
+            if is_reminder { format!("{alert}, {} times", alert.count) } else { alert.to_string() }
+        };
+        names.into_iter().map(take).collect()
+    }
+
+    fn after(&mut self, ms: u64) -> Vec<String> {
+        self.now += ms;
+        self.apply(Record::Tick);
+        self.told()
+    }
+
+    fn run(&mut self, outcome: AttemptOutcome) -> Vec<String> {
+        let run = self.fire();
+        self.end(run, outcome);
+        self.told()
+    }
+
+    fn set_default_channel(&mut self) {
+        self.apply(Record::Setting { key: "alert_to".into(), value: "ops".into() });
+    }
+}
+
+#[test]
+fn repeats_become_a_count_with_one_reminder_a_day() {
+    let mut fixture = Fixture::new(1);
+    fixture.schedule(Overlap::Allow, |schedule| schedule.fields.set(rule(Some(HOUR_MS))));
+    assert_eq!(fixture.run(Succeeded), NOTHING);
+    assert_eq!(fixture.run(Failed), ["schedule s has failed"]);
+    assert_eq!([fixture.run(Failed), fixture.run(Failed), fixture.after(23 * HOUR_MS)].concat(), NOTHING);
+    assert_eq!(fixture.after(HOUR_MS), ["schedule s has failed, 3 times"]);
+    assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
+    assert_eq!([fixture.run(Succeeded), fixture.after(48 * HOUR_MS)].concat(), NOTHING);
+    assert_eq!((fixture.ledger.next_due(), fixture.ledger.documents.len()), (None, 0));
+}
+
+#[test]
+fn one_rule_covers_runs_that_hang_are_skipped_or_were_missed() {
+    let mut fixture = Fixture::new(1);
+    fixture.schedule(Overlap::Forbid, |schedule| schedule.fields.set(rule(Some(5_000))));
+    let hangs = fixture.fire();
+    fixture.fire();
+    assert_eq!((fixture.after(3_999), fixture.after(1)), (vec![], vec!["schedule s is late".to_owned()]));
+    fixture.now += 10_000;
+    fixture.end(hangs, Succeeded);
+    assert_eq!(fixture.told(), NOTHING, "the skipped time is still owed");
+    assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
+
+    let mut missed = fire(&fixture.ledger, "s", fixture.now + 60_000);
+    missed.fields.set(Field::Time(UnixMs(fixture.now + 1_000)));
+    fixture.now += 62_500;
+    fixture.apply(Record::ScheduleMissed(Box::new(missed), 60));
+    assert_eq!(fixture.told(), ["schedule s is late"]);
+    fixture.apply(Record::SchedulePaused { name: name("s"), on: true });
+    assert_eq!(fixture.after(48 * HOUR_MS), NOTHING);
+}
+
+#[test]
+fn a_schedule_that_flaps_does_not_flood_its_channel() {
+    let mut fixture = Fixture::new(1);
+    fixture.schedule(Overlap::Allow, |schedule| schedule.fields.set(rule(None)));
+    let told: Vec<String> = (0..50).flat_map(|_| [fixture.run(Failed), fixture.run(Succeeded)].concat()).collect();
+    assert_eq!((told.len(), told[6].as_str()), (7, "schedule s has failed"));
+    assert_eq!(fixture.after(HOUR_MS), ["schedule s has recovered"]);
+}
+
+#[test]
+fn only_the_final_failure_of_a_job_is_told() {
+    let mut fixture = Fixture::new(1);
+    fixture.set_default_channel();
+    fixture.apply(submit(
+        1,
+        JobOptions { retry: RetryPolicy { max_attempts: 2, ..RetryPolicy::default() }, ..JobOptions::default() },
+    ));
+    fixture.end(1, Failed);
+    assert_eq!(fixture.after(1_000), NOTHING);
+    fixture.end(1, Failed);
+    assert_eq!(fixture.told(), ["a job of queue default has failed"]);
+    fixture.apply(Record::retry(JobId(1)));
+    fixture.end(1, Succeeded);
+    assert_eq!(fixture.told(), ["queue default has recovered"]);
+}
+
+#[test]
+fn an_array_gives_one_message() {
+    let mut fixture = Fixture::new(3);
+    let Record::SubmitGroup(mut array) = groups::submit_group(9, GroupSize::Count(3), JobOptions::default()) else {
+        unreachable!()
+    };
+    array.spec.name = "parts".into();
+    array.spec.fields.set(rule(Some(5_000)));
+    fixture.apply(Record::SubmitGroup(array));
+    assert_eq!(fixture.after(5_000), ["job parts is late"]);
+    (0..3).for_each(|index| fixture.end(groups::group(9).member(index).0, Failed));
+    assert_eq!(fixture.told(), NOTHING);
+    let incident = fixture.ledger.open_incidents().next().unwrap();
+    assert_eq!(incident.alert.cause.text, "3 of 3 jobs have failed; one of them: exit code 1");
+}
+
+#[test]
+fn the_cluster_tells_of_its_own_trouble_once() {
+    let mut fixture = Fixture::new(1);
+    fixture.set_default_channel();
+    let lost =
+        Record::NodeStateChanged { node: NodeId(1), incarnation: Incarnation(1), node_state: NodeState::Offline };
+    let overdue = Record::BackupOverdue(Some("no space".into()));
+    for (record, expected) in [
+        (lost, "node n1 is lost"),
+        (up(1, 2, 1), "node n1 has recovered"),
+        (overdue, "the scheduled backup is overdue"),
+        (Record::BackupOverdue(None), "the scheduled backups have recovered"),
+        (Record::MajorityWasLost(9_000), "the cluster had lost its majority, and has recovered"),
+    ] {
+        fixture.apply(record.clone());
+        fixture.apply(record);
+        assert_eq!(fixture.told(), [expected]);
+    }
+}

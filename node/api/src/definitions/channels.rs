@@ -1,0 +1,112 @@
+//! `/v1/channels`: sets, lists, tests and deletes the places where alerts go.
+
+use super::{Change, RawSettings, SettingsView, missing};
+use crate::commit::{check_feature, commit};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::{Api, read, schema};
+use relais_core::ledger::Ledger;
+use relais_protocol::alert::{Alert, AlertEvent, AlertMessage, Cause, Subject};
+use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::document::DocumentKind;
+use relais_protocol::feature::Feature;
+use relais_spec::channel::Channel;
+use relais_spec::json::{self, EmptyBody};
+use serde::Serialize;
+use serde_json::json;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// How long a test waits for the dispatcher to send its message, and how often it looks.
+const TEST_LIMIT: Duration = Duration::from_secs(20);
+const TEST_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ChannelPage {
+    #[schema(value_type = Vec<schema::Channel>)]
+    channels: Vec<SettingsView>,
+}
+
+/// Whether a channel has taken a message.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ChannelTest {
+    delivered: bool,
+    /// Why it has not.
+    error: Option<String>,
+}
+
+/// `GET /v1/channels`.
+pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    let freshness = read::refresh(api, request.query.is_local_read()?).await;
+    let channels = api.backend.ledger().documents(DocumentKind::Channel).map(SettingsView::of).collect();
+    Ok(Response::json(&ChannelPage { channels })?.with_staleness(freshness.stale_ms))
+}
+
+/// `PUT /v1/channels/{name}`.
+pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
+    let mut raw = RawSettings::read(&request.body)?;
+    // Responses have this field of all definitions. The dispatcher sends the alerts, whatever its labels are.
+    raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
+    Channel::parse(&raw.settings)?;
+    if name == "none" {
+        return Err(Problem::new(ProblemKind::InvalidRequest, "`none` stands for no channel; choose another name"));
+    }
+    let change = Change::begin(api, DocumentKind::Channel.named(name)).await?;
+    check_feature(api, Feature::Alerts, "")?;
+    raw.store(api, change, None).await
+}
+
+/// `DELETE /v1/channels/{name}`. A channel that a rule names stays: its alerts would reach nobody.
+pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
+    read::refresh(api, false).await;
+    let user = user_of(&api.backend.ledger(), name);
+    if let Some(user) = user {
+        return Err(Problem::new(ProblemKind::Conflict, format!("{user} sends its alerts there; change that first")));
+    }
+    super::delete(api, DocumentKind::Channel.named(name)).await
+}
+
+fn user_of(ledger: &Ledger, channel: &str) -> Option<String> {
+    let has = |names: &[String]| names.iter().any(|name| name == channel);
+    let names = |rule: Option<&AlertRule>| rule.and_then(|rule| rule.to.as_deref()).is_some_and(has);
+    if has(&ledger.settings().alert_to) {
+        return Some("the cluster, with its setting `alert_to`,".to_owned());
+    }
+    if let Some(row) = ledger.queue_rows().find(|row| names(row.config.fields.alert())) {
+        return Some(format!("the queue `{}`", row.name));
+    }
+    let mut schedules = ledger.schedules().map(|(row, _)| &row.schedule);
+    let found = schedules
+        .find(|one| names(one.fields.alert()) || one.job.with_follow_up().any(|job| names(job.fields.alert())));
+    found.map(|schedule| format!("the schedule `{}`", schedule.name))
+}
+
+/// `POST /v1/channels/{name}:test`. The message takes the way of every alert, so the test also finds a dispatcher that can't
+/// reach the receiver.
+pub(crate) async fn test(api: &Api, request: &Request, channel: &str) -> HandlerResult {
+    json::read_optional::<EmptyBody>(&request.body)?;
+    let Change { id, before, .. } = Change::begin(api, DocumentKind::Channel.named(channel)).await?;
+    if before.is_none() {
+        return Err(Problem::new(ProblemKind::NotFound, missing(&api.backend.ledger(), &id)));
+    }
+    let (at, text) = (api.backend.now(), "Alerts for this channel arrive here.".to_owned());
+    let (subject, cause) = (Subject::Channel(channel.to_owned()), Cause { text, ..Cause::default() });
+    let alert = Alert { subject, event: AlertEvent::Test, since: at, count: 1, cause };
+    let name = format!("{:013}-test-{:016x}", at.0, api.backend.random() as u64);
+    let message = AlertMessage { alert, is_reminder: false, at, channel: channel.to_owned(), error: None };
+    let (_, index) = commit(api, message.put(&name)).await?;
+    let result = async {
+        api.backend.wait_until_applied(index).await;
+        loop {
+            let waiting = api.backend.ledger().message(&name);
+            match waiting {
+                Some(AlertMessage { error: None, .. }) => tokio::time::sleep(TEST_INTERVAL).await,
+                answered => return answered.and_then(|message| message.error),
+            }
+        }
+    };
+    let no_answer = |_| Some("the dispatcher has not sent the message in time; see `relais cluster status`".to_owned());
+    let error = tokio::time::timeout(TEST_LIMIT, result).await.unwrap_or_else(no_answer);
+    Response::json(&ChannelTest { delivered: error.is_none(), error })
+}

@@ -1,0 +1,59 @@
+//! The metrics of schedules and alerts. At most a thousand schedules have rows of their own, first those that need attention.
+
+use crate::Api;
+use crate::exposition::Page;
+use relais_core::ledger::{Ledger, ScheduleStatus};
+use relais_protocol::run::Health;
+use relais_protocol::schedule::ScheduleName;
+
+const ROWS_MAX: usize = 1_000;
+
+struct Row {
+    name: ScheduleName,
+    status: ScheduleStatus,
+    health: Health,
+    duration_ms: Option<u64>,
+}
+
+fn row(ledger: &Ledger, name: ScheduleName) -> Option<Row> {
+    let (row, log) = ledger.schedule(&name)?;
+    let mut ends = log.firings.iter().rev().filter_map(|firing| firing.fields.ended());
+    let duration_ms = ends.find_map(|end| Some(end.finished_at.since(end.started_at?)));
+    Some(Row { status: ledger.schedule_status(row, log), health: log.health(), duration_ms, name })
+}
+
+pub(super) fn add(api: &Api, page: &mut Page) {
+    let names: Vec<ScheduleName> = api.backend.ledger().schedules().map(|(_, log)| log.name.clone()).collect();
+    // One by one, because the node can't apply journal entries while the ledger is held.
+    let mut rows: Vec<Row> = names.into_iter().filter_map(|name| row(&api.backend.ledger(), name)).collect();
+    page.gauges("relais_schedules", "Schedules by status.", |add| {
+        for status in ScheduleStatus::ALL {
+            add(&[("status", status.as_str())], rows.iter().filter(|row| row.status == status).count() as f64);
+        }
+    });
+    rows.sort_by_key(|row| !row.status.needs_attention());
+    rows.truncate(ROWS_MAX);
+    page.gauges("relais_schedule_status", "Always 1; the label says how the schedule fares.", |add| {
+        rows.iter().for_each(|row| add(&[("schedule", row.name.as_str()), ("status", row.status.as_str())], 1.0));
+    });
+    let mut by_schedule = |name: &str, help: &str, value: fn(&Row) -> Option<f64>| {
+        page.gauges(name, help, |add| {
+            for (row, value) in rows.iter().filter_map(|row| Some((row, value(row)?))) {
+                add(&[("schedule", row.name.as_str())], value);
+            }
+        });
+    };
+    by_schedule("relais_schedule_consecutive_failures", "Runs of the schedule that have failed in a row.", |row| {
+        Some(row.health.failures.into())
+    });
+    by_schedule(
+        "relais_schedule_last_success_timestamp_seconds",
+        "When a run of the schedule last succeeded.",
+        |row| row.health.succeeded_at.map(|at| at.0 as f64 / 1_000.0),
+    );
+    by_schedule("relais_schedule_last_duration_seconds", "How long the last ended run of the schedule took.", |row| {
+        row.duration_ms.map(|ms| ms as f64 / 1_000.0)
+    });
+    let waiting = api.backend.ledger().message_names().len();
+    page.gauge("relais_alerts_undelivered", "Messages that their channels have not taken yet.", waiting as f64);
+}

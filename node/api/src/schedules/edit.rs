@@ -1,0 +1,183 @@
+//! Sets a whole schedule, or changes some of its fields.
+//!
+//! ```text
+//!   PATCH: the stored schedule with the changes ─┐
+//!   PUT ─────────────────────────────────────────┴─► its hidden values ─► the checks of a submit ─► the journal
+//! ```
+
+use super::view::SettingsView;
+use super::{parse_name, result};
+use crate::commit::{check_feature, only_outcome, wait_until_applied};
+use crate::http::problem::{FieldError, Problem};
+use crate::http::request::Request;
+use crate::http::response::HandlerResult;
+use crate::jobs::advice::Reviewer;
+use crate::jobs::files::commit_with_files;
+use crate::jobs::hidden::{self, NotRestored, Reuse};
+use crate::jobs::members::{self, find, is_same};
+use crate::jobs::secrets::Authorizer;
+use crate::jobs::view::JobTemplateView;
+use crate::{Api, queue_access, read};
+use actix_web::http::StatusCode;
+use actix_web::http::header::LOCATION;
+use relais_copy_spec::increments_identity;
+use relais_protocol::feature::Feature;
+use relais_protocol::record::Record;
+use relais_protocol::redaction::replaced;
+use relais_protocol::schedule::{Overlap, Schedule};
+use relais_protocol::spec::{COPY, JobSpec};
+use relais_spec::access::authorize_alert;
+use relais_spec::schedule::{self as spec, READ_ONLY, ValidSchedule};
+use relais_spec::{Warning, json};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The objects that a change replaces as a whole.
+const REPLACED: [&str; 3] = ["/job/array", "/job/metadata", "/job/on_complete"];
+/// The kinds whose payload is merged. That of others is the user's JSON, in which `null` is a value.
+const MERGED_KINDS: [&str; 4] = ["exec", "http", "noop", COPY];
+/// A warning shows so many characters of a value that was reset.
+const VALUE_CHARS_MAX: usize = 60;
+
+async fn stored(api: &Api, name: &str) -> Option<Schedule> {
+    read::refresh(api, false).await;
+    Some(api.backend.ledger().schedule(&parse_name(name).ok()?)?.0.schedule.clone())
+}
+
+/// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
+pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
+    json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
+    store(api, request, name, &String::from_utf8_lossy(&request.body), stored(api, name).await).await
+}
+
+/// `PATCH /v1/schedules/{name}`.
+pub(crate) async fn change(api: &Api, request: &Request, name: &str) -> HandlerResult {
+    json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
+    let freshness = read::refresh(api, false).await;
+    // Changes to an outdated schedule would undo those since.
+    freshness.require_current()?;
+    let before = stored(api, name).await.ok_or_else(|| Problem::no_such_schedule(name))?;
+    let text = String::from_utf8_lossy(&request.body);
+    let mut changes = members::of(&text).unwrap_or_default();
+    for (given, other) in [("cron", "every"), ("every", "cron")] {
+        if find(&changes, given).is_some() {
+            changes.entry(other.to_owned()).or_insert("null");
+        }
+    }
+    let keeps_kind = find(&changes, "job/kind").is_none_or(|kind| is_same(kind, &format!("\"{}\"", before.job.kind)));
+    let merges_payload = keeps_kind && MERGED_KINDS.contains(&before.job.kind.as_str());
+    let is_merged = |pointer: &str| match pointer {
+        "/job/payload" => merges_payload,
+        "/job/payload/body" => false,
+        _ => !REPLACED.contains(&pointer),
+    };
+    let shown = serde_json::to_string(&SettingsView::of(&before)).unwrap_or_default();
+    let body = members::merged(&shown, &members::write(&changes), "", &is_merged);
+    store(api, request, name, &body, Some(before)).await
+}
+
+async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Option<Schedule>) -> HandlerResult {
+    let of_job = |problem: Problem| problem.with_pointer_prefix("/job");
+    let mut given = members::of(body).unwrap_or_default();
+    let count = given.len();
+    given.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+    // Otherwise the text stays as it is, so that a field that is there twice is an error.
+    let body = if given.len() < count { members::write(&given) } else { body.to_owned() };
+    let whole = match with_hidden_values(api, request, &body, before.as_ref()).await {
+        Ok(whole) => whole,
+        Err(NotRestored::NoKeys) => return hidden::ask_dispatcher(api, request).await,
+        Err(NotRestored::Refused(problem)) => return Err(of_job(problem)),
+    };
+    let ValidSchedule { mut set, files, warnings } = spec::check(whole.as_bytes(), name, api.backend.now())?;
+    queue_access::check_spec(api, &request.caller, &set.schedule.job).map_err(of_job)?;
+    Authorizer::default().check(api, &mut set.schedule.job).await.map_err(of_job)?;
+    check_fields(api, &set.schedule)?;
+    let mut warnings = review(api, request, &set.schedule, warnings);
+    if let Some(before) = &before {
+        warnings.extend(increments_warning(&before.job, &set.schedule.job));
+        warnings.extend((request.method == "PUT").then(|| resets_warning(before, &set.schedule, &body)).flatten());
+    }
+    let name = set.schedule.name.clone();
+    let committed = commit_with_files(api, vec![Record::ScheduleSet(Box::new(set))], &files).await;
+    let (_, index) = committed.and_then(only_outcome).map_err(of_job)?;
+    wait_until_applied(api, index).await;
+    let status = if before.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    let warnings = warnings.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail }).collect();
+    Ok(result(api, &name, status, warnings)?.with_header(LOCATION, &format!("/v1/schedules/{name}")))
+}
+
+/// Refuses what some nodes don't know yet, and channels that the schedule may not use.
+fn check_fields(api: &Api, schedule: &Schedule) -> Result<(), Problem> {
+    for field in schedule.fields.iter() {
+        let parent = if field.name() == "array" { "/job" } else { "" };
+        check_feature(api, field.feature(), &format!("{parent}/{}", field.name()))?;
+    }
+    if schedule.overlap == Overlap::Queue {
+        check_feature(api, Feature::ScheduleRuns, "/overlap")?;
+    }
+    let Some(rule) = schedule.fields.alert() else { return Ok(()) };
+    Ok(authorize_alert(&api.backend.ledger(), api.backend.now(), rule, &schedule.job.queue)?)
+}
+
+/// Returns the warnings that a submit of the job would get, and that about the schedule's own rule.
+fn review(api: &Api, request: &Request, schedule: &Schedule, mut of_job: Vec<Warning>) -> Vec<Warning> {
+    let mut reviewer = Reviewer::new(api, &request.caller);
+    reviewer.review(&schedule.job, &mut of_job);
+    let own = schedule.fields.alert().filter(|rule| rule.to.is_none());
+    let unheard = own.and_then(|rule| reviewer.unheard_alert(Some(rule), &schedule.job));
+    of_job.into_iter().map(|warning| warning.under("/job")).chain(unheard).collect()
+}
+
+/// Warns if an incremental copy will not continue where its last run has ended.
+fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Warning> {
+    let identity = |job: &JobSpec| increments_identity(&job.payload).filter(|_| job.kind == COPY);
+    let detail = "the source or the target of this incremental copy has changed, so its next run begins anew and takes again \
+        what earlier runs have taken; to undo that, set the old ones again before it runs";
+    (identity(before)? != identity(after)?).then(|| Warning::new("/job/payload", detail))
+}
+
+/// Names the values that a schedule loses because `body` leaves them out.
+fn resets_warning(before: &Schedule, after: &Schedule, body: &str) -> Option<Warning> {
+    let shown = |schedule| serde_json::to_value(SettingsView::of(schedule)).unwrap_or_default();
+    let mut resets = Vec::new();
+    find_resets("", &shown(before), &shown(after), Some(body), &mut resets);
+    let detail = format!(
+        "the whole schedule was replaced, which has reset {}; `relais schedules update`, or PATCH, changes single fields",
+        resets.join(", ")
+    );
+    (!resets.is_empty()).then(|| Warning::new("", detail))
+}
+
+fn find_resets(path: &str, before: &Value, after: &Value, given: Option<&str>, resets: &mut Vec<String>) {
+    if before == after || before.is_null() || ["cron", "every"].contains(&path) {
+        return;
+    }
+    if let Some(fields) = before.as_object().filter(|_| after.is_object()) {
+        let given = given.and_then(members::of).unwrap_or_default();
+        for (name, old) in fields {
+            let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+            // `null` says that a value should go.
+            find_resets(&path, old, &after[name], given.get(name).copied(), resets);
+        }
+    } else if given.is_none() {
+        let text = before.as_str().map_or_else(|| before.to_string(), str::to_owned);
+        let more = if text.chars().count() > VALUE_CHARS_MAX { "…" } else { "" };
+        resets.push(format!("{path} (was {text:.VALUE_CHARS_MAX$}{more})"));
+    }
+}
+
+/// Returns a body with the stored values of the schedule in place of `(left out)`.
+async fn with_hidden_values(
+    api: &Api,
+    request: &Request,
+    body: &str,
+    before: Option<&Schedule>,
+) -> Result<String, NotRestored> {
+    let job = members::of(body).and_then(|body| find(&body, "job"));
+    let Some((job, before)) = job.zip(before) else { return Ok(body.to_owned()) };
+    let shown = serde_json::to_string(&JobTemplateView::of_schedule(before)).unwrap_or_default();
+    // Who may change a schedule may also trigger it.
+    let restored = hidden::restore(api, job, &shown, &before.job, Reuse::of(&request.caller, true)).await?;
+    Ok(replaced(body, [(job, restored)]))
+}

@@ -1,0 +1,161 @@
+//! `relais channels`: names the places where alerts go.
+
+use crate::args::ClientOptions;
+use crate::definitions::{self, secret_for, setting};
+use crate::failure::Failure;
+use crate::output::humanize::relative_time;
+use crate::output::table::Table;
+use crate::output::{Format, Printer};
+use relais_client::types::ChannelTest;
+use relais_client::{Client, Request};
+use relais_protocol::document::DocumentKind::Channel;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// Name the places where alerts go: Slack, Teams, mail or a webhook
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  relais secrets set slack-url
+  relais channels set ops slack --secret url=slack-url
+  relais channels test ops
+  relais cluster set alert_to=ops")]
+pub(crate) struct Channels {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List the channels
+    #[command(alias = "list", after_help = "Example:\n  relais channels ls")]
+    Ls,
+    /// Show the settings of a channel
+    #[command(after_help = "Example:\n  relais channels show ops")]
+    Show(Name),
+    /// Create a channel, or replace its settings; it keeps its queues unless you give others
+    #[command(after_help = "\
+Examples:
+  relais channels set ops slack --secret url=slack-url
+  relais channels set pager webhook url=https://pager.example.org/relais
+  relais channels set mail email host=smtp.example.org from=relais@example.org to=ops@example.org")]
+    Set(Set),
+    /// Delete channels that no rule names
+    #[command(after_help = "Example:\n  relais channels rm ops")]
+    Rm {
+        /// The names of the channels
+        #[arg(required = true, value_name = "NAME", value_parser = definitions::name)]
+        names: Vec<String>,
+    },
+    /// Send a message to a channel
+    #[command(after_help = "Example:\n  relais channels test ops")]
+    Test(Name),
+}
+
+#[derive(clap::Args)]
+struct Name {
+    /// The name of the channel: letters, digits, and . _ -
+    #[arg(value_parser = definitions::name)]
+    name: String,
+}
+
+#[derive(clap::Args)]
+struct Set {
+    #[command(flatten)]
+    name: Name,
+    /// The type
+    #[arg(value_name = "TYPE", value_parser = ["slack", "teams", "email", "webhook"])]
+    kind: String,
+    /// The settings of the type. For email: host, port, tls, from, to, user
+    #[arg(value_name = "FIELD=VALUE", value_parser = setting)]
+    settings: Vec<(String, Value)>,
+    /// A field whose value is a secret from `relais secrets`: url, password, or the secret that signs a webhook
+    #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
+    secret: Vec<(String, String)>,
+    /// File with the certificate authority of the mail server (PEM), if the nodes don't trust that
+    #[arg(long, value_name = "FILE")]
+    server_ca: Option<PathBuf>,
+    /// Only for work in this queue, or in queues like `etl-*`. Can be repeated [default: as before, or all]
+    #[arg(long)]
+    queue: Vec<String>,
+}
+
+impl Set {
+    fn body(&self) -> Result<Value, Failure> {
+        let secrets = self.secret.iter().map(|(field, name)| (field.clone(), json!({ "secret": name })));
+        let mut body: Value = self.settings.iter().cloned().chain(secrets).collect();
+        body["type"] = json!(self.kind);
+        if !self.queue.is_empty() {
+            body["queues"] = json!(self.queue);
+        }
+        if let Some(file) = &self.server_ca {
+            let unreadable =
+                |why: String| Failure::Usage(format!("can't read {} for --server-ca: {why}", file.display()));
+            let bytes = std::fs::read(file).map_err(|error| unreadable(error.to_string()))?;
+            body["ca"] = json!(relais_protocol::text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?);
+        }
+        Ok(body)
+    }
+}
+
+impl Channels {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (printer, client) = (self.options.printer(), self.options.client()?);
+        match self.command.unwrap_or(Command::Ls) {
+            Command::Ls if printer.format == Format::Table => list(printer, &client).await?,
+            Command::Ls => definitions::list(printer, &client, Channel).await?,
+            Command::Show(Name { name }) => definitions::show(printer, &client, Channel, &name).await?,
+            Command::Set(set) => {
+                definitions::set(printer, &client, Channel, &set.name.name, &set.body()?).await?;
+                printer.note(&format!("relais channels test {}", set.name.name));
+            }
+            Command::Rm { names } => definitions::delete(printer, &client, Channel, &names).await?,
+            Command::Test(Name { name }) => return test(printer, &client, &name).await,
+        }
+        Ok(0)
+    }
+}
+
+async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
+    let response = client.send(&Request::get("/v1/channels")).await?;
+    let channels: Vec<Value> = response.rows("channels")?;
+    if channels.is_empty() {
+        printer.note("no channels; `relais channels set` creates one");
+        return Ok(());
+    }
+    let text = |value: &Value| match value {
+        Value::Array(items) => items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
+        Value::Object(_) => format!("the secret {}", value["secret"].as_str().unwrap_or_default()),
+        other => other.as_str().unwrap_or_default().to_owned(),
+    };
+    let mut table = Table::new(printer, &["NAME", "TYPE", "TO", "QUEUES", "CHANGED"]);
+    for channel in &channels {
+        let queues =
+            Some(text(&channel["queues"])).filter(|queues| !queues.is_empty()).unwrap_or_else(|| "all".to_owned());
+        let (to, changed) = (channel.get("to").unwrap_or(&channel["url"]), channel["updated_at"].as_str());
+        table.row([
+            text(&channel["name"]),
+            text(&channel["type"]),
+            text(to),
+            queues,
+            relative_time(changed, response.date),
+        ]);
+    }
+    table.print()
+}
+
+/// The exit code is 1 unless the receiver has taken the message.
+async fn test(printer: Printer, client: &Client, name: &str) -> Result<u8, Failure> {
+    let request = Request::post(format!("/v1/channels/{name}:test"), "{}").long_poll(client.retry_for());
+    let response = client.send(&request).await?;
+    let ChannelTest { delivered, error } = response.json()?;
+    match (printer.format, error) {
+        (Format::Json | Format::Jsonl, _) => printer.json(&response)?,
+        (_, Some(error)) => return Err(Failure::Local(format!("the message has not reached {name}: {error}"))),
+        (Format::Quiet, None) => {}
+        (Format::Table, None) => printer.line(&format!("{name} has taken the message"))?,
+    }
+    Ok(u8::from(!delivered))
+}

@@ -1,0 +1,26 @@
+//! Finds schedules whose work is not done.
+
+use crate::doctor::Finding;
+use crate::schedules::trouble;
+use relais_client::types::Schedule;
+use relais_client::{Client, Request};
+
+/// So many schedules are named.
+const NAMED_MAX: usize = 20;
+
+/// Returns a warning for each. It finds none on nodes of earlier versions, which refuse the request.
+pub(super) async fn check(client: &Client) -> Vec<Finding> {
+    let Ok(response) = client.send(&Request::get("/v1/schedules?needs_attention=true")).await else {
+        return Vec::new();
+    };
+    let schedules: Vec<Schedule> = response.rows("schedules").unwrap_or_default();
+    let warning = |schedule: &Schedule| {
+        let unheard = if schedule.channels.is_empty() { ", and no channel hears of it" } else { "" };
+        let (name, why) = (&schedule.name, trouble(schedule)?);
+        Some(Finding::warning(format!("schedule {name}"), why + unheard, format!("see `relais schedules show {name}`")))
+    };
+    let more = schedules.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
+    let more =
+        more.map(|more| Finding::warning("schedules", format!("{more} more need attention"), "see `relais schedules`"));
+    schedules.iter().take(NAMED_MAX).filter_map(warning).chain(more).collect()
+}

@@ -1,0 +1,146 @@
+//! `relais schedules set` and `relais schedules update`.
+
+use super::{print_warnings, schedule_name};
+use crate::failure::Failure;
+use crate::output::{Format, Printer};
+use crate::submit::work::Work;
+use relais_client::types::Schedule;
+use relais_client::{Client, Request, Response};
+use serde_json::{Value, json};
+
+/// The settings of a schedule.
+#[derive(clap::Args)]
+struct Settings {
+    /// The name of the schedule: a-z 0-9 . _ -
+    #[arg(value_name = "NAME", value_parser = schedule_name)]
+    schedule: String,
+    /// The cron expression
+    #[arg(long, value_name = "EXPRESSION", group = "times")]
+    cron: Option<String>,
+    /// An interval like 90m, in place of a cron expression
+    #[arg(long, value_name = "DURATION", group = "times")]
+    every: Option<String>,
+    /// The time zone of the cron expression and of dates, like Europe/Paris [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Do not run on these dates: like 2026-12-31, or 12-25 for each year
+    #[arg(long, value_name = "DATE", value_delimiter = ',')]
+    skip_dates: Vec<String>,
+    /// What to do about times at which no node could submit the job: skip them, run the job once for all of them, or
+    /// run it for each of them [default: skip]
+    #[arg(long, value_parser = ["skip", "once", "all"])]
+    missed: Option<String>,
+    /// What to do if the previous run has not ended: allow both, forbid the new one, replace the old one, or queue the new
+    /// one behind it [default: allow]
+    #[arg(long, value_parser = ["allow", "forbid", "replace", "queue"])]
+    overlap: Option<String>,
+    /// Give a run up if it has not started so long after its time
+    #[arg(long, value_name = "DURATION")]
+    start_deadline: Option<String>,
+    /// Let each run wait for a random part of this time
+    #[arg(long, value_name = "DURATION")]
+    random_delay: Option<String>,
+    #[command(flatten)]
+    work: Work,
+}
+
+#[derive(clap::Args)]
+#[command(mut_group("times", |times| times.required(true)))]
+pub(super) struct Set {
+    #[command(flatten)]
+    settings: Settings,
+}
+
+#[derive(clap::Args)]
+pub(super) struct Update {
+    /// Give this field its default again, like `skip_dates` or `job.payload.env.DEBUG`. Can be repeated
+    #[arg(long, value_name = "FIELD")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+impl Settings {
+    /// Returns the options that were given, and the job that `read_job` makes of its own ones.
+    fn body(&mut self, read_job: fn(&Work) -> Result<Value, Failure>) -> Result<Value, Failure> {
+        let texts = [
+            ("cron", &self.cron),
+            ("every", &self.every),
+            ("time_zone", &self.time_zone),
+            ("missed", &self.missed),
+            ("overlap", &self.overlap),
+            ("start_deadline", &self.start_deadline),
+            ("random_delay", &self.random_delay),
+        ];
+        let mut body: Value = texts.into_iter().filter_map(|(field, text)| Some((field, text.as_deref()?))).collect();
+        if !self.skip_dates.is_empty() {
+            body["skip_dates"] = json!(self.skip_dates);
+        }
+        self.work.take_alert().add_to(&mut body);
+        body["job"] = read_job(&self.work)?;
+        Ok(body)
+    }
+
+    fn path(&self) -> String {
+        format!("/v1/schedules/{}", self.schedule)
+    }
+}
+
+impl Set {
+    pub(super) async fn run(mut self, printer: Printer, client: &Client) -> Result<(), Failure> {
+        let body = self.settings.body(Work::read_one)?;
+        let response = client.send(&Request::put(self.settings.path(), body.to_string())).await?;
+        print_set(printer, &self.settings.schedule, &response)
+    }
+}
+
+impl Update {
+    pub(super) async fn run(mut self, printer: Printer, client: &Client) -> Result<(), Failure> {
+        let mut body = self.settings.body(Work::read_changes)?;
+        if !self.unset.is_empty() {
+            let before: Value = client.send(&Request::get(self.settings.path())).await?.json()?;
+            self.unset.iter().try_for_each(|field| unset(&mut body, &before, field))?;
+        }
+        if body == json!({"job": {}}) {
+            return Err(Failure::Usage("nothing to change; give options as for `relais schedules set`".to_owned()));
+        }
+        let response = client.send(&Request::patch(self.settings.path(), body.to_string())).await?;
+        print_set(printer, &self.settings.schedule, &response)
+    }
+}
+
+/// Adds the removal of a field to the changes. The API would accept a misspelt one and change nothing.
+fn unset(changes: &mut Value, before: &Value, field: &str) -> Result<(), Failure> {
+    let refused = |why| Failure::Usage(format!("--unset {field}: {why}"));
+    let known = field.split('.').try_fold(before, |value, name| value.get(name));
+    known.ok_or_else(|| refused("the schedule has no such field; `relais schedules show -o json` has all"))?;
+    let place = field
+        .split('.')
+        .try_fold(changes, |value, name| (value.is_null() || value.is_object()).then(|| &mut value[name]));
+    place
+        .filter(|place| place.is_null())
+        .map(drop)
+        .ok_or_else(|| refused("another option sets it; give only one of them"))
+}
+
+/// Prints a schedule that was just set.
+pub(crate) fn print_set(printer: Printer, name: &str, response: &Response) -> Result<(), Failure> {
+    if matches!(printer.format, Format::Json | Format::Jsonl) {
+        return printer.json(response);
+    }
+    let schedule: Schedule = response.json()?;
+    match schedule.next.first() {
+        _ if printer.format == Format::Quiet => printer.line(name)?,
+        _ if schedule.paused => {
+            printer.line(&format!("{name} is paused; resume it with `relais schedules resume {name}`"))?;
+        }
+        Some(next) => {
+            printer.line(&format!("{name} runs next at {next}"))?;
+            printer.note(&format!("it runs {}", schedule.description));
+        }
+        // The node that responded does not know the schedule yet.
+        None if schedule.time_zone.is_empty() => printer.line(&format!("{name} is set"))?,
+        None => printer.line(&format!("{name} never runs: its cron expression has no future time"))?,
+    }
+    print_warnings(printer, &schedule.warnings)
+}

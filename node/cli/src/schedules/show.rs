@@ -1,0 +1,164 @@
+//! `relais schedules ls` and `relais schedules show`.
+
+use crate::failure::Failure;
+use crate::output::humanize::{format_ms, relative_time};
+use crate::output::table::Table;
+use crate::output::{Format, Printer};
+use relais_client::types::{Firing, FiringCounts, JobTemplate, Schedule};
+use relais_client::{Client, Request, Response};
+use relais_protocol::time::UnixMs;
+use serde_json::Value;
+
+pub(super) async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
+    let response = client.send(&Request::get("/v1/schedules")).await?;
+    match printer.format {
+        Format::Json => printer.json(&response),
+        Format::Jsonl => printer.json_rows(&response, "schedules"),
+        Format::Quiet => {
+            response.rows::<Schedule>("schedules")?.iter().try_for_each(|schedule| printer.line(&schedule.name))
+        }
+        Format::Table => print_schedules(printer, &response),
+    }
+}
+
+pub(super) async fn one(printer: Printer, client: &Client, name: &str) -> Result<(), Failure> {
+    let response = client.send(&Request::get(format!("/v1/schedules/{name}"))).await?;
+    match printer.format {
+        Format::Json | Format::Jsonl => return printer.json(&response),
+        Format::Quiet => return printer.line(name),
+        Format::Table => {}
+    }
+    let runs = client.send(&Request::get(format!("/v1/schedules/{name}/firings"))).await?;
+    print_schedule(printer, &response.json()?, &runs.rows("firings")?, response.date)
+}
+
+/// Says why a schedule needs attention, if it does.
+pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
+    Some(match schedule.status.as_str() {
+        "failing" if schedule.consecutive_failures > 1 => {
+            format!("its last {} runs have failed", schedule.consecutive_failures)
+        }
+        "failing" => "its last run has failed".to_owned(),
+        "late" => "no run has succeeded in time".to_owned(),
+        "skipping" => "its times are skipped, because an earlier run has not ended".to_owned(),
+        "missed" => "its last time was missed, because no node could submit the job".to_owned(),
+        "waiting" => "its runs wait, and further ones are added".to_owned(),
+        "cancelled" => "its last run was cancelled".to_owned(),
+        _ => return None,
+    })
+}
+
+fn times(schedule: &Schedule) -> String {
+    schedule.every.as_ref().map_or_else(|| schedule.cron.clone(), |every| format!("every {every}"))
+}
+
+fn duration(ms: Option<u64>) -> String {
+    ms.map_or_else(|| "-".to_owned(), |ms| format_ms(ms, true))
+}
+
+/// Returns the id of the job, or the reason why there is none.
+fn job_or_reason(run: &Firing) -> String {
+    match (run.outcome.as_str(), &run.job, &run.running, run.missed) {
+        ("fired", Some(job), _, _) => job.clone(),
+        ("skipped", _, Some(running), _) => format!("skipped: job {running} had not ended"),
+        ("missed", _, _, Some(count)) => format!("{count} missed: no node could submit the job"),
+        (other, ..) => other.to_owned(),
+    }
+}
+
+fn print_schedules(printer: Printer, response: &Response) -> Result<(), Failure> {
+    let schedules = response.rows::<Schedule>("schedules")?;
+    if schedules.is_empty() {
+        printer.note("no schedules; create one: relais schedules set NAME --cron '0 30 2 * * *' -- COMMAND");
+        return Ok(());
+    }
+    let columns = [
+        "NAME",
+        "STATUS",
+        "CRON",
+        "NEXT",
+        "LAST SUCCESS",
+        "TOOK",
+        "FAILURES",
+        "TIME ZONE",
+        "RUNS",
+        "SKIPPED",
+        "MISSED",
+    ];
+    let shown = if Table::terminal_fits(printer, 130) { columns.len() } else { 7 };
+    let mut table = Table::new(printer, &columns[..shown]);
+    for schedule in &schedules {
+        let next =
+            schedule.next.first().map(|next| relative_time(Some(next), response.date.filter(|_| printer.terminal)));
+        let cells = [
+            schedule.name.clone(),
+            schedule.status.clone(),
+            times(schedule),
+            next.unwrap_or_else(|| if schedule.paused { "paused" } else { "never" }.to_owned()),
+            relative_time(schedule.last_success_at.as_deref(), response.date),
+            duration(schedule.runs.iter().find_map(|run| run.duration_ms)),
+            schedule.consecutive_failures.to_string(),
+            schedule.time_zone.clone(),
+            schedule.counts.fired.to_string(),
+            schedule.counts.skipped.to_string(),
+            schedule.counts.missed.to_string(),
+        ];
+        table.row(&cells[..shown]);
+    }
+    table.print()?;
+    for schedule in schedules.iter().filter(|schedule| !schedule.warnings.is_empty()) {
+        printer.note(&format!("{} has a warning; see `relais schedules show {}`", schedule.name, schedule.name));
+    }
+    Ok(())
+}
+
+/// Returns the command of a job, or its kind and payload.
+fn work(job: &JobTemplate) -> String {
+    match job.payload["command"].as_array().filter(|_| job.kind == "exec") {
+        Some(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
+        None => format!("{} {}", job.kind, job.payload),
+    }
+}
+
+fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing], now: Option<UnixMs>) -> Result<(), Failure> {
+    let mut table = Table::key_values(printer);
+    table.field("name", &schedule.name);
+    table.field(
+        "status",
+        &trouble(schedule).map_or_else(|| schedule.status.clone(), |why| format!("{}: {why}", schedule.status)),
+    );
+    table.field("last success", &relative_time(schedule.last_success_at.as_deref(), now));
+    table.field("cron", &format!("{} ({})", times(schedule), schedule.time_zone));
+    table.field("times", &schedule.description);
+    for warning in &schedule.warnings {
+        table.field("warning", &warning.detail);
+    }
+    table.field("job", &work(&schedule.job));
+    table.field("then", &schedule.job.on_complete.as_deref().map(work).unwrap_or_default());
+    table.field("queue", &schedule.job.queue);
+    table.field("missed", &schedule.missed);
+    table.field("overlap", &schedule.overlap);
+    table.field("start deadline", schedule.start_deadline.as_deref().unwrap_or_default());
+    table.field("random delay", schedule.random_delay.as_deref().unwrap_or_default());
+    table.field(
+        "alerts go to",
+        &if schedule.channels.is_empty() { "nobody".to_owned() } else { schedule.channels.join(", ") },
+    );
+    table.field("late after", schedule.alert.as_ref().and_then(|rule| rule.late.as_deref()).unwrap_or_default());
+    table.field("next", &if schedule.paused { "paused".to_owned() } else { schedule.next.join(", ") });
+    let FiringCounts { fired, triggered, skipped, missed, .. } = &schedule.counts;
+    table.field("runs", &format!("{fired} on time, {triggered} triggered, {skipped} skipped, {missed} missed"));
+    table.print()?;
+    if runs.is_empty() {
+        return Ok(());
+    }
+    printer.line("")?;
+    let mut table = Table::new(printer, &["SCHEDULED AT", "STATE", "TOOK", "JOB", "TRIGGERED BY"]);
+    for run in runs {
+        let triggered_by = run.triggered_by.as_deref().unwrap_or(if run.triggered { "a user" } else { "-" });
+        // Nodes of earlier versions have only the first one.
+        let time = if run.time.is_empty() { &run.slot } else { &run.time };
+        table.row([time, &run.state, &duration(run.duration_ms), &job_or_reason(run), triggered_by]);
+    }
+    table.print()
+}

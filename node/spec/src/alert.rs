@@ -1,0 +1,67 @@
+//! The field `alert` of a schedule, a job or a queue, in requests and in responses.
+
+use crate::fields::{FieldErrors, push};
+use crate::number::text;
+use crate::schema::{self, Duration};
+use relais_protocol::alert_rule::{AlertRule, CHANNELS_MAX};
+use relais_protocol::document::check_name;
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::time::parse_duration_ms;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Who hears of trouble, and when work is late. What it leaves out comes from the queue, or else from the cluster.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object like {\"to\": [\"ops\"], \"late\": \"2h\"}")]
+#[schema(as = AlertSpec)]
+pub struct RawAlert {
+    /// The channels. With an empty list, nobody hears.
+    #[schema(value_type = Option<Vec<schema::DefinitionName>>, max_items = 16)]
+    to: Option<Vec<String>>,
+    /// So long after its time, the work must have succeeded; at least 1 s.
+    #[schema(value_type = Option<Duration>)]
+    #[serde(default, deserialize_with = "text")]
+    late: Option<String>,
+}
+
+impl RawAlert {
+    /// Returns the field to store, unless the rule is empty. The pointers of errors begin with `/alert`.
+    pub fn check(self, errors: &mut FieldErrors) -> Option<Field> {
+        let Self { mut to, late } = self;
+        if to.as_ref().is_some_and(|to| to.len() > CHANNELS_MAX) {
+            push(errors, "/alert/to", &format!("has more than {CHANNELS_MAX} channels"));
+            return None;
+        }
+        for (index, name) in to.iter().flatten().enumerate() {
+            if let Err(why) = check_name(name) {
+                push(errors, &format!("/alert/to/{index}"), &format!("is not the name of a channel: {why}"));
+            }
+        }
+        if let Some(to) = &mut to {
+            to.sort_unstable();
+            to.dedup();
+        }
+        let late_ms =
+            late.and_then(|late| parse_duration_ms(&late).map_err(|why| push(errors, "/alert/late", &why)).ok());
+        if late_ms.is_some_and(|ms| ms < 1_000) {
+            push(errors, "/alert/late", "must be 1s or more");
+        }
+        (to.is_some() || late_ms.is_some()).then_some(Field::Alert(AlertRule { to, late_ms }))
+    }
+}
+
+/// Who hears of trouble, and when work is late. For `null`, the queue or else the cluster decides.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlertRule)]
+pub struct AlertRuleView {
+    to: Option<Vec<String>>,
+    late: Option<Duration>,
+}
+
+impl AlertRuleView {
+    /// Returns the rule among these fields, if there is one.
+    #[must_use]
+    pub fn of<const LAYOUT: u8>(fields: &Fields<LAYOUT>) -> Option<Self> {
+        fields.alert().map(|rule| Self { to: rule.to.clone(), late: rule.late_ms.map(Duration) })
+    }
+}

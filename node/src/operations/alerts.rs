@@ -1,0 +1,126 @@
+//! Sends alerts. The ledger makes the messages; the dispatcher takes them to their channels, and then removes them.
+//!
+//! A message is delivered at least once: a dispatcher may die after the receiver has answered, and before the removal is
+//! committed. Each channel gets its messages one at a time and in order, so a recovery never arrives before its failure, and a
+//! dead channel holds up no other. [`watch`] reports what the ledger can't see itself.
+
+mod formats;
+mod notice;
+mod transport;
+pub(crate) mod watch;
+
+use crate::base::node::Node;
+use crate::cluster::secret_keys::SecretKeys;
+use notice::Notice;
+use relais_core::ledger::Ledger;
+use relais_protocol::alert::{AlertEvent, AlertMessage};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use transport::{Transport, Undelivered};
+
+/// How often the dispatcher looks for messages.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after the first failure of a channel, and the longest one, in ms. It doubles with each failure.
+const PAUSE_MS: u64 = 1_000;
+const PAUSE_MS_MAX: u64 = 60_000;
+/// The longest pause that a receiver can ask for, in ms.
+const ASKED_PAUSE_MS_MAX: u64 = 600_000;
+/// A message is tried for so long, in ms. By then, a reminder follows it if the trouble goes on.
+const TRIED_FOR_MS: u64 = 24 * 3_600_000;
+/// The error of a test is kept for so long, in ms, so that its request can read it.
+const TEST_KEPT_MS: u64 = 60_000;
+
+/// Sends the messages of the ledger whenever this node is the dispatcher, as long as it runs.
+pub(crate) async fn deliver(node: Arc<Node>, keys: Arc<SecretKeys>) {
+    let transport = Arc::new(Transport::new(node.clone(), keys));
+    // The line in which each message waits, and the task that serves each line.
+    let mut lines: BTreeMap<String, String> = BTreeMap::new();
+    let mut tasks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
+    loop {
+        node.next_check_if(INTERVAL, |view| view.is_dispatcher).await;
+        tasks.retain(|_, task| !task.is_finished());
+        if !node.election.view().is_dispatcher {
+            continue;
+        }
+        let ledger = node.ledger.read();
+        let line = |name: &String| Some((name.clone(), lines.remove(name).or_else(|| line_of(&ledger, name))?));
+        lines = ledger.message_names().filter_map(line).collect();
+        drop(ledger);
+        let mut waiting: BTreeMap<&String, Vec<String>> = BTreeMap::new();
+        for (name, line) in lines.iter().filter(|(_, line)| !tasks.contains_key(*line)) {
+            waiting.entry(line).or_default().push(name.clone());
+        }
+        for (line, names) in waiting {
+            tasks.insert(line.clone(), node.runtime.spawn(serve(node.clone(), transport.clone(), names)));
+        }
+    }
+}
+
+/// Returns the line of a message: that of its channel. A test does not wait behind others.
+fn line_of(ledger: &Ledger, name: &str) -> Option<String> {
+    ledger
+        .message(name)
+        .map(|message| if message.alert.event == AlertEvent::Test { format!("/{name}") } else { message.channel })
+}
+
+/// Sends these messages in order, for as long as this node is the dispatcher.
+async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
+    for name in names {
+        let mut pause_ms = PAUSE_MS;
+        loop {
+            let (message, is_paused) = {
+                let ledger = node.ledger.read();
+                (ledger.message(&name), ledger.settings().paused)
+            };
+            let Some(message) = message else { break };
+            let is_test = message.alert.event == AlertEvent::Test;
+            let age_ms = node.clock.unix().since(message.at);
+            if !node.election.view().is_dispatcher || is_paused && !is_test {
+                return;
+            }
+            if is_test && message.error.is_some() {
+                if age_ms > TEST_KEPT_MS {
+                    remove(&node, &name).await;
+                }
+                return;
+            }
+            let notice = Notice::of(&node, &name, &message);
+            let Err(Undelivered { reason, retry_after_ms }) = transport.send(&message.channel, &notice).await else {
+                remove(&node, &name).await;
+                break;
+            };
+            if age_ms > TRIED_FOR_MS {
+                tracing::error!(channel = message.channel, alert = %message.alert, reason, "gave up an alert");
+                remove(&node, &name).await;
+                break;
+            }
+            if message.error.as_ref() != Some(&reason) {
+                tracing::warn!(channel = message.channel, alert = %message.alert, reason, "an alert was not delivered");
+                // If this fails, the next try stores it.
+                drop(node.commit_here(vec![AlertMessage { error: Some(reason), ..message }.put(&name)]).await);
+            }
+            tokio::time::sleep(Duration::from_millis(pause_ms.max(retry_after_ms.min(ASKED_PAUSE_MS_MAX)))).await;
+            pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
+        }
+    }
+}
+
+/// Removes a message. While the journal takes nothing, it waits, so that the message is not sent again and again.
+async fn remove(node: &Node, name: &str) {
+    while node.commit_here(vec![AlertMessage::remove(name)]).await.is_err() && node.election.view().is_dispatcher {
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Describes the channels that don't take their messages, and a cluster that is paused.
+pub(crate) fn warnings(ledger: &Ledger) -> Vec<String> {
+    let refused = ledger.refused_messages().map(|AlertMessage { channel, error, .. }| {
+        let error = error.unwrap_or_default();
+        format!("alerts don't reach the channel `{channel}`: {error}; try it with `relais channels test {channel}`")
+    });
+    let paused =
+        "the cluster is paused, so no job starts and no schedule fires; `relais cluster set paused=false` ends that";
+    ledger.settings().paused.then(|| paused.to_owned()).into_iter().chain(refused).collect()
+}

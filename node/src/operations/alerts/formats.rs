@@ -1,0 +1,129 @@
+//! An alert in the form of each channel. Users' text stands only where the receiver reads no markup, so it can't mention anybody.
+
+use super::notice::Notice;
+use lettre::Message;
+use lettre::message::header::ContentType;
+use relais_protocol::alert::AlertEvent;
+use relais_spec::channel::Email;
+use serde_json::{Value, json};
+
+/// Slack refuses a longer header, or a longer text in a section.
+const SLACK_HEADER_CHARS: usize = 150;
+const SLACK_TEXT_CHARS: usize = 3_000;
+const LINK_TEXT: &str = "Open in Relais";
+
+/// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
+fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<String> {
+    let escaped = text.map(|c| match c {
+        '&' => "&amp;".to_owned(),
+        '<' => "&lt;".to_owned(),
+        '>' => "&gt;".to_owned(),
+        other => other.to_string(),
+    });
+    escaped
+        .take_while(|piece| limit.checked_sub(piece.encode_utf16().count()).inspect(|left| limit = *left).is_some())
+        .collect()
+}
+
+/// Returns a message of Block Kit.
+pub(super) fn slack(notice: &Notice) -> Value {
+    let start = |text: &str, limit| slack_pieces(text.chars(), limit).concat();
+    let output: String = slack_pieces(notice.output().chars().rev(), SLACK_TEXT_CHARS).into_iter().rev().collect();
+    let block =
+        |kind: &str, text: String| json!({"type": kind, "text": {"type": "plain_text", "text": text, "emoji": false}});
+    let texts = [start(&notice.details(), SLACK_TEXT_CHARS), output].into_iter().filter(|text| !text.trim().is_empty());
+    let link = format!("<{}|{LINK_TEXT}>", start(&notice.link, SLACK_TEXT_CHARS / 2));
+    let mut blocks = vec![block("header", start(&notice.title(), SLACK_HEADER_CHARS))];
+    blocks.extend(texts.map(|text| block("section", text)));
+    blocks.push(json!({"type": "section", "text": {"type": "mrkdwn", "text": link, "verbatim": true}}));
+    json!({"text": start(&notice.title(), SLACK_TEXT_CHARS), "mrkdwn": false, "blocks": blocks})
+}
+
+/// Returns an Adaptive Card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
+pub(super) fn teams(notice: &Notice) -> Value {
+    let block = |text: &str, mut run: Value| {
+        // A workflow that posts the card would turn `<at>` into a mention. A space without width prevents that.
+        (run["type"], run["text"]) = ("TextRun".into(), text.replace('<', "<\u{200b}").into());
+        json!({"type": "RichTextBlock", "inlines": [run]})
+    };
+    let colour = if matches!(notice.alert.event, AlertEvent::Failed | AlertEvent::Late) { "Attention" } else { "Good" };
+    let mut body = vec![block(&notice.title(), json!({"weight": "Bolder", "size": "Medium", "color": colour}))];
+    body.extend(notice.details().lines().map(|line| block(line, json!({}))));
+    for line in notice.output().lines().filter(|line| !line.trim().is_empty()) {
+        let mut line = block(line, json!({"fontType": "Monospace", "size": "Small"}));
+        line["spacing"] = "None".into();
+        body.push(line);
+    }
+    let card = json!({"$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2",
+        "body": body, "actions": [{"type": "Action.OpenUrl", "title": LINK_TEXT, "url": notice.link}]});
+    let attachment =
+        json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
+    json!({"type": "message", "attachments": [attachment]})
+}
+
+/// Returns a message in the form of Standard Webhooks.
+pub(super) fn webhook(notice: &Notice) -> Value {
+    let alert = &notice.alert;
+    json!({"type": format!("alert.{}", alert.event.as_str()), "timestamp": notice.at.rfc3339(), "data": {
+        "cluster": notice.cluster, "subject": alert.subject.kind(), "name": alert.subject.name(), "event": alert.event.as_str(),
+        "summary": alert.to_string(), "reminder": notice.is_reminder, "since": alert.since.rfc3339(), "count": alert.count,
+        "error": alert.cause.text, "output": alert.cause.output, "job": alert.cause.job.map(|id| id.to_string()),
+        "url": notice.link}})
+}
+
+/// Returns a mail of plain text.
+pub(super) fn mail(notice: &Notice, settings: &Email) -> Result<Message, lettre::error::Error> {
+    let parts = [notice.details(), notice.output(), notice.link.clone()];
+    let body = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n");
+    let id = format!("<{}@{}>", notice.id, settings.from.email.domain());
+    let head = Message::builder().from(settings.from.clone()).subject(notice.title()).message_id(Some(id));
+    settings.to.iter().fold(head, |head, to| head.to(to.clone())).header(ContentType::TEXT_PLAIN).body(body + "\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use relais_protocol::alert::{Alert, Cause, Subject};
+    use relais_protocol::time::UnixMs;
+    use relais_spec::channel::Channel;
+
+    fn notice(name: &str, output: &str) -> Notice {
+        let subject = Subject::Job { queue: "default".into(), name: name.into() };
+        let cause = Cause { text: name.into(), output: output.into(), job: None };
+        let alert = Alert { subject, event: AlertEvent::Failed, since: UnixMs(0), count: 1, cause };
+        Notice {
+            id: "alert_1".into(),
+            alert,
+            is_reminder: false,
+            at: UnixMs(0),
+            cluster: "c".into(),
+            link: "http://n1/".into(),
+        }
+    }
+
+    #[test]
+    fn the_text_of_a_job_mentions_nobody_and_adds_no_header() {
+        let text = "<!channel> <@U1> <at>all</at> \x1b[31mred\x1b[0m\r\nBcc: spy@example.org";
+        let notice = notice(text, text);
+        let (slack, teams) = (slack(&notice).to_string(), teams(&notice).to_string());
+        assert!(slack.matches('<').count() == 1 && slack.contains("&lt;!channel&gt; &lt;@U1&gt;"), "{slack}");
+        assert!(!teams.contains("<at>") && teams.contains(" red") && !teams.contains("[31m"), "{teams}");
+        let settings = json!({"type": "email", "host": "smtp", "from": "a@example.org", "to": "b@example.org"});
+        let Ok(Channel::Email(settings)) = Channel::parse(settings.as_object().unwrap()) else {
+            panic!("valid settings")
+        };
+        let mail = mail(&notice, &settings).unwrap();
+        let written = String::from_utf8(mail.formatted()).unwrap();
+        assert!(!written.split("\r\n\r\n").next().unwrap().contains("\nBcc"), "{written}");
+        assert_eq!(mail.envelope().to().len(), 1);
+    }
+
+    #[test]
+    fn slack_gets_the_end_of_output_that_grows_when_it_is_escaped() {
+        let message = slack(&notice(&"&".repeat(200), &("<".repeat(1_495) + "last")));
+        let texts: Vec<&str> =
+            message["blocks"].as_array().unwrap().iter().map(|block| block["text"]["text"].as_str().unwrap()).collect();
+        assert!(texts[0].len() <= SLACK_HEADER_CHARS && texts[0].ends_with("&amp;"), "{}", texts[0]);
+        assert!(texts[2].len() <= SLACK_TEXT_CHARS && texts[2].starts_with("&lt;") && texts[2].ends_with("last"));
+    }
+}

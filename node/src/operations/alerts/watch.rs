@@ -1,0 +1,111 @@
+//! Reports the trouble that the ledger can't see itself: a time without a majority, and overdue backups. For the trouble that no
+//! node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
+
+use crate::base::client::DispatcherClient;
+use crate::base::node::Node;
+use crate::operations::backup;
+use relais_protocol::alert::Subject;
+use relais_protocol::record::Record;
+use relais_protocol::time::Mono;
+use relais_worker::http_client::{HttpClient, error_text};
+use std::sync::Arc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A shorter time without a dispatcher is a failover, in ms.
+const OUTAGE_MS_MIN: u64 = 5_000;
+/// A backup gets so long to finish before it counts as overdue, in ms, unless backups are more frequent.
+const BACKUP_GRACE_MS: u64 = 600_000;
+const HEARTBEAT_MS: u64 = 60_000;
+const HEARTBEAT_LIMIT: Duration = Duration::from_secs(15);
+
+struct Watch {
+    node: Arc<Node>,
+    client: Arc<DispatcherClient>,
+    http: Arc<HttpClient>,
+    /// When this voter last knew a dispatcher, if it knows none now.
+    alone_since: Option<Mono>,
+    overdue_since: Option<Mono>,
+    /// The last heartbeat, and where it went.
+    heartbeat: Option<(Mono, String)>,
+}
+
+/// Watches as long as the node runs.
+pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
+    let http = Arc::new(HttpClient::new(Some(HEARTBEAT_LIMIT)));
+    let mut watch = Watch { node, client, http, alone_since: None, overdue_since: None, heartbeat: None };
+    loop {
+        watch.node.next_check(INTERVAL).await;
+        watch.check_majority().await;
+        if watch.node.election.view().is_dispatcher && !watch.node.ledger.read().settings().paused {
+            watch.check_backups().await;
+            watch.send_heartbeat();
+        }
+    }
+}
+
+impl Watch {
+    async fn check_majority(&mut self) {
+        let (view, now) = (self.node.election.view(), self.node.clock.mono());
+        if view.dispatcher.is_none() && view.is_voter {
+            self.alone_since.get_or_insert(now);
+            return;
+        }
+        let Some(ms) = self.alone_since.take().map(|since| now.since(since)).filter(|ms| *ms >= OUTAGE_MS_MIN) else {
+            return;
+        };
+        if self.node.ledger.read().settings().alert_to.is_empty()
+            || self.client.clone().wait_until_fresh().await.is_err()
+        {
+            return;
+        }
+        // If only this node was cut off, the others have had their dispatcher since the outage began.
+        let elected_at = self.node.ledger.read().failovers().next_back().map(|failover| failover.elected_at);
+        if elected_at.is_some_and(|at| self.node.clock.unix().since(at) < ms / 2)
+            && let Err(error) = self.client.clone().propose(vec![Record::MajorityWasLost(ms)]).await
+        {
+            tracing::warn!(%error, "could not report that the cluster had lost its majority");
+        }
+    }
+
+    async fn check_backups(&mut self) {
+        let (record, now) = (|why| vec![Record::BackupOverdue(why)], self.node.clock.mono());
+        let records = {
+            let ledger = self.node.ledger.read();
+            let (settings, state) = (ledger.settings(), ledger.backup_state());
+            let why = backup::warning(settings, &state, self.node.clock.unix());
+            self.overdue_since = why.as_ref().map(|_| self.overdue_since.unwrap_or(now));
+            let grace_ms = if state.error.is_empty() { BACKUP_GRACE_MS.min(2 * settings.backup_every_ms) } else { 0 };
+            let is_overdue = self.overdue_since.is_some_and(|since| now.since(since) >= grace_ms);
+            match ledger.incident(&Subject::Backup).is_some_and(|incident| incident.is_open()) {
+                true if why.is_none() => record(None),
+                false if is_overdue && !settings.alert_to.is_empty() => record(why),
+                _ => return,
+            }
+        };
+        // If this fails, the next check finds the same.
+        drop(self.node.commit_here(records).await);
+    }
+
+    fn send_heartbeat(&mut self) {
+        let Some(url) = self.node.ledger.read().settings().heartbeat_url.clone() else { return };
+        let now = self.node.clock.mono();
+        if self.heartbeat.as_ref().is_some_and(|(at, to)| *to == url && now.since(*at) < HEARTBEAT_MS) {
+            return;
+        }
+        self.heartbeat = Some((now, url.clone()));
+        let (node, http) = (self.node.clone(), self.http.clone());
+        self.node.runtime.spawn(async move {
+            // Only a cluster that can commit is alive.
+            let sent = match node.commit_here(vec![Record::Tick]).await {
+                Ok(()) => {
+                    async { http.get().await?.get(url).send().await?.error_for_status() }.await.map_err(error_text)
+                }
+                Err(why) => Err(why),
+            };
+            if let Err(reason) = sent {
+                tracing::warn!(reason, "could not call the heartbeat URL");
+            }
+        });
+    }
+}
