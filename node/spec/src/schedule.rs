@@ -175,6 +175,7 @@ fn duration(text: Option<&str>, pointer: &str, errors: &mut FieldErrors) -> Opti
     let ms = parse_duration_ms(text?).map_err(|why| push(errors, pointer, &why)).ok()?;
     if ms < 1_000 {
         push(errors, pointer, "must be 1s or more");
+        return None;
     }
     Some(ms)
 }

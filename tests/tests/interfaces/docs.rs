@@ -32,6 +32,7 @@ macro_rules! pages {
 
 pages! {
     readme: "README.md",
+    alerts: "docs/alerts.md",
     api: "docs/api.md",
     architecture: "docs/architecture.md",
     arrays_and_dependencies: "docs/arrays-and-dependencies.md",

@@ -33,8 +33,8 @@ pub(super) struct Nodes {
     running: BTreeMap<NodeId, BTreeMap<JobId, RunningAttempt>>,
     used: BTreeMap<NodeId, Resources>,
     changed: BTreeSet<NodeId>,
-    /// The nodes that get no further jobs in the current placement, each with the job that waits for it.
-    pub(super) kept_free: BTreeMap<NodeId, JobId>,
+    /// The nodes that are kept free in the current placement, each with the job that waits for it and what that needs.
+    pub(super) kept_free: BTreeMap<NodeId, (JobId, Resources)>,
 }
 
 impl Nodes {
@@ -119,9 +119,15 @@ impl Nodes {
         self.open_to(requires).any(|row| self.used(row.id).has_room(Resources::capacity_of(row), demand))
     }
 
-    /// Returns the matching nodes that are not kept free for another job.
+    /// Returns the matching nodes on which the job takes nothing that is kept free for another one.
     fn open_to(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
-        self.matching(requires).filter(|row| !self.kept_free.contains_key(&row.id))
+        let demand = Resources::required_by(requires);
+        self.matching(requires).filter(move |row| {
+            self.kept_free.get(&row.id).is_none_or(|&(_, mut taken)| {
+                taken.add(self.used(row.id));
+                taken.has_room(Resources::capacity_of(row), demand)
+            })
+        })
     }
 
     /// Returns the node to keep free for a job that has no room: the one that lacks least. There is none if no other job could

@@ -110,7 +110,7 @@ impl Ledger {
             // Check this before reading the job: jobs that wait for capacity must not cost a read in each entry.
             if !self.nodes.has_room(&requires) {
                 let node = self.node_to_keep_free(&requires);
-                self.nodes.kept_free.extend(node.map(|node| (node, key.2)));
+                self.nodes.kept_free.extend(node.map(|node| (node, (key.2, Resources::required_by(&requires)))));
                 too_large.insert(requires);
                 continue;
             }
@@ -268,7 +268,7 @@ impl Ledger {
     /// Explains why a job can't start now although some node could run it if it were idle.
     pub(super) fn why_no_node_is_free(&self, job: &Job) -> String {
         let requires = &job.spec.options().requires;
-        let kept = self.nodes.matching(requires).find_map(|row| Some((row, *self.nodes.kept_free.get(&row.id)?)));
+        let kept = self.nodes.matching(requires).find_map(|row| Some((row, self.nodes.kept_free.get(&row.id)?.0)));
         let has_room = |row: &NodeRow| {
             self.nodes.used(row.id).has_room(Resources::capacity_of(row), Resources::required_by(requires))
         };

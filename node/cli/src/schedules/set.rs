@@ -45,7 +45,7 @@ struct Settings {
 }
 
 #[derive(clap::Args)]
-#[command(mut_group("times", |times| times.required(true)))]
+#[command(group(clap::ArgGroup::new("times").required(true)))]
 pub(super) struct Set {
     #[command(flatten)]
     settings: Settings,

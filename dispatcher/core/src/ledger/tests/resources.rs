@@ -141,16 +141,17 @@ fn resources_are_reserved_and_released() {
     let mut fixture = Fixture::new(0);
     fixture.apply(sized(1, 1, 8, 2_000, 4 * GIB));
     fixture.apply(submit(1, asks(1, 1_500, GIB)));
-    fixture.apply(submit(2, asks(1, 501, GIB)));
     fixture.apply(submit(3, asks(1, 500, 3 * GIB)));
+    fixture.apply(submit(2, asks(1, 501, GIB)));
     fixture.apply(submit(4, asks(1, 0, 1)));
     fixture.apply(submit(5, asks(1, 0, 0)));
     assert_eq!(fixture.running(), [1, 3, 5], "what asks for nothing takes a slot alone");
-    assert_eq!(fixture.why(2), "it is next; no suitable node has 0.501 cores free; the most is 0 cores");
-    assert_eq!(
-        fixture.why(4),
-        "1 job is ahead of it in queue `default`; no suitable node has 1 B of memory free; the most is 0 B"
-    );
+    let why = fixture.why(2);
+    assert!(why.starts_with("it is next; no suitable node has 0.501 cores free; the most is 0 cores; node "), "{why}");
+    let why = fixture.why(4);
+    let lacks_memory =
+        "1 job is ahead of it in queue `default`; no suitable node has 1 B of memory free; the most is 0 B";
+    assert!(why.starts_with(lacks_memory), "{why}");
     fixture.finish_job(3);
     assert_eq!(fixture.running(), [1, 4, 5], "job 2 lacks a thousandth of a core");
     fixture.finish_job(1);
