@@ -66,6 +66,7 @@ fn spec_fields() -> Vec<(&'static str, Vec<Value>)> {
         "metadata": [5, [], "x", {"x": "y".repeat(70_000)}],
         "files": [5, "report.py", {}, [5], [{}], [{"path": "report.py"}]],
         "notify": [5, "x", [], {}],
+        "alert": [5, "x", [], {"to": 5}, {"late": "soon"}],
     }
 }
 
@@ -198,6 +199,7 @@ fn others() -> Vec<Object> {
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
     let settings = settings.chain(["audit_retention", "audit_retention_count", "plain_http"]);
     let settings = settings.chain(["backup_folder", "backup_every", "backup_keep", "backup_passphrase_file"]);
+    let settings = settings.chain(["alert_to", "alert_late", "heartbeat_url", "page_url", "paused"]);
     let no_setting = vec![json!([]), json!({}), json!(""), json!("?\u{0}")];
     vec![
         Object {
@@ -212,6 +214,11 @@ fn others() -> Vec<Object> {
                 "missed": ["never", "", 1],
                 "overlap": ["maybe", "ALLOW", []],
                 "paused": ["yes", 1, []],
+                "every": ["often", "", [], "0s"],
+                "skip_dates": [5, ["2026-13-01"], ["Christmas"], [5]],
+                "start_deadline": ["soon", "", [], "0s"],
+                "random_delay": ["some", "", [], "-1s"],
+                "alert": [5, "x", [], {"to": 5}, {"late": "soon"}],
             },
         },
         queue(

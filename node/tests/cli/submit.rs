@@ -180,14 +180,18 @@ fn several_lines_are_a_batch_and_refused_jobs_are_reported() {
     let file = folder.path().join("jobs.ndjson");
     std::fs::write(&file, "{\"kind\":\"noop\",\"payload\":{}}\n{}\n{\"kind\":\"noop\",\"payload\":{}}\n").unwrap();
     let file = file.to_str().unwrap();
-    let result = run(&[&node], &["submit", "-f", file, "--key", "K"]);
+    let result = run(&[&node], &["submit", "-f", file]);
+    assert_eq!((result.code, result.out.as_str()), (1, ""), "{}", result.err);
+    assert!(result.err.contains("1 of 3 jobs were refused, so nothing was submitted"), "{}", result.err);
+    let result = run(&[&node], &["submit", "-f", file, "--key", "K", "--partial"]);
     assert_eq!((result.code, result.out.as_str()), (1, "id-0\nid-2\n"), "{}", result.err);
     let first = result.err.lines().next().unwrap();
     assert_eq!(first, "relais: job 1 (from 0) was refused: invalid job; /payload/command: must not be empty");
     let requests = node.requests();
-    assert_eq!((requests[0].path.as_str(), requests[0].header("idempotency-key")), ("/v1/jobs:batch", Some("K")));
-    assert_eq!(requests[0].json().as_array().unwrap().len(), 3);
-    let lines = run(&[&node], &["submit", "-f", file, "-o", "jsonl"]).out;
+    assert_eq!(requests[0].path, "/v1/jobs:batch?dry_run=true");
+    assert_eq!((requests[1].path.as_str(), requests[1].header("idempotency-key")), ("/v1/jobs:batch", Some("K")));
+    assert_eq!(requests[1].json().as_array().unwrap().len(), 3);
+    let lines = run(&[&node], &["submit", "-f", file, "--partial", "-o", "jsonl"]).out;
     assert_eq!(lines.lines().count(), 3);
     assert!(lines.starts_with("{\"id\":\"id-0\",\"status\":201}\n"), "{lines}");
 }
@@ -204,7 +208,7 @@ fn large_batches_are_split_and_each_part_has_its_own_key() {
     std::fs::write(&file, format!("[{jobs}]")).unwrap();
     let result = run(&[&node], &["submit", "-f", file.to_str().unwrap(), "--key", "K"]);
     assert_eq!((result.code, result.out.lines().count()), (0, 10_001), "{}", result.err);
-    let requests = node.requests();
+    let requests: Vec<_> = node.requests().into_iter().filter(|request| !request.path.contains("dry_run")).collect();
     let keys: Vec<_> = requests.iter().filter_map(|request| request.header("idempotency-key")).collect();
     assert_eq!(keys, ["K", "K.1"]);
     assert_eq!(requests[1].json().as_array().unwrap().len(), 1);

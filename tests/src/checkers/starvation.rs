@@ -7,6 +7,7 @@
 use super::placement::room_at;
 use crate::history::{History, JobRequirements};
 use relais_protocol::ids::{Index, JobId, NodeId};
+use relais_protocol::lease::EXTERNAL;
 use relais_protocol::spec::Requires;
 use relais_protocol::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +23,10 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
+    /// Returns what a job takes on its node. A job for external workers waits for no node, so it is never large.
     fn demand(&self, job: JobId) -> [u64; 3] {
-        self.asked.get(&job).map_or([1, 0, 0], |one| amounts(&one.requires))
+        let on_a_node = |one: &&&JobRequirements| one.requires.kind.as_deref() != Some(EXTERNAL);
+        self.asked.get(&job).filter(on_a_node).map_or([1, 0, 0], |one| amounts(&one.requires))
     }
 
     /// Returns how much a job lacks on the node that is nearest to having room, in thousandths of what it needs.

@@ -95,7 +95,10 @@ fn markup_comes_back_as_data_and_never_as_a_document() {
         let answer = node.ask("POST", "/v1/jobs", &json!({"kind": "noop", "payload": {}, "queue": name}).to_string());
         assert_eq!(answer.expect("an answer").status, 400, "a queue {name:?}");
     }
-    assert!(!node.ask("GET", "/metrics", "").expect("metrics").text().contains("alert"), "metrics have no such label");
+    assert!(
+        !node.ask("GET", "/metrics", "").expect("metrics").text().contains("alert(1)"),
+        "metrics have no such label"
+    );
 }
 
 #[test]

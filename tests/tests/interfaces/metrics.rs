@@ -87,6 +87,8 @@ fn work(cluster: &Cluster) {
     cluster.retry_until_accepted("POST", "/v1/queues/held:pause", &Value::Null);
     let soon = cluster.now().plus(1_500).to_string();
     submit(cluster, 1, &noop(&json!({"queue": "held", "expires_at": soon})));
+    let schedule = json!({"cron": "@daily", "paused": true, "job": noop(&json!({}))});
+    cluster.retry_until_accepted("PUT", "/v1/schedules/nightly", &schedule);
 }
 
 fn check_counts(cluster: &Cluster, node: usize) {

@@ -164,7 +164,7 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
         labels.as_object_mut().map(|labels| labels.remove("relais/limits"));
         (node["slots"].as_u64(), labels, node["started_with"]["slots"].as_u64())
     };
-    let set = (Some(11), json!({"zone": "b", "gpu": "yes"}), Some(8));
+    let set = (Some(11), json!({"zone": "b", "gpu": "yes", "node": "n2"}), Some(8));
     assert_eq!(shown(&cluster), set, "after the dispatcher was killed");
     cluster.nodes[old].start();
     cluster.await_whole();

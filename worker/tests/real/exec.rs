@@ -157,6 +157,7 @@ async fn the_environment_contains_only_the_documented_variables() {
         keys,
         [
             "LANG",
+            "LOGNAME",
             "MINE",
             "PATH",
             "RELAIS_ARRAY_INDEX",
@@ -166,7 +167,8 @@ async fn the_environment_contains_only_the_documented_variables() {
             "RELAIS_JOB_ID",
             "RELAIS_NODE",
             "RELAIS_PROGRESS_FILE",
-            "RELAIS_RESULT_FILE"
+            "RELAIS_RESULT_FILE",
+            "USER"
         ]
     );
     for line in [

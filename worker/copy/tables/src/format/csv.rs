@@ -70,7 +70,7 @@ pub(super) fn reader(format: &Format, table: &[Column], file: File) -> Result<Bo
         lines,
         delimiter,
         null: format.null.clone(),
-        columns: table.to_vec(),
+        columns: if format.header { Vec::new() } else { table.to_vec() },
         unnamed: 0,
         keeps_empty_rows: format.keep_empty_rows,
         has_left_out_rows: false,
