@@ -43,6 +43,7 @@ install_real_parts() {
     install mkfs.xfs xfsprogs
     install ip iproute2
     install nft nftables
+    install cron cron
     install_python aiosmtpd
     worker/copy/tests/install-servers "$cache/servers"
 }

@@ -11,3 +11,4 @@ pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod secrets;
 pub(crate) mod webhooks;
+pub(crate) mod workflows;

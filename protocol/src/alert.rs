@@ -33,6 +33,8 @@ pub enum Subject {
     Backup,
     /// The channel with this name, in a test.
     Channel(String),
+    /// The workflow with this name.
+    Workflow(String),
 }
 
 impl Subject {
@@ -41,6 +43,7 @@ impl Subject {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Schedule(_) => "schedule",
+            Self::Workflow(_) => "workflow",
             Self::Job { .. } => "job",
             Self::Queue(_) => "queue",
             Self::Node(_) => "node",
@@ -55,7 +58,7 @@ impl Subject {
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Schedule(name) | Self::Job { name, .. } | Self::Queue(name) => Some(name),
-            Self::Node(name) | Self::Channel(name) => Some(name),
+            Self::Node(name) | Self::Channel(name) | Self::Workflow(name) => Some(name),
             Self::Majority | Self::Backup => None,
         }
     }

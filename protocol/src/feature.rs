@@ -56,6 +56,8 @@ pub enum Feature {
     NodesKeptFree,
     /// A lost attempt says whether its node has stopped, has restarted or was silent.
     LossReasons,
+    /// There are workflows, projects and the role `run`.
+    Workflows,
 }
 
 impl Feature {
@@ -84,7 +86,8 @@ impl Feature {
             | Self::Alerts
             | Self::GroupParents
             | Self::NodesKeptFree
-            | Self::LossReasons => 6,
+            | Self::LossReasons
+            | Self::Workflows => 6,
         }
     }
 

@@ -14,6 +14,7 @@ use crate::ids::JobId;
 use crate::limits::Limits;
 use crate::queue_name::QueuePattern;
 use crate::run::{Health, Run, RunArray, RunEnd};
+use crate::step::{Rounds, Step, Version};
 use crate::time::UnixMs;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -84,7 +85,7 @@ fields! {
     Grace(u64), read by grace, since AddedFields;
     /// Of a document: the object with which it is deleted.
     Owner(Owner), read by owner, since OwnDocuments;
-    /// Of a token: the queues that it may use, at least one.
+    /// Of a token: the queues that it may use, at least one. Of a run: the queues of its steps.
     Queues(Vec<QueuePattern>), read by queues, since AddedFields;
     /// Of a retry: the job forgets its checkpoint.
     FromStart(()), read by from_start, since AddedFields;
@@ -114,6 +115,26 @@ fields! {
     Waiting(Vec<JobId>), read by waiting, since ScheduleRuns;
     /// Of an order: the jobs and groups that its job depends on.
     Parents(Vec<JobId>), read by parents, since GroupParents;
+    /// Of a run, and of the job of a schedule that is a workflow: the version of the workflow.
+    Workflow(Box<Version>), read by workflow, since Workflows;
+    /// Of a run or a trigger: the parameters, as a JSON object.
+    Params(String), read by params, since Workflows;
+    /// Of a run that was continued: the rounds of the steps that stay.
+    Rounds(Rounds), read by rounds, since Workflows;
+    /// Of a run: it was cancelled twice.
+    Aborted(()), read by aborted, since Workflows;
+    /// Of a job, a group or an order: the step that it is.
+    Step(Box<Step>), read by step, since Workflows;
+    /// Of a group: the pieces of its members' payloads. See [`crate::workflow::fill`].
+    Pieces(Vec<String>), read by pieces, since Workflows;
+    /// Of a step's job: the files that its last attempt has kept.
+    Kept(Vec<JobFile>), read by kept, since Workflows;
+    /// Of a trigger: its idempotency key, and the hash of its request.
+    Key((String, u64)), read by key, since Workflows;
+    /// Of a trigger and its run: it is part of a backfill, and waits for this run.
+    Backfill(Option<JobId>), read by backfill, since Workflows;
+    /// Of a schedule, a queue or a document: the project whose files define it.
+    Project(String), read by project, since Workflows;
 }
 
 /// An object that can own documents.

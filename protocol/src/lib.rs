@@ -44,3 +44,7 @@ pub mod token;
 pub mod trace;
 mod url_password;
 pub mod webhook;
+pub mod workflow;
+
+mod step;
+mod submit;

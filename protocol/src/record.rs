@@ -8,7 +8,7 @@ use crate::document::{DocumentChange, DocumentId, DocumentKind};
 use crate::failover::{Failover, FailoverReport};
 use crate::feature::Feature;
 use crate::fields::Fields;
-use crate::file::FilePiece;
+use crate::file::{FilePiece, JobFile};
 use crate::group::{GroupId, GroupSubmit};
 use crate::history::Takeover;
 use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
@@ -22,9 +22,12 @@ use crate::schedule::{DueSchedule, Overlap, ScheduleName, ScheduleSet};
 use crate::spec::JobSpec;
 use crate::state::StateName;
 use crate::time::UnixMs;
-use crate::token::{LimitedToken, Token};
+use crate::token::{LimitedToken, Token, TokenRole};
 use crate::webhook::DeliveryResult;
+use crate::workflow::{Answer, RunRecord};
 use serde::{Deserialize, Serialize};
+
+pub use crate::submit::Submit;
 
 /// The most records in a batch.
 pub const BATCH_RECORDS_MAX: usize = 1_024;
@@ -249,6 +252,12 @@ pub enum Record {
     BackupOverdue(Option<String>),
     /// Says that a voter has seen no dispatcher for so many ms.
     MajorityWasLost(u64),
+    /// Changes the run of a workflow.
+    Run(Box<RunRecord>),
+    /// Answers an approval.
+    Approval(Box<Answer>),
+    /// Notes the files that a running attempt keeps. Their pieces are stored before.
+    FilesKept(JobId, Fence, Vec<JobFile>),
 }
 
 /// The value of a secret under two keys.
@@ -306,7 +315,6 @@ impl Record {
             | Self::NodeUp { .. }
             | Self::NodeStateChanged { .. }
             | Self::Drain { .. }
-            | Self::TokenCreated(_)
             | Self::TokenRevoked { .. }
             | Self::Setting { .. }
             | Self::Failover(_)
@@ -328,6 +336,8 @@ impl Record {
             | Self::CancelGroup { .. } => None,
             Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),
             Self::BackupOverdue(_) | Self::MajorityWasLost(_) => Some(Feature::Alerts),
+            Self::TokenCreated(token) => (token.role == TokenRole::Run).then_some(Feature::Workflows),
+            Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),
             Self::NodeRemoved(_) => Some(Feature::NodeRemoval),
@@ -366,20 +376,6 @@ impl Record {
             _ => None,
         }
     }
-}
-
-/// Submits a job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Submit {
-    /// Its id, chosen by the node that received the request.
-    pub id: JobId,
-    /// Its spec.
-    pub spec: JobSpec,
-    /// A hash of the request body. It tells a repeated request from one that reuses the idempotency key for another
-    /// job.
-    pub body_hash: u64,
-    /// The name of the token that submitted it.
-    pub submitted_by: String,
 }
 
 /// Ends an attempt.
@@ -554,6 +550,10 @@ pub enum Refusal {
     NodeDispatches,
     /// The key belongs to a node that was removed.
     KeyRemoved,
+    /// The job is this run of a workflow, or one of its steps. They are continued and deleted as a whole.
+    PartOfRun(JobId),
+    /// The run has changed since the proposer read it.
+    RunChanged,
 }
 
 /// A batch that was committed and applied.

@@ -338,17 +338,18 @@ impl JobSpec {
         self.fields.files().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether this job or its `on_complete` job has files.
+    /// Returns whether this job or its `on_complete` job has files, or has kept some.
     #[must_use]
     pub fn needs_files(&self) -> bool {
-        self.with_follow_up().any(|spec| !spec.files().is_empty())
+        self.with_follow_up().any(|spec| !spec.files().is_empty()) || self.fields.kept().is_some()
     }
 
     /// Returns the lengths of all files that this job and its `on_complete` job need, by hash. Empty files are left
     /// out: they have no content to keep.
     #[must_use]
     pub fn needed_files(&self) -> BTreeMap<FileHash, u64> {
-        let files = self.with_follow_up().flat_map(Self::files).filter(|file| file.size > 0);
+        let files = self.with_follow_up().flat_map(Self::files).chain(self.fields.kept().into_iter().flatten());
+        let files = files.filter(|file| file.size > 0);
         files.map(|file| (file.sha256, file.size)).collect()
     }
 

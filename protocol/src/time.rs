@@ -27,6 +27,15 @@ impl UnixMs {
         time.unwrap_or(jiff::Timestamp::MAX).to_zoned(jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
     }
 
+    /// Returns the first and the last moment of a date like `2026-12-31` in a time zone.
+    #[must_use]
+    pub fn bounds_of_date(date: &str, zone: &str) -> Option<(Self, Self)> {
+        let start =
+            date.parse::<jiff::civil::Date>().ok().filter(|parsed| parsed.to_string() == date)?.in_tz(zone).ok()?;
+        let ms = |time: &jiff::Zoned| u64::try_from(time.timestamp().as_millisecond()).ok().map(Self);
+        ms(&start).zip(ms(&start.end_of_day().ok()?))
+    }
+
     /// Returns this time plus `ms` milliseconds, without overflow.
     #[must_use]
     pub fn plus(self, ms: u64) -> Self {

@@ -45,6 +45,8 @@ pub enum TokenRole {
     Admin,
     /// Join the cluster as a node.
     Join,
+    /// Read, and start, continue, cancel and approve the runs of workflows.
+    Run,
 }
 
 impl TokenRole {
@@ -56,6 +58,7 @@ impl TokenRole {
             Self::Submit => "submit",
             Self::Admin => "admin",
             Self::Join => "join",
+            Self::Run => "run",
         }
     }
 }

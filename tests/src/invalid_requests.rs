@@ -176,6 +176,7 @@ fn payloads() -> Vec<Object> {
                 "stdin": [5, [], {}],
                 "background": [5, "", "leave", true],
                 "user": [5, "", [], true],
+                "umask": ["999", "rwx", "", [], true],
             },
         ),
         job(
@@ -199,7 +200,7 @@ fn others() -> Vec<Object> {
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
     let settings = settings.chain(["audit_retention", "audit_retention_count", "plain_http"]);
     let settings = settings.chain(["backup_folder", "backup_every", "backup_keep", "backup_passphrase_file"]);
-    let settings = settings.chain(["alert_to", "alert_late", "heartbeat_url", "page_url", "paused"]);
+    let settings = settings.chain(["alert_late", "heartbeat_url", "page_url", "paused"]);
     let no_setting = vec![json!([]), json!({}), json!(""), json!("?\u{0}")];
     vec![
         Object {
@@ -228,6 +229,7 @@ fn others() -> Vec<Object> {
                 "concurrency": [0, "0", 1_000_001, []],
                 "rate": [5, "1/s", [1, "1s"], {}, {"count": 1}, {"per": "1s"}],
                 "retention": [5, "7d", ["7d", 5], {"for": "7d"}],
+                "alert": [5, "x", [], {"to": 5}],
             },
         ),
         queue(
@@ -249,7 +251,7 @@ fn others() -> Vec<Object> {
             target: "/v1/cluster/settings",
             good: json!({}),
             at: "",
-            wrong: settings.map(|name| (name, no_setting.clone())).collect(),
+            wrong: settings.map(|name| (name, no_setting.clone())).chain(wrong! {"alert_to": [{}, "", "?"]}).collect(),
         },
     ]
 }

@@ -16,7 +16,7 @@
 //!
 //! The log is purged and sends snapshots, voters change through joint sets, and a journal that lost synced entries is
 //! put aside. There are other [profiles](Profile): a pair that forks its journal and merges it again, one with faults
-//! that aim at leases, one with external workers, one that removes nodes, one with journals alone, and one with the
+//! that aim at leases, one with external workers, two with workflows, one that removes nodes, one with journals alone, and one with the
 //! replacement of the certificate authority alone.
 //!
 //! Not modelled: the output of jobs, gossip, and the encoding of messages.
@@ -110,6 +110,8 @@ pub(crate) struct Simulation {
     planned_submits: Vec<workload::groups::PlannedSubmit>,
     external_workers: workload::external_workers::ExternalWorkers,
     operator: workload::operator::Operator,
+    runs: Vec<workload::runs::PlannedRun>,
+    decisions: workload::runs::Decisions,
     feature_counts: coverage::FeatureCounts,
 }
 
@@ -117,7 +119,7 @@ impl Simulation {
     fn new(profile: Profile, seed: u64, with_text: bool) -> Self {
         let mut rng = profile.rng(seed);
         let plan = profile.plan(&mut rng.split());
-        let pair = (profile == Profile::Pair).then(|| Box::new(Pair::new(&plan)));
+        let pair = profile.is_pair().then(|| Box::new(Pair::new(&plan)));
         let ids: Vec<NodeId> = (1..=plan.nodes).map(NodeId).collect();
         let initial_entries = initial_entries(&plan);
         let planned_load = PlannedLoad::of_seed(profile, seed, plan.nodes);
@@ -157,6 +159,8 @@ impl Simulation {
             planned_submits: planned_load.planned_submits,
             schedules: planned_load.schedules,
             operator: planned_load.operator,
+            runs: planned_load.runs,
+            decisions: BTreeMap::new(),
             feature_counts: coverage::FeatureCounts::new(),
             external_workers: workload::external_workers::ExternalWorkers::new(
                 plan.external_workers,
@@ -194,7 +198,8 @@ impl Simulation {
         }
         self.schedule(self.plan.heal_at, Event::Heal);
         self.begin_outside();
-        if !self.schedules.is_empty() || !self.planned_submits.is_empty() || !self.operator.is_away() {
+        let has_load = !self.schedules.is_empty() || !self.planned_submits.is_empty() || !self.runs.is_empty();
+        if has_load || !self.operator.is_away() {
             self.schedule(600, Event::WorkloadTick);
         }
     }
@@ -271,6 +276,7 @@ impl Simulation {
             ProcessEvent::CallTimedOut(call) => {
                 self.on_orders_answer(id, call, false);
                 self.on_report_answer(id, call, None);
+                self.end_decisions(id, call, false);
                 self.on_propose_answer(id, call, None);
             }
             ProcessEvent::PortClosed(of) => self.on_port_closed(id, of),
@@ -304,6 +310,7 @@ impl Simulation {
             Message::Propose(call, records) => self.on_propose(id, from, call, records),
             Message::ProposeAnswer(call, committed) => {
                 self.on_chunk_answer(id, call, committed.as_ref());
+                self.on_decisions_answer(id, call, committed.as_ref());
                 self.on_propose_answer(id, call, committed);
             }
             Message::Pair(message) => self.on_pair_message(id, from, message),

@@ -13,7 +13,7 @@ mod noop;
 pub mod origin;
 pub mod payload;
 
-pub use exec::{Exec, FileStore, Grace, JobUsers, UserError, clear_work_folder};
+pub use exec::{Exec, FileStore, Grace, JobUsers, KeptFiles, UserError, clear_work_folder};
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};
 pub use noop::Noop;

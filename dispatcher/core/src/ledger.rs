@@ -16,10 +16,11 @@
 //! checkpointed [`Rows`] when it is needed.
 //!
 //! To follow a job through the ledger, read `jobs` (submit and state changes), `placement` (the start of an attempt),
-//! and `jobs` again (the end of an attempt, retries).
+//! and `attempts` (the end of an attempt, retries).
 
 mod alerts;
 mod apply;
+mod attempts;
 mod audit_trail;
 mod check;
 mod clock;
@@ -57,6 +58,7 @@ mod tombstones;
 mod unique_keys;
 mod upgrade;
 mod webhooks;
+mod workflows;
 
 pub use check::Violation;
 pub use clock::{ClockCorrection, ClockError, TOLERANCE_MS};
@@ -70,6 +72,7 @@ pub use resources::Resources;
 pub use restore::RestoredNode;
 pub use runs::ScheduleStatus;
 pub use search::JobSearch;
+pub use workflows::RunEntry;
 
 use crate::rows::{Changes, Overlay, Rows};
 use alerts::Alerts;
@@ -179,6 +182,13 @@ pub enum Event {
     Group(GroupId),
     /// The ledger's time was ahead and was set back.
     ClockCorrected(ClockCorrection),
+    /// The run of a workflow may have steps to decide.
+    Run {
+        /// The run.
+        run: JobId,
+        /// The job or group of the step that has changed; `None` if the run itself has.
+        step: Option<JobId>,
+    },
 }
 
 /// The result of applying one entry.
@@ -248,6 +258,8 @@ pub struct Ledger {
     schedules: Schedules,
     /// The runs of which a job or group has ended or was retried in this entry, with the id of that.
     changed_runs: Vec<(Run, JobId)>,
+    /// The runs of workflows.
+    runs: BTreeMap<JobId, RunEntry>,
     alerts: Alerts,
     groups: Groups,
     failovers: BTreeMap<Epoch, Failover>,
@@ -287,6 +299,7 @@ impl Ledger {
             tombstones: Tombstones::default(),
             schedules: Schedules::default(),
             changed_runs: Vec::new(),
+            runs: BTreeMap::new(),
             alerts: Alerts::default(),
             groups: Groups::default(),
             failovers: BTreeMap::new(),

@@ -22,6 +22,8 @@ enum Rule {
     Cron(Cron),
     /// The multiples of so many ms since 1970. So the times depend neither on when it was set nor on a change of the clocks.
     Every(u64),
+    /// A workflow that only starts on request.
+    Never,
 }
 
 impl Timetable {
@@ -30,6 +32,9 @@ impl Timetable {
     /// # Errors
     /// If another version has accepted an expression or a zone that this one can't read.
     pub fn of(schedule: &Schedule) -> Result<Self, CronError> {
+        if schedule.job.fields.workflow().is_some() && schedule.cron.is_empty() && schedule.fields.every().is_none() {
+            return Ok(Self { rule: Rule::Never, zone: schedule.time_zone.clone(), skip_dates: Vec::new() });
+        }
         Self::new(&schedule.cron, &schedule.time_zone, &schedule.fields)
     }
 
@@ -51,7 +56,7 @@ impl Timetable {
     pub fn cron_text(&self) -> &str {
         match &self.rule {
             Rule::Cron(cron) => cron.text(),
-            Rule::Every(_) => "",
+            Rule::Every(_) | Rule::Never => "",
         }
     }
 
@@ -61,6 +66,7 @@ impl Timetable {
         let times = match &self.rule {
             Rule::Cron(cron) => cron.description(),
             Rule::Every(ms) => format!("every {}", duration_text(*ms)),
+            Rule::Never => "on request".to_owned(),
         };
         match self.skip_dates.as_slice() {
             [] => times,
@@ -74,7 +80,7 @@ impl Timetable {
     pub fn warnings(&self) -> Vec<String> {
         match &self.rule {
             Rule::Cron(cron) => cron.warnings(),
-            Rule::Every(_) => Vec::new(),
+            Rule::Every(_) | Rule::Never => Vec::new(),
         }
     }
 
@@ -85,6 +91,7 @@ impl Timetable {
             let next = match &self.rule {
                 Rule::Cron(cron) => cron.next_after(time)?,
                 Rule::Every(ms) => UnixMs((time.0 / ms + 1).checked_mul(*ms)?),
+                Rule::Never => return None,
             };
             if self.skip_dates.is_empty() {
                 return Some(next);
@@ -97,6 +104,19 @@ impl Timetable {
             time = UnixMs(u64::try_from(local.end_of_day().ok()?.timestamp().as_millisecond()).ok()?).max(next);
         }
         None
+    }
+
+    /// Returns the last time before `time`, if there was one within the years before it.
+    #[must_use]
+    pub fn last_before(&self, time: UnixMs) -> Option<UnixMs> {
+        const SEARCHED_MS: u64 = 9 * 366 * 86_400_000;
+        let next = |after: u64| self.next_after(UnixMs(after)).filter(|next| *next < time);
+        let (mut low, mut high) = (time.0.saturating_sub(SEARCHED_MS), time.0);
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            if next(middle).is_some() { low = middle } else { high = middle }
+        }
+        next(low)
     }
 
     /// Returns the next `count` times after `time`.
@@ -128,6 +148,17 @@ mod tests {
     fn an_interval_goes_on_evenly_through_midnight_and_a_change_of_the_clocks() {
         let every = [Field::Every(90 * 60_000)];
         assert_eq!(times("", every, "2026-10-24T23:00:00Z"), ["10-25T00:00", "10-25T01:30", "10-25T03:00"]);
+    }
+
+    #[test]
+    fn the_time_before_is_found_for_rare_and_frequent_times() {
+        let before = |cron: &str, time: &str| {
+            let timetable = Timetable::new(cron, "UTC", &Fields::default()).unwrap();
+            timetable.last_before(UnixMs::parse_rfc3339(time).unwrap()).unwrap().rfc3339()[..19].to_owned()
+        };
+        assert_eq!(before("0 0 29 2 *", "2028-02-29T00:00:00Z"), "2024-02-29T00:00:00");
+        assert_eq!(before("* * * * * *", "2026-01-01T00:00:00Z"), "2025-12-31T23:59:59");
+        assert_eq!(before("30 2 * * *", "2026-01-01T12:00:00Z"), "2026-01-01T02:30:00");
     }
 
     #[test]

@@ -158,6 +158,11 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
     match record {
         Record::Setting { key, value } => Some(format!("{key}={value}")),
         Record::TokenCreated(token) => Some(format!("{:016x} {}", token.id, token.name)),
+        Record::Approval(answer) => Some(answer.job.to_string()),
+        Record::ScheduleSet(set) if is_filter => Some(set.schedule.name.to_string()),
+        Record::ScheduleRemoved(name) if is_filter => Some(name.to_string()),
+        Record::Queue(change) if is_filter => Some(format!("queue `{}`", change.queue)),
+        Record::DocumentChanged(change) if is_filter => Some(change.id.to_string()),
         Record::Cancel { job, .. } | Record::Retry { job, .. } | Record::Delete { job } if !is_filter => {
             Some(job.to_string())
         }

@@ -208,13 +208,18 @@ pub(crate) fn check_permission(caller: &Caller, permission: Permission) -> Resul
     let is_allowed = match caller.role {
         TokenRole::Admin => true,
         TokenRole::Submit => permission <= Permission::Submit,
+        TokenRole::Run => permission <= Permission::Run,
         TokenRole::Read => permission <= Permission::Read,
         TokenRole::Join => false,
     };
     if is_allowed {
         return Ok(());
     }
-    let required = if permission == Permission::Admin { "admin" } else { "submit or admin" };
+    let required = match permission {
+        Permission::Admin => "admin",
+        Permission::Run => "run, submit or admin",
+        _ => "submit or admin",
+    };
     let role = caller.role.as_str();
     Err(Problem::new(
         ProblemKind::Forbidden,

@@ -18,7 +18,7 @@ use relais_protocol::ids::{DispatcherTerm, Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
 use relais_protocol::message::{Call, DrillFault, JournalSummary, NodeCertificates, Reply};
 use relais_protocol::record::{Committed, Record};
-use relais_protocol::secret::Plaintext;
+use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::TokenRole;
 use relais_protocol::webhook::DeliveryProgress;
@@ -323,8 +323,8 @@ pub trait Backend: Send + Sync + 'static {
     fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), OperationFailed>>;
     /// Sends a call about secrets or checkpoints to the dispatcher.
     fn ask_dispatcher(&self, call: Call) -> BoxFuture<'static, Result<Reply, ProposeFailed>>;
-    /// Opens the sealed values of a job, or says why that fails. `None` if this node has no keys: only voters do.
-    fn open_sealed(&self, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>>;
+    /// Opens a sealed value, or says why that fails. `None` if this node has no keys: only voters do.
+    fn open_sealed(&self, place: SealedFor, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>>;
     /// The contents of this node's journal.
     fn holdings(&self) -> JournalSummary;
     /// The plan of a recovery without the voters in `lost`. Changes nothing.

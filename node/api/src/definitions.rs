@@ -102,19 +102,60 @@ impl RawSettings {
         Ok(Self { settings, queues: queues.map(parse_queues).transpose()? })
     }
 
-    /// Stores valid settings, if the secrets that they name exist.
-    async fn store(self, api: &Api, change: Change, nodes: Option<Labels>) -> HandlerResult {
-        let Self { settings, queues } = self;
-        for (field, value) in &settings {
+    /// Refuses settings that name a secret which does not exist.
+    fn check_secrets(&self, api: &Api) -> Result<(), Problem> {
+        for (field, value) in &self.settings {
             let (ledger, secret) =
                 (api.backend.ledger(), value["secret"].as_str().map(|name| DocumentKind::Secret.named(name)));
             if let Some(id) = secret.filter(|id| ledger.document(id).is_none()) {
                 return Err(Problem::invalid_field(format!("/{field}"), missing(&ledger, &id)));
             }
         }
+        Ok(())
+    }
+
+    /// Stores valid settings.
+    async fn store(self, api: &Api, change: Change, nodes: Option<Labels>) -> HandlerResult {
+        self.check_secrets(api)?;
+        let Self { settings, queues } = self;
         let (status, definition) = change.set(api, Value::from(settings.clone()).to_string(), queues, nodes).await?;
         Response::json_with_status(status, &SettingsView { definition, settings })
     }
+}
+
+/// Checks the body for a connection or a channel like a `PUT`, and returns its content. A limit that the stored one has must
+/// be named, so that no file opens it to everybody by leaving a field out.
+pub(crate) fn plan(api: &Api, id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
+    check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
+    let (raw, nodes) = match id.kind {
+        DocumentKind::Channel => (channels::read(body, &id.name)?, None),
+        _ => connections::read(body)?,
+    };
+    raw.check_secrets(api)?;
+    let before = api.backend.ledger().document(id).map(|(_, before)| before.clone()).unwrap_or_default();
+    let limits = [
+        ("queues", "[]", raw.queues.is_none() && !before.queues.is_empty()),
+        ("nodes", "{}", nodes.is_none() && !before.nodes.is_empty()),
+    ];
+    if let Some((field, none, _)) = limits.into_iter().find(|(.., is_left_out)| *is_left_out) {
+        return Err(Problem::invalid_field(
+            "",
+            format!("the stored {id} has `{field}`; name them, or write `{field}: {none}` to open it to all"),
+        ));
+    }
+    Ok(Document {
+        text: Value::from(raw.settings).to_string(),
+        queues: raw.queues.unwrap_or_default(),
+        nodes: nodes.unwrap_or_default(),
+    })
+}
+
+/// Returns a connection or a channel as the body of a `PUT`.
+pub(crate) fn shown(document: &Document) -> Value {
+    let mut fields: Map<String, Value> = serde_json::from_str(&document.text).unwrap_or_default();
+    fields.extend((!document.queues.is_empty()).then(|| ("queues".to_owned(), serde_json::json!(document.queues))));
+    fields.extend((!document.nodes.is_empty()).then(|| ("nodes".to_owned(), serde_json::json!(document.nodes))));
+    fields.into()
 }
 
 fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {

@@ -23,6 +23,7 @@ pub mod exposition;
 pub mod samples;
 
 mod alerts;
+mod apply;
 mod audit;
 mod auth;
 mod cluster;
@@ -42,11 +43,13 @@ mod queue_access;
 mod queues;
 mod read;
 mod routes;
+mod runs;
 mod schedules;
 mod schema;
 mod server;
 mod tokens;
 mod waiters;
+mod workflows;
 
 pub use jobs::batch::{parse_job_spec, parse_job_specs};
 pub use jobs::webhook::message as webhook_message;
@@ -98,6 +101,7 @@ pub struct Api {
     /// Whether a request has come through a proxy.
     has_proxy: AtomicBool,
     waiters: waiters::Waiters,
+    versions: Arc<relais_workflow::Versions>,
     events: events::EventFeed,
     request_metrics: metrics::RequestMetrics,
     body_memory: http::body::BodyMemory,
@@ -142,6 +146,7 @@ impl Api {
             plain_clients: parking_lot::Mutex::default(),
             has_proxy: AtomicBool::new(false),
             waiters,
+            versions: Arc::default(),
             request_metrics: metrics::RequestMetrics::new(routes::operations().len()),
             body_memory: http::body::BodyMemory::default(),
             refusals: audit::Refusals::default(),

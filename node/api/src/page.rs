@@ -34,7 +34,7 @@ const CACHE_FOREVER: &str = "public, max-age=31536000, immutable";
 const REVALIDATE: &str = "no-cache";
 
 /// The views with their own address, besides the overview.
-const VIEWS: [&str; 7] = ["nodes", "jobs", "queues", "schedules", "failovers", "audit", "submit"];
+const VIEWS: [&str; 8] = ["nodes", "jobs", "queues", "schedules", "workflows", "failovers", "audit", "submit"];
 
 /// A part of the web page that a path selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,9 @@ impl PageFile {
         let path = path.strip_prefix('/')?;
         match path.split_once('/') {
             None if path.is_empty() || VIEWS.contains(&path) => Some(Self::Document(0)),
-            Some(("jobs" | "nodes", name)) if !name.is_empty() && !name.contains('/') => Some(Self::Document(1)),
+            Some(("jobs" | "nodes" | "workflows" | "runs", name)) if !name.is_empty() && !name.contains('/') => {
+                Some(Self::Document(1))
+            }
             Some(("assets", name)) if !name.contains('/') => Some(Self::Asset(name.to_owned())),
             _ => None,
         }

@@ -75,7 +75,12 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
     if queue.is_some_and(|queue| caller.may_use(&queue)) { Ok(()) } else { Err(refused(caller)) }
 }
 
-fn refused(caller: &Caller) -> Problem {
+/// Refuses a workflow or a run with a step in another queue.
+pub(crate) fn check_run(caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
+    if caller.may_use_all(spec) { Ok(()) } else { Err(refused(caller)) }
+}
+
+pub(crate) fn refused(caller: &Caller) -> Problem {
     Problem::new(ProblemKind::Forbidden, format!("the token is limited to {}; use another token", names(caller)))
 }
 

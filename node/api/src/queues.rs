@@ -11,6 +11,7 @@ use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
 use crate::{Api, read};
 use relais_core::ledger::{Hold, QueueView, Unschedulable};
+use relais_protocol::fields::Field;
 use relais_protocol::queue::{
     CONCURRENCY_MAX, Purged, QueueChange, QueueCommand, QueueConfig, RATE_COUNT_MAX, RATE_PER_MS_MAX, Rate, Retention,
     WEIGHT_MAX,
@@ -175,9 +176,16 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let name = parse_name(name)?;
     let raw: RawQueue = json::read(&request.body)?;
-    let config = config(raw)?;
+    let mut config = config(raw)?;
+    read::refresh(api, false).await;
+    let project = api
+        .backend
+        .ledger()
+        .queue_rows()
+        .find(|row| row.name == name)
+        .and_then(|row| row.config.fields.project().cloned());
+    config.fields.extend(project.map(Field::Project));
     if let Some(rule) = config.fields.alert() {
-        read::refresh(api, false).await;
         authorize_alert(&api.backend.ledger(), api.backend.now(), rule, &name)?;
     }
     change(api, name, QueueCommand::Set(config), Vec::new()).await
@@ -288,7 +296,15 @@ struct RawRetention {
     count: Option<i64>,
 }
 
-fn config(raw: RawQueue) -> Result<QueueConfig, Problem> {
+/// Returns a configuration as the body of a `PUT`.
+pub(crate) fn shown(config: &QueueConfig) -> serde_json::Value {
+    let rate = config.rate.map(|rate| serde_json::json!({"count": rate.count, "per": Duration(rate.per_ms)}));
+    let retention = RetentionView { age: config.retention.age_ms.map(Duration), count: config.retention.count };
+    serde_json::json!({"weight": config.weight, "concurrency": config.concurrency, "rate": rate, "retention": retention,
+        "alert": AlertRuleView::of(&config.fields)})
+}
+
+pub(crate) fn config(raw: RawQueue) -> Result<QueueConfig, Problem> {
     let mut errors = Vec::new();
     let fields = raw.alert.and_then(|alert| alert.0.check(&mut errors)).into_iter().collect();
     let (rate, retention) = (raw.rate.as_ref().map(|rate| &rate.0), raw.retention.as_ref().map(|kept| &kept.0));

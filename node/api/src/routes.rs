@@ -11,6 +11,7 @@ mod operation;
 mod parameter;
 mod queues;
 mod type_schema;
+mod workflows;
 
 use crate::Api;
 use crate::http::request::Request;
@@ -22,7 +23,13 @@ use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
 static TABLE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
-    let parts = [jobs::operations(), queues::operations(), definitions::operations(), cluster::operations()];
+    let parts = [
+        jobs::operations(),
+        queues::operations(),
+        workflows::operations(),
+        definitions::operations(),
+        cluster::operations(),
+    ];
     let mut table: Vec<Operation> = parts.into_iter().flatten().collect();
     let paths: Vec<&str> = table.iter().map(|operation| operation.route.path).collect();
     for (row, route) in table.iter_mut().map(|operation| &mut operation.route).enumerate() {

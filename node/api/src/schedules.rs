@@ -4,7 +4,7 @@ pub(crate) mod edit;
 pub(crate) mod view;
 
 use crate::commit::{check_feature, commit, wait_until_applied};
-use crate::http::problem::{FieldError, Problem};
+use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::{groups, job_response};
@@ -24,8 +24,13 @@ use utoipa::ToSchema;
 use view::{FiringsView, PreviewView, RUNS_SHOWN, SchedulePage, ScheduleView, Snapshot};
 
 /// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found".
-fn parse_name(text: &str) -> Result<ScheduleName, Problem> {
-    ScheduleName::parse(text).map_err(|_| Problem::no_such_schedule(text))
+pub(crate) fn parse_name(api: &Api, text: &str) -> Result<ScheduleName, Problem> {
+    let name = ScheduleName::parse(text).map_err(|_| Problem::no_such_schedule(text))?;
+    if api.backend.ledger().schedule(&name).is_some_and(|(row, _)| row.schedule.job.fields.workflow().is_some()) {
+        let detail = format!("`{name}` is the name of a workflow; see `relais workflows`, or /v1/workflows");
+        return Err(Problem::new(ProblemKind::Conflict, detail));
+    }
+    Ok(name)
 }
 
 /// `GET /v1/schedules`.
@@ -40,8 +45,9 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         // Copied one by one, because the node can't apply journal entries while the ledger is held.
         let copy = |name: &ScheduleName| {
             let ledger = backend.ledger();
-            let (row, log) =
-                ledger.schedule(name).filter(|(row, _)| caller.may_use(row.schedule.job.queue.as_str()))?;
+            let (row, log) = ledger.schedule(name).filter(|(row, _)| {
+                row.schedule.job.fields.workflow().is_none() && caller.may_use(row.schedule.job.queue.as_str())
+            })?;
             let is_listed = !only_troubled || ledger.schedule_status(row, log).needs_attention();
             is_listed.then(|| Snapshot::of(&ledger, name, RUNS_SHOWN))?
         };
@@ -60,7 +66,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `GET /v1/schedules/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let found = Snapshot::of(&api.backend.ledger(), &parse_name(name)?, RUNS_SHOWN);
+    let parsed = parse_name(api, name)?;
+    let found = Snapshot::of(&api.backend.ledger(), &parsed, RUNS_SHOWN);
     let found = found.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
     Ok(Response::json(&ScheduleView::of(&found, api.backend.now()))?.with_staleness(freshness.stale_ms))
 }
@@ -68,7 +75,8 @@ pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResu
 /// `GET /v1/schedules/{name}/firings`.
 pub(crate) async fn firings(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let found = Snapshot::of(&api.backend.ledger(), &parse_name(name)?, FIRINGS_KEPT);
+    let parsed = parse_name(api, name)?;
+    let found = Snapshot::of(&api.backend.ledger(), &parsed, FIRINGS_KEPT);
     let found = found.ok_or_else(|| freshness.not_found(Problem::no_such_schedule(name)))?;
     Ok(Response::json(&FiringsView::of(&found))?.with_staleness(freshness.stale_ms))
 }
@@ -82,7 +90,7 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.
 pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
-    let (_, index) = commit(api, Record::ScheduleRemoved(parse_name(name)?)).await?;
+    let (_, index) = commit(api, Record::ScheduleRemoved(parse_name(api, name)?)).await?;
     wait_until_applied(api, index).await;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }
@@ -90,7 +98,7 @@ pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
 /// `POST /v1/schedules/{name}:pause` and `:resume`.
 pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) -> HandlerResult {
     let _: EmptyBody = json::read_optional(&request.body)?;
-    let name = parse_name(name)?;
+    let name = parse_name(api, name)?;
     let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
     wait_until_applied(api, index).await;
     result(api, &name, StatusCode::OK, Vec::new())
@@ -111,7 +119,7 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
         fields.set(Field::Time(UnixMs::parse_rfc3339(&time).map_err(|why| Problem::invalid_field("/time", why))?));
         check_feature(api, Feature::ScheduleRuns, "/time")?;
     }
-    let (name, job, by) = (parse_name(name)?, api.backend.new_job_id(), request.caller.name.clone());
+    let (name, job, by) = (parse_name(api, name)?, api.backend.new_job_id(), request.caller.name.clone());
     let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;
     if let Outcome::Grouped { id, count, .. } = outcome {
         wait_until_applied(api, index).await;

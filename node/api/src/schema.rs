@@ -1,7 +1,10 @@
 //! Named schemas for values that appear in many requests and responses, such as states and names. Where Relais has a list of the
 //! valid values, the schema is generated from it.
 
+mod workflows;
+
 pub(crate) use relais_spec::schema::*;
+pub(crate) use workflows::*;
 
 use relais_core::ledger::ScheduleStatus as Fares;
 use relais_protocol::authority::RotationStep as RotationStepName;
@@ -50,9 +53,9 @@ schemas! {
                           or a `quorum`.", &["single", "pair", "witness", "quorum"]);
     OutputStream = one_of("The output stream.", &["stdout", "stderr"]);
     TokenKind = one_of("`api` for access to this API, `join` for a new node that joins the cluster.", &["api", "join"]);
-    TokenRole = one_of("The role of a token.", &["read", "submit", "admin"]);
+    TokenRole = one_of("The role of a token.", &["read", "submit", "admin", "run"]);
     TokenRoleWanted = one_of("The role of the new token. `join` is the same as the kind `join`.",
-        &["read", "submit", "admin", "join"]);
+        &["read", "submit", "admin", "join", "run"]);
     QueuePattern = text("The name of a queue, or the beginning of names and a star.",
         "^([a-z0-9][a-z0-9._-]{0,63}\\*?|\\*)$", "etl-*");
     AuditResult = one_of("Whether the request made its change, or the token did not allow it.", &["done", "refused"]);

@@ -13,11 +13,12 @@ pub(crate) use listener::serve;
 
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::query::Query;
-use crate::http::request::Request;
+use crate::http::request::{Request, Signed};
 use crate::http::response::{HandlerResult, Response};
 use crate::http::route::{Route, RouteError};
 use crate::http::{body, encoding};
 use crate::jobs::trace;
+use crate::workflows::hooks;
 use crate::{Api, audit, auth, call_handler, page, routes};
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -78,7 +79,10 @@ async fn handle(
         return page::serve(&object, headers);
     }
     let (peer, token) = (auth::Peer::of(peer, headers), bearer_token(headers)?);
-    let caller = auth::identify(api, peer, token, route).await?;
+    let mut caller = auth::identify(api, peer, token, route).await?;
+    if route.id == hooks::ROUTE {
+        caller.details.signed = Signed::of(headers).map(Box::new);
+    }
     if let Err(problem) = auth::check_permission(&caller, route.permission) {
         audit::refused(api, &caller, audit::Action::of(route, &object), &Query::parse(http.query_string())?).await;
         return Err(problem);

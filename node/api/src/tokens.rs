@@ -142,8 +142,8 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
 
 /// Checks the queues to which a token is to be limited.
 fn check_queues(role: TokenRole, queues: &[String]) -> Result<Vec<QueuePattern>, Problem> {
-    if !matches!(role, TokenRole::Submit | TokenRole::Read) {
-        let detail = "can only limit tokens with the role submit or read; remove it, or use one of these roles";
+    if !matches!(role, TokenRole::Submit | TokenRole::Run | TokenRole::Read) {
+        let detail = "can only limit tokens with the role submit, run or read; remove it, or use one of these roles";
         return Err(Problem::invalid_field("/queues", detail));
     }
     if queues.is_empty() || queues.len() > QUEUES_MAX {
@@ -162,11 +162,12 @@ fn role(body: &TokenBody) -> Result<TokenRole, Problem> {
         (Some("join"), Some(_)) => Err(Problem::invalid_field("/role", "is not valid for a join token; remove it")),
         (None | Some("api"), Some("admin")) => Ok(TokenRole::Admin),
         (None | Some("api"), Some("submit")) => Ok(TokenRole::Submit),
+        (None | Some("api"), Some("run")) => Ok(TokenRole::Run),
         (None | Some("api"), Some("read")) => Ok(TokenRole::Read),
-        (None | Some("api"), Some(_)) => Err(Problem::invalid_field("/role", "must be admin, submit or read")),
+        (None | Some("api"), Some(_)) => Err(Problem::invalid_field("/role", "must be admin, submit, run or read")),
         (None | Some("api"), None) => Err(Problem::invalid_field(
             "/role",
-            "is missing; use admin, submit or read, or create a join token with `\"kind\": \"join\"`",
+            "is missing; use admin, submit, run or read, or create a join token with `\"kind\": \"join\"`",
         )),
         (Some(_), _) => Err(Problem::invalid_field("/kind", "must be `join` or `api`")),
     }

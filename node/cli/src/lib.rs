@@ -44,6 +44,7 @@ mod leave;
 mod login;
 mod logs;
 mod nodes;
+mod project;
 mod queues;
 mod restore;
 mod schedules;
@@ -52,6 +53,7 @@ mod start;
 mod submit;
 mod token;
 mod top;
+mod workflows;
 
 use clap::{Parser, Subcommand};
 use failure::Failure;
@@ -103,6 +105,21 @@ enum Command {
     Retry(actions::Retry),
     Wait(wait::Wait),
     Schedules(schedules::Schedules),
+    Apply(project::apply::Apply),
+    Diff(project::apply::Diff),
+    Export(project::export::Export),
+    Import(project::import::Import),
+    Schema(project::schema::Schema),
+    Workflows(workflows::Workflows),
+    Run(workflows::run::Run),
+    Runs(workflows::runs::Runs),
+    Backfill(workflows::backfill::Backfill),
+    /// Approve a step of a run, so that the run goes on
+    #[command(after_help = "Example:\n  relais approve 01963a0c check --comment 'the totals are right'")]
+    Approve(workflows::approve::Answer),
+    /// Reject a step of a run, so that it fails
+    #[command(after_help = "Example:\n  relais reject 01963a0c check --comment 'two files are missing'")]
+    Reject(workflows::approve::Answer),
     Alerts(alerts::Alerts),
     Channels(channels::Channels),
     Copy(Box<copy::CopyData>),
@@ -177,6 +194,17 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Retry(retry) => retry.run().await,
         Command::Wait(wait) => wait.run().await,
         Command::Schedules(schedules) => schedules.run().await,
+        Command::Apply(apply) => apply.run().await,
+        Command::Diff(diff) => diff.run().await,
+        Command::Export(export) => export.run().await,
+        Command::Import(import) => import.run().await,
+        Command::Schema(schema) => schema.run(),
+        Command::Workflows(workflows) => workflows.run().await,
+        Command::Run(run) => run.run().await,
+        Command::Runs(runs) => runs.run().await,
+        Command::Backfill(backfill) => backfill.run().await,
+        Command::Approve(answer) => answer.run("approve").await,
+        Command::Reject(answer) => answer.run("reject").await,
         Command::Alerts(alerts) => alerts.run().await,
         Command::Channels(channels) => channels.run().await,
         Command::Copy(copy) => copy.run().await,

@@ -4,6 +4,7 @@
 
 pub(crate) mod follow;
 mod printer;
+pub(crate) mod steps;
 mod terminal;
 
 use crate::args::ClientOptions;
@@ -69,6 +70,15 @@ impl Logs {
         }
         let result = match unless_interrupted(follower.run(&client)).await {
             None => return Ok(EXIT_INTERRUPTED),
+            // It is the run of a workflow.
+            Some(Err(Failure::Refused(problem))) if problem.status == 409 && problem.candidates.is_empty() => {
+                return match self.follow {
+                    true => steps::until_ended(&client, printer, &id, true)
+                        .await
+                        .map(|code| if code == EXIT_INTERRUPTED { code } else { 0 }),
+                    false => steps::print(&client, printer, &id).await.map(|()| 0),
+                };
+            }
             // Its node can't be reached, or has deleted the output, and there is no copy.
             Some(Err(Failure::Refused(problem))) if [404, 503].contains(&problem.status) && !self.follow => {
                 let attempt = self.selection.attempt.map(u64::from);

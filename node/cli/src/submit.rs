@@ -4,8 +4,8 @@
 //! another until one acknowledges it.
 
 mod batch;
-mod files;
-mod input;
+pub(crate) mod files;
+pub(crate) mod input;
 mod spec;
 mod start_time;
 mod warnings;
@@ -281,7 +281,7 @@ fn print_submitted(printer: Printer, response: &Response, id: &str) -> Result<()
     Ok(())
 }
 
-fn random_key() -> Result<String, Failure> {
+pub(crate) fn random_key() -> Result<String, Failure> {
     let mut bytes = [0u8; 16];
     rand::rngs::OsRng.try_fill_bytes(&mut bytes).map_err(|error| {
         Failure::Local(format!("can't create a random idempotency key: {error}; set one with --key"))

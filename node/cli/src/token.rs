@@ -52,7 +52,7 @@ Examples:
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
     Create {
         /// Create an API token with this role instead of a join token
-        #[arg(long, value_parser = ["admin", "submit", "read"])]
+        #[arg(long, value_parser = ["admin", "submit", "run", "read"])]
         role: Option<String>,
         /// A name for the API token, such as its purpose
         #[arg(long, requires = "role")]

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use std::ffi::OsString;
 
 /// The first words of a line, and the words that replace them.
-const ALIASES: [(&[&str], &[&str]); 29] = [
+const ALIASES: [(&[&str], &[&str]); 31] = [
     (&["status"], &["cluster", "status"]),
     (&["info"], &["cluster", "status"]),
     (&["ps"], &["jobs"]),
@@ -31,6 +31,8 @@ const ALIASES: [(&[&str], &[&str]); 29] = [
     (&["schedules", "list"], &["schedules", "ls"]),
     (&["schedule", "list"], &["schedules", "ls"]),
     (&["schedule"], &["schedules"]),
+    (&["workflow"], &["workflows"]),
+    (&["runs", "ls"], &["runs"]),
     (&["secret"], &["secrets"]),
     (&["channel"], &["channels"]),
     (&["connection"], &["connections"]),
@@ -38,9 +40,11 @@ const ALIASES: [(&[&str], &[&str]); 29] = [
     (&["version"], &["--version"]),
 ];
 
+const SUBMIT_HINT: &str = "`relais submit --follow -- COMMAND` runs a command on the cluster and prints its output";
+
 /// Commands that could mean several things, with the right command for each.
 const HINTS: [(&[&str], &str); 9] = [
-    (&["run", "exec"], "`relais submit --follow -- COMMAND` runs a command on the cluster and prints its output"),
+    (&["exec"], SUBMIT_HINT),
     (
         &["stop"],
         "`relais cancel ID` stops a job; `relais node drain NAME` takes a node out of service; SIGTERM stops it",
@@ -57,7 +61,10 @@ const HINTS: [(&[&str], &str); 9] = [
         &["server", "agent", "up", "init"],
         "`relais start` runs a node; `relais dev` runs a whole cluster on this machine",
     ),
-    (&["cron", "crontab"], "`relais schedules set NAME --cron EXPRESSION -- COMMAND` runs a job at regular times"),
+    (
+        &["cron", "crontab"],
+        "`relais schedules set NAME --cron EXPRESSION -- COMMAND` runs a job at regular times; `relais import crontab` takes over a crontab",
+    ),
 ];
 
 /// Replaces an alias at the beginning of the line, and moves `--context` behind the command. `words` begins with the name
@@ -90,6 +97,9 @@ fn replace_alias(mut words: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
         return Ok(words);
     }
     let first = typed.first().and_then(|word| word.to_str()).unwrap_or_default();
+    if first == "run" && typed.iter().any(|word| word == "--") {
+        return Err(Failure::Usage(format!("`run` starts a workflow; {SUBMIT_HINT}")));
+    }
     match HINTS.iter().find(|(names, _)| names.contains(&first)) {
         Some((_, hint)) => Err(Failure::Usage(format!("there is no command `{first}`; {hint}"))),
         None => Ok(words),
@@ -142,6 +152,6 @@ mod tests {
             assert!(!names.contains(&name), "{name}");
         }
         let error = translated("run -- echo hello").expect_err("an error");
-        assert!(error.starts_with("there is no command `run`; `relais submit --follow -- COMMAND` runs"), "{error}");
+        assert!(error.starts_with("`run` starts a workflow; `relais submit --follow -- COMMAND` runs"), "{error}");
     }
 }

@@ -32,7 +32,7 @@ pub fn names_any(spec: &JobSpec) -> bool {
 /// # Errors
 /// The first name that is unknown or not allowed.
 pub fn authorize(ledger: &Ledger, now: UnixMs, spec: &mut JobSpec, suggests: bool) -> Result<(), SpecError> {
-    Access { ledger, now, suggests }.check(spec)
+    Access { ledger, now, suggests, planned: &Planned::new() }.check(spec)
 }
 
 /// Checks that the jobs of a queue may use the channels of a rule. The pointers of errors begin with `/alert`.
@@ -40,17 +40,27 @@ pub fn authorize(ledger: &Ledger, now: UnixMs, spec: &mut JobSpec, suggests: boo
 /// # Errors
 /// The first channel that is unknown or not allowed, or that the cluster is still being upgraded.
 pub fn authorize_alert(ledger: &Ledger, now: UnixMs, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
-    Access { ledger, now, suggests: true }.check_alert(rule, queue)
+    Access { ledger, now, suggests: true, planned: &Planned::new() }.check_alert(rule, queue)
 }
 
-struct Access<'a> {
-    ledger: &'a Ledger,
-    now: UnixMs,
-    suggests: bool,
+/// The documents that will be set, or with `None` deleted, together with a job.
+pub type Planned = BTreeMap<DocumentId, Option<Document>>;
+
+/// The checks of [`authorize`] and [`authorize_alert`], for a ledger that is about to change.
+pub struct Access<'a> {
+    /// The ledger.
+    pub ledger: &'a Ledger,
+    /// The time.
+    pub now: UnixMs,
+    /// Whether the error for an unknown name has the nearest known one.
+    pub suggests: bool,
+    /// The documents that count in place of those of the ledger.
+    pub planned: &'a Planned,
 }
 
 impl Access<'_> {
-    fn check(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+    /// See [`authorize`], also for the errors.
+    pub fn check(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
         let named = references(&spec.kind, &spec.payload).into_iter();
         let named: Vec<_> = named.map(|one| (one.pointer(), one.reference.secret)).collect();
         for (pointer, name) in &named {
@@ -84,7 +94,8 @@ impl Access<'_> {
         }
     }
 
-    fn check_alert(&self, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
+    /// See [`authorize_alert`], also for the errors.
+    pub fn check_alert(&self, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
         let allowed = self.ledger.check_feature(Feature::Alerts, self.now);
         allowed.map_err(|why| SpecError::field(Cause::TooNew, "/alert", why))?;
         let mut channels = rule.to.iter().flatten().map(|name| DocumentKind::Channel.named(name));
@@ -119,7 +130,7 @@ impl Access<'_> {
         let ledger = self.ledger;
         let is_seen_by_one = |ends: &[&End]| {
             let names = ends.iter().filter_map(|end| end.connection());
-            let labels: Vec<_> = names.map(|name| labels_for(ledger, name)).collect();
+            let labels: Vec<_> = names.map(|name| planned_labels(ledger, self.planned, name)).collect();
             let labels = || labels.iter().flatten().chain(&spec.options().requires.labels);
             ledger.nodes().any(|row| !row.facts.witness && row.has_labels(labels()))
         };
@@ -130,7 +141,7 @@ impl Access<'_> {
         let mut names = choices
             .filter(|(near, far)| copy.may_be_far(far) && is_seen_by_one(&[near]))
             .filter_map(|(_, far)| far.connection());
-        names.find(|name| ledger.nodes().any(|row| row.has_labels(&labels_for(ledger, name))))
+        names.find(|name| ledger.nodes().any(|row| row.has_labels(&planned_labels(ledger, self.planned, name))))
     }
 
     /// Requires a connection and its secrets.
@@ -144,10 +155,11 @@ impl Access<'_> {
     }
 
     /// Returns the labels and the settings of a definition, if the job may use it.
-    fn find(&self, queue: &QueueName, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
-        let Some((_, definition)) = self.ledger.document(id) else {
+    pub fn find(&self, queue: &QueueName, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
+        let Some(definition) = document(self.ledger, self.planned, id) else {
             let is_brief = !self.suggests && check_name(&id.name).is_ok();
-            let detail = if is_brief { format!("there is no {id}") } else { missing(self.ledger, id) };
+            let detail =
+                if is_brief { format!("there is no {id}") } else { missing_among(self.ledger, self.planned, id) };
             return Err(SpecError::field(Cause::Missing, pointer, detail));
         };
         definition.check_queue(id, queue).map_err(|why| SpecError::field(Cause::Forbidden, pointer, why))?;
@@ -174,7 +186,15 @@ impl Access<'_> {
 /// Returns the labels that a node needs to use a connection and its secrets.
 #[must_use]
 pub fn labels_for(ledger: &Ledger, connection: &str) -> BTreeMap<String, String> {
-    let find = |id: DocumentId| ledger.document(&id).map(|(_, definition)| definition);
+    planned_labels(ledger, &Planned::new(), connection)
+}
+
+fn document<'a>(ledger: &'a Ledger, planned: &'a Planned, id: &DocumentId) -> Option<&'a Document> {
+    planned.get(id).map_or_else(|| ledger.document(id).map(|(_, stored)| stored), Option::as_ref)
+}
+
+fn planned_labels(ledger: &Ledger, planned: &Planned, connection: &str) -> BTreeMap<String, String> {
+    let find = |id: DocumentId| document(ledger, planned, &id);
     let stored = find(DocumentKind::Connection.named(connection));
     let parsed = stored.and_then(|stored| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
     let secrets = parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DocumentKind::Secret.named(name)));
@@ -188,7 +208,16 @@ fn invalid(wrong: Invalid) -> SpecError {
 /// Says that a definition does not exist, and what to do.
 #[must_use]
 pub fn missing(ledger: &Ledger, id: &DocumentId) -> String {
-    let names = ledger.documents(id.kind).map(|(row, _)| row.id.name.as_str());
+    missing_among(ledger, &Planned::new(), id)
+}
+
+fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId) -> String {
+    if planned.contains_key(id) {
+        return format!("the {id} is not in the files any more, so it would be deleted");
+    }
+    let ids =
+        ledger.documents(id.kind).map(|(row, _)| &row.id).chain(planned.keys().filter(|other| other.kind == id.kind));
+    let names = ids.map(|other| other.name.as_str());
     match (check_name(&id.name), id.kind.as_str()) {
         // The text may be the value of a secret, in the wrong place.
         (Err(why), kind) => format!("this is not the name of a {kind}: {why}"),

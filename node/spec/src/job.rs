@@ -10,7 +10,7 @@ mod raw;
 mod references;
 mod rules;
 
-pub use files::NewFile;
+pub use files::{NewFile, hash, path_error};
 pub use group::Array;
 pub use raw::RawSpec;
 pub use references::{BatchReferences, ref_pointer};

@@ -6,8 +6,11 @@ use base64::Engine;
 use base64::alphabet;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
+use relais_protocol::file::FileHash;
 use ring::hmac;
 
+/// So many signatures of a message are tried.
+const TAGS_MAX: usize = 8;
 /// The prefix of secrets in base64.
 const ENCODED: &str = "whsec_";
 /// Reads base64 as the specification's libraries do: with or without padding.
@@ -47,6 +50,20 @@ impl SigningKey {
         let tags = self.0.iter().map(|key| hmac::sign(key, content.as_bytes()));
         tags.map(|tag| format!("v1,{}", STANDARD.encode(tag.as_ref()))).collect::<Vec<_>>().join(" ")
     }
+
+    /// Returns whether the value of the header `webhook-signature` has a signature of this message.
+    pub fn verifies(&self, id: &str, timestamp: &str, body: &[u8], header: &str) -> bool {
+        let content = [format!("{id}.{timestamp}.").as_bytes(), body].concat();
+        let mut tags =
+            header.split(' ').filter_map(|one| STANDARD.decode(one.strip_prefix("v1,")?).ok()).take(TAGS_MAX);
+        tags.any(|tag| self.0.iter().any(|key| hmac::verify(key, &content, &tag).is_ok()))
+    }
+}
+
+/// Returns whether the value of GitHub's header `X-Hub-Signature-256` is the signature of this body.
+pub fn verifies_github(secret: &str, body: &[u8], header: &str) -> bool {
+    let tag = header.strip_prefix("sha256=").and_then(|hex| hex.parse::<FileHash>().ok());
+    tag.is_some_and(|tag| hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), body, &tag.0).is_ok())
 }
 
 #[cfg(test)]
@@ -59,6 +76,14 @@ mod tests {
         let key = SigningKey::of("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").unwrap();
         let signed = key.sign("msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, "{\"test\": 2432232314}");
         assert_eq!(signed, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+    }
+
+    /// The example of GitHub's documentation.
+    #[test]
+    fn signatures_of_github_are_checked() {
+        let header = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
+        assert!(verifies_github("It's a Secret to Everybody", b"Hello, World!", header));
+        assert!(!verifies_github("It's a Secret to Everybody", b"Hello, World?", header));
     }
 
     #[test]

@@ -129,7 +129,7 @@ pub(crate) async fn input(
                 increments_key: None,
                 seen: None,
                 schedule: None,
-                run: job.spec.fields.run().cloned(),
+                run: job.spec.run().cloned(),
             };
             if is_incremental {
                 copy_increments::recall(&node.ledger.read(), job, &mut copy);

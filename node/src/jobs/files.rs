@@ -1,14 +1,16 @@
 //! Files that travel with jobs, for the worker of this node. They are in the ledger. A node without a replica of the
 //! ledger, or one that is behind, asks the others.
 
+use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_protocol::file::FileHash;
-use relais_protocol::ids::NodeId;
+use relais_protocol::file::{FileHash, cut};
+use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};
-use relais_worker::executor::FileStore;
+use relais_protocol::record::{Outcome, Record, Refusal};
+use relais_worker::executor::{FileStore, KeptFiles};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -65,11 +67,35 @@ impl JobFiles {
 }
 
 /// [`JobFiles`] for the executors.
-pub(crate) struct WorkerFiles(pub Arc<JobFiles>);
+pub(crate) struct WorkerFiles(pub Arc<JobFiles>, pub Arc<DispatcherClient>);
 
 impl FileStore for WorkerFiles {
     fn piece(&self, file: FileHash, index: u32) -> BoxFuture<'static, Result<Bytes, String>> {
         let files = self.0.clone();
         async move { files.find(file, index).await }.boxed()
+    }
+
+    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
+        let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
+        let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
+        records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));
+        let (client, deadline) = (self.1.clone(), Instant::now() + SEARCH_LIMIT);
+        async move {
+            loop {
+                let why = match client.clone().propose(records.clone()).await.map(|mut done| done.outcomes.each.pop()) {
+                    Ok(Some(Outcome::Done)) => return Ok(()),
+                    Ok(Some(Outcome::Refused(Refusal::StaleFence))) => {
+                        return Err("the attempt was given up".to_owned());
+                    }
+                    Ok(_) => "the dispatcher has refused them".to_owned(),
+                    Err(failed) => failed.to_string(),
+                };
+                if Instant::now() >= deadline {
+                    return Err(why);
+                }
+                sleep(PAUSE).await;
+            }
+        }
+        .boxed()
     }
 }

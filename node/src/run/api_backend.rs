@@ -145,13 +145,13 @@ impl Backend for ApiBackend {
         })
     }
 
-    fn open_sealed(&self, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
+    fn open_sealed(&self, place: SealedFor, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
         let (keys, is_voter) = (self.0.inputs.secrets.keys.clone(), self.0.node.election.view().is_voter);
         self.on_runtime(async move {
             if !is_voter {
                 return None;
             }
-            match keys.open(&SealedFor::Job, &sealed).await {
+            match keys.open(&place, &sealed).await {
                 Ok(opened) => Some(Ok(opened)),
                 Err(InputError::Refused(why)) => Some(Err(why)),
                 Err(InputError::Unavailable(_)) => None,

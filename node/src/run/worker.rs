@@ -53,7 +53,7 @@ pub(super) fn start_worker(
     let executors = match &spawner {
         Some(spawner) => {
             let own = custom.iter().flat_map(|custom| custom.handlers.executors(&clock, custom.runtime));
-            let files = Arc::new(WorkerFiles(services.files.clone()));
+            let files = Arc::new(WorkerFiles(services.files.clone(), services.client.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock)).with_files(files);
             let exec = Arc::new(exec.with_control_groups(setup.groups).with_users(setup.users).with_address(setup.api));
             let copy = Arc::new(CopyExecutor {

@@ -202,7 +202,7 @@ fn commands_of_similar_programs_are_known() {
     assert!(run(&[], &["version"]).out.starts_with("relais "));
     let result = run(&[], &["run", "--addr", CLOSED_ADDRESS, "--", "true"]);
     assert_eq!(result.code, 2);
-    assert!(result.err.starts_with("relais: there is no command `run`; `relais submit --follow"), "{}", result.err);
+    assert!(result.err.starts_with("relais: `run` starts a workflow; `relais submit --follow"), "{}", result.err);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::Simulation;
 use super::node::NodeProcess;
 use super::node::worker;
+use super::node::workflows::has_no_worker;
 use super::raft::log::Payload;
 use super::workload::groups;
 use super::workload::operator;
@@ -83,6 +84,7 @@ impl Simulation {
         unfinished.extend(Self::active_schedules(&process.ledger));
         unfinished.extend(self.notices_that_wait(&process.ledger));
         unfinished.extend(self.unfinished_groups(&process.ledger));
+        unfinished.extend(self.unfinished_runs(&process.ledger));
         let held = self.held_by_operator(&process.ledger);
         unfinished.extend((held > 0).then(|| format!("{held} things are held by the operator")));
         unfinished
@@ -153,7 +155,15 @@ impl Simulation {
         else {
             return;
         };
-        let jobs = process.ledger.list(&JobFilter::default(), None, usize::MAX, usize::MAX).0;
+        let mut jobs = process.ledger.list(&JobFilter::default(), None, usize::MAX, usize::MAX).0;
+        self.violations.extend(self.check_runs(&process.ledger, &jobs));
+        let of_runs = jobs.iter().filter(|job| job.submitted_by == "workflows");
+        self.history.submits.extend(of_runs.map(|job| SubmittedJob {
+            key: None,
+            sent_as: vec![job.id],
+            acked: Vec::new(),
+        }));
+        jobs.retain(|job| !has_no_worker(job));
         let wrong = self.check_schedules(&process.ledger, &jobs);
         let mix = Self::features_of_final_state(&process.ledger, &jobs);
         let spoiled = Self::check_results(&jobs);

@@ -12,6 +12,7 @@ pub(crate) mod shutdown;
 pub(crate) mod voters;
 pub(crate) mod webhooks;
 pub(crate) mod worker;
+pub(crate) mod workflows;
 
 use super::Simulation;
 use super::events::{ProcessEvent, Timer};
@@ -109,6 +110,7 @@ pub(crate) struct NodeProcess {
     pub(crate) requests: HeldRequests,
     pub(crate) reads: Reads,
     pub(crate) reconciler: Reconciler,
+    pub(crate) workflows: workflows::DriverState,
     pub(crate) removal: Option<RemovalTry>,
     /// True if it has ended its work, because it is being removed.
     pub(crate) is_retired: bool,
@@ -200,6 +202,7 @@ impl Node {
             requests: HeldRequests::default(),
             reads: Reads::default(),
             reconciler: Reconciler::default(),
+            workflows: workflows::DriverState::default(),
             removal: None,
             is_retired: false,
         }));

@@ -322,12 +322,25 @@ pub enum Profile {
     Removals,
     /// Replacements of the certificate authority alone, in a random order of events.
     Rotations,
+    /// The faults of `Any`, with runs of workflows.
+    Workflows,
+    /// The faults of `Pair`, with runs of workflows.
+    PairWorkflows,
 }
 
 impl Profile {
     /// All of them.
-    pub const ALL: [Self; 7] =
-        [Self::Any, Self::Pair, Self::Leases, Self::Journals, Self::Outside, Self::Removals, Self::Rotations];
+    pub const ALL: [Self; 9] = [
+        Self::Any,
+        Self::Pair,
+        Self::Leases,
+        Self::Journals,
+        Self::Outside,
+        Self::Removals,
+        Self::Rotations,
+        Self::Workflows,
+        Self::PairWorkflows,
+    ];
 
     /// Returns the name for commands and reports.
     #[must_use]
@@ -340,7 +353,13 @@ impl Profile {
             Self::Outside => "outside",
             Self::Removals => "removals",
             Self::Rotations => "rotations",
+            Self::Workflows => "workflows",
+            Self::PairWorkflows => "pair-workflows",
         }
+    }
+
+    pub(crate) fn is_pair(self) -> bool {
+        matches!(self, Self::Pair | Self::PairWorkflows)
     }
 
     /// Returns the profile with this name.
@@ -359,13 +378,13 @@ impl Profile {
     /// Returns the plan of a seed. Journals and rotations alone don't use it.
     pub(crate) fn plan(self, rng: &mut Rng) -> Plan {
         match self {
-            Self::Journals | Self::Rotations => Plan::new(rng),
+            Self::Journals | Self::Rotations | Self::Workflows => Plan::new(rng),
             Self::Removals => removals::plan(rng),
             Self::Any => {
                 let any = Plan::new(rng);
                 Plan { external_workers: if rng.chance(15) { rng.range(1, 3) as usize } else { 0 }, ..any }
             }
-            Self::Pair => pair::plan(rng),
+            Self::Pair | Self::PairWorkflows => pair::plan(rng),
             Self::Leases => leases::plan(rng),
             Self::Outside => {
                 let any = Plan::new(rng);

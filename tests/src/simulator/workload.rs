@@ -1,4 +1,4 @@
-//! The load of a simulation besides its clients: schedules, groups and an operator.
+//! The load of a simulation besides its clients: schedules, groups, runs of workflows and an operator.
 //!
 //! Each part has random numbers of its own, so a change to one part leaves the runs of all other seeds as they were.
 
@@ -7,6 +7,7 @@ pub(crate) mod constraints;
 pub(crate) mod external_workers;
 pub(crate) mod groups;
 pub(crate) mod operator;
+pub(crate) mod runs;
 pub(crate) mod schedules;
 
 use super::plan::Profile;
@@ -19,13 +20,14 @@ pub(crate) struct PlannedLoad {
     pub(crate) planned_submits: Vec<PlannedSubmit>,
     pub(crate) schedules: Vec<ScheduleSet>,
     pub(crate) operator: Operator,
+    pub(crate) runs: Vec<runs::PlannedRun>,
 }
 
 impl PlannedLoad {
     /// Returns the load of a seed. Pairs have no schedules, since the tests of the ledger cover their merge. Profiles
     /// that aim at leases or removals have no operator, and no groups with a member on each node.
     pub(crate) fn of_seed(profile: Profile, seed: u64, nodes: u32) -> Self {
-        let schedules = if profile == Profile::Pair { Vec::new() } else { schedules::of_seed(seed, nodes) };
+        let schedules = if profile.is_pair() { Vec::new() } else { schedules::of_seed(seed, nodes) };
         let mut planned_submits = groups::of_seed(seed);
         let is_any = matches!(profile, Profile::Any | Profile::Outside);
         let every = if is_any { groups::each_node_groups(seed) } else { Vec::new() };
@@ -34,6 +36,7 @@ impl PlannedLoad {
             false => Operator::default(),
         };
         planned_submits.extend(every);
-        Self { planned_submits, schedules, operator }
+        let has_runs = matches!(profile, Profile::Workflows | Profile::PairWorkflows);
+        Self { planned_submits, schedules, operator, runs: if has_runs { runs::of_seed(seed) } else { Vec::new() } }
     }
 }

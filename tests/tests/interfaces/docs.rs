@@ -54,6 +54,7 @@ pages! {
     security: "docs/security.md",
     webhooks_and_events: "docs/webhooks-and-events.md",
     workers: "docs/workers.md",
+    workflows: "docs/workflows.md",
 }
 
 /// The parts of a page that a test can check.

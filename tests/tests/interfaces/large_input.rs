@@ -55,7 +55,10 @@ impl SmallNode {
         let what = format!("{method} {target:.100} {body:.200} ({} bytes)", body.len());
         let before = self.0.nodes[0].cpu_time();
         let mut client = Http::new(self.0.nodes[0].http, Duration::from_secs(120));
-        let answer = client.send(method, target, &[("Content-Type", "application/json")], body.as_bytes());
+        // A webhook answers 401 without the last two.
+        let headers =
+            [("Content-Type", "application/json"), ("X-GitHub-Delivery", "1"), ("X-Hub-Signature-256", "sha256=0")];
+        let answer = client.send(method, target, &headers, body.as_bytes());
         let answer = answer.unwrap_or_else(|error| panic!("no answer to {what}: {error}"));
         tier::assert_within(&what, self.0.nodes[0].cpu_time() - before, CPU_LIMIT);
         let text = answer.text();

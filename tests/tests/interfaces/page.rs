@@ -137,3 +137,9 @@ fn jobs_and_schedules_are_managed_in_the_page() {
 fn two_hundred_schedules_show_how_they_fare() {
     browse("schedules");
 }
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn a_failed_run_is_continued_and_a_step_is_approved() {
+    browse("workflows");
+}

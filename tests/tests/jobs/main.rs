@@ -30,3 +30,4 @@ mod story;
 mod trace;
 mod webhook_receiver;
 mod webhooks;
+mod workflows;

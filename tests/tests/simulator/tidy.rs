@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The packages, by the folder of their source files.
-const PACKAGES: [&str; 16] = [
+const PACKAGES: [&str; 17] = [
     "protocol/src",
     "dispatcher/core/src",
     "dispatcher/journal/src",
@@ -17,6 +17,7 @@ const PACKAGES: [&str; 16] = [
     "node/host/src",
     "node/transport/src",
     "node/spec/src",
+    "node/workflow/src",
     "node/api/src",
     "node/cli/src",
     "node/src",
@@ -28,10 +29,11 @@ const PACKAGES: [&str; 16] = [
 const IO_LIBRARIES: [&str; 7] = ["actix", "openraft", "quinn", "reqwest", "rustix", "sled", "tokio"];
 /// Libraries that one place in the tree uses, so that they can be replaced there. Also a function that would bypass the
 /// audit trail.
-const PLACES: [(&str, &str); 5] = [
+const PLACES: [(&str, &str); 6] = [
     ("sled::", "dispatcher/journal/src/checkpoints/kv_store.rs"),
     ("bincode::", "protocol/src/codec.rs"),
     ("openraft::", "dispatcher/journal/src"),
+    ("minijinja::", "node/workflow/src/expression/parser.rs"),
     ("croner::", "dispatcher/core/src/cron.rs"),
     ("backend.propose(", "node/api/src/audit.rs"),
 ];

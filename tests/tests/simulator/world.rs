@@ -83,6 +83,11 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("removed-while-working", "removal's core", Profile::Removals, 13),
     ("rotation-skips-silent-nodes", "rotation's core", Profile::Rotations, 1),
     ("rotation-begun-twice", "rotation's core", Profile::Rotations, 1),
+    // Workflows.
+    ("step-starts-early", "rules of runs", Profile::Workflows, 1),
+    ("step-decided-twice", "driver of runs", Profile::Workflows, 1),
+    ("open-runs-forgotten", "driver of runs", Profile::Workflows, 1),
+    ("continued-run-forgets", "ledger's runs", Profile::Workflows, 1),
     // The pair.
     ("tail-dropped", "model of the journal's fork", Profile::Pair, 3),
     ("merge-drops-tombstones", "ledger's merge", Profile::Pair, 4),
@@ -141,6 +146,16 @@ fn has_no_violation(profile: Profile, quick: u64, long: u64) {
 #[test]
 fn pairs_have_no_violation() {
     has_no_violation(Profile::Pair, 40, 400);
+}
+
+#[test]
+fn workflows_have_no_violation() {
+    has_no_violation(Profile::Workflows, 25, 400);
+}
+
+#[test]
+fn workflows_in_pairs_have_no_violation() {
+    has_no_violation(Profile::PairWorkflows, 25, 400);
 }
 
 #[test]

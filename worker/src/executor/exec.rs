@@ -11,12 +11,14 @@
 mod diagnosis;
 mod files;
 mod job_files;
+mod kept;
 mod prepare;
 mod program;
 mod users;
 
 pub use files::clear_work_folder;
 pub use job_files::FileStore;
+pub use kept::KeptFiles;
 pub use users::{JobUsers, UserError};
 
 use super::payload::{Background, ExecPayload};
@@ -221,9 +223,30 @@ impl Exec {
         } else {
             status_of(exit, cause, &command, &task.node_name)
         };
+        if status.outcome == Outcome::Succeeded
+            && let Err(failed) = self.keep_files(task, &files).await
+        {
+            status = AttemptStatus { exit_code: status.exit_code, ..failed };
+        }
         let reason = move || command.explain(failure?);
         clean_up(files, reason, task, &mut status).await;
         status
+    }
+
+    /// Stores the files that a step keeps. Only then has it succeeded.
+    async fn keep_files(&self, task: &Task, files: &Arc<AttemptFiles>) -> Result<(), AttemptStatus> {
+        let Some(paths) = task.fields.step().map(|step| step.keep.clone()).filter(|paths| !paths.is_empty()) else {
+            return Ok(());
+        };
+        let files = Arc::clone(files);
+        let read = tokio::task::spawn_blocking(move || kept::read(&files, &paths)).await;
+        let kept = read.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown))?;
+        let kept = kept.map_err(|why| AttemptStatus::failed(ErrorType::Worker, why))?;
+        let stored = match &self.store {
+            Some(store) => store.keep(task.job, task.fence, kept).await,
+            None => Err("this node has no access to files of jobs".to_owned()),
+        };
+        stored.map_err(|why| AttemptStatus::node_fault(format!("its kept files were not stored: {why}")))
     }
 
     /// Returns whether the process ended because the whole node is being stopped, and both got a signal.
@@ -451,6 +474,11 @@ async fn clean_up(
     match result {
         Ok(result) => {
             status.result = result.filter(|_| status.outcome == Outcome::Succeeded || status.outcome == Outcome::Failed)
+        }
+        // Later steps would go on without the result.
+        Err(error) if task.fields.step().is_some() && status.outcome == Outcome::Succeeded => {
+            (status.outcome, status.error) =
+                (Outcome::Failed, Some((ErrorType::Worker, format!("its result file: {error}"))));
         }
         Err(error) => write_message(&task.output, &format!("ignored the result file: {error}")).await,
     }

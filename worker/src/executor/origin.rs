@@ -43,14 +43,22 @@ pub fn env_vars(job: JobId, origin: Option<&Origin>, traced: Option<&str>) -> Ve
     all
 }
 
-/// Returns the variables for the run and the parents in the fields of an order.
+/// Returns the variables for the run, the step and the parents in the fields of an order.
 pub(super) fn field_vars(fields: &Fields<2>) -> impl Iterator<Item = (String, String)> {
-    let of_run = fields.run().into_iter().flat_map(|run| {
+    let of_step = fields
+        .step()
+        .into_iter()
+        .flat_map(|step| [("RELAIS_RUN_ID", step.run.id.to_string()), ("RELAIS_STEP", step.name.clone())]);
+    let runs = [("RELAIS_SCHEDULE", fields.run()), ("RELAIS_WORKFLOW", fields.step().map(|step| &step.run))];
+    let of_run = runs.into_iter().filter_map(|(name, run)| Some((name, run?))).flat_map(|(name, run)| {
         let date = run.time.in_zone(&run.time_zone).date().to_string();
-        [("RELAIS_SCHEDULE", run.schedule.clone()), ("RELAIS_TIME", run.time.rfc3339()), ("RELAIS_DATE", date)]
+        [(name, run.schedule.clone()), ("RELAIS_TIME", run.time.rfc3339()), ("RELAIS_DATE", date)]
     });
     let parents = fields.parents().map(|ids| ids.iter().map(JobId::to_string).collect::<Vec<_>>().join(" "));
-    of_run.chain(parents.map(|ids| ("RELAIS_PARENT_IDS", ids))).map(|(name, value)| (name.to_owned(), value))
+    of_run
+        .chain(of_step)
+        .chain(parents.map(|ids| ("RELAIS_PARENT_IDS", ids)))
+        .map(|(name, value)| (name.to_owned(), value))
 }
 
 /// The trace context in a job's metadata.

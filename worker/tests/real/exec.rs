@@ -281,6 +281,15 @@ async fn the_error_for_an_unknown_kind_lists_the_known_ones() {
 struct OneFile(FileHash);
 
 impl FileStore for OneFile {
+    fn keep(
+        &self,
+        _: relais_protocol::ids::JobId,
+        _: relais_protocol::ids::Fence,
+        _: relais_worker::executor::KeptFiles,
+    ) -> futures::future::BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Err("it has only one file".to_owned()) })
+    }
+
     fn piece(&self, file: FileHash, _: u32) -> BoxFuture<'static, Result<Bytes, String>> {
         let known = file == self.0;
         async move { if known { Ok(Bytes::from_static(b"abc")) } else { Err("nobody has it".to_owned()) } }.boxed()

@@ -11,6 +11,7 @@ use relais_protocol::record::{
     BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Batch, Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal,
 };
 use relais_protocol::time::UnixMs;
+use relais_protocol::workflow::RunChange;
 use std::collections::VecDeque;
 
 /// The most batches in flight.
@@ -288,18 +289,20 @@ impl Space {
 }
 
 fn adds_work(record: &Record) -> bool {
-    matches!(
-        record,
-        Record::Submit(_)
-            | Record::SubmitGroup(_)
-            | Record::Retry { .. }
-            | Record::RetryFromStart { .. }
-            | Record::ScheduleSet(_)
-            | Record::ScheduleTriggered { .. }
-            | Record::ScheduleFired(_)
-            | Record::Merge(_)
-            | Record::FilePiece(_)
-    )
+    // The steps of a run are work that was accepted before.
+    matches!(record, Record::Run(run) if matches!(run.change, RunChange::Continue(_)))
+        || matches!(
+            record,
+            Record::Submit(_)
+                | Record::SubmitGroup(_)
+                | Record::Retry { .. }
+                | Record::RetryFromStart { .. }
+                | Record::ScheduleSet(_)
+                | Record::ScheduleTriggered { .. }
+                | Record::ScheduleFired(_)
+                | Record::Merge(_)
+                | Record::FilePiece(_)
+        )
 }
 
 /// Returns whether the records were rejected because their dispatcher term had ended. Then none of them was applied.

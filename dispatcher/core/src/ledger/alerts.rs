@@ -181,7 +181,10 @@ impl Ledger {
 
     fn store_incident(&mut self, incident: Incident) {
         let subject = &incident.alert.subject;
-        let owner = if let Subject::Schedule(name) = subject { Some(Owner::Schedule(name.clone())) } else { None };
+        let owner = match subject {
+            Subject::Schedule(name) | Subject::Workflow(name) => Some(Owner::Schedule(name.clone())),
+            _ => None,
+        };
         self.change_document(DocumentChange::put(
             DocumentKind::Incident.named(&subject.key()),
             to_text(&incident),
@@ -224,7 +227,7 @@ impl Ledger {
         self.remove_document(&id);
         let Some(incident) = incident.filter(|incident| incident.alert.event != AlertEvent::Recovered) else { return };
         let goes_on = match &incident.alert.subject {
-            Subject::Schedule(name) => {
+            Subject::Schedule(name) | Subject::Workflow(name) => {
                 let schedule = ScheduleName::parse(name).ok().and_then(|name| self.schedule(&name));
                 schedule.is_some_and(|(row, _)| !row.paused)
             }

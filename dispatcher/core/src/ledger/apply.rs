@@ -51,7 +51,7 @@ impl Ledger {
             Record::ScheduleRemoved(name) => self.remove_schedule(&name),
             Record::SchedulePaused { name, on } => self.pause_schedule(&name, on),
             Record::ScheduleTriggered { name, job, by, fields } => {
-                self.trigger_schedule(position, &name, job, by, fields.time().copied())
+                self.trigger_schedule(position, &name, job, by, &fields)
             }
             Record::ScheduleFired(fire) => self.fire_schedule(position, *fire),
             Record::ScheduleMissed(fire, count) => self.record_missed(*fire, count),
@@ -74,6 +74,9 @@ impl Ledger {
             Record::RetryFromStart { job } => self.retry_from_start(job),
             Record::BackupOverdue(why) => self.note_backups(why),
             Record::MajorityWasLost(ms) => self.note_lost_majority(ms),
+            Record::Run(record) => self.change_run(position, *record),
+            Record::Approval(answer) => self.answer_approval(*answer),
+            Record::FilesKept(job, fence, files) => self.keep_files(job, fence, files),
         }
     }
 

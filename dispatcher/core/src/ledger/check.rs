@@ -1,8 +1,8 @@
 //! The consistency check of the ledger. It runs in tests and after each step of the simulator.
 
-use super::Ledger;
 use super::dependencies::ParentCounts;
 use super::resources::Resources;
+use super::{Ledger, RunEntry};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::state::{JobState, StateName};
@@ -36,7 +36,7 @@ impl Ledger {
                 JobState::Blocked => {
                     expected.parents.insert(job.id, ParentCounts::of(job, |id| self.state_of_work(id)));
                 }
-                JobState::Running { node, fence, .. } => {
+                JobState::Running { node, fence, .. } if !job.spec.takes_no_slot() => {
                     expected.running.insert((node, job.id), fence);
                 }
                 _ => {}
@@ -48,6 +48,7 @@ impl Ledger {
             .or_else(|| self.schedules.check(self.ahead_until()))
             .or_else(|| self.check_groups(&jobs))
             .or_else(|| self.check_files(&jobs))
+            .or_else(|| self.check_runs(&jobs))
             .or_else(|| self.check_queues(&jobs, &expected))
             .or_else(|| self.check_nodes(&jobs, &expected));
         violation.map_or(Ok(()), |text| Err(Violation(text)))
@@ -60,6 +61,11 @@ impl Ledger {
         }
         let outdated = self.dependencies.states().find(|(id, state)| self.state_of_work(*id) != *state);
         outdated.map(|(id, state)| format!("the cached state {state:?} of job {id} is outdated"))
+    }
+
+    fn check_runs(&self, jobs: &[Job]) -> Option<String> {
+        let runs: BTreeMap<_, _> = jobs.iter().filter_map(|job| Some((job.id, RunEntry::of(job)?))).collect();
+        (runs != self.runs).then(|| format!("the runs are {runs:?}, but the index has {:?}", self.runs))
     }
 
     fn check_queues(&self, jobs: &[Job], expected: &Expected) -> Option<String> {

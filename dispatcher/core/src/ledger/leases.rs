@@ -95,8 +95,8 @@ impl Ledger {
     /// answer as the first one.
     pub(super) fn end_lease(&mut self, end: LeaseEnd) -> Outcome {
         let Some(mut job) = self.take_job(end.job) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        let runs =
-            matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence);
+        let runs = matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence)
+            && !job.spec.takes_no_slot();
         if !runs {
             let outcome = match is_repeated(&job, &end) {
                 true => Outcome::LeaseEnded(job.state.name()),
@@ -141,7 +141,8 @@ impl Ledger {
             let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
                 continue;
             };
-            let message = format!("not done within its timeout of {}", duration_text(ms));
+            let what = if job.spec.takes_no_slot() { "answered" } else { "done" };
+            let message = format!("not {what} within its timeout of {}", duration_text(ms));
             let error = JobError { kind: ErrorKind::Timeout, message };
             self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });
         }

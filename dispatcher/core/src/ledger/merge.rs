@@ -237,6 +237,7 @@ impl Ledger {
                 self.unindex(&own);
                 self.ready_queues.count(&own.spec.queue, Some(own.state.name()), None);
                 self.remove_unique_key(&own);
+                self.runs.remove(&job);
                 self.jobs.delete(job);
                 self.delete_job_checkpoint(job);
                 self.release_files(&own.spec);
@@ -319,6 +320,13 @@ impl Ledger {
         self.take_or_contest_unique(id);
         let Some(job) = self.take_job(id) else { return };
         match job.state {
+            JobState::Running { .. } if job.spec.takes_no_slot() => {
+                let is_cancelled = job.cancel.is_some();
+                self.jobs.put_back(job);
+                if is_cancelled {
+                    self.cancel_without_slot(id);
+                }
+            }
             JobState::Running { node, fence, .. } => {
                 let is_cancelled = job.cancel.is_some();
                 self.jobs.put_back(job);
@@ -329,7 +337,9 @@ impl Ledger {
                 }
             }
             ref state if !state.is_terminal() && job.cancel.is_some() => self.end_cancelled(job),
-            JobState::Queued if self.removed_node_of(&job).is_some() => self.change_state(job, JobState::Queued),
+            JobState::Queued if self.removed_node_of(&job).is_some() || job.spec.takes_no_slot() => {
+                self.change_state(job, JobState::Queued)
+            }
             _ => self.jobs.put_back(job),
         }
     }

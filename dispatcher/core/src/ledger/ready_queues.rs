@@ -104,6 +104,7 @@ impl ReadyQueues {
             }
             JobState::Blocked => self.queue_mut(&job.spec.queue).add_delayed(job.id),
             JobState::Queued => self.enqueue(job),
+            JobState::Running { .. } if job.spec.takes_no_slot() => {}
             JobState::Running { .. } => self.job_started(job),
             JobState::Succeeded | JobState::Failed | JobState::Cancelled | JobState::Expired => {}
         }
@@ -119,6 +120,7 @@ impl ReadyQueues {
             }
             JobState::Blocked => self.queue_mut(&job.spec.queue).remove_delayed(job.id),
             JobState::Queued => self.dequeue(job),
+            JobState::Running { .. } if job.spec.takes_no_slot() => {}
             JobState::Running { .. } => self.job_stopped(job),
             JobState::Succeeded | JobState::Failed | JobState::Cancelled | JobState::Expired => {}
         }

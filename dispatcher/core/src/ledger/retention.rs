@@ -11,6 +11,7 @@
 //! - jobs with a valid idempotency key, or a unique key with its own lifetime, so that repeated submits are recognized
 //! - jobs that were submitted a few seconds ago, because a node without an answer sends them again
 //! - jobs with a pending webhook
+//! - the steps of a run that is still stored
 //! - all members of an unfinished group; their retention begins when the group ends
 //!
 //! No tombstone is written. If the other side of a split still has the job, a merge brings it back, and retention
@@ -186,6 +187,7 @@ impl Ledger {
             {
                 self.release_files(&job.spec);
             }
+            self.runs.remove(&candidate.id);
             self.jobs.delete(candidate.id);
             self.delete_job_checkpoint(candidate.id);
             self.dependencies.remove_parent(candidate.id);
@@ -233,7 +235,8 @@ impl Ledger {
         let has_key = (has_key(job, now) || claims(job, now)) && !is_planted("forgets-keyed");
         let is_of_group = self.groups.retaining_group(job.id, now).is_some() && !is_planted("forgets-members");
         let is_new = job.created_at.plus(RESUBMIT_MS) > now;
-        has_ended && !(is_needed || has_key || is_of_group || is_new)
+        let is_of_run = self.run_of(job).is_some_and(|run| run != job.id);
+        has_ended && !(is_needed || has_key || is_of_group || is_new || is_of_run)
     }
 
     /// Returns the number of ended jobs above the configured maximum.
@@ -269,9 +272,10 @@ fn ended(counts: &[u64; StateName::ALL.len()]) -> u64 {
     StateName::ALL.iter().zip(counts).filter(|(state, _)| state.is_terminal()).map(|(_, count)| count).sum()
 }
 
-/// Returns whether the job may be newer than its id: an `on_complete` job gets its id from the job that it follows.
+/// Returns whether the job may be newer than its id: an `on_complete` job gets its id from the job that it follows,
+/// and a step from its run.
 fn may_be_newer_than_id(job: &Job) -> bool {
-    matches!(job.spec.options().origin, Some(Origin::Completion { .. }))
+    matches!(job.spec.options().origin, Some(Origin::Completion { .. })) || job.spec.fields.step().is_some()
 }
 
 fn has_key(job: &Job, now: UnixMs) -> bool {

@@ -11,14 +11,14 @@ pub use status::ScheduleStatus;
 
 use super::Ledger;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Field, Fields};
 use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::record::{Outcome, Submit};
 use relais_protocol::run::{Run, WAITING_RUNS_MAX};
 use relais_protocol::schedule::{Overlap, Schedule, ScheduleName};
-use relais_protocol::spec::{JobSpec, Origin, StartTime};
+use relais_protocol::spec::{Condition, Dependency, JobSpec, Origin, StartTime};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
@@ -31,6 +31,8 @@ pub(super) struct NewRun {
     pub(super) time: UnixMs,
     /// The token that has triggered it, or `None` at a scheduled time.
     pub(super) by: Option<String>,
+    /// The hash of its request, if that has an idempotency key.
+    pub(super) body_hash: u64,
 }
 
 /// Returns the id of a schedule's run, which is that of a group if the schedule has an array.
@@ -61,6 +63,27 @@ fn spec_for(schedule: &Schedule, new: &NewRun, now: UnixMs) -> JobSpec {
 }
 
 impl Ledger {
+    /// Changes the copy of a workflow's schedule for one trigger. Returns the hash of the trigger's request.
+    pub(super) fn adapt_to_trigger(&self, schedule: &mut Schedule, given: &Fields<4>) -> u64 {
+        if schedule.job.fields.workflow().is_none() {
+            return 0;
+        }
+        let late_at = self.late_ms_of(schedule).map(|ms| Field::LateAt(self.head.now.plus(ms)));
+        let spec = &mut schedule.job;
+        spec.fields
+            .extend(given.iter().filter(|field| matches!(field, Field::Params(_) | Field::Backfill(_))).cloned());
+        let options = spec.options.get_or_insert_default();
+        options.idempotency_key = given.key().map(|(key, _)| key.clone());
+        if let Some(after) = given.backfill() {
+            options.depends_on = after.iter().map(|job| Dependency { job: *job, on: Condition::Finished }).collect();
+            schedule.overlap = Overlap::Allow;
+            schedule.fields = Fields::default();
+        } else {
+            spec.fields.extend(late_at);
+        }
+        given.key().map_or(0, |(_, hash)| *hash)
+    }
+
     /// Applies the overlap policy before a run is created. Returns the unfinished run that prevents it, if any.
     pub(super) fn resolve_overlap(&mut self, name: &ScheduleName, overlap: Overlap) -> Option<JobId> {
         if overlap == Overlap::Allow {
@@ -132,7 +155,7 @@ impl Ledger {
         }
         let spec = spec_for(schedule, new, self.head.now);
         let outcome = match schedule.fields.array().cloned() {
-            None => self.submit(position, Submit { id, spec, body_hash: 0, submitted_by }),
+            None => self.submit(position, Submit { id, spec, body_hash: new.body_hash, submitted_by }),
             Some(array) => {
                 let (id, window) = (GroupId::of(id), window_of(&spec));
                 let (size, first, max_failures) = (array.size, array.first, array.max_failures);
@@ -206,7 +229,7 @@ impl Ledger {
     /// Notes a job of a run that has ended or was retried. A group speaks for its members.
     pub(super) fn note_run(&mut self, job: &Job) {
         if let Some(run) = job.spec.fields.run()
-            && (job.state.is_terminal() || job.rerun > 0 && job.state == JobState::Queued)
+            && (job.state.is_terminal() || job.rerun > 0 && (job.state == JobState::Queued || job.spec.takes_no_slot()))
             && !matches!(job.spec.options().origin, Some(Origin::Member { .. }))
         {
             self.changed_runs.push((run.clone(), job.id));

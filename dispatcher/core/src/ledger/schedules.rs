@@ -181,7 +181,7 @@ impl Ledger {
     pub(super) fn set_schedule(&mut self, set: ScheduleSet) -> Outcome {
         let (now, stamp) = (self.head.now, self.stamp());
         let ScheduleSet { schedule, paused } = set;
-        if !self.is_known_kind(&schedule.job.kind) {
+        if !schedule.job.takes_no_slot() && !self.is_known_kind(&schedule.job.kind) {
             return Outcome::Refused(Refusal::UnknownKind(schedule.job.kind));
         }
         if self.lacks_file(&schedule.job) {
@@ -257,24 +257,28 @@ impl Ledger {
         name: &ScheduleName,
         job: JobId,
         by: String,
-        time: Option<UnixMs>,
+        given: &Fields<4>,
     ) -> Outcome {
-        let Some(schedule) = self.schedules.find(name).map(|(row, _)| row.schedule.clone()) else {
+        let Some(mut schedule) = self.schedules.find(name).map(|(row, _)| row.schedule.clone()) else {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
-        let (id, now) = (run_id(&schedule, job), self.head.now);
+        let (id, now, time) = (run_id(&schedule, job), self.head.now, given.time().copied());
+        let body_hash = self.adapt_to_trigger(&mut schedule, given);
         if let Some(known) = self.jobs.read(&self.overlay, id) {
             return Outcome::Submitted { id, deduplicated: true, state: known.state.name() };
         }
-        if let Some(known) = self.groups.find_submitted(id) {
+        if let Some(known) =
+            self.groups.find_submitted(id).or_else(|| self.find_by_idempotency_key(&schedule.job, body_hash))
+        {
             return known;
         }
         if let Some(open) = self.resolve_overlap(name, schedule.overlap) {
             return Outcome::Refused(Refusal::Overlaps(open));
         }
-        let new = NewRun { id, time: time.unwrap_or(now), by: Some(by) };
+        let new = NewRun { id, time: time.unwrap_or(now), by: Some(by), body_hash };
         let answer = self.create_run(position, &schedule, &new);
-        if let Some(outcome) = created(&answer) {
+        // A backfill would push all other runs out of the log, and would count as an earlier run of the next one.
+        if let Some(outcome) = created(&answer).filter(|_| given.backfill().is_none()) {
             let fields = time.map(Field::Time).into_iter().collect();
             self.log_firing(name, Firing { scheduled_at: now, by_hand: new.by, at: now, outcome, fields });
         }
@@ -296,7 +300,7 @@ impl Ledger {
         let (answer, outcome) = match self.resolve_overlap(name, schedule.overlap) {
             Some(open) => (Outcome::Done, FiringOutcome::Skipped(open)),
             None => {
-                let answer = self.create_run(position, &schedule, &NewRun { id, time, by: None });
+                let answer = self.create_run(position, &schedule, &NewRun { id, time, by: None, body_hash: 0 });
                 let outcome = created(&answer).unwrap_or(FiringOutcome::Refused);
                 (answer, outcome)
             }

@@ -10,6 +10,7 @@ export const VIEW_KEYS: readonly [string, View, string][] = [
   ["j", "jobs", "Jobs"],
   ["q", "queues", "Queues"],
   ["s", "schedules", "Schedules"],
+  ["w", "workflows", "Workflows"],
   ["f", "failovers", "Failovers"],
   ["a", "audit", "Audit"],
   ["c", "submit", "Submit (create a job)"],

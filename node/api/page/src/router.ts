@@ -4,12 +4,12 @@
 import { computed, signal } from "@preact/signals";
 import { ROOT } from "./api/client";
 
-export const VIEWS = ["overview", "nodes", "jobs", "queues", "schedules", "failovers", "audit", "submit"] as const;
+export const VIEWS = ["overview", "nodes", "jobs", "queues", "schedules", "workflows", "failovers", "audit", "submit"] as const;
 export type View = (typeof VIEWS)[number];
 
 export interface Where {
-  view: View | "job" | "node" | "unknown";
-  /** The id of the job or the name of the node, where one is shown. */
+  view: View | "job" | "node" | "workflow" | "run" | "unknown";
+  /** The id or the name of the object, where one is shown. */
   id: string;
   query: URLSearchParams;
 }
@@ -24,6 +24,8 @@ function read(href: string): Where {
   if (first === "") return { view: "overview", id: "", query };
   if (first === "jobs" && second !== "") return { view: "job", id: second, query };
   if (first === "nodes" && second !== "") return { view: "node", id: second, query };
+  if (first === "workflows" && second !== "") return { view: "workflow", id: second, query };
+  if (first === "runs" && second !== "") return { view: "run", id: second, query };
   const known = VIEWS.find((view) => view === first && view !== "overview");
   return { view: known ?? "unknown", id: "", query };
 }
@@ -42,6 +44,14 @@ export function hrefOfJob(id: string): string {
 
 export function hrefOfNode(name: string): string {
   return new URL(`nodes/${encodeURIComponent(name)}`, ROOT).pathname;
+}
+
+export function hrefOfWorkflow(name: string): string {
+  return new URL(`workflows/${encodeURIComponent(name)}`, ROOT).pathname;
+}
+
+export function hrefOfWorkflowRun(id: string): string {
+  return new URL(`runs/${encodeURIComponent(id)}`, ROOT).pathname;
 }
 
 export function go(href: string): void {

@@ -22,11 +22,15 @@ import { Overview, statusTone } from "./views/overview";
 import { Queues } from "./views/queues";
 import { Schedules } from "./views/schedules";
 import { Submit } from "./views/submit";
+import { Workflows } from "./views/workflows";
+import { RunView } from "./views/workflows/run";
+import { WorkflowView } from "./views/workflows/workflow";
 
 const TITLES: Record<string, string> = {
   overview: "Overview", nodes: "Nodes", node: "Node", jobs: "Jobs", job: "Job", queues: "Queues", schedules: "Schedules",
-  failovers: "Failovers", audit: "Audit", submit: "Submit a job", unknown: "Not found",
+  workflows: "Workflows", workflow: "Workflow", run: "Run", failovers: "Failovers", audit: "Audit", submit: "Submit a job", unknown: "Not found",
 };
+const LISTED_UNDER: Record<string, View> = { job: "jobs", node: "nodes", workflow: "workflows", run: "workflows" };
 
 export function Shell() {
   const { view, id } = where.value;
@@ -34,7 +38,7 @@ export function Shell() {
   const heading = useRef<HTMLHeadingElement>(null);
   const first = useRef(true);
   useEffect(() => {
-    document.title = `${title}${id ? ` ${view === "node" ? id : id.slice(0, 8)}` : ""} · ${cluster.value?.name ?? "Relais"}`;
+    document.title = `${title}${id ? ` ${view === "node" || view === "workflow" ? id : id.slice(0, 8)}` : ""} · ${cluster.value?.name ?? "Relais"}`;
     // For keyboards and screen readers, the focus moves to the top of a new view, unless a key has put it in a field.
     if (!first.current && !document.activeElement?.matches("input")) heading.current?.focus({ preventScroll: true });
     first.current = false;
@@ -73,6 +77,12 @@ function Body({ view, id }: { view: string; id: string }) {
       return <Queues />;
     case "schedules":
       return <Schedules />;
+    case "workflows":
+      return <Workflows />;
+    case "workflow":
+      return <WorkflowView key={id} name={id} />;
+    case "run":
+      return <RunView key={id} id={id} />;
     case "failovers":
       return <Failovers />;
     case "audit":
@@ -121,7 +131,7 @@ function Connection() {
 
 function Side() {
   const { view: shown } = where.value;
-  const now = shown === "job" ? "jobs" : shown === "node" ? "nodes" : shown;
+  const now = LISTED_UNDER[shown] ?? shown;
   const label = (view: View) => (view === "submit" ? "Submit" : TITLES[view]);
   return (
     <nav class="side" aria-label="Views">

@@ -43,15 +43,20 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     Ok(Response::json(&ChannelPage { channels })?.with_staleness(freshness.stale_ms))
 }
 
-/// `PUT /v1/channels/{name}`.
-pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let mut raw = RawSettings::read(&request.body)?;
+pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
+    let mut raw = RawSettings::read(body)?;
     // Responses have this field of all definitions. The dispatcher sends the alerts, whatever its labels are.
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
     Channel::parse(&raw.settings)?;
     if name == "none" {
         return Err(Problem::new(ProblemKind::InvalidRequest, "`none` stands for no channel; choose another name"));
     }
+    Ok(raw)
+}
+
+/// `PUT /v1/channels/{name}`.
+pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
+    let raw = read(&request.body, name)?;
     let change = Change::begin(api, DocumentKind::Channel.named(name)).await?;
     check_feature(api, Feature::Alerts, "")?;
     raw.store(api, change, None).await
@@ -60,26 +65,37 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
 /// `DELETE /v1/channels/{name}`. A channel that a rule names stays: its alerts would reach nobody.
 pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
     read::refresh(api, false).await;
-    let user = user_of(&api.backend.ledger(), name);
+    let user = user_of(&api.backend.ledger(), name, |_, _, _| true);
     if let Some(user) = user {
         return Err(Problem::new(ProblemKind::Conflict, format!("{user} sends its alerts there; change that first")));
     }
     super::delete(api, DocumentKind::Channel.named(name)).await
 }
 
-fn user_of(ledger: &Ledger, channel: &str) -> Option<String> {
+/// Names what sends its alerts to a channel. `counts` gets whether that is a queue, its name and its project.
+pub(crate) fn user_of(
+    ledger: &Ledger,
+    channel: &str,
+    counts: impl Fn(bool, &str, Option<&String>) -> bool,
+) -> Option<String> {
     let has = |names: &[String]| names.iter().any(|name| name == channel);
     let names = |rule: Option<&AlertRule>| rule.and_then(|rule| rule.to.as_deref()).is_some_and(has);
     if has(&ledger.settings().alert_to) {
         return Some("the cluster, with its setting `alert_to`,".to_owned());
     }
-    if let Some(row) = ledger.queue_rows().find(|row| names(row.config.fields.alert())) {
+    if let Some(row) = ledger
+        .queue_rows()
+        .find(|row| names(row.config.fields.alert()) && counts(true, row.name.as_str(), row.config.fields.project()))
+    {
         return Some(format!("the queue `{}`", row.name));
     }
-    let mut schedules = ledger.schedules().map(|(row, _)| &row.schedule);
+    let mut schedules = ledger
+        .schedules()
+        .map(|(row, _)| &row.schedule)
+        .filter(|one| counts(false, one.name.as_str(), one.fields.project()));
     let found = schedules
         .find(|one| names(one.fields.alert()) || one.job.with_follow_up().any(|job| names(job.fields.alert())));
-    found.map(|schedule| format!("the schedule `{}`", schedule.name))
+    found.map(|one| format!("the {} `{}`", one.job.fields.workflow().map_or("schedule", |_| "workflow"), one.name))
 }
 
 /// `POST /v1/channels/{name}:test`. The message takes the way of every alert, so the test also finds a dispatcher that can't

@@ -9,6 +9,7 @@ use crate::{Api, read, schema};
 use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::feature::Feature;
+use relais_protocol::spec::Labels;
 use relais_spec::added_fields;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -26,15 +27,20 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     Ok(Response::json(&ConnectionPage { connections })?.with_staleness(freshness.stale_ms))
 }
 
-/// `PUT /v1/connections/{name}`.
-pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let mut raw = RawSettings::read(&request.body)?;
+/// Returns the settings in a body, and the labels of its nodes.
+pub(super) fn read(body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
+    let mut raw = RawSettings::read(body)?;
     let whole = raw.settings.clone().into();
     let connection = Connection::parse(&whole).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))?;
     let nodes = raw.settings.remove("nodes").filter(|nodes| !nodes.is_null());
-    let nodes = nodes.map(|_| check_nodes(connection.nodes().clone())).transpose()?;
+    Ok((raw, nodes.map(|_| check_nodes(connection.nodes().clone())).transpose()?))
+}
+
+/// `PUT /v1/connections/{name}`.
+pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
+    let (raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, DocumentKind::Connection.named(name)).await?;
-    if let Some(pointer) = added_fields::in_connection(&whole) {
+    if let Some(pointer) = added_fields::in_connection(&raw.settings.clone().into()) {
         check_feature(api, Feature::NewPayloadFields, pointer)?;
     }
     raw.store(api, change, nodes).await

@@ -74,6 +74,7 @@ pub(crate) fn is_of_queues(event: &Event, ledger: &Ledger, queues: &[QueuePatter
         | Event::Started { job, .. }
         | Event::CancelRequested { job, .. }
         | Event::AttemptLost { job, .. }
+        | Event::Run { run: job, .. }
         | Event::Forgotten(job) => ledger.job(*job).map(|job| job.spec.queue),
         Event::Schedule(name) => ledger.schedule(name).map(|(row, _)| row.schedule.job.queue.clone()),
         Event::Group(group) => ledger.group_spec(*group).map(|spec| spec.spec.queue),
@@ -173,7 +174,7 @@ fn encode_event<'a>(event: &'a Event, ledger: &Ledger, names: &NodeNames) -> Opt
                 EventData { group: Some(Id(group.as_job())), state, ..EventData::default() },
             ))
         }
-        Event::Merged { .. } | Event::Loaded | Event::ClockCorrected(_) => None,
+        Event::Merged { .. } | Event::Loaded | Event::ClockCorrected(_) | Event::Run { .. } => None,
     }
 }
 

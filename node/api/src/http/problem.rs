@@ -180,6 +180,24 @@ impl Problem {
         self
     }
 
+    /// Turns the problem of a value into that of the body in which it stands at `pointer`.
+    pub(crate) fn at(mut self, pointer: &str) -> Self {
+        if self.0.errors.is_empty() {
+            self.0.errors.push(FieldError { pointer: String::new(), detail: self.0.detail.clone() });
+        }
+        let ProblemData { kind, errors, .. } = *self.with_pointer_prefix(pointer).0;
+        Self::with_field_errors(kind, errors)
+    }
+
+    /// Returns the errors of all problems as one, if there are any. It has the kind of the first one.
+    pub(crate) fn first_or_all(problems: Vec<Self>) -> Result<(), Self> {
+        let Some(kind) = problems.first().map(|first| first.0.kind) else { return Ok(()) };
+        let mut errors: Vec<FieldError> = problems.into_iter().flat_map(|problem| problem.at("").0.errors).collect();
+        let mut seen = std::collections::HashSet::new();
+        errors.retain(|error| seen.insert((error.pointer.clone(), error.detail.clone())));
+        Err(Self::with_field_errors(kind, errors))
+    }
+
     /// Turns the problem of one item into the problem of a whole atomic batch.
     pub(crate) fn in_atomic_batch(mut self, index: usize) -> Self {
         for error in &mut self.0.errors {
@@ -405,6 +423,12 @@ impl From<Refusal> for Problem {
             Refusal::Overlaps(job) => conflict(format!(
                 "job {job} of this schedule has not ended, and `overlap` is `forbid`. Wait until it ends, or cancel it"
             )),
+            Refusal::PartOfRun(run) => conflict(format!(
+                "the job belongs to the run {run} of a workflow; continue or delete that run as a whole"
+            )),
+            Refusal::RunChanged => {
+                conflict("the run has just changed; look at it, and send the request again".to_owned())
+            }
             of_group => Self::of_group(of_group),
         }
     }

@@ -3,9 +3,11 @@
 use crate::Api;
 use crate::http::query::Query;
 use crate::http::route::Route;
+use actix_web::http::header::HeaderMap;
 use bytes::Bytes;
 use relais_protocol::ids::{AuditId, JobId};
 use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::spec::JobSpec;
 use relais_protocol::token::TokenRole;
 use relais_protocol::trace::Trace;
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,34 @@ pub(crate) struct CallerDetails {
     pub(crate) address: Option<IpAddr>,
     /// The id of the request's entry in the audit trail. A request that is forwarded twice has one entry.
     pub(crate) entry: Option<AuditId>,
+    /// The signature of a request to a webhook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) signed: Option<Box<Signed>>,
+}
+
+/// The headers with which the sender of a webhook has signed its request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Signed {
+    /// The id of the delivery.
+    pub(crate) id: String,
+    /// `None` for a signature of GitHub.
+    pub(crate) timestamp: Option<String>,
+    pub(crate) signature: String,
+}
+
+impl Signed {
+    /// Reads the headers of Standard Webhooks, or else those of GitHub.
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+        let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
+        match text("webhook-signature") {
+            Some(signature) => {
+                Some(Self { id: text("webhook-id")?, timestamp: Some(text("webhook-timestamp")?), signature })
+            }
+            None => {
+                Some(Self { id: text("x-github-delivery")?, timestamp: None, signature: text("x-hub-signature-256")? })
+            }
+        }
+    }
 }
 
 impl Caller {
@@ -52,6 +82,12 @@ impl Caller {
     /// Returns whether the caller may use the jobs of a queue.
     pub(crate) fn may_use(&self, queue: &str) -> bool {
         selects(&self.details.queues, queue)
+    }
+
+    /// Returns whether the caller may use the queue of a job, and for a run also those of all its steps.
+    pub(crate) fn may_use_all(&self, spec: &JobSpec) -> bool {
+        self.may_use(spec.queue.as_str())
+            && spec.fields.queues().into_iter().flatten().all(|queue| self.may_use(queue.as_str()))
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) enum Permission {
     Metrics,
     /// Read access.
     Read,
+    /// Permission to start and change the runs of workflows.
+    Run,
     /// Permission to submit and change jobs.
     Submit,
     /// Admin access.

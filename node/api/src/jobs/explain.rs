@@ -58,7 +58,24 @@ fn never_retried(job: &Job) -> &'static str {
 }
 
 fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
+    let is_run = job.spec.fields.workflow().is_some();
     match job.state {
+        JobState::Running { .. } if is_run => {
+            format!("it waits for its steps; `relais runs show {}` lists them", job.id)
+        }
+        JobState::Running { .. } if job.spec.takes_no_slot() => {
+            "it waits for `relais approve` or `relais reject`".to_owned()
+        }
+        JobState::Succeeded if is_run => "all its steps have ended as they should".to_owned(),
+        JobState::Succeeded if job.spec.takes_no_slot() => "it was approved".to_owned(),
+        JobState::Failed if is_run => {
+            format!("{}; to continue the run, use `relais retry {}`", message(job).unwrap_or_default(), job.id)
+        }
+        JobState::Failed | JobState::Cancelled
+            if job.spec.takes_no_slot() || job.spec.fields.step().is_some() && job.attempts.is_empty() =>
+        {
+            message(job).unwrap_or_default().to_owned()
+        }
         JobState::Scheduled { at } => format!("it starts at {at} at the earliest"),
         JobState::Queued => api.backend.ledger().explain_waiting(job),
         JobState::Running { node: NodeId::EXTERNAL_WORKER, .. } => {
@@ -117,7 +134,10 @@ fn counts(job: &Job) -> String {
 }
 
 fn how_it_failed(job: &Job, names: &NodeNames) -> String {
-    let again = format!("to run it again, use POST /v1/jobs/{}:retry", job.id);
+    let again = format!(
+        "to run it again, use POST /v1/jobs/{}:retry",
+        job.spec.fields.step().map_or(job.id, |step| step.run.id)
+    );
     let policy = &job.spec.options().retry;
     if job.ended_by.is_none() {
         // No single attempt ended the job: too many were lost.

@@ -9,9 +9,10 @@ use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
 use crate::jobs::members::{self, Members, find, is_same};
 use crate::{Api, audit, forwarding};
+use relais_protocol::fields::Field;
 use relais_protocol::json_text::{self, Token};
 use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, placeholder_in, replaced, without_passwords};
-use relais_protocol::secret::{Plaintext, with_opened};
+use relais_protocol::secret::{Plaintext, SealedFor, with_opened};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::token::TokenRole;
 use serde_json::Value;
@@ -74,6 +75,36 @@ pub(crate) enum NotRestored {
     Refused(Problem),
     /// This node can't open them. See [`ask_dispatcher`].
     NoKeys,
+}
+
+impl From<Problem> for NotRestored {
+    fn from(problem: Problem) -> Self {
+        Self::Refused(problem)
+    }
+}
+
+/// Returns whether a stored job is the same as one that is not sealed yet.
+pub(crate) async fn is_same_job(api: &Api, stored: &JobSpec, new: &JobSpec) -> Result<bool, NotRestored> {
+    let (mut opened, is_shown) =
+        (stored.clone(), |field: &Field| !matches!(field, Field::Sealed(_) | Field::OldForm(())));
+    let mut next = Some((&mut opened, new));
+    while let Some((spec, new)) = next {
+        match real_value(api, spec, "payload").await {
+            Ok(payload) if is_same(&payload, &new.payload) => spec.payload.clone_from(&new.payload),
+            Err(NotRestored::NoKeys) => return Err(NotRestored::NoKeys),
+            _ => return Ok(false),
+        }
+        spec.fields.retain(is_shown);
+        let Some(options) = spec.options.as_deref_mut() else { break };
+        if let Some(webhook) = &mut options.notify
+            && let Some(sealed) = webhook.fields.sealed()
+        {
+            webhook.secret = Some(open(api, sealed).await?.0);
+            webhook.fields.retain(is_shown);
+        }
+        next = options.on_complete.as_deref_mut().zip(new.options().on_complete.as_deref());
+    }
+    Ok(opened == *new)
 }
 
 /// Returns `new` with the hidden values of `stored`, which the API shows as `shown`. A placeholder without such a value
@@ -144,7 +175,11 @@ async fn real_value(api: &Api, stored: &JobSpec, path: &str) -> Result<String, N
 }
 
 async fn open(api: &Api, sealed: &str) -> Result<Plaintext, NotRestored> {
-    api.backend.open_sealed(sealed.to_owned()).await.ok_or(NotRestored::NoKeys)?.map_err(|why| unreadable(&why))
+    api.backend
+        .open_sealed(SealedFor::Job, sealed.to_owned())
+        .await
+        .ok_or(NotRestored::NoKeys)?
+        .map_err(|why| unreadable(&why))
 }
 
 fn unreadable(why: &str) -> NotRestored {

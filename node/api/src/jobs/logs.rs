@@ -79,7 +79,9 @@ impl AttemptOutput {
             has_ended: attempt.end.is_some(),
             // Nobody knows what a lost attempt has written.
             tail_bytes: reported_end.map(|end| end.output_tail.len()),
-            external_worker: attempt.external_worker.as_ref().map(|external| external.worker.clone()),
+            // A run or an approval has no worker, and no output.
+            external_worker: (attempt.node == NodeId::EXTERNAL_WORKER)
+                .then(|| attempt.external_worker.iter().map(|external| external.worker.as_str()).collect()),
         }
     }
 
@@ -168,6 +170,10 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
     let wants_events = wants_events(request, follows)?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
+    if job.spec.fields.workflow().is_some() {
+        let detail = format!("a run has no output of its own; GET /v1/runs/{} has the jobs of its steps", job.id);
+        return Err(Problem::new(ProblemKind::Conflict, detail));
+    }
     let source = source(&job, output_request.attempt)?.filter(|source| source.external_worker.is_none());
     let OutputRequest { view, start, .. } = output_request;
     if follows {

@@ -65,6 +65,14 @@ pub(crate) struct JobView<'a> {
     /// The schedule that has made the job, and the time for which it runs.
     schedule: Option<&'a str>,
     scheduled_at: Option<Time>,
+    /// The run of a workflow that the job is, or whose step it is. Left out for other jobs.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run: Option<Id>,
+    /// The name of that step.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<&'a str>,
     group: Option<Id>,
     /// The index of the job in its array, and its own input.
     array: Option<ArrayView<'a>>,
@@ -342,8 +350,10 @@ impl<'a> JobView<'a> {
             labels: &options.labels,
             metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
             alert: AlertRuleView::of(&job.spec.fields),
-            schedule: job.schedule(),
-            scheduled_at: job.spec.fields.run().map(|run| Time(run.time)),
+            run: job.spec.fields.workflow().map(|_| job.id).or(job.spec.fields.step().map(|step| step.run.id)).map(Id),
+            step: job.spec.fields.step().map(|step| step.name.as_str()),
+            schedule: job.schedule().filter(|_| job.spec.fields.workflow().is_none()),
+            scheduled_at: job.spec.run().map(|run| Time(run.time)),
             group: matches!(options.origin, Some(Origin::Member { .. })).then(|| Id(GroupId::of(job.id).as_job())),
             array: options.origin.as_ref().and_then(ArrayView::of),
             on_complete: options.on_complete.as_deref().map(|follows| Box::new(JobTemplateView::of(follows))),

@@ -9,7 +9,7 @@ use crate::jobs::explain::Explanation;
 use crate::jobs::fields::JobFieldsPage;
 use crate::jobs::groups::{GroupDetails, GroupSubmitted};
 use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
-use crate::jobs::retry::{self, RetryBody};
+use crate::jobs::retry::RetryBody;
 use crate::jobs::submit::JobSummary;
 use crate::jobs::view::JobView;
 use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submit};
@@ -152,18 +152,14 @@ fn changes() -> Vec<Operation> {
             .no_content("The job is deleted.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
-                jobs::cancel(api, request, &request.object).boxed()
-            })
+            .served(Permission::Submit, QueueAccess::Job, |api, request| crate::runs::cancel_job(api, request).boxed())
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, job(), "The job is cancelled.")
             .response(202, job(), "The job is running; its worker will stop it.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry an ended job")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
-                retry::one(api, request, &request.object).boxed()
-            })
+            .served(Permission::Submit, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, job(), "The job is queued again, and so are the jobs that were cancelled because of it.")
             .problems(&[409, 422]),

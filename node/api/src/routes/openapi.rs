@@ -97,6 +97,9 @@ fn schemas(operations: &[Operation]) -> Map<String, Value> {
         schema_of::<schema::NodeName>(),
         schema_of::<schema::QueueName>(),
         schema_of::<schema::State>(),
+        schema_of::<schema::StepSpec>(),
+        schema_of::<schema::ParamSpec>(),
+        schema_of::<schema::AnyValue>(),
     ];
     for schema in operations.iter().flat_map(Operation::type_schemas).chain(named) {
         schema.add_to(&mut schemas);

@@ -384,6 +384,7 @@ fn role(permission: Permission) -> &'static str {
     match permission {
         Permission::None => "none",
         Permission::Metrics | Permission::Read => "read",
+        Permission::Run => "run",
         Permission::Submit => "submit",
         Permission::Admin => "admin",
     }

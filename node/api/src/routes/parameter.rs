@@ -129,6 +129,23 @@ pub(crate) const GROUP_BY: Parameter = parameter(
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
 pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Check the request, but submit nothing.", switch);
+pub(crate) const RUN_FILTER: [Parameter; 4] = [
+    parameter("workflow", "Only the runs of this workflow.", any_text),
+    parameter("state", "Only runs in these states, separated by commas.", any_text),
+    parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 200)),
+    SCHEDULE_CURSOR,
+];
+pub(crate) const WITHOUT_RESULTS: Parameter =
+    parameter("without_results", "Leave out the results of the steps.", switch);
+pub(crate) const EXPORT: [Parameter; 2] = [
+    parameter("project", "Only the objects of this project.", any_text),
+    parameter("contents", "Also return the contents of files.", switch),
+];
+pub(crate) const SIGNATURE: [Parameter; 3] = [
+    parameter("webhook-id", "The id of the delivery. The same id starts no second run for 24 hours.", any_text),
+    parameter("webhook-timestamp", "The time of the signature, in seconds since 1970.", any_text),
+    parameter("webhook-signature", "`v1,` and the base64 of the HMAC-SHA256 of `ID.TIMESTAMP.BODY`.", any_text),
+];
 pub(crate) const ALL: Parameter =
     parameter("all", "Confirms that all jobs should be changed, if there is no filter.", switch);
 pub(crate) const REMOVE: [Parameter; 3] = [
@@ -240,6 +257,12 @@ pub(crate) fn in_path(path: &str) -> Vec<Parameter> {
         _ if !path.contains('{') => return Vec::new(),
         _ if path.starts_with("/v1/jobs/") => {
             parameter("id", "The id of a job, or its first 4 or more hex digits if they match only one job.", any_text)
+        }
+        _ if path.starts_with("/v1/runs/") => {
+            parameter("id", "The id of a run, or its first 4 or more hex digits if they match only one run.", any_text)
+        }
+        _ if path.starts_with("/v1/workflows/") || path.starts_with("/v1/hooks/") => {
+            parameter("name", "The name of a workflow.", || named("QueueName"))
         }
         _ if path.starts_with("/v1/groups/") => parameter("id", "The id of a group.", || named("Id")),
         _ if path.starts_with("/v1/tokens/") => {

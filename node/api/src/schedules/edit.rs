@@ -22,6 +22,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_copy_spec::increments_identity;
 use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
 use relais_protocol::record::Record;
 use relais_protocol::redaction::replaced;
 use relais_protocol::schedule::{Overlap, Schedule};
@@ -40,15 +41,19 @@ const MERGED_KINDS: [&str; 4] = ["exec", "http", "noop", COPY];
 /// A warning shows so many characters of a value that was reset.
 const VALUE_CHARS_MAX: usize = 60;
 
-async fn stored(api: &Api, name: &str) -> Option<Schedule> {
+async fn stored(api: &Api, name: &str) -> Result<Option<Schedule>, Problem> {
     read::refresh(api, false).await;
-    Some(api.backend.ledger().schedule(&parse_name(name).ok()?)?.0.schedule.clone())
+    match parse_name(api, name) {
+        Ok(name) => Ok(api.backend.ledger().schedule(&name).map(|(row, _)| row.schedule.clone())),
+        Err(problem) if problem.status() == 404 => Ok(None),
+        Err(problem) => Err(problem),
+    }
 }
 
 /// `PUT /v1/schedules/{name}`. The status is 201 if this node does not know the schedule yet.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
-    store(api, request, name, &String::from_utf8_lossy(&request.body), stored(api, name).await).await
+    store(api, request, name, &String::from_utf8_lossy(&request.body), stored(api, name).await?).await
 }
 
 /// `PATCH /v1/schedules/{name}`.
@@ -57,7 +62,7 @@ pub(crate) async fn change(api: &Api, request: &Request, name: &str) -> HandlerR
     let freshness = read::refresh(api, false).await;
     // Changes to an outdated schedule would undo those since.
     freshness.require_current()?;
-    let before = stored(api, name).await.ok_or_else(|| Problem::no_such_schedule(name))?;
+    let before = stored(api, name).await?.ok_or_else(|| Problem::no_such_schedule(name))?;
     let text = String::from_utf8_lossy(&request.body);
     let mut changes = members::of(&text).unwrap_or_default();
     for (given, other) in [("cron", "every"), ("every", "cron")] {
@@ -95,6 +100,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     check_fields(api, &set.schedule)?;
     let mut warnings = review(api, request, &set.schedule, warnings);
     if let Some(before) = &before {
+        set.schedule.fields.extend(before.fields.project().cloned().map(Field::Project));
         warnings.extend(increments_warning(&before.job, &set.schedule.job));
         warnings.extend((request.method == "PUT").then(|| resets_warning(before, &set.schedule, &body)).flatten());
     }
@@ -121,7 +127,7 @@ fn check_fields(api: &Api, schedule: &Schedule) -> Result<(), Problem> {
 }
 
 /// Returns the warnings that a submit of the job would get, and that about the schedule's own rule.
-fn review(api: &Api, request: &Request, schedule: &Schedule, mut of_job: Vec<Warning>) -> Vec<Warning> {
+pub(crate) fn review(api: &Api, request: &Request, schedule: &Schedule, mut of_job: Vec<Warning>) -> Vec<Warning> {
     let mut reviewer = Reviewer::new(api, &request.caller);
     reviewer.review(&schedule.job, &mut of_job);
     let own = schedule.fields.alert().filter(|rule| rule.to.is_none());
@@ -130,7 +136,7 @@ fn review(api: &Api, request: &Request, schedule: &Schedule, mut of_job: Vec<War
 }
 
 /// Warns if an incremental copy will not continue where its last run has ended.
-fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Warning> {
+pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Warning> {
     let identity = |job: &JobSpec| increments_identity(&job.payload).filter(|_| job.kind == COPY);
     let detail = "the source or the target of this incremental copy has changed, so its next run begins anew and takes again \
         what earlier runs have taken; to undo that, set the old ones again before it runs";
@@ -168,7 +174,7 @@ fn find_resets(path: &str, before: &Value, after: &Value, given: Option<&str>, r
 }
 
 /// Returns a body with the stored values of the schedule in place of `(left out)`.
-async fn with_hidden_values(
+pub(crate) async fn with_hidden_values(
     api: &Api,
     request: &Request,
     body: &str,

@@ -11,6 +11,7 @@ use relais_protocol::schedule::{
 };
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
+use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use relais_spec::schedule::Times;
 use serde::Serialize;
@@ -65,6 +66,10 @@ impl Snapshot {
         let states = log.firings.iter().rev().take(firings).map(|firing| ledger.state_of_run(firing)).collect();
         let channels = ledger.channels_for(row.schedule.fields.alert(), &row.schedule.job);
         Some(Self { status: ledger.schedule_status(row, log), row: row.clone(), log: log.clone(), channels, states })
+    }
+
+    pub(crate) fn schedule(&self) -> &Schedule {
+        &self.row.schedule
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -126,7 +131,7 @@ pub(crate) struct ScheduleView<'a> {
     time_zone: &'a str,
     skip_dates: &'a [String],
     /// The times in plain English.
-    description: String,
+    pub(crate) description: String,
     /// Settings that probably mean something else than intended. After a change, also the warnings that a submit of the job
     /// would get, the values that were reset, and that an incremental copy begins anew.
     #[schema(value_type = Vec<FieldError>)]
@@ -141,25 +146,25 @@ pub(crate) struct ScheduleView<'a> {
     random_delay: Option<Duration>,
     alert: Option<AlertRuleView>,
     /// The channels that hear of its trouble, by its own rule or that of its job, its queue or the cluster.
-    channels: &'a [String],
-    paused: bool,
+    pub(crate) channels: &'a [String],
+    pub(crate) paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
-    status: &'static str,
-    last_success_at: Option<Time>,
-    consecutive_failures: u32,
+    pub(crate) status: &'static str,
+    pub(crate) last_success_at: Option<Time>,
+    pub(crate) consecutive_failures: u32,
     created_at: Time,
     /// The next times; empty while the schedule is paused.
-    next: Vec<Time>,
+    pub(crate) next: Vec<Time>,
     last: Option<FiringView<'a>>,
     /// The last 20 times, newest first.
-    runs: Vec<RunView>,
+    pub(crate) runs: Vec<RunView>,
     counts: Counts,
 }
 
 /// A scheduled time, in short.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Run)]
-struct RunView {
+pub(crate) struct RunView {
     time: Time,
     #[schema(value_type = schema::RunState)]
     state: &'static str,
@@ -285,6 +290,12 @@ impl<'a> PreviewView<'a> {
 
 fn warnings(times: &Timetable) -> Vec<FieldError> {
     times.warnings().into_iter().map(|detail| FieldError { pointer: "/cron".to_owned(), detail }).collect()
+}
+
+/// Returns the warnings about the times of a schedule.
+pub(crate) fn warnings_of(schedule: &Schedule) -> Vec<Warning> {
+    let all = Timetable::of(schedule).iter().flat_map(warnings).chain(lost_catch_up(schedule)).collect::<Vec<_>>();
+    all.into_iter().map(|FieldError { pointer, detail }| Warning { pointer, detail }).collect()
 }
 
 /// The runs for missed times are created at once, so they overlap each other.

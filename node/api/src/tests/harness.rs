@@ -393,7 +393,11 @@ impl Backend for TestNode {
         async move { reply }.boxed()
     }
 
-    fn open_sealed(&self, sealed: String) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
+    fn open_sealed(
+        &self,
+        _: relais_protocol::secret::SealedFor,
+        sealed: String,
+    ) -> BoxFuture<'static, Option<Result<Plaintext, String>>> {
         let opened = self.has_keys.load(Ordering::SeqCst).then(|| Ok(opened(&sealed)));
         async move { opened }.boxed()
     }

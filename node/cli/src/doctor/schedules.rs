@@ -1,4 +1,4 @@
-//! Finds schedules whose work is not done.
+//! Finds schedules and workflows whose work is not done.
 
 use crate::doctor::Finding;
 use crate::schedules::trouble;
@@ -22,5 +22,15 @@ pub(super) async fn check(client: &Client) -> Vec<Finding> {
     let more = schedules.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
     let more =
         more.map(|more| Finding::warning("schedules", format!("{more} more need attention"), "see `relais schedules`"));
-    schedules.iter().take(NAMED_MAX).filter_map(warning).chain(more).collect()
+    schedules.iter().take(NAMED_MAX).filter_map(warning).chain(more).chain(workflows(client).await).collect()
+}
+
+/// A workflow has the fields of a schedule that say how it fares.
+async fn workflows(client: &Client) -> Vec<Finding> {
+    let Ok(response) = client.send(&Request::get("/v1/workflows")).await else { return Vec::new() };
+    let warning = |workflow: Schedule| {
+        let (name, why) = (&workflow.name, trouble(&workflow)?);
+        Some(Finding::warning(format!("workflow {name}"), why, format!("see `relais runs --workflow {name}`")))
+    };
+    response.rows("workflows").unwrap_or_default().into_iter().filter_map(warning).take(NAMED_MAX).collect()
 }

@@ -38,10 +38,12 @@ pub(crate) struct Cancel {
 /// Run jobs again that did not succeed
 #[derive(clap::Args)]
 #[command(after_help = "\
-Jobs that were cancelled because they depend on these are retried with them.
+Jobs that were cancelled because they depend on these are retried with them. The run of a workflow
+continues at the steps and items that have failed.
 
 Examples:
   relais retry last
+  relais retry last --latest --from load
   relais retry --state failed --queue reports --dry-run")]
 pub(crate) struct Retry {
     /// Jobs: an id, the beginning of one, or `last`
@@ -52,6 +54,12 @@ pub(crate) struct Retry {
     /// Forget the checkpoints of the jobs
     #[arg(long)]
     from_start: bool,
+    /// For a run: also repeat this step, and all steps after it
+    #[arg(long, value_name = "STEP", requires = "ids", conflicts_with = "from_start")]
+    from: Option<String>,
+    /// For a run: take the newest version of its workflow, and repeat the steps that it changes
+    #[arg(long, requires = "ids", conflicts_with = "from_start")]
+    latest: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -94,7 +102,11 @@ impl Cancel {
 
 impl Retry {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let body = if self.from_start { json!({ "from_start": true }) } else { json!({}) };
+        let body = match (self.from_start, self.from.is_some() || self.latest) {
+            (true, _) => json!({ "from_start": true }),
+            (_, true) => json!({ "from": self.from, "latest": self.latest }),
+            _ => json!({}),
+        };
         if self.bulk.is_selected(&self.ids)? {
             return self.bulk.run(&self.options, "retry", body.to_string()).await;
         }
@@ -142,7 +154,12 @@ async fn post_action(
     if action == "cancel" && group::is_group_id(&id) {
         return group::cancel(client, printer, &id, body).await;
     }
-    let response = client.send(&Request::post(format!("/v1/jobs/{id}:{action}"), body.to_string())).await?;
+    let of = if body.get("latest").is_some() { "runs" } else { "jobs" };
+    let mut response = client.send(&Request::post(format!("/v1/{of}/{id}:{action}"), body.to_string())).await?;
+    if of == "runs" {
+        response =
+            client.send(&Request::get(format!("/v1/jobs/{}", response.json::<types::WorkflowRun>()?.id))).await?;
+    }
     match printer.format {
         Format::Json | Format::Jsonl => printer.json(&response),
         Format::Quiet => printer.line(&response.json::<types::Job>()?.id),

@@ -121,8 +121,9 @@ pub(crate) fn print_result(printer: Printer, response: &Response, job: &types::J
         return print_job(printer, response);
     }
     let duration = elapsed(job.started_at.as_deref(), job.finished_at.as_deref(), response.date);
-    let node = job.node.as_deref().unwrap_or("no node");
-    printer.line(&one_line(&format!("{} {} after {duration} on {node}", job.id, job.state)))?;
+    let node = format!(" on {}", job.node.as_deref().unwrap_or("no node"));
+    let node = if job.run.as_ref() == Some(&job.id) { "" } else { &node };
+    printer.line(&one_line(&format!("{} {} after {duration}{node}", job.id, job.state)))?;
     print_error(job);
     Ok(())
 }

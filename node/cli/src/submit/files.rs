@@ -19,7 +19,7 @@ const DIRECTIVES: [&str; 3] = ["#SBATCH", "#PBS", "#BSUB"];
 
 /// The files of a job, by their paths in the job's folder.
 #[derive(Debug, Default)]
-pub(super) struct JobFiles {
+pub(crate) struct JobFiles {
     files: BTreeMap<String, Value>,
     bytes: u64,
     warnings: Vec<String>,
@@ -57,11 +57,12 @@ impl JobFiles {
     }
 
     /// Returns the job's `files`.
-    pub(super) fn into_json(self) -> Option<Value> {
+    pub(crate) fn into_json(self) -> Option<Value> {
         (!self.files.is_empty()).then(|| Value::Array(self.files.into_values().collect()))
     }
 
-    fn add_path(&mut self, local: &Path, remote: &str) -> Result<(), Failure> {
+    /// Adds a file or a folder under another path. For the errors, see [`JobFiles::add`].
+    pub(crate) fn add_path(&mut self, local: &Path, remote: &str) -> Result<(), Failure> {
         let metadata = fs::metadata(local).map_err(|error| unreadable(local, &error.to_string()))?;
         if metadata.is_dir() {
             return self.add_folder(local, remote);

@@ -5,8 +5,8 @@
 
 mod comments;
 mod toml;
-mod tree;
-mod yaml;
+pub(crate) mod tree;
+pub(crate) mod yaml;
 
 use crate::failure::Failure;
 use serde_json::value::RawValue;

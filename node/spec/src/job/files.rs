@@ -115,7 +115,7 @@ fn read_file(raw: &RawFile<'_>, pointer: &str, errors: &mut FieldErrors) -> Opti
 }
 
 /// Returns what is wrong with a path, if anything.
-fn path_error(path: &str) -> Option<&'static str> {
+pub fn path_error(path: &str) -> Option<&'static str> {
     if path.is_empty() {
         return Some("is missing; it must be a relative path, such as `report.py` or `lib/table.py`");
     }
@@ -143,7 +143,8 @@ fn decode(text: &str) -> Option<Bytes> {
     decoded.ok().map(Bytes::from)
 }
 
-fn hash(content: &[u8]) -> FileHash {
+/// Returns the hash of a file's content.
+pub fn hash(content: &[u8]) -> FileHash {
     FileHash(digest(&SHA256, content).as_ref().try_into().unwrap_or_default())
 }
 

@@ -3,6 +3,7 @@
 //! It also records for the history what each entry changed.
 
 use super::MOVES_MAX;
+use super::workflows::has_no_worker;
 use crate::history::{Digest, StateChange, TermActionKind, TermStart};
 use crate::simulator::Simulation;
 use crate::simulator::events::{Message, ProcessEvent};
@@ -141,6 +142,14 @@ impl Simulation {
             process.applied = index;
         }
         self.digest(id);
+        self.drive_runs(id, &[LedgerEvent::Loaded]);
+    }
+
+    /// Keeps the jobs that only the checkers of runs judge out of the history.
+    fn hide_jobs_without_worker(&mut self, id: NodeId, applied: &mut Effects) {
+        let Some(process) = self.node(id).process.as_deref() else { return };
+        let is_hidden = |job| process.ledger.job(job).is_some_and(|job| has_no_worker(&job));
+        applied.events.retain(|event| !matches!(event, LedgerEvent::State { job, .. } if is_hidden(*job)));
     }
 
     /// Applies all committed entries, then informs the cores. So the ledger can be ahead of their events.
@@ -160,9 +169,13 @@ impl Simulation {
                 resolved.extend(pending.map(|(number, _)| (number, unknown)));
                 continue;
             };
-            let applied = process.ledger.apply_batch(Index(index), (*batch).clone());
+            let mut applied = process.ledger.apply_batch(Index(index), (*batch).clone());
+            news.extend(applied.events.iter().cloned());
+            if !self.runs.is_empty() {
+                self.check_decisions(id, &batch, &applied);
+                self.hide_jobs_without_worker(id, &mut applied);
+            }
             self.observe_entry(id, index, &batch, before, &applied);
-            news.extend(applied.events);
             if let Some((number, term)) = pending {
                 let end = if term == entry.term {
                     DispatcherInput::Committed(Committed { index: Index(index), outcomes: applied.outcomes })
@@ -181,6 +194,7 @@ impl Simulation {
         });
         let promotions: Vec<_> = promotions.collect();
         if !news.is_empty() {
+            self.drive_runs(id, &news);
             self.step_dispatcher(id, DispatcherInput::Applied(news));
         }
         for (dispatcher_term, node, incarnation) in promotions {

@@ -4,7 +4,7 @@
 //! the process supervisor sees that their lease has expired. They die with the node's process.
 
 use crate::history::{At, Execution, TermActionKind};
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
 use crate::simulator::Simulation;
 use crate::simulator::events::{Event, Message, ProcessEvent};
 use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 const REPORT_ANSWERED_MS: u64 = 2_000;
 /// The retry rule that matches failures of external workers.
 pub(crate) const FLAKY: &str = "worker:Flaky";
+/// As the `fails` of a script: each attempt may fail, by its job and its fencing token.
+pub(crate) const BY_CHANCE: u64 = 1_000;
 /// Reports that are unconfirmed after this many ticks are written to the disk.
 const SAVE_REPORT_TICKS: u32 = 4;
 
@@ -51,7 +53,9 @@ impl Script {
     }
 
     pub(crate) fn parse(payload: &str) -> Self {
-        let mut numbers = payload.trim_matches(['[', ']']).split(',').map(|n| n.parse().unwrap_or(0));
+        // The payload of a step has the script as the last argument of its command.
+        let list = payload.split(']').next().and_then(|before| before.rsplit('[').next()).unwrap_or_default();
+        let mut numbers = list.split(',').map(|n| n.parse().unwrap_or(0));
         let mut next = || numbers.next().unwrap_or(0);
         Self { ms: next(), fails: next(), sigterm_delay_ms: next(), exit_code: next() }
     }
@@ -159,7 +163,10 @@ impl Simulation {
 
     fn start_job(&mut self, id: NodeId, order: &StartOrder) {
         let script = Script::parse(&order.payload);
-        let fails = u64::from(order.fence.number()) <= script.fails;
+        let fails = match script.fails {
+            BY_CHANCE => mix(order.job.0 as u64 ^ order.fence.0).is_multiple_of(3),
+            first => u64::from(order.fence.number()) <= first,
+        };
         let late = order.timeout_ms.filter(|timeout| *timeout < script.ms);
         let outcome = match (late, fails) {
             (Some(_), _) => AttemptOutcome::TimedOut,

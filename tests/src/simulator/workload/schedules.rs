@@ -76,6 +76,7 @@ impl Simulation {
     pub(crate) fn on_schedules(&mut self) {
         self.submit_planned();
         self.on_operator();
+        self.operate_runs();
         if !self.schedules.is_empty() {
             self.compare_clocks();
             self.deliver_notices();

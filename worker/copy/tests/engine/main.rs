@@ -19,3 +19,4 @@ mod servers;
 mod sftp_servers;
 mod tables;
 mod web_folders;
+mod workflow_example;

@@ -31,7 +31,7 @@ pub(crate) fn program(name: &str) -> PathBuf {
 }
 
 /// Returns a port below those that the kernel hands out, so that no client takes it.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let next = || 11_000 + (std::process::id() % 80) as u16 * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
     // It does not listen, so it can't block the server if a child process holds it for a moment.

@@ -200,7 +200,7 @@ impl AttemptFiles {
     }
 
     /// Reads the first bytes of a regular file. Returns `None` if it is missing or something else.
-    fn read_plain(&self, path: &Path, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+    pub(super) fn read_plain(&self, path: &Path, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
         // A link could lead out of the folder, and opening a pipe could block.
         let flags = nix::fcntl::OFlag::O_NOFOLLOW | nix::fcntl::OFlag::O_NONBLOCK;
         let file = match OpenOptions::new().read(true).custom_flags(flags.bits()).open(path) {

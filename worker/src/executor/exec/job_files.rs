@@ -1,7 +1,9 @@
 //! The files that travel with a job: places them in its private folder before the command starts.
 
+use super::kept::KeptFiles;
 use futures::future::BoxFuture;
 use relais_protocol::file::{FileHash, JobFile, pieces_of};
+use relais_protocol::ids::{Fence, JobId};
 use ring::digest::{Context, SHA256};
 use std::fs::Permissions;
 use std::io;
@@ -17,6 +19,12 @@ pub trait FileStore: Send + Sync {
     /// # Errors
     /// Says why there is no answer.
     fn piece(&self, file: FileHash, index: u32) -> BoxFuture<'static, Result<bytes::Bytes, String>>;
+
+    /// Stores the files that a running attempt keeps.
+    ///
+    /// # Errors
+    /// Says why they are not stored.
+    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>>;
 }
 
 /// Why the files of a job could not be placed. The job is not at fault.

@@ -38,6 +38,11 @@ fn is_member(job: &Job) -> bool {
     matches!(job.spec.options().origin, Some(Origin::Member { .. }))
 }
 
+/// Returns whether a schedule or a workflow reports the trouble of a job or group.
+fn is_spoken_for(spec: &JobSpec) -> bool {
+    spec.fields.run().is_some() || spec.fields.step().is_some() && spec.fields.alert().is_none()
+}
+
 /// Returns the subject of a job or group that no schedule has made.
 fn subject_of(spec: &JobSpec, id: JobId) -> Subject {
     let queue = spec.queue.to_string();
@@ -70,7 +75,7 @@ impl Ledger {
 
     /// Gives a new job or group the time at which it becomes late. For the job of a run, its schedule watches that.
     pub(in crate::ledger) fn set_late_at(&self, spec: &mut JobSpec) {
-        if let Some(ms) = self.late_ms_for(None, spec).filter(|_| spec.fields.run().is_none()) {
+        if let Some(ms) = self.late_ms_for(None, spec).filter(|_| !is_spoken_for(spec)) {
             let start = start_at(spec.options().start, self.head.now).max(self.head.now);
             spec.fields.set(Field::LateAt(start.plus(ms)));
         }
@@ -81,7 +86,12 @@ impl Ledger {
         let text = format!("it has not succeeded in time, and is {}", job.state.name().as_str());
         let whole = if is_member(&job) { GroupId::of(id).as_job() } else { id };
         let cause = Cause { text, output: String::new(), job: Some(whole) };
-        self.raise(subject_of(&job.spec, whole), self.channels_for(None, &job.spec), AlertEvent::Late, cause);
+        match job.spec.fields.run().and_then(|run| ScheduleName::parse(&run.schedule).ok()) {
+            Some(name) => self.raise_for_schedule(&name, AlertEvent::Late, cause),
+            None => {
+                self.raise(subject_of(&job.spec, whole), self.channels_for(None, &job.spec), AlertEvent::Late, cause)
+            }
+        }
         job.spec.fields.retain(|field| !matches!(field, Field::LateAt(_)));
         job.changed = self.stamp();
         self.jobs.put(job);
@@ -89,7 +99,7 @@ impl Ledger {
 
     /// Follows the end of a job. A group or a schedule speaks for its jobs.
     pub(in crate::ledger) fn alert_on_end(&mut self, job: &Job) {
-        if job.spec.fields.run().is_some() || is_member(job) {
+        if is_spoken_for(&job.spec) || is_member(job) {
             return;
         }
         // The parent that has failed may have no rule, or other channels.
@@ -107,6 +117,7 @@ impl Ledger {
 
     pub(in crate::ledger) fn alert_on_group_end(&mut self, spec: &JobSpec, id: JobId, state: StateName) {
         match state {
+            _ if is_spoken_for(spec) => {}
             StateName::Succeeded => self.work_succeeded(spec, id),
             StateName::Failed => self.work_failed(spec, id, |ledger| ledger.cause_of_failure(id)),
             _ => {}
@@ -154,11 +165,18 @@ impl Ledger {
     pub(in crate::ledger) fn raise_for_schedule(&mut self, name: &ScheduleName, event: AlertEvent, cause: Cause) {
         let Some((row, _)) = self.schedule(name) else { return };
         let to = self.channels_for(row.schedule.fields.alert(), &row.schedule.job);
-        self.raise(Subject::Schedule(name.to_string()), to, event, cause);
+        self.raise(self.subject_of_schedule(name), to, event, cause);
     }
 
     pub(in crate::ledger) fn resolve_for_schedule(&mut self, name: &ScheduleName, run: JobId) {
-        self.resolve(&Subject::Schedule(name.to_string()), Some(run));
+        self.resolve(&self.subject_of_schedule(name), Some(run));
+    }
+
+    fn subject_of_schedule(&self, name: &ScheduleName) -> Subject {
+        match self.schedule(name).and_then(|(row, _)| row.schedule.job.fields.workflow()) {
+            Some(_) => Subject::Workflow(name.to_string()),
+            None => Subject::Schedule(name.to_string()),
+        }
     }
 
     /// Follows a node that is lost, or that is back.

@@ -3,6 +3,7 @@
 use super::super::{Event, Ledger};
 use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::planted::is_planted;
+use relais_protocol::fields::Field;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
@@ -10,6 +11,7 @@ use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
+use relais_protocol::workflow::fill;
 
 /// The maximum number of members that an entry creates or cancels.
 const MEMBERS_PER_ENTRY: u32 = 1_000;
@@ -115,6 +117,9 @@ impl Ledger {
                     Some((_, Some(run))) => self.changed_runs.push((run.clone(), id.as_job())),
                     Some((spec, None)) => self.alert_on_group_end(spec, id.as_job(), state),
                     None => {}
+                }
+                if let Some(step) = spec.as_ref().and_then(|spec| spec.fields.step()) {
+                    self.events.push(Event::Run { run: step.run.id, step: Some(id.as_job()) });
                 }
                 if !was_completed && let Some(spec) = spec.and_then(|spec| spec.options?.on_complete) {
                     self.groups.completions.push(Completion { of: id.as_job(), state, spec });
@@ -311,10 +316,17 @@ fn halt_text(halt: &GroupCancellation) -> String {
 /// Returns a new member in the state `Blocked`.
 fn member(row: &GroupRow, spec: &GroupSpec, index: u32, input: Option<String>) -> Job {
     let mut own = spec.spec.clone();
+    let mut origin = Origin::Member { index: spec.first.saturating_add(index), input };
+    if let (Some(pieces), Origin::Member { index, input }) = (spec.spec.fields.pieces(), &mut origin) {
+        own.fields.retain(|field| !matches!(field, Field::Pieces(_)));
+        if let Some((of_item, item, payload)) = input.as_deref().and_then(|input| fill(pieces, input)) {
+            (*index, *input, own.payload) = (of_item, Some(item), payload);
+        }
+    }
     let options = own.options.get_or_insert_default();
     options.on_complete = None;
     options.idempotency_key = None;
-    options.origin = Some(Origin::Member { index: spec.first.saturating_add(index), input });
+    options.origin = Some(origin);
     if let Some(node) = spec.nodes.get(index as usize).filter(|_| !is_planted("every-node-unbound")) {
         options.requires.node = Some(*node);
     }

@@ -7,13 +7,14 @@
 //! The state of a joined job is chosen as follows:
 //!
 //! 1. The version that was retried more often wins, so a retry is not lost to the end that it followed.
-//! 2. An ended job beats an unfinished one. Of two ends, the earlier one wins.
+//! 2. An ended job beats an unfinished one. Of two ends, the earlier one wins. But the success of a run or a
+//!    step beats any other end, because later steps may have built on it.
 //! 3. Of two unfinished jobs, the one with the newest attempt wins. Older fencing tokens are no longer valid, so an
 //!    attempt with an older token is superseded, even if the newer attempt was already lost.
 
 use relais_protocol::codec;
 use relais_protocol::fields::Field;
-use relais_protocol::group::GroupRow;
+use relais_protocol::group::{GroupCancellation, GroupRow};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::Fence;
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, Cancel, Ending, ErrorKind, Job, JobError, KeyRow};
@@ -26,6 +27,7 @@ use relais_protocol::settings::SettingRow;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::TokenRow;
+use relais_protocol::workflow::CONTESTED;
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +41,18 @@ pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job) -> Job {
     joined.created_at = first.created_at;
     joined.submitted_by.clone_from(&first.submitted_by);
     joined.submit_stamp = first.submit_stamp;
-    joined.body_hash = first.body_hash;
+    joined.body_hash = match (a.body_hash, b.body_hash) {
+        _ if a.spec.fields.step().is_none() => first.body_hash,
+        // A step without work has none.
+        (0, hash) | (hash, 0) => hash,
+        (one, other) => {
+            if one == other {
+                one
+            } else {
+                CONTESTED
+            }
+        }
+    };
     joined.changed = a.changed.max(b.changed);
     joined.attempts = join_attempts(&a.attempts, &b.attempts);
     joined.endings = join_endings(a, b, winner);
@@ -65,7 +78,11 @@ fn cancel_order(cancel: &Cancel) -> (UnixMs, &str) {
 /// Compares two versions of a job. The state of the greater one is kept. This is a total order.
 fn compare_states(a: &Job, b: &Job) -> Ordering {
     let by_life = a.rerun.cmp(&b.rerun);
-    let by_end = a.state.is_terminal().cmp(&b.state.is_terminal());
+    let end = |job: &Job| {
+        let is_of_workflow = job.spec.fields.workflow().is_some() || job.spec.fields.step().is_some();
+        (job.state.is_terminal(), is_of_workflow && job.state == JobState::Succeeded)
+    };
+    let by_end = end(a).cmp(&end(b));
     let by_state = || {
         if a.state.is_terminal() && b.state.is_terminal() {
             // The earlier end wins.
@@ -280,8 +297,15 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
 #[must_use]
 pub(in crate::ledger) fn join_groups(a: &GroupRow, b: &GroupRow) -> GroupRow {
     let first = if (a.submit_stamp, a.place) <= (b.submit_stamp, b.place) { a } else { b };
-    let halts = [&a.halt, &b.halt].into_iter().flatten();
+    // Only the group of a step can have other members on each side.
+    let contested = (a.body_hash != b.body_hash).then(|| {
+        let reason = "the two sides of a split have given it different items".to_owned();
+        GroupCancellation { wish: Cancel { at: UnixMs(0), reason }, aborted: true }
+    });
+    let halts = [&a.halt, &b.halt, &contested].into_iter().flatten();
     GroupRow {
+        count: a.count.max(b.count),
+        body_hash: if contested.is_some() { CONTESTED } else { first.body_hash },
         made: a.made.max(b.made),
         halt: halts.min_by_key(|halt| (halt.wish.at, halt.aborted, halt.wish.reason.clone())).cloned(),
         // Members that one side has cancelled are also marked in their own rows.

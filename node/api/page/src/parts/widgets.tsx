@@ -12,7 +12,7 @@ export type Tone = "ok" | "warn" | "bad" | "busy" | "calm";
 
 const TONES: Record<string, Tone> = {
   succeeded: "ok", online: "ok", running: "busy", dispatched: "busy", queued: "calm", scheduled: "calm", blocked: "calm",
-  retrying: "warn", failed: "bad", expired: "bad", cancelled: "calm", lost: "bad", timed_out: "bad",
+  retrying: "warn", waiting: "warn", failed: "bad", expired: "bad", cancelled: "calm", lost: "bad", timed_out: "bad",
   joining: "busy", suspect: "warn", limited: "warn", draining: "warn", offline: "bad", left: "calm",
 };
 

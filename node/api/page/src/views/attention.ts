@@ -1,9 +1,9 @@
 // What somebody should look at, the worst first. Pure: it shows what the API says, and only adds the order.
 
-import type { Cluster, NodeRow, Queue, Schedule } from "../api/types";
+import type { Cluster, NodeRow, Queue, Schedule, Workflow } from "../api/types";
 import { plural, span } from "../format";
 import type { Tone } from "../parts/widgets";
-import { hrefOf, hrefOfNode } from "../router";
+import { hrefOf, hrefOfNode, hrefOfWorkflow } from "../router";
 
 export interface Item {
   word: string;
@@ -18,7 +18,7 @@ const LONG_WAIT_MS = 5 * 60_000;
 /** A node with less free memory than this is shown. */
 const MEMORY_LOW = 256 << 20;
 
-export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Queue[], schedules: Schedule[] = []): Item[] {
+export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Queue[], schedules: Schedule[] = [], workflows: Workflow[] = []): Item[] {
   const items: Item[] = [];
   if (cluster !== null && cluster.status !== "running") {
     const tone = cluster.status === "running (limited)" ? "warn" : "bad";
@@ -36,10 +36,11 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
     const item = ofQueue(row);
     if (item !== null) items.push(item);
   }
-  for (const { name, status } of schedules) {
-    const tone = status === "failing" || status === "late" ? "bad" : "warn";
-    items.push({ word: status, tone, text: `schedule ${name}`, href: hrefOf("schedules", { name }), link: "Show the schedule" });
-  }
+  const ofTrouble = (word: string, kind: string, name: string, href: string): Item => (
+    { word, tone: word === "failing" || word === "late" ? "bad" : "warn", text: `${kind} ${name}`, href, link: `Show the ${kind}` }
+  );
+  for (const { name, status } of schedules) items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name })));
+  for (const { name, status } of workflows) items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name)));
   const rank: Record<Tone, number> = { bad: 0, warn: 1, busy: 2, calm: 3, ok: 4 };
   return items.sort((a, b) => rank[a.tone] - rank[b.tone]);
 }

@@ -19,8 +19,9 @@ import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
-import { hrefOf } from "../router";
+import { hrefOf, hrefOfWorkflowRun } from "../router";
 import { hrefOfRun } from "./schedules/runs";
+import { RunView } from "./workflows/run";
 
 const DEBOUNCE_MS = 120;
 /** How often a running job's progress is asked for: no event tells it. */
@@ -96,6 +97,7 @@ export function JobView({ id }: { id: string }) {
     return <ErrorMessage what={failed.message} onAgain={retry} />;
   }
   const one = job.value;
+  if (one.run === one.id) return <RunView id={one.id} />;
   return (
     <>
       {failed && <ErrorMessage what={failed.message} onAgain={retry} />}
@@ -265,6 +267,7 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Placement", job.placement)}
       {fact("Depends on", job.depends_on.length === 0 ? null : job.depends_on.map((one) => <span key={one.id} class="block"><a href={hrefOfRun(one.id)}>{one.id}</a> {one.on}</span>))}
       {fact("Schedule", job.schedule && <><a href={hrefOf("schedules", { name: job.schedule })}>{job.schedule}</a>{job.scheduled_at && `, for ${moment(job.scheduled_at)}`}</>)}
+      {fact("Step", job.run && <>{job.step} of <a href={hrefOfWorkflowRun(job.run)}>this run</a></>)}
       {fact("Group", job.group && <a href={hrefOf("jobs", { group: job.group })}>{job.group}</a>)}
       {fact("Number in the array", job.array && String(job.array.index))}
       {fact("Labels", Object.entries(job.labels).map(([key, value]) => `${key}=${value}`).join(", "))}

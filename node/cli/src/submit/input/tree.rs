@@ -43,7 +43,7 @@ const KINDS_WITH_TEXT: [&str; 2] = ["exec", "http"];
 
 /// A value of a file.
 #[derive(Debug)]
-pub(super) enum Node {
+pub(crate) enum Node {
     /// Quoted text.
     Text(String),
     /// A value without quotes: the text as it was written, and its meaning as JSON in places that are not text.
@@ -59,11 +59,15 @@ impl Node {
     ///
     /// # Errors
     /// If this is not a map, or the JSON text would be too long.
-    pub(super) fn to_job(&self) -> Result<String, String> {
+    pub(crate) fn to_job(&self) -> Result<String, String> {
         match self {
             Self::Map(entries) => {
                 let kind = entries.iter().find(|(key, _)| key == "kind").map_or("", |(_, kind)| kind.as_text());
-                let mut writer = Writer { payload_has_text: KINDS_WITH_TEXT.contains(&kind), json: String::new() };
+                let mut writer = Writer {
+                    texts: &TEXT_FIELDS,
+                    payload_has_text: KINDS_WITH_TEXT.contains(&kind),
+                    json: String::new(),
+                };
                 writer.write(self, &mut Vec::new())?;
                 Ok(writer.json)
             }
@@ -73,8 +77,23 @@ impl Node {
         .map_err(|found| format!("{found}, not a job spec; write a map with `kind` and `payload`"))
     }
 
+    /// Returns any value as JSON. `texts` are its fields that are text, like those of a job.
+    ///
+    /// # Errors
+    /// If the JSON text would be too long.
+    pub(crate) fn to_json(&self, texts: &[&str]) -> Result<String, String> {
+        let mut writer = Writer { texts, payload_has_text: true, json: String::new() };
+        writer.write(self, &mut Vec::new()).map(|()| writer.json)
+    }
+
+    /// Returns the value of a key in a map.
+    pub(crate) fn get(&self, key: &str) -> Option<&Rc<Self>> {
+        let Self::Map(entries) = self else { return None };
+        entries.iter().find(|(known, _)| known == key).map(|(_, value)| value)
+    }
+
     /// Returns the text of a scalar.
-    pub(super) fn as_text(&self) -> &str {
+    pub(crate) fn as_text(&self) -> &str {
         match self {
             Self::Text(text) | Self::Plain { written: text, .. } => text,
             Self::List(_) | Self::Map(_) => "",
@@ -82,21 +101,22 @@ impl Node {
     }
 }
 
-struct Writer {
+struct Writer<'t> {
+    texts: &'t [&'t str],
     payload_has_text: bool,
     json: String,
 }
 
-impl Writer {
+impl Writer<'_> {
     /// Appends a value. `path` has the keys that lead to it; list items have the key `*`.
     fn write<'a>(&mut self, node: &'a Node, path: &mut Vec<&'a str>) -> Result<(), String> {
         match node {
-            // The follow-up job is a job of its own.
-            Node::Map(_) if *path == ["on_complete"] => self.json += &node.to_job()?,
+            // The follow-up job and the job of a schedule are jobs of their own.
+            Node::Map(_) if *path == ["on_complete"] || *path == ["job"] => self.json += &node.to_job()?,
             Node::Text(text) => self.text(text),
             // Both formats write an octal number like this.
             Node::Plain { written, .. }
-                if matches!(path[..], ["files", "*", "mode"] | ["payload", "umask"])
+                if matches!(path[..], [.., "files", "*", "mode"] | [.., "umask"])
                     && self.is_text(path)
                     && written.starts_with("0o") =>
             {
@@ -145,7 +165,7 @@ impl Writer {
         };
         let first = path.first().copied().unwrap_or_default();
         (self.payload_has_text || first != "payload")
-            && TEXT_FIELDS.iter().any(|field| field.starts_with(first) && matches(field))
+            && self.texts.iter().any(|field| field.starts_with(first) && matches(field))
     }
 }
 

@@ -58,7 +58,7 @@ struct Reader {
 ///
 /// # Errors
 /// If the text is not YAML, or has something that a job can't have. The message has the line.
-pub(super) fn read(text: &str) -> Result<Vec<Rc<Node>>, String> {
+pub(crate) fn read(text: &str) -> Result<Vec<Rc<Node>>, String> {
     let mut reader = Reader::default();
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error: ScanError| {
@@ -229,7 +229,7 @@ fn unknown_tag(tag: &Tag) -> String {
 }
 
 /// Returns the JSON value of an unquoted scalar. What looks different as a JSON number stays text, such as `0123`.
-fn json(text: &str) -> String {
+pub(crate) fn json(text: &str) -> String {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => "null".to_owned(),
         "true" | "True" | "TRUE" => "true".to_owned(),

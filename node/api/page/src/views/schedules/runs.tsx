@@ -17,7 +17,7 @@ const HEIGHT_MIN = 10;
 /** The id of a group ends like this, and no id of a job does. */
 const GROUP_ENDING = "00000";
 
-export function needsAttention(row: Schedule): boolean {
+export function needsAttention(row: Pick<Schedule, "status">): boolean {
   return STATUS_TONE[row.status] === "bad" || STATUS_TONE[row.status] === "warn";
 }
 
@@ -38,7 +38,7 @@ function summary(runs: Run[]): string {
 
 /** The newest run is at the right. A bar is as high as its run was long. A failure has a dot below it, and a time without a run
  * is only a dash, so the strip can be read without its colours. */
-export function Strip({ row }: { row: Schedule }) {
+export function Strip({ row, href }: { row: Pick<Schedule, "name" | "runs">; href?: string }) {
   if (row.runs.length === 0) return <span class="muted">No run yet</span>;
   const longest = Math.max(1, ...row.runs.map((run) => run.duration_ms ?? 0));
   const bar = (run: Run, age: number) => {
@@ -54,7 +54,7 @@ export function Strip({ row }: { row: Schedule }) {
     );
   };
   return (
-    <a class="strip" href={hrefOf("jobs", { schedule: row.name })} aria-label={`Last runs of ${row.name}: ${summary(row.runs)}`}>
+    <a class="strip" href={href ?? hrefOf("jobs", { schedule: row.name })} aria-label={`Last runs of ${row.name}: ${summary(row.runs)}`}>
       <svg width={PLACES * STEP} height={HEIGHT + 6} viewBox={`0 0 ${PLACES * STEP} ${HEIGHT + 6}`} aria-hidden="true">{row.runs.map(bar)}</svg>
     </a>
   );

@@ -1,0 +1,55 @@
+// The form that starts a run, made from the parameters of its workflow.
+
+import { useSignal } from "@preact/signals";
+import { errorText, requestJson } from "../../api/client";
+import type { ParamSpec, WorkflowRun } from "../../api/types";
+import { ErrorMessage } from "../../parts/widgets";
+import { go, hrefOfWorkflowRun } from "../../router";
+
+function isNumber({ type }: ParamSpec): boolean {
+  return type === "integer" || type === "number";
+}
+
+function Field({ name, param }: { name: string; param: ParamSpec }) {
+  const help = param.description && <small>{param.description}</small>;
+  const first = String(param.default ?? "");
+  if (param.type === "boolean") return <label class="check"><input type="checkbox" name={name} defaultChecked={param.default === true} /> {name}{help}</label>;
+  if (param.choices !== undefined) {
+    const choices = [...(param.default === undefined ? [""] : []), ...param.choices.map(String)];
+    return <label>{name}<select name={name} required={param.default === undefined}>{choices.map((one) => <option key={one} value={one} selected={one === first}>{one}</option>)}</select>{help}</label>;
+  }
+  const common = { name, defaultValue: first, required: true };
+  if (isNumber(param)) return <label>{name}<input {...common} type="number" step={param.type === "number" ? "any" : 1} />{help}</label>;
+  if (param.type === "date") return <label>{name}<input {...common} type="date" />{help}</label>;
+  return <label>{name}<input {...common} required={param.default === undefined} />{help}</label>;
+}
+
+function valueOf(name: string, param: ParamSpec, text: string | null): unknown {
+  if (param.type === "boolean") return text !== null;
+  if (param.type === "integer" && !Number.isSafeInteger(Number(text))) throw new Error(`${name} is too large for a browser; use \`relais run\`.`);
+  return isNumber(param) ? Number(text) : text;
+}
+
+export function RunForm({ path, params }: { path: string; params: Record<string, ParamSpec> }) {
+  const error = useSignal<string | null>(null);
+  const isBusy = useSignal(false);
+  const start = async (form: HTMLFormElement) => {
+    const given = new FormData(form);
+    isBusy.value = true;
+    try {
+      const values = Object.entries(params).map(([name, param]) => [name, valueOf(name, param, given.get(name) as string | null)]);
+      const run = await requestJson<WorkflowRun>(`${path}:run`, { method: "POST", body: { params: Object.fromEntries(values) } });
+      go(hrefOfWorkflowRun(run.id));
+    } catch (thrown) {
+      error.value = errorText(thrown);
+    }
+    isBusy.value = false;
+  };
+  return (
+    <form class="run-form" onSubmit={(event) => { event.preventDefault(); void start(event.currentTarget); }}>
+      {error.value && <ErrorMessage what={error.value} />}
+      <div class="fields">{Object.entries(params).map(([name, param]) => <Field key={name} name={name} param={param} />)}</div>
+      <div class="buttons"><button class="primary" disabled={isBusy.value}>Start</button></div>
+    </form>
+  );
+}

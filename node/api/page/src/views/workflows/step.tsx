@@ -1,0 +1,80 @@
+// One step of a run: why it ended as it did, its output, and what a person can do about it.
+
+import { requestJson } from "../../api/client";
+import { ENDED, type Job, type RunStep, type WorkflowRun } from "../../api/types";
+import { count } from "../../format";
+import { useResource } from "../../live/resource";
+import { confirmed } from "../../parts/dialogs";
+import { LogView } from "../../parts/logview";
+import { Badge, Panel } from "../../parts/widgets";
+import { hrefOf, hrefOfJob } from "../../router";
+
+const POLL_MS = 2_000;
+
+/** Asks whether to continue a run: at its failed steps, and also at `from`. */
+export function continueRun(run: WorkflowRun, from: string | null, onChange: () => void): void {
+  let latest = false;
+  confirmed({
+    title: from === null ? "Continue this run?" : `Continue from ${from}?`,
+    body: (
+      <>
+        <p>The failed steps{from !== null && `, ${from},`} and all steps after them run again. The others stay as they are.</p>
+        <label class="check"><input type="checkbox" onChange={(event) => (latest = event.currentTarget.checked)} /> Use the newest version of the workflow</label>
+      </>
+    ),
+    verb: "Continue it",
+    act: async () => {
+      await requestJson(`v1/runs/${run.id}:retry`, { method: "POST", body: { from, latest } });
+      onChange();
+      return "The run goes on.";
+    },
+  });
+}
+
+function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject", onChange: () => void): void {
+  let comment = "";
+  confirmed({
+    title: `${verb} ${name}?`,
+    body: (
+      <>
+        <p>{run.steps[name]?.approval?.text}</p>
+        <label>Comment (optional)<input maxLength={500} onInput={(event) => (comment = event.currentTarget.value)} /></label>
+      </>
+    ),
+    verb: `${verb} it`,
+    danger: verb === "Reject",
+    act: async () => {
+      await requestJson(`v1/runs/${run.id}:${verb.toLowerCase()}`, { method: "POST", body: { step: name, comment } });
+      onChange();
+      return `${name} is ${verb === "Approve" ? "approved" : "rejected"}.`;
+    },
+  });
+}
+
+function Output({ id }: { id: string }) {
+  const job = useResource<Job>(`v1/jobs/${id}`, ["reset"], POLL_MS).value.value;
+  if (job === null || job.attempts.length === 0 || job.worker !== null) return null;
+  return <LogView job={id} attempts={job.attempts.map((one) => one.number)} />;
+}
+
+export function StepPanel({ run, name, step, onChange }: { run: WorkflowRun; name: string; step: RunStep; onChange: () => void }) {
+  // To name a failed step would repeat its items that have succeeded, too.
+  const from = step.state === "succeeded" || run.state === "succeeded" ? name : null;
+  return (
+    <Panel title={`Step ${name}`} id="step" side={<Badge word={step.state} />}>
+      <div class="step">
+        {step.approval && <p class="job-title">{step.approval.text}</p>}
+        {step.reason && <p class={step.state === "failed" ? "job-error" : "muted"}>{step.reason}</p>}
+        {step.items && <p>{count(step.items.succeeded)} of {count(step.items.total)} items have succeeded.</p>}
+        <div class="buttons">
+          {step.state === "waiting" && <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>Approve</button>}
+          {step.state === "waiting" && <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>Reject</button>}
+          {ENDED.has(run.state) && <button type="button" class={step.state === "failed" ? "primary" : undefined} onClick={() => continueRun(run, from, onChange)}>Continue from here</button>}
+          {step.job && <a href={hrefOfJob(step.job)}>Show the job</a>}
+          {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
+        </div>
+        {step.job && step.approval === null && <Output key={step.job} id={step.job} />}
+      </div>
+    </Panel>
+  );
+}

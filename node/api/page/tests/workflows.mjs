@@ -1,0 +1,83 @@
+// A run of 30 steps fails, is continued and approved: in light, in dark and on a phone.
+import assert from "node:assert/strict";
+import { rmSync, writeFileSync } from "node:fs";
+import { ask, axe, harmless, quiet, until } from "./common.mjs";
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+const SHOPS = ["paris", "lyon", "nice", "lille", "nantes", "rennes"];
+
+function definition(repaired) {
+  const steps = { prepare: { run: "true" } };
+  for (const shop of SHOPS) {
+    steps[`fetch_${shop}`] = { needs: ["prepare"], run: "true" };
+    steps[`clean_${shop}`] = { needs: [`fetch_${shop}`], run: "true" };
+    steps[`load_${shop}`] = { needs: [`clean_${shop}`], run: "true" };
+    steps[`count_${shop}`] = { needs: [`load_${shop}`], run: "true" };
+  }
+  steps.load_nice = { needs: ["clean_nice"], env: { NOTE: "${{ params.note }}" }, run: `test -e '${repaired}' || { echo "line 7 is no order: $NOTE" >&2; exit 3; }` };
+  steps.report = { needs: SHOPS.map((shop) => `count_${shop}`), run: "true" };
+  steps.check = { needs: ["report"], if: "${{ params.publish }}", approval: { text: "Publish ${{ params.note }}?" } };
+  steps.publish = { needs: ["check"], run: "true" };
+  steps.unlock = { needs: { publish: "finished" }, run: "true" };
+  steps.constructor = { needs: { report: "failed" }, run: "true" };
+  const params = {
+    region: { type: "string", choices: ["eu", "us"], default: "eu" },
+    day: { type: "date", default: "2026-12-24" },
+    limit: { type: "integer", default: 1000, description: "The most rows of a shop" },
+    note: { type: "string", default: "" },
+    publish: { type: "boolean", default: false },
+  };
+  return { description: "Loads the orders of all shops.", params, steps };
+}
+
+export async function workflows(given) {
+  const [node] = given.nodes;
+  const repaired = `${given.out}/repaired-${process.pid}`;
+  await ask(node, "/v1/workflows/orders", { method: "PUT", body: definition(repaired) });
+  writeFileSync(repaired, "");
+  await Promise.all([1, 2].map(() => ask(node, "/v1/workflows/orders:run?wait=60s", { method: "POST", body: {} })));
+  const looks = { light: {}, dark: { colorScheme: "dark" }, narrow: { viewport: { width: 390, height: 844 } } };
+  for (const [look, options] of Object.entries(looks)) {
+    rmSync(repaired);
+    const { context, seen } = await given.watched(options);
+    const page = await context.newPage();
+    const shoot = async (name) => {
+      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name}, ${look}: nothing scrolls sideways`);
+      if (given.long || look === "light") await axe(page, `${name}, ${look}`);
+      await page.screenshot({ path: `${given.out}/${name}-${look}.png`, fullPage: true });
+    };
+    const click = (name) => page.getByRole("button", { name, exact: true }).click();
+    const hasState = (state) => page.locator(`#run-state[data-state=${state}]`).waitFor();
+
+    await page.goto(new URL("/workflows", node.url).href);
+    await page.getByRole("link", { name: "orders", exact: true }).click();
+    await page.getByLabel("region").selectOption("us");
+    await page.getByLabel("note").fill(MARKUP);
+    await page.getByLabel("publish", { exact: true }).check();
+    await click("Start");
+    await hasState("failed");
+    await page.reload();
+    await until("the output of the failed step", async () => (await page.innerText("main")).includes(`line 7 is no order: ${MARKUP}`));
+    assert.equal(await page.locator(".graph g").count(), 30);
+    await shoot("failed-run");
+    const id = page.url().split("/").at(-1);
+
+    await page.getByRole("link", { name: "orders", exact: true }).click();
+    await page.locator(".run-grid .bad").first().waitFor();
+    await shoot("form-and-grid");
+    await page.locator(".run-grid .bad").first().click();
+    writeFileSync(repaired, "");
+    await click("Continue from here");
+    await click("Continue it");
+    await click("Approve");
+    await click("Approve it");
+    await hasState("succeeded");
+    const run = await ask(node, `/v1/runs/${id}`);
+    assert.deepEqual(run.params, { region: "us", day: "2026-12-24", limit: 1000, note: MARKUP, publish: true });
+    assert.deepEqual([run.round, run.steps.publish.state], [1, "succeeded"]);
+    quiet(seen);
+    await context.close();
+  }
+  rmSync(repaired);
+  harmless();
+}

@@ -1,0 +1,182 @@
+//! `POST /v1/apply`: makes the cluster match the documents of a project. It checks everything first, and then changes all
+//! or nothing. [`export`] returns such documents.
+
+mod differences;
+pub(crate) mod export;
+mod objects;
+
+use crate::commit::{check_feature, wait_until_applied};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::jobs::files::commit_with_files;
+use crate::jobs::hidden::{NotRestored, ask_dispatcher};
+use crate::jobs::members::{self, Members};
+use crate::{Api, audit, read, schema};
+use differences::Difference;
+use objects::{Kind, Object, Planner};
+use relais_protocol::codec;
+use relais_protocol::document::check_name;
+use relais_protocol::feature::Feature;
+use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record};
+use relais_spec::{Warning, json};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::collections::BTreeSet;
+use utoipa::ToSchema;
+
+/// The most documents, and the most changes and their bytes. The changes fit into one journal entry, also when they are sealed.
+const DOCUMENTS_MAX: usize = 10_000;
+const CHANGES_MAX: usize = 1_000;
+const CHANGES_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct ApplyBody {
+    /// The objects remember it.
+    #[schema(value_type = Option<schema::DefinitionName>)]
+    project: Option<String>,
+    /// Each has its name under one of the keys `workflow`, `schedule`, `queue`, `connection` and `channel`. Its other fields are
+    /// those of a `PUT` for that object.
+    #[schema(value_type = Vec<schema::Anything>, min_items = 1, max_items = 10000)]
+    documents: Vec<Box<RawValue>>,
+    /// Delete the objects of the project that have no document.
+    prune: Option<bool>,
+}
+
+/// What has happened to each object, or would in a dry run.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Applied {
+    objects: Vec<AppliedObject>,
+    /// Values that may be mistakes.
+    warnings: Vec<Warning>,
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct AppliedObject {
+    kind: &'static str,
+    name: String,
+    #[schema(value_type = schema::ApplyAction)]
+    action: &'static str,
+    /// The values that an update changes.
+    differences: Vec<Difference>,
+}
+
+impl AppliedObject {
+    fn of(object: &Object) -> Self {
+        let (action, differences) = match (&object.before, &object.after) {
+            _ if object.record.is_none() => ("unchanged", Vec::new()),
+            (Some(before), Some(after)) => ("update", differences::between(before, after)),
+            (None, _) => ("create", Vec::new()),
+            (_, None) => ("delete", Vec::new()),
+        };
+        Self { kind: object.kind.as_str(), name: object.name.clone(), action, differences }
+    }
+}
+
+/// Returns the kind and the name of a document, and its other fields.
+fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
+    let mut fields = members::of(text).ok_or_else(|| Problem::invalid_field("", "must be a map"))?;
+    let Some(kind) = Kind::ALL.into_iter().find(|kind| fields.contains_key(kind.as_str())) else {
+        let kinds = Kind::ALL.map(Kind::as_str);
+        let near = fields.keys().find_map(|key| Some((key, relais_spec::spelling::nearest(key, kinds.into_iter())?)));
+        return Err(match near {
+            Some((key, near)) => {
+                Problem::invalid_field(format!("/{}", json::escaped(key)), format!("did you mean `{near}`?"))
+            }
+            None => Problem::invalid_field(
+                "",
+                format!("must begin with one of the keys {}, and its name", kinds.join(", ")),
+            ),
+        });
+    };
+    let name = fields.remove(kind.as_str()).and_then(|name| serde_json::from_str(name).ok());
+    let name =
+        name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be the name, as a string"))?;
+    Ok((kind, name, fields))
+}
+
+pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
+    let (body, dry_run) = (json::read::<ApplyBody>(&request.body)?, request.query.boolean("dry_run")?);
+    let prunes = body.prune == Some(true);
+    if body.documents.is_empty() || body.documents.len() > DOCUMENTS_MAX {
+        return Err(Problem::invalid_field("/documents", format!("must have 1 to {DOCUMENTS_MAX} documents")));
+    }
+    match body.project.as_deref().map(check_name) {
+        Some(Err(why)) => return Err(Problem::invalid_field("/project", why)),
+        None if prunes => {
+            return Err(Problem::invalid_field(
+                "/prune",
+                "needs a project, so that it knows which objects are its own",
+            ));
+        }
+        _ => {}
+    }
+    read::refresh(api, false).await.require_current()?;
+    check_feature(api, Feature::Workflows, "")?;
+    let at = |index: usize, problem: Problem| problem.at(&format!("/documents/{index}"));
+    let (mut documents, mut problems, mut named) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (index, text) in body.documents.iter().enumerate() {
+        match read_document(text.get()) {
+            Ok((kind, name, _)) if !named.insert((kind.names(), name.clone())) => {
+                let twice = Problem::invalid_field(
+                    format!("/{}", kind.as_str()),
+                    format!("another document has the name `{name}`"),
+                );
+                problems.push(at(index, twice));
+            }
+            Ok((kind, name, fields)) => documents.push((kind, index, name, fields)),
+            Err(problem) => problems.push(at(index, problem)),
+        }
+    }
+    // Each object follows those that it can name.
+    documents.sort_by_key(|(kind, index, ..)| (*kind, *index));
+    let mut planner = Planner::new(api, request, body.project);
+    let pruned = if prunes && problems.is_empty() { planner.prune(&named)? } else { Vec::new() };
+    let (mut objects, mut warnings) = (Vec::new(), Vec::new());
+    for (kind, index, name, fields) in documents {
+        match planner.plan(kind, name, fields).await {
+            Ok(mut object) => {
+                warnings.extend(object.warnings.drain(..).map(|warning| warning.under(&format!("/documents/{index}"))));
+                objects.push(object);
+            }
+            Err(NotRestored::Refused(problem)) => problems.push(at(index, problem)),
+            Err(NotRestored::NoKeys) => return ask_dispatcher(api, request).await,
+        }
+        // What follows would be refused for the lack of a connection or a channel that only has a mistake.
+        if !problems.is_empty() && kind < Kind::Schedule {
+            break;
+        }
+    }
+    Problem::first_or_all(problems)?;
+    objects.extend(pruned);
+    planner.check_totals(&objects)?;
+    let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
+    commit_objects(api, objects, dry_run).await?;
+    Response::json(&applied)
+}
+
+async fn commit_objects(api: &Api, mut objects: Vec<Object>, dry_run: bool) -> Result<(), Problem> {
+    objects.retain(|object| object.record.is_some());
+    let records: Vec<Record> = objects.iter_mut().filter_map(|object| object.record.take()).collect();
+    if records.len() > CHANGES_MAX || codec::encoded_len(&records) > CHANGES_BYTES_MAX {
+        let detail = "more than 1000 objects or 512 KiB would change at once; apply a part of the files first";
+        return Err(Problem::new(ProblemKind::TooLarge, detail));
+    }
+    if dry_run || records.is_empty() {
+        audit::nothing_changed();
+        return Ok(());
+    }
+    let files: Vec<_> = objects.into_iter().flat_map(|object| object.files).collect();
+    let committed = commit_with_files(api, records, &files).await?;
+    wait_until_applied(api, committed.index).await;
+    let is_refused = |outcome: &Outcome| match outcome {
+        // A record that was sent twice finds its schedule deleted.
+        Outcome::Refused(refusal) => {
+            (*refusal != relais_protocol::record::Refusal::NoSuchSchedule).then(|| refusal.clone())
+        }
+        _ => None,
+    };
+    committed.outcomes.each.iter().find_map(is_refused).map_or(Ok(()), |refusal| Err(refusal.into()))
+}

@@ -1,0 +1,80 @@
+//! `GET /v1/export`: the objects of the cluster, as documents for `apply`.
+
+use super::objects::{DOCUMENTS, Kind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::schedules::view::SettingsView;
+use crate::{Api, definitions, queues, read, schema};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use relais_protocol::file::pieces_of;
+use relais_protocol::queue::QueueConfig;
+use relais_protocol::schedule::Schedule;
+use relais_workflow::Workflow;
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// The objects of the cluster. Secrets appear only by name, and the hidden values of schedules as `(left out)`.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Export {
+    #[schema(value_type = Vec<schema::Anything>)]
+    documents: Vec<Box<RawValue>>,
+    /// With `contents=true`: the files that the documents name, in base64, by their hashes.
+    files: BTreeMap<String, String>,
+}
+
+/// Returns a document that begins with its kind and its name. `fields` is the JSON text of an object.
+fn document(kind: Kind, name: &str, fields: &str) -> Option<Box<RawValue>> {
+    let rest = fields.strip_prefix('{')?;
+    let comma = if rest == "}" { "" } else { "," };
+    RawValue::from_string(format!("{{\"{}\":{}{comma}{rest}", kind.as_str(), Value::from(name))).ok()
+}
+
+pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
+    let (project, has_contents) =
+        (request.query.one("project")?.map(str::to_owned), request.query.boolean("contents")?);
+    read::refresh(api, false).await.require_current()?;
+    let backend = api.backend.clone();
+    let export = move || {
+        let is_wanted = |own: Option<&String>| project.is_none() || own == project.as_ref();
+        let (mut export, ledger) = (Export { documents: Vec::new(), files: BTreeMap::new() }, backend.ledger());
+        for (kind, of) in DOCUMENTS {
+            let all = ledger.documents(of).filter(|(row, _)| is_wanted(row.fields.project()));
+            export.documents.extend(
+                all.filter_map(|(row, stored)| document(kind, &row.id.name, &definitions::shown(stored).to_string())),
+            );
+        }
+        let configured = ledger
+            .queue_rows()
+            .filter(|row| row.config != QueueConfig::default() && is_wanted(row.config.fields.project()));
+        export.documents.extend(
+            configured
+                .filter_map(|row| document(Kind::Queue, row.name.as_str(), &queues::shown(&row.config).to_string())),
+        );
+        let schedules = ledger.schedules().map(|(row, _)| &row.schedule);
+        let schedules: Vec<Schedule> =
+            schedules.filter(|schedule| is_wanted(schedule.fields.project())).cloned().collect();
+        drop(ledger);
+        for schedule in schedules {
+            export.documents.extend(match schedule.job.fields.workflow() {
+                Some(version) => Workflow::stored_text(&backend.ledger(), version)
+                    .and_then(|text| serde_json::from_slice(&text).ok()),
+                None => document(
+                    Kind::Schedule,
+                    schedule.name.as_str(),
+                    &serde_json::to_string(&SettingsView::of(&schedule)).unwrap_or_default(),
+                ),
+            });
+            for (hash, size) in schedule.job.needed_files().into_iter().filter(|_| has_contents) {
+                let pieces: Option<Vec<_>> =
+                    (0..pieces_of(size)).map(|index| backend.ledger().file_piece(hash, index)).collect();
+                export.files.extend(pieces.map(|pieces| (hash.to_string(), STANDARD.encode(pieces.concat()))));
+            }
+        }
+        Response::json(&export)
+    };
+    read::in_turn(api, export).await?
+}

@@ -1,0 +1,317 @@
+//! Compares the document of one object with what is stored, and makes the record that changes it.
+
+use crate::definitions::{self, channels};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::route::Permission;
+use crate::jobs::hidden::{self, NotRestored};
+use crate::jobs::members::{self, Members};
+use crate::schedules::edit;
+use crate::schedules::view::{SettingsView, warnings_of};
+use crate::{Api, auth, queue_access, queues, workflows};
+use relais_core::ledger::Ledger;
+use relais_protocol::document::{DOCUMENTS_MAX, DocumentChange, DocumentKind};
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
+use relais_protocol::record::{Record, Refusal};
+use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName, ScheduleSet};
+use relais_protocol::spec::QueueName;
+use relais_spec::Warning;
+use relais_spec::access::{Access, Planned};
+use relais_spec::job::NewFile;
+use relais_spec::schedule::ValidSchedule;
+use relais_workflow::Workflow;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The kinds of objects. Each can name those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Channel,
+    Connection,
+    Queue,
+    Schedule,
+    Workflow,
+}
+
+impl Kind {
+    /// In the order in which a document is recognized: a workflow with a misplaced `schedule` or `queue` is still a workflow.
+    pub(super) const ALL: [Self; 5] = [Self::Workflow, Self::Schedule, Self::Connection, Self::Channel, Self::Queue];
+
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Channel => "channel",
+            Self::Connection => "connection",
+            Self::Queue => "queue",
+            Self::Schedule => "schedule",
+            Self::Workflow => "workflow",
+        }
+    }
+
+    /// Returns the kind with which it shares its names.
+    pub(super) fn names(self) -> Self {
+        self.min(Self::Schedule)
+    }
+
+    pub(super) fn of(schedule: &Schedule) -> Self {
+        if schedule.job.fields.workflow().is_some() { Self::Workflow } else { Self::Schedule }
+    }
+}
+
+/// The kinds that the ledger keeps as documents.
+pub(super) const DOCUMENTS: [(Kind, DocumentKind); 2] =
+    [(Kind::Channel, DocumentKind::Channel), (Kind::Connection, DocumentKind::Connection)];
+
+/// An object, as it is and as it will be.
+pub(super) struct Object {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) before: Option<Value>,
+    pub(super) after: Option<Value>,
+    /// `None` if nothing changes.
+    pub(super) record: Option<Record>,
+    pub(super) files: Vec<NewFile>,
+    pub(super) warnings: Vec<Warning>,
+}
+
+impl Object {
+    fn new(kind: Kind, name: &str, before: Option<Value>, after: Option<Value>, record: Option<Record>) -> Self {
+        Self { kind, name: name.to_owned(), before, after, record, files: Vec::new(), warnings: Vec::new() }
+    }
+}
+
+/// Plans the objects of one request.
+pub(super) struct Planner<'a> {
+    api: &'a Api,
+    request: &'a Request,
+    project: Option<String>,
+    planned: Planned,
+}
+
+/// Returns what a response shows of an object, with its project.
+fn shown<const LAYOUT: u8>(mut value: Value, fields: &Fields<LAYOUT>) -> Value {
+    value["project"] = json!(fields.project());
+    value
+}
+
+fn shown_schedule(ledger: &Ledger, schedule: &Schedule, text: Option<&str>) -> Value {
+    let stored = || Workflow::stored_text(ledger, schedule.job.fields.workflow()?);
+    let value = match text.map(|text| text.as_bytes().to_vec()).or_else(stored) {
+        Some(text) => serde_json::from_slice(&text),
+        None => serde_json::to_value(SettingsView::of(schedule)),
+    };
+    shown(value.unwrap_or_default(), &schedule.fields)
+}
+
+fn set_queue(queue: QueueName, config: QueueConfig) -> Record {
+    Record::Queue(Box::new(QueueChange { queue, act: QueueCommand::Set(config) }))
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(api: &'a Api, request: &'a Request, project: Option<String>) -> Self {
+        Self { api, request, project, planned: Planned::new() }
+    }
+
+    /// Returns the field with the project that an object gets. Without a project, it keeps the one that it has.
+    fn project_for<const LAYOUT: u8>(
+        &self,
+        kind: Kind,
+        before: Option<&Fields<LAYOUT>>,
+    ) -> Result<Option<Field>, Problem> {
+        match (before.and_then(Fields::project), &self.project) {
+            (Some(owner), Some(own)) if owner != own => {
+                let detail =
+                    format!("belongs to the project `{owner}`; remove it from there first, or choose another name");
+                Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", kind.as_str()), detail))
+            }
+            (owner, own) => Ok(own.as_ref().or(owner).cloned().map(Field::Project)),
+        }
+    }
+
+    /// Only an admin may change queues, connections and channels. Any token may apply a file that leaves them as they are.
+    fn check_rights(&self, object: &Object) -> Result<(), Problem> {
+        let needs_admin = object.kind < Kind::Schedule && object.record.is_some();
+        if needs_admin { auth::check_permission(&self.request.caller, Permission::Admin) } else { Ok(()) }
+    }
+
+    pub(super) async fn plan(
+        &mut self,
+        kind: Kind,
+        name: String,
+        mut fields: Members<'_>,
+    ) -> Result<Object, NotRestored> {
+        if fields.contains_key("paused") {
+            let detail = "is state, which a file does not set; use `relais schedules pause`, `workflows pause` or `queues pause`";
+            return Err(Problem::invalid_field("/paused", detail).into());
+        }
+        if kind < Kind::Schedule && self.request.caller.is_limited() {
+            return Err(queue_access::refused(&self.request.caller).into());
+        }
+        let quoted = json!(name).to_string();
+        fields.extend((kind == Kind::Workflow).then(|| (kind.as_str().to_owned(), quoted.as_str())));
+        let body = members::write(&fields);
+        let object = match kind {
+            Kind::Channel => self.document(kind, DocumentKind::Channel, &name, &body)?,
+            Kind::Connection => self.document(kind, DocumentKind::Connection, &name, &body)?,
+            Kind::Queue => self.queue(&name, &body)?,
+            Kind::Schedule => self.schedule(&name, &body).await?,
+            Kind::Workflow => self.workflow(&body)?,
+        };
+        self.check_rights(&object)?;
+        // A file that is only named by its hash must be there, or the ledger would refuse this one change.
+        let is_missing = |new: &NewFile| {
+            new.content.is_none() && !self.api.backend.ledger().has_file(new.file.sha256, new.file.size)
+        };
+        if object.files.iter().any(is_missing) {
+            return Err(Problem::from(Refusal::FileMissing).into());
+        }
+        Ok(object)
+    }
+
+    fn document(&mut self, kind: Kind, of: DocumentKind, name: &str, body: &str) -> Result<Object, Problem> {
+        let id = of.named(name);
+        let after = definitions::plan(self.api, &id, body.as_bytes())?;
+        let ledger = self.api.backend.ledger();
+        let stored = ledger.document(&id);
+        let fields: Fields<3> = self.project_for(kind, stored.map(|(row, _)| &row.fields))?.into_iter().collect();
+        let before = stored.map(|(row, before)| shown(definitions::shown(before), &row.fields));
+        let now = shown(definitions::shown(&after), &fields);
+        let change =
+            DocumentChange { id: id.clone(), version: ledger.next_version(&id), content: Some(after.clone()), fields };
+        let record = (before.as_ref() != Some(&now)).then(|| Record::DocumentChanged(Box::new(change)));
+        self.planned.insert(id, Some(after));
+        Ok(Object::new(kind, name, before, Some(now), record))
+    }
+
+    fn queue(&self, name: &str, body: &str) -> Result<Object, Problem> {
+        let queue = QueueName::parse(name).map_err(|why| Problem::invalid_field("/queue", why))?;
+        let (mut config, ledger) =
+            (queues::config(relais_spec::json::read(body.as_bytes())?)?, self.api.backend.ledger());
+        let before = ledger.queue_rows().find(|row| row.name == queue).map(|row| &row.config);
+        config.fields.extend(self.project_for(Kind::Queue, before.map(|before| &before.fields))?);
+        config.fields.alert().map_or(Ok(()), |rule| self.access(&ledger).check_alert(rule, &queue))?;
+        let view = |config: &QueueConfig| shown(queues::shown(config), &config.fields);
+        let (after, is_changed) = (view(&config), before != Some(&config));
+        Ok(Object::new(Kind::Queue, name, before.map(view), Some(after), is_changed.then(|| set_queue(queue, config))))
+    }
+
+    fn access<'l>(&'l self, ledger: &'l Ledger) -> Access<'l> {
+        Access { ledger, now: self.api.backend.now(), suggests: true, planned: &self.planned }
+    }
+
+    async fn schedule(&self, name: &str, body: &str) -> Result<Object, NotRestored> {
+        let (api, caller, of_job) =
+            (self.api, &self.request.caller, |problem: Problem| problem.with_pointer_prefix("/job"));
+        let parsed = ScheduleName::parse(name).map_err(|why| Problem::invalid_field("/schedule", why))?;
+        let before = api.backend.ledger().schedule(&parsed).map(|(row, _)| row.schedule.clone());
+        before.iter().try_for_each(|before| queue_access::check_run(caller, &before.job))?;
+        crate::schedules::parse_name(api, name)?;
+        let whole = edit::with_hidden_values(api, self.request, body, before.as_ref()).await?;
+        let checked = relais_spec::schedule::check(whole.as_bytes(), name, api.backend.now()).map_err(Problem::from)?;
+        let ValidSchedule { set: ScheduleSet { mut schedule, .. }, files, warnings } = checked;
+        queue_access::check_spec(api, caller, &schedule.job).map_err(of_job)?;
+        {
+            let ledger = api.backend.ledger();
+            self.access(&ledger).check(&mut schedule.job).map_err(|error| of_job(error.into()))?;
+            let rule = schedule.fields.alert().map(|rule| self.access(&ledger).check_alert(rule, &schedule.job.queue));
+            rule.transpose().map_err(Problem::from)?;
+            if !ledger.is_known_kind(&schedule.job.kind) {
+                return Err(of_job(Refusal::UnknownKind(schedule.job.kind).into()).into());
+            }
+        }
+        schedule.fields.extend(self.project_for(Kind::Schedule, before.as_ref().map(|before| &before.fields))?);
+        let mut warnings = edit::review(api, self.request, &schedule, warnings);
+        warnings.extend(warnings_of(&schedule));
+        let mut is_same = false;
+        if let Some(before) = &before {
+            warnings.extend(edit::increments_warning(&before.job, &schedule.job));
+            is_same = Schedule { job: schedule.job.clone(), ..before.clone() } == schedule
+                && hidden::is_same_job(api, &before.job, &schedule.job).await?;
+        }
+        Ok(Object { files, warnings, ..self.of_schedule(before, schedule, None, is_same) })
+    }
+
+    fn workflow(&self, body: &str) -> Result<Object, Problem> {
+        let checked = workflows::check(self.api, &self.request.caller, body.as_bytes(), None, &self.planned)?;
+        let Workflow { mut schedule, text, files, warnings, .. } = checked;
+        let before = workflows::replaced(self.api, &self.request.caller, &schedule.name)?;
+        schedule.fields.extend(self.project_for(Kind::Workflow, before.as_ref().map(|before| &before.fields))?);
+        let is_same = before.as_ref() == Some(&schedule);
+        Ok(Object { files, warnings, ..self.of_schedule(before, schedule, Some(&text), is_same) })
+    }
+
+    fn of_schedule(&self, before: Option<Schedule>, schedule: Schedule, text: Option<&str>, is_same: bool) -> Object {
+        let (ledger, kind, name) = (self.api.backend.ledger(), Kind::of(&schedule), schedule.name.to_string());
+        let (before, after) =
+            (before.map(|before| shown_schedule(&ledger, &before, None)), shown_schedule(&ledger, &schedule, text));
+        let record = (!is_same).then(|| Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None })));
+        Object::new(kind, &name, before, Some(after), record)
+    }
+
+    /// Returns the objects of the project that are not `named`. Those that are planned later can't name them any more.
+    pub(super) fn prune(&mut self, named: &BTreeSet<(Kind, String)>) -> Result<Vec<Object>, Problem> {
+        let (ledger, mut objects) = (self.api.backend.ledger(), Vec::new());
+        let is_named = |kind: Kind, name: &str| named.contains(&(kind.names(), name.to_owned()));
+        let is_pruned = |kind: Kind, name: &str, project: Option<&String>| {
+            project == self.project.as_ref() && !is_named(kind, name)
+        };
+        let mut add =
+            |kind, name: &str, record| objects.push(Object::new(kind, name, Some(Value::Null), None, Some(record)));
+        for Schedule { name, job, fields, .. } in ledger.schedules().map(|(row, _)| &row.schedule) {
+            let kind = if job.fields.workflow().is_some() { Kind::Workflow } else { Kind::Schedule };
+            if is_pruned(kind, name.as_str(), fields.project()) {
+                queue_access::check_run(&self.request.caller, job)?;
+                add(kind, name.as_str(), Record::ScheduleRemoved(name.clone()));
+            }
+        }
+        for row in
+            ledger.queue_rows().filter(|row| is_pruned(Kind::Queue, row.name.as_str(), row.config.fields.project()))
+        {
+            add(Kind::Queue, row.name.as_str(), set_queue(row.name.clone(), QueueConfig::default()));
+        }
+        for (kind, of) in DOCUMENTS {
+            for (row, _) in ledger.documents(of).filter(|(row, _)| is_pruned(kind, &row.id.name, row.fields.project()))
+            {
+                // The objects of this project are checked with their documents, or are deleted, too.
+                let stays = |is_queue: bool, name: &str, project: Option<&String>| {
+                    project != self.project.as_ref()
+                        && !is_named(if is_queue { Kind::Queue } else { Kind::Schedule }, name)
+                };
+                if let Some(user) = channels::user_of(&ledger, &row.id.name, stays).filter(|_| kind == Kind::Channel) {
+                    return Err(Problem::new(
+                        ProblemKind::Conflict,
+                        format!("the {} can't be pruned: {user} sends its alerts there", row.id),
+                    ));
+                }
+                let change = DocumentChange {
+                    id: row.id.clone(),
+                    version: row.version + 1,
+                    content: None,
+                    fields: Fields::default(),
+                };
+                add(kind, &row.id.name, Record::DocumentChanged(Box::new(change)));
+                self.planned.insert(row.id.clone(), None);
+            }
+        }
+        objects.iter().try_for_each(|object| self.check_rights(object)).map(|()| objects)
+    }
+
+    /// Refuses more objects than a cluster may have.
+    pub(super) fn check_totals(&self, objects: &[Object]) -> Result<(), Problem> {
+        let ledger = self.api.backend.ledger();
+        let documents = DOCUMENTS.map(|(kind, of)| (kind, ledger.documents(of).count(), DOCUMENTS_MAX));
+        for (kind, stored, most) in
+            documents.into_iter().chain([(Kind::Schedule, ledger.schedules().count(), SCHEDULES_MAX)])
+        {
+            if stored + objects.iter().filter(|object| object.kind.names() == kind && object.before.is_none()).count()
+                > most
+            {
+                return Err(Problem::new(
+                    ProblemKind::Conflict,
+                    format!("a cluster can have {most} {}s; delete some first", kind.as_str()),
+                ));
+            }
+        }
+        Ok(())
+    }
+}

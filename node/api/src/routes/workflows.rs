@@ -1,0 +1,176 @@
+//! The routes of workflows, their runs, and `apply`.
+
+use crate::apply::export::{self, Export};
+use crate::apply::{self, Applied, ApplyBody};
+use crate::http::route::{Permission, QueueAccess};
+use crate::jobs::CancelBody;
+use crate::routes::operation::Content::Json;
+use crate::routes::operation::{Operation, operation};
+use crate::routes::parameter::{
+    CONSISTENCY, EXPORT, IDEMPOTENCY_KEY, ONLY_CHECK, RUN_FILTER, SIGNATURE, WAIT, WITHOUT_RESULTS,
+};
+use crate::routes::type_schema::schema_of;
+use crate::runs::view::{RunPage, WorkflowRun};
+use crate::runs::{self, AnswerBody, ContinueBody};
+use crate::schema::{Anything, WorkflowSpec};
+use crate::workflows;
+use crate::workflows::hooks::{self, HookAnswer};
+use crate::workflows::start::{self, Backfill, BackfillBody, RunBody, TryBody};
+use crate::workflows::view::{WorkflowPage, WorkflowView};
+use futures::FutureExt;
+use relais_spec::json::EmptyBody;
+
+/// As much as a job with files.
+const WITH_FILES: usize = 24 << 20;
+/// The handlers check that a limited token may use the queues of all steps.
+const CHECKED: QueueAccess = QueueAccess::Filtered;
+
+pub(crate) fn operations() -> Vec<Operation> {
+    [of_workflows(), of_starts(), of_runs(), of_projects()].into_iter().flatten().collect()
+}
+
+fn of_workflows() -> Vec<Operation> {
+    let workflow = || Json(schema_of::<WorkflowView>());
+    vec![
+        operation("GET", "/v1/workflows", "listWorkflows", "List all workflows")
+            .served(Permission::Read, CHECKED, |api, request| workflows::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<WorkflowPage>()), "The workflows."),
+        operation("GET", "/v1/workflows/{name}", "showWorkflow", "Show a workflow")
+            .served(Permission::Read, CHECKED, |api, request| workflows::one(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, workflow(), "The workflow."),
+        operation("PUT", "/v1/workflows/{name}", "setWorkflow", "Create a workflow, or give it a new version")
+            .served(Permission::Submit, CHECKED, |api, request| workflows::set(api, request).boxed())
+            .body_bytes_max(WITH_FILES)
+            .request_body(schema_of::<WorkflowSpec>())
+            .response(201, workflow(), "The workflow is created.")
+            .response_headers(&["Location"])
+            .response(200, workflow(), "New runs get this version.")
+            .response_headers(&["Location"])
+            .problems(&[409]),
+        operation("DELETE", "/v1/workflows/{name}", "removeWorkflow", "Delete a workflow")
+            .served(Permission::Submit, CHECKED, |api, request| workflows::remove(api, request).boxed())
+            .no_content("The workflow is deleted. Its runs are kept, and those that have begun go on."),
+        operation(
+            "POST",
+            "/v1/workflows/{name}:pause",
+            "pauseWorkflow",
+            "Pause the schedule and the webhook of a workflow",
+        )
+        .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
+        .idempotent()
+        .optional_request_body(schema_of::<EmptyBody>())
+        .response(200, workflow(), "The workflow."),
+        operation("POST", "/v1/workflows/{name}:resume", "resumeWorkflow", "Resume a paused workflow")
+            .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, false).boxed())
+            .idempotent()
+            .optional_request_body(schema_of::<EmptyBody>())
+            .response(200, workflow(), "The workflow."),
+    ]
+}
+
+/// Describes a route that starts a run.
+fn starts(operation: Operation) -> Operation {
+    let run = || Json(schema_of::<WorkflowRun>());
+    operation
+        .submits()
+        .query(&[WAIT])
+        .header(&[IDEMPOTENCY_KEY])
+        .response(201, run(), "The run.")
+        .response_headers(&["Location"])
+        .response(200, run(), "An earlier request with this idempotency key has started the run.")
+        .response_headers(&["Location"])
+        .response(202, run(), "The run has not ended within `wait`.")
+        .response_headers(&["Location"])
+        .problems(&[409, 422])
+}
+
+fn of_starts() -> Vec<Operation> {
+    vec![
+        starts(
+            operation("POST", "/v1/workflows/{name}:run", "runWorkflow", "Start a run")
+                .served(Permission::Run, CHECKED, |api, request| start::run(api, request).boxed())
+                .body_bytes_max(128 << 10)
+                .optional_request_body(schema_of::<RunBody>()),
+        ),
+        starts(
+            operation("POST", "/v1/runs", "tryWorkflow", "Run a definition without storing it")
+                .served(Permission::Submit, CHECKED, |api, request| start::try_out(api, request).boxed())
+                .body_bytes_max(WITH_FILES)
+                .request_body(schema_of::<TryBody>()),
+        ),
+        operation("POST", "/v1/workflows/{name}:backfill", "backfillWorkflow", "Start the runs of past times")
+            .served(Permission::Run, CHECKED, |api, request| start::backfill(api, request).boxed())
+            .query(&[ONLY_CHECK])
+            .request_body(schema_of::<BackfillBody>())
+            .response(200, Json(schema_of::<Backfill>()), "The runs.")
+            .problems(&[409, 422]),
+        operation("POST", "/v1/hooks/{name}", hooks::ROUTE, "Start a run by a signed webhook")
+            .served(Permission::None, QueueAccess::NoJobs, |api, request| hooks::call(api, request).boxed())
+            .submits()
+            .body_bytes_max(1 << 20)
+            .details("It takes the signatures of Standard Webhooks, or GitHub's `X-Hub-Signature-256` with `X-GitHub-Delivery`.")
+            .header(&SIGNATURE)
+            .optional_request_body(schema_of::<Anything>())
+            .response(201, Json(schema_of::<HookAnswer>()), "The run is started.")
+            .response(200, Json(schema_of::<HookAnswer>()), "An earlier request with this id has started the run.")
+            .problems(&[401, 409, 422, 503]),
+    ]
+}
+
+fn of_runs() -> Vec<Operation> {
+    let run = || Json(schema_of::<WorkflowRun>());
+    vec![
+        operation("GET", "/v1/runs", "listRuns", "List runs")
+            .served(Permission::Read, CHECKED, |api, request| runs::list(api, request).boxed())
+            .query(&RUN_FILTER)
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<RunPage>()), "The runs."),
+        operation("GET", "/v1/runs/{id}", "showRun", "Show a run with its steps")
+            .served(Permission::Read, CHECKED, |api, request| runs::one(api, request).boxed())
+            .query(&[WAIT, WITHOUT_RESULTS, CONSISTENCY])
+            .response(200, run(), "The run.")
+            .problems(&[409]),
+        operation("POST", "/v1/runs/{id}:cancel", "cancelRun", "Cancel a run")
+            .served(Permission::Run, CHECKED, |api, request| runs::cancel(api, request).boxed())
+            .details("Steps that need `finished` still run. A second cancel stops those, too.")
+            .optional_request_body(schema_of::<CancelBody>())
+            .response(200, run(), "The run had not begun, and is cancelled.")
+            .response(202, run(), "Its steps are being stopped.")
+            .problems(&[409]),
+        operation("POST", "/v1/runs/{id}:retry", "continueRun", "Continue a run at the steps that have failed")
+            .served(Permission::Run, CHECKED, |api, request| runs::retry(api, request).boxed())
+            .optional_request_body(schema_of::<ContinueBody>())
+            .response(200, run(), "The run.")
+            .problems(&[409]),
+        operation("POST", "/v1/runs/{id}:approve", "approveStep", "Approve a step")
+            .served(Permission::Run, CHECKED, |api, request| runs::answer(api, request, true).boxed())
+            .request_body(schema_of::<AnswerBody>())
+            .response(200, run(), "The run.")
+            .problems(&[409]),
+        operation("POST", "/v1/runs/{id}:reject", "rejectStep", "Reject a step, so that it fails")
+            .served(Permission::Run, CHECKED, |api, request| runs::answer(api, request, false).boxed())
+            .request_body(schema_of::<AnswerBody>())
+            .response(200, run(), "The run.")
+            .problems(&[409]),
+    ]
+}
+
+fn of_projects() -> Vec<Operation> {
+    vec![
+        operation("POST", "/v1/apply", "apply", "Make the cluster match the documents of a project")
+            .served(Permission::Submit, CHECKED, |api, request| apply::apply(api, request).boxed())
+            .idempotent()
+            .body_bytes_max(WITH_FILES)
+            .details("It changes all objects or none. A change of a queue, a connection or a channel needs the role `admin`.")
+            .query(&[ONLY_CHECK])
+            .request_body(schema_of::<ApplyBody>())
+            .response(200, Json(schema_of::<Applied>()), "What has happened to each object.")
+            .problems(&[409]),
+        operation("GET", "/v1/export", "export", "Return all objects as documents")
+            .served(Permission::Submit, QueueAccess::Refused, |api, request| export::export(api, request).boxed())
+            .query(&EXPORT)
+            .response(200, Json(schema_of::<Export>()), "The documents."),
+    ]
+}

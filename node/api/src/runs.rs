@@ -1,0 +1,291 @@
+//! The runs of workflows: listing, showing, cancelling, continuing, and answering their approvals.
+//!
+//! A run is a job. So the routes of jobs take its id, too.
+
+pub(crate) mod view;
+
+use crate::commit::{commit, unexpected_reply, wait_until_applied};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::jobs::{self, CancelBody};
+use crate::{Api, queue_access, read};
+use actix_web::http::StatusCode;
+use actix_web::http::header::LOCATION;
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::ids::{Index, JobId};
+use relais_protocol::job::Job;
+use relais_protocol::record::{Outcome, Record};
+use relais_protocol::state::StateName;
+use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
+use relais_spec::json;
+use relais_workflow::state::{Progress, StepState};
+use relais_workflow::{Workflow, params, rounds};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::ToSchema;
+use view::{RunPage, WorkflowRun};
+
+/// A list looks at so many runs of other queues at most.
+const READS_MAX: usize = 2_000;
+/// A run with more steps is read like a long list.
+const QUICK_STEPS_MAX: usize = 50;
+
+fn conflict(detail: impl Into<String>) -> Problem {
+    Problem::new(ProblemKind::Conflict, detail)
+}
+
+/// Finds the run of a request by its id, or by the beginning of that.
+async fn find(api: &Api, request: &Request) -> Result<Job, Problem> {
+    let (freshness, text) = (read::refresh(api, request.query.is_local_read()?).await, &request.object);
+    let ledger = api.backend.ledger();
+    let range =
+        text.parse().map(|id: JobId| (id, id)).ok().or_else(|| JobId::prefix_range(text).filter(|_| text.len() >= 4));
+    let within = |(low, high): (JobId, JobId)| {
+        ledger.runs(Some(JobId(high.0.saturating_add(1)))).take_while(move |(id, _)| *id >= low)
+    };
+    match range.into_iter().flat_map(within).take(2).map(|(id, _)| id).collect::<Vec<_>>()[..] {
+        [_, _] => Err(conflict(format!("`{text}` matches several runs; use more digits of the id"))),
+        [id] => ledger
+            .job(id)
+            .ok_or_else(|| Problem::no_such_job(text))
+            .and_then(|run| queue_access::check_run(&request.caller, &run.spec).map(|()| run)),
+        _ => Err(freshness.not_found(Problem::new(
+            ProblemKind::NotFound,
+            format!("there is no run `{text}`; GET /v1/runs lists all runs"),
+        ))),
+    }
+}
+
+fn definition(api: &Api, spec: &relais_protocol::spec::JobSpec) -> Result<Arc<Workflow>, Problem> {
+    api.versions.of(&|| api.backend.ledger(), spec).map_err(conflict)
+}
+
+/// `GET /v1/runs`.
+pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    let query = &request.query;
+    let limit = query.integer("limit", 1, 200)?.unwrap_or(50) as usize;
+    let wrong = |detail: &str| Problem::new(ProblemKind::InvalidRequest, detail);
+    let before =
+        query.one("cursor")?.map(str::parse).transpose().map_err(|_| wrong("`cursor` must be a `next_cursor`"))?;
+    let states =
+        query.all("state").flat_map(|states| states.split(',')).map(StateName::parse).collect::<Option<Vec<_>>>();
+    let states = states
+        .ok_or_else(|| wrong("`state` must be blocked, scheduled, running, succeeded, failed, cancelled or expired"))?;
+    let workflow = query.one("workflow")?.map(str::to_owned);
+    let freshness = read::refresh(api, query.is_local_read()?).await;
+    let (backend, versions, caller) = (api.backend.clone(), api.versions.clone(), request.caller.clone());
+    let page = move || {
+        let ids: Vec<JobId> = {
+            let ledger = backend.ledger();
+            let runs =
+                ledger.runs(before).filter(|(_, run)| workflow.as_ref().is_none_or(|name| *name == run.workflow));
+            runs.filter(|(_, run)| states.is_empty() || states.contains(&run.state))
+                .map(|(id, _)| id)
+                .take(READS_MAX)
+                .collect()
+        };
+        let mut page = RunPage { runs: Vec::new(), next_cursor: None };
+        for (at, id) in ids.iter().enumerate() {
+            let run = backend.ledger().job(*id).filter(|run| caller.may_use_all(&run.spec));
+            page.runs.extend(run.map(|run| WorkflowRun::read(&*backend, &versions, &run, false)));
+            page.next_cursor = (at + 1 < ids.len() || ids.len() == READS_MAX).then(|| id.to_string());
+            if page.runs.len() == limit {
+                break;
+            }
+        }
+        Response::json(&page)
+    };
+    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
+}
+
+async fn respond(api: &Api, run: Job, status: StatusCode, has_results: bool) -> HandlerResult {
+    let is_long = |workflow: Arc<Workflow>| {
+        workflow.steps.len() > QUICK_STEPS_MAX || has_results && workflow.steps.iter().any(|step| step.has_items)
+    };
+    let is_long = definition(api, &run.spec).is_ok_and(is_long);
+    let (backend, versions) = (api.backend.clone(), api.versions.clone());
+    let render =
+        move || Response::json_with_status(status, &WorkflowRun::read(&*backend, &versions, &run, has_results));
+    if is_long { read::in_turn(api, render).await? } else { render() }
+}
+
+/// Responds with a run that was changed at `index`. If this node has not applied that yet, the response has only the id.
+async fn changed(api: &Api, id: JobId, index: Index, status: StatusCode) -> HandlerResult {
+    wait_until_applied(api, index).await;
+    let run = api.backend.ledger().job(id);
+    match run {
+        Some(run) => respond(api, run, status, true).await,
+        None => Response::json_with_status(status, &serde_json::json!({ "id": id.to_string() })),
+    }
+}
+
+/// Responds to the start of a run: at once, or with `wait` when it has ended.
+pub(crate) async fn started(api: &Api, (outcome, index): (Outcome, Index), wait: Option<Duration>) -> HandlerResult {
+    let Outcome::Submitted { id, deduplicated, .. } = outcome else { return Err(unexpected_reply()) };
+    let mut status = if deduplicated { StatusCode::OK } else { StatusCode::CREATED };
+    if let Some(wait) = wait
+        && !read::await_end(api, id, &api.waiters.of(id), wait).await.is_some_and(|(run, _)| run.state.is_terminal())
+    {
+        status = StatusCode::ACCEPTED;
+    }
+    Ok(changed(api, id, index, status).await?.with_header(LOCATION, &format!("/v1/runs/{id}")))
+}
+
+/// `GET /v1/runs/{id}`.
+pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
+    let (wait, has_results) = (request.query.wait()?, !request.query.boolean("without_results")?);
+    let mut run = find(api, request).await?;
+    if let Some(wait) = wait.filter(|_| !run.state.is_terminal()) {
+        run = read::await_end(api, run.id, &api.waiters.of(run.id), wait).await.map_or(run, |(later, _)| later);
+    }
+    respond(api, run, StatusCode::OK, has_results).await
+}
+
+fn record(run: &Job, change: RunChange) -> Record {
+    Record::Run(Box::new(RunRecord { run: run.id, round: run.rerun, cancels: run.cancels(), change }))
+}
+
+/// Commits a cancel. The second one also stops the steps that clean up.
+async fn stop(api: &Api, request: &Request) -> Result<(JobId, Index, StatusCode), Problem> {
+    let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
+    let run = find(api, request).await?;
+    let is_second = run.cancel.is_some() && !run.state.is_terminal();
+    let (outcome, index) =
+        commit(api, if is_second { record(&run, RunChange::Abort) } else { Record::Cancel { job: run.id, reason } })
+            .await?;
+    Ok((
+        run.id,
+        index,
+        if outcome == (Outcome::Cancelled { now: true }) { StatusCode::OK } else { StatusCode::ACCEPTED },
+    ))
+}
+
+/// `POST /v1/runs/{id}:cancel`.
+pub(crate) async fn cancel(api: &Api, request: &Request) -> HandlerResult {
+    let (id, index, status) = stop(api, request).await?;
+    changed(api, id, index, status).await
+}
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct ContinueBody {
+    /// Also repeat this step and all steps after it.
+    from: Option<String>,
+    /// Take the newest version of the workflow, and repeat the steps that it changes.
+    latest: Option<bool>,
+}
+
+/// Returns the fields with which a run gets the newest version of its workflow. It keeps the parameters that still exist.
+fn newest(api: &Api, request: &Request, run: &Job) -> Result<(Arc<Workflow>, Vec<Field>), Problem> {
+    let name = run
+        .spec
+        .fields
+        .workflow()
+        .and_then(|version| relais_protocol::schedule::ScheduleName::parse(&version.workflow).ok());
+    let stored = name.and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.job.clone()));
+    let stored = stored.filter(|spec| spec.fields.workflow().is_some());
+    let stored = stored.ok_or_else(|| {
+        Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first")
+    })?;
+    queue_access::check_run(&request.caller, &stored)?;
+    let workflow = definition(api, &stored)?;
+    let mut given: Map<String, Value> =
+        run.spec.fields.params().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    given.retain(|name, _| workflow.params.iter().any(|param| param.name == *name));
+    let values = params::resolve(&workflow.params, &given)
+        .map_err(|errors| Problem::with_field_errors(ProblemKind::Conflict, errors))?;
+    let fields = stored.fields.iter().cloned().chain([Field::Params(values.to_string())]).collect();
+    Ok((workflow, fields))
+}
+
+/// Commits the next round of a run.
+async fn go_on(api: &Api, request: &Request, body: ContinueBody) -> Result<(JobId, Index), Problem> {
+    let run = find(api, request).await?;
+    if !run.state.is_terminal() {
+        return Err(conflict("the run has not ended; wait for it, or cancel it"));
+    }
+    let old = definition(api, &run.spec)?;
+    let (new, fields) = if body.latest == Some(true) { newest(api, request, &run)? } else { (old.clone(), Vec::new()) };
+    let from =
+        body.from.map(|step| new.position(&step)).transpose().map_err(|why| Problem::invalid_field("/from", why))?;
+    let rounds = rounds::next(&|| api.backend.ledger(), &run, &old, &new, from.as_slice());
+    let rounds = rounds
+        .ok_or_else(|| conflict("the run has succeeded; to repeat some of its steps, name the first one in `from`"))?;
+    let fields: Fields<4> = fields.into_iter().chain([Field::Rounds(rounds)]).collect();
+    Ok((run.id, commit(api, record(&run, RunChange::Continue(fields))).await?.1))
+}
+
+/// `POST /v1/runs/{id}:retry`.
+pub(crate) async fn retry(api: &Api, request: &Request) -> HandlerResult {
+    let (id, index) = go_on(api, request, json::read_optional(&request.body)?).await?;
+    changed(api, id, index, StatusCode::OK).await
+}
+
+fn is_run(api: &Api, text: &str) -> bool {
+    text.parse()
+        .ok()
+        .and_then(|id| api.backend.ledger().job(id))
+        .is_some_and(|job| job.spec.fields.workflow().is_some())
+}
+
+/// `POST /v1/jobs/{id}:cancel`, for a job that may be a run.
+pub(crate) async fn cancel_job(api: &Api, request: &Request) -> HandlerResult {
+    if !is_run(api, &request.object) {
+        return jobs::cancel(api, request, &request.object).await;
+    }
+    let (id, index, status) = stop(api, request).await?;
+    jobs::job_response(api, id, index, status).await
+}
+
+/// `POST /v1/jobs/{id}:retry`, for a job that may be a run.
+pub(crate) async fn retry_job(api: &Api, request: &Request) -> HandlerResult {
+    if !is_run(api, &request.object) {
+        return jobs::retry::one(api, request, &request.object).await;
+    }
+    let (id, index) = go_on(api, request, json::read_optional(&request.body)?).await?;
+    jobs::job_response(api, id, index, StatusCode::OK).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct AnswerBody {
+    /// The name of the approval step.
+    step: String,
+    #[schema(max_length = 500)]
+    comment: Option<String>,
+}
+
+/// `POST /v1/runs/{id}:approve` and `:reject`.
+pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> HandlerResult {
+    let AnswerBody { step: name, comment } = json::read(&request.body)?;
+    let comment = Some(comment.unwrap_or_default()).filter(|comment| comment.chars().count() <= 500);
+    let comment = comment.ok_or_else(|| Problem::invalid_field("/comment", "is longer than 500 characters"))?;
+    let run = find(api, request).await?;
+    let workflow = definition(api, &run.spec)?;
+    let step = &workflow.steps[workflow.position(&name).map_err(|why| Problem::invalid_field("/step", why))?];
+    let state = StepState::read(&api.backend.ledger(), &run, step);
+    let job = match (state.progress, state.job) {
+        _ if step.kind != APPROVAL => return Err(Problem::invalid_field("/step", format!("`{name}` is no approval"))),
+        (Progress::Open, Some(job)) => job,
+        (Progress::Pending, _) => {
+            return Err(conflict(format!("`{name}` does not ask yet, because earlier steps have not ended")));
+        }
+        (progress, _) => {
+            return Err(conflict(format!("`{name}` takes no answer any more: it is {}", progress.as_str())));
+        }
+    };
+    let (allowed, caller) = (view::Approval::of(&job).by, &request.caller);
+    // A cluster without tokens knows no names.
+    if !allowed.is_empty() && caller.details.token.is_some() && !allowed.contains(&caller.name) {
+        return Err(Problem::new(
+            ProblemKind::Forbidden,
+            format!("only the token {} may answer `{name}`", allowed.join(" or ")),
+        ));
+    }
+    let answer = Answer { job: job.id, is_approved, by: caller.name.clone(), comment };
+    let (_, index) = commit(api, Record::Approval(Box::new(answer))).await?;
+    changed(api, run.id, index, StatusCode::OK).await
+}

@@ -1,0 +1,126 @@
+//! The schemas of a workflow's definition. `relais schema` gives them to editors.
+
+use relais_spec::schema::one_of;
+use relais_spec::schemas;
+use serde_json::{Value, json};
+
+fn named(name: &str) -> Value {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+fn described(kind: &str, description: &str) -> Value {
+    json!({"type": kind, "description": description})
+}
+
+fn closed(description: &str, properties: Value) -> Value {
+    json!({"type": "object", "description": description, "additionalProperties": false, "properties": properties})
+}
+
+fn by_name(schema: &str) -> Value {
+    json!({"type": "object", "propertyNames": {"type": "string", "pattern": "^[a-z][a-z0-9_]{0,63}$"}, "additionalProperties": named(schema)})
+}
+
+/// The fields that a step and the defaults have.
+fn of_job() -> Value {
+    let text = json!({"type": "string"});
+    let mut fields = json!({
+        "name": text, "cwd": text, "user": text, "umask": text,
+        "env": described("object", "Variables: texts, or `{secret: NAME}`."),
+        "stdin": named("TextOrSecret"),
+        "background": {"type": "string", "enum": ["kill", "keep"]},
+        "files": {"type": "array", "description": "In a file, also the paths of files and folders beside it.",
+            "items": {"anyOf": [text, named("FileSpec")]}},
+    });
+    let schemas = [
+        ("queue", "QueueName"),
+        ("labels", "Labels"),
+        ("metadata", "Anything"),
+        ("priority", "Priority"),
+        ("delay", "Duration"),
+        ("run_at", "Time"),
+        ("expires_at", "Time"),
+        ("timeout", "Duration"),
+        ("grace", "Duration"),
+        ("retry", "RetrySpec"),
+        ("on_disconnect", "OnDisconnect"),
+        ("unique", "UniqueSpec"),
+        ("concurrency", "ConcurrencySpec"),
+        ("requires", "RequiresSpec"),
+        ("placement", "Placement"),
+        ("notify", "NotifySpec"),
+        ("array", "ArraySpec"),
+    ];
+    schemas.into_iter().for_each(|(field, schema)| fields[field] = named(schema));
+    fields
+}
+
+fn step() -> Value {
+    let (text, mut fields) = (json!({"type": "string"}), of_job());
+    let texts = json!({"type": "array", "items": text});
+    let need = one_of("How the step must end.", &["succeeded", "failed", "finished", "not_failed"]);
+    let own = json!({
+        "description": text,
+        "run": described("string", "A script for `sh -eu`. Values reach it through `env`."),
+        "command": {"type": "array", "description": "A program and its arguments.", "items": {"type": ["string", "number", "boolean"]}},
+        "http": described("object", "The payload of an `http` job."),
+        "copy": described("object", "The payload of a `copy` job."),
+        "task": described("object", "The payload of a job for an external worker."),
+        "approval": closed("A question that a person answers.", json!({"text": text, "by": texts, "timeout": named("Duration")})),
+        "needs": {"description": "The steps that come before it.", "anyOf": [text, texts, {"type": "object", "additionalProperties": need}]},
+        "if": {"type": ["string", "boolean"], "description": "An expression. If it is false, the step is skipped."},
+        "for_each": {"description": "A list. The step has a job for each `item`.", "anyOf": [text, {"type": "array", "items": named("AnyValue")}]},
+        "parallel": {"type": "integer", "minimum": 1, "description": "How many items run at a time."},
+        "max_failures": {"type": "integer", "minimum": 0, "description": "How many items may fail."},
+        "allow_failure": described("boolean", "The run can succeed although this step fails."),
+        "keep": {"type": "array", "items": text, "description": "The files and folders that later steps find in their folders."},
+    });
+    own.as_object().into_iter().flatten().for_each(|(field, schema)| fields[field] = schema.clone());
+    closed("A step. It has exactly one of `run`, `command`, `http`, `copy`, `task` and `approval`.", fields)
+}
+
+fn workflow() -> Value {
+    let duration = named("Duration");
+    let schedule = closed(
+        "Its times, as those of a schedule.",
+        json!({
+            "cron": named("Cron"), "every": duration, "time_zone": named("TimeZone"), "missed": named("Missed"), "overlap": named("Overlap"),
+            "skip_dates": {"type": "array", "items": named("SkipDate")}, "start_deadline": duration, "random_delay": duration,
+            "params": named("Anything"),
+        }),
+    );
+    let webhook = closed(
+        "Signed requests to `/v1/hooks/NAME` start it.",
+        json!({"secret": named("TextOrSecret"), "params": named("Anything")}),
+    );
+    let mut schema = closed(
+        "A workflow: see the manual.",
+        json!({
+            "workflow": named("QueueName"),
+            "description": {"type": "string"},
+            "params": by_name("ParamSpec"),
+            "on": closed("What starts it without a person.", json!({"schedule": {"anyOf": [named("Cron"), schedule]}, "webhook": webhook})),
+            "alert": named("AlertSpec"),
+            "defaults": closed("Fields for all steps that can have them.", of_job()),
+            "steps": by_name("StepSpec"),
+        }),
+    );
+    schema["required"] = json!(["steps"]);
+    schema["example"] = json!({"steps": {"hello": {"run": "echo hello"}}});
+    schema
+}
+
+schemas! {
+    pub(crate) enum:
+    WorkflowSpec = workflow();
+    StepSpec = step();
+    AnyValue = json!({"type": ["string", "number", "boolean", "object", "array", "null"], "description": "Any JSON value."});
+    ParamSpec = closed("A parameter. Without a default, each run must give its value.", json!({
+        "type": one_of("`string` by default.", &["string", "integer", "number", "boolean", "date"]),
+        "description": {"type": "string"},
+        "choices": {"type": "array", "items": {"type": ["string", "number", "boolean"]}},
+        "default": {"type": ["string", "number", "boolean"]},
+    }));
+    StepState = one_of("The state of a step. An approval is `waiting`. The last four are final.",
+        &["pending", "queued", "running", "retrying", "waiting", "succeeded", "failed", "cancelled", "skipped"]);
+    ApplyAction = one_of("What `apply` does with an object.", &["create", "update", "delete", "unchanged"]);
+}

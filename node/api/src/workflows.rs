@@ -1,0 +1,189 @@
+//! Workflows: showing, setting, pausing and deleting. [`start`] and [`hooks`] start their runs.
+//!
+//! A workflow is stored as a schedule, so the two share their names.
+
+pub(crate) mod hooks;
+pub(crate) mod start;
+pub(crate) mod view;
+
+use crate::commit::{check_feature, commit, only_outcome, wait_until_applied};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::{Caller, Request};
+use crate::http::response::{HandlerResult, Response};
+use crate::jobs::advice::Reviewer;
+use crate::jobs::files::commit_with_files;
+use crate::schedules::view::{RUNS_SHOWN, Snapshot, warnings_of};
+use crate::{Api, queue_access, read};
+use actix_web::http::StatusCode;
+use actix_web::http::header::LOCATION;
+use bytes::Bytes;
+use relais_protocol::document::DocumentKind;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
+use relais_protocol::record::Record;
+use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleRow, ScheduleSet};
+use relais_spec::access::{Access, Planned};
+use relais_spec::json::{self, EmptyBody};
+use relais_spec::spelling::nearest;
+use relais_workflow::Workflow;
+use view::{WorkflowPage, WorkflowView};
+
+/// Returns a stored workflow that the caller may use. The ledger should be current.
+pub(crate) fn find(api: &Api, caller: &Caller, name: &str) -> Result<ScheduleRow, Problem> {
+    let ledger = api.backend.ledger();
+    let is_workflow = |row: &&ScheduleRow| row.schedule.job.fields.workflow().is_some();
+    let found = ScheduleName::parse(name).ok().and_then(|name| Some(ledger.schedule(&name)?.0));
+    let Some(row) = found.filter(is_workflow) else {
+        let all = ledger.schedules().map(|(row, _)| row).filter(is_workflow);
+        let names = all.filter(|row| caller.may_use_all(&row.schedule.job)).map(|row| row.schedule.name.as_str());
+        let advice = nearest(name, names)
+            .map_or_else(|| "GET /v1/workflows lists all".to_owned(), |near| format!("did you mean `{near}`?"));
+        return Err(Problem::new(ProblemKind::NotFound, format!("there is no workflow `{name}`; {advice}")));
+    };
+    queue_access::check_run(caller, &row.schedule.job).map(|()| row.clone())
+}
+
+/// Like [`find`], after the ledger has caught up.
+async fn find_current(api: &Api, request: &Request) -> Result<ScheduleRow, Problem> {
+    let freshness = read::refresh(api, request.query.is_local_read()?).await;
+    find(api, &request.caller, &request.object)
+        .map_err(|problem| if problem.status() == 404 { freshness.not_found(problem) } else { problem })
+}
+
+/// `GET /v1/workflows`.
+pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    let freshness = read::refresh(api, request.query.is_local_read()?).await;
+    let (backend, caller) = (api.backend.clone(), request.caller.clone());
+    let page = move || {
+        let is_listed =
+            |schedule: &Schedule| schedule.job.fields.workflow().is_some() && caller.may_use_all(&schedule.job);
+        let names: Vec<ScheduleName> = backend
+            .ledger()
+            .schedules()
+            .filter(|(row, _)| is_listed(&row.schedule))
+            .map(|(_, log)| log.name.clone())
+            .collect();
+        let workflows = names.iter().filter_map(|name| Some(WorkflowView::read(&*backend, name)?.without_steps()));
+        Response::json(&WorkflowPage { workflows: workflows.collect() })
+    };
+    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
+}
+
+/// `GET /v1/workflows/{name}`.
+pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
+    let name = find_current(api, request).await?.schedule.name;
+    result(api, &name, StatusCode::OK, None)
+}
+
+/// Reads a definition, and checks its steps like submits. `planned` has the documents that are set with it.
+pub(crate) fn check(
+    api: &Api,
+    caller: &Caller,
+    text: &[u8],
+    name: Option<&str>,
+    planned: &Planned,
+) -> Result<Workflow, Problem> {
+    let mut workflow = Workflow::parse(text, name)?;
+    check_feature(api, Feature::Workflows, "")?;
+    let (now, mut warnings, mut problems) = (api.backend.now(), Vec::new(), Vec::new());
+    for step in &workflow.steps {
+        let authorized = step.sample().and_then(|mut valid| {
+            Access { ledger: &api.backend.ledger(), now, suggests: true, planned }
+                .check(&mut valid.spec)
+                .map(|()| valid)
+        });
+        let mut valid = match authorized {
+            Ok(valid) => valid,
+            Err(error) => {
+                problems.push(step.locate(error).into());
+                continue;
+            }
+        };
+        let allowed = queue_access::check_spec(api, caller, &valid.spec);
+        problems.extend(allowed.err().map(|problem| problem.with_pointer_prefix(&format!("/steps/{}", step.name))));
+        // No node offers the kind of an approval.
+        if step.kind != relais_protocol::workflow::APPROVAL {
+            Reviewer::new(api, caller).review(&valid.spec, &mut valid.warnings);
+        }
+        valid.warnings.iter_mut().for_each(|warning| warning.pointer = step.pointer(&warning.pointer));
+        warnings.extend(valid.warnings);
+    }
+    let (schedule, ledger) = (&workflow.schedule, api.backend.ledger());
+    let access = Access { ledger: &ledger, now, suggests: true, planned };
+    let of_alert = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
+    let secret = workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret));
+    let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
+    problems.extend([of_alert, of_hook].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
+    drop(ledger);
+    Problem::first_or_all(problems)?;
+    queue_access::check_run(caller, &schedule.job)?;
+    warnings.extend(warnings_of(schedule).into_iter().map(|warning| warning.under("/on/schedule")));
+    let unheard = schedule.fields.alert().filter(|rule| rule.to.is_none());
+    warnings.extend(unheard.and_then(|rule| Reviewer::new(api, caller).unheard_alert(Some(rule), &schedule.job)));
+    workflow.warnings.extend(warnings);
+    workflow.warnings.sort_by(|one, other| (&one.pointer, &one.detail).cmp(&(&other.pointer, &other.detail)));
+    workflow.warnings.dedup_by(|one, other| (&one.pointer, &one.detail) == (&other.pointer, &other.detail));
+    Ok(workflow)
+}
+
+/// Returns the stored workflow that a new one replaces.
+pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Result<Option<Schedule>, Problem> {
+    let Some(before) = api.backend.ledger().schedule(name).map(|(row, _)| row.schedule.clone()) else {
+        return Ok(None);
+    };
+    queue_access::check_run(caller, &before.job)?;
+    if before.job.fields.workflow().is_none() {
+        let detail = format!("a schedule has the name `{name}`; delete it, or choose another name");
+        return Err(Problem::of_field(ProblemKind::Conflict, "/workflow", detail));
+    }
+    Ok(Some(before))
+}
+
+/// `PUT /v1/workflows/{name}`.
+pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
+    read::refresh(api, false).await.require_current()?;
+    let body = view::without_read_only(&request.body);
+    let mut workflow = check(api, &request.caller, &body, Some(&request.object), &Planned::new())?;
+    let name = workflow.schedule.name.clone();
+    let before = replaced(api, &request.caller, &name)?;
+    workflow
+        .schedule
+        .fields
+        .extend(before.as_ref().and_then(|before| before.fields.project().cloned()).map(Field::Project));
+    let record = Record::ScheduleSet(Box::new(ScheduleSet { schedule: workflow.schedule.clone(), paused: None }));
+    let (_, index) = commit_with_files(api, vec![record], &workflow.files).await.and_then(only_outcome)?;
+    wait_until_applied(api, index).await;
+    let status = if before.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    Ok(result(api, &name, status, Some(workflow))?.with_header(LOCATION, &format!("/v1/workflows/{name}")))
+}
+
+/// `DELETE /v1/workflows/{name}`. Its runs are kept, and those that have begun go on.
+pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
+    let name = find_current(api, request).await?.schedule.name;
+    let (_, index) = commit(api, Record::ScheduleRemoved(name)).await?;
+    wait_until_applied(api, index).await;
+    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+}
+
+/// `POST /v1/workflows/{name}:pause` and `:resume`.
+pub(crate) async fn pause(api: &Api, request: &Request, on: bool) -> HandlerResult {
+    let _: EmptyBody = json::read_optional(&request.body)?;
+    let name = find_current(api, request).await?.schedule.name;
+    let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
+    wait_until_applied(api, index).await;
+    result(api, &name, StatusCode::OK, None)
+}
+
+/// If this node has not applied a change yet, the response has only the name.
+fn result(api: &Api, name: &ScheduleName, status: StatusCode, checked: Option<Workflow>) -> HandlerResult {
+    match WorkflowView::read(&*api.backend, name) {
+        Some(view) => Response::json_with_status(status, &view.with_warnings(checked.map(|checked| checked.warnings))),
+        None => Response::json_with_status(status, &serde_json::json!({ "workflow": name.as_str() })),
+    }
+}
+
+/// Copies what the ledger knows of a workflow, and its stored text.
+fn snapshot(ledger: &relais_core::ledger::Ledger, name: &ScheduleName) -> Option<(Snapshot, Vec<u8>)> {
+    let text = Workflow::stored_text(ledger, ledger.schedule(name)?.0.schedule.job.fields.workflow()?)?;
+    Some((Snapshot::of(ledger, name, RUNS_SHOWN)?, text))
+}

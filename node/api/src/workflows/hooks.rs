@@ -1,0 +1,96 @@
+//! `POST /v1/hooks/{name}`: starts a run for a request with the right signature. It needs no token.
+
+use super::find_current;
+use super::start::{RunBody, definition, trigger};
+use crate::Api;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::{Request, Signed};
+use crate::http::response::{HandlerResult, Response};
+use crate::jobs::hidden::ask_dispatcher;
+use crate::schema::Id;
+use actix_web::http::StatusCode;
+use relais_protocol::document::DocumentKind;
+use relais_protocol::record::Outcome;
+use relais_protocol::secret::SealedFor;
+use relais_protocol::time::UnixMs;
+use relais_spec::job::check_key;
+use relais_spec::webhook_signature::{SigningKey, verifies_github};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The id of its route.
+pub(crate) const ROUTE: &str = "callHook";
+/// How far the time of a signature may be from now, in seconds. Later, a recorded request can't be sent again.
+const TOLERANCE_S: u64 = 300;
+
+/// The run that a webhook has started. It has no more, because its sender has no token.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct HookAnswer {
+    id: Id,
+    /// Whether an earlier request with the same delivery id has started it.
+    deduplicated: bool,
+}
+
+fn refused(why: &str) -> Problem {
+    Problem::new(ProblemKind::Unauthorized, why)
+}
+
+fn verify(signed: &Signed, secret: &str, body: &[u8], now: UnixMs) -> Result<(), Problem> {
+    let is_right = match &signed.timestamp {
+        Some(time) if time.parse::<u64>().map_or(true, |seconds| seconds.abs_diff(now.0 / 1_000) > TOLERANCE_S) => {
+            return Err(refused("`webhook-timestamp` is more than 5 minutes from now; sign the request again"));
+        }
+        Some(time) => SigningKey::of(secret).is_ok_and(|key| key.verifies(&signed.id, time, body, &signed.signature)),
+        None => verifies_github(secret, body, &signed.signature),
+    };
+    if is_right {
+        Ok(())
+    } else {
+        Err(refused("the signature is wrong; sign the body with the secret of the workflow's webhook"))
+    }
+}
+
+pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
+    let Some(signed) = request.caller.details.signed.as_ref().filter(|signed| check_key(&signed.id).is_ok()) else {
+        return Err(refused(
+            "the request is not signed; send `webhook-id`, `webhook-timestamp` and `webhook-signature`, or \
+             `X-GitHub-Delivery` and `X-Hub-Signature-256`",
+        ));
+    };
+    // A stranger learns no other names.
+    let none = || Problem::new(ProblemKind::NotFound, "no workflow with this name has a webhook");
+    let row =
+        find_current(api, request).await.map_err(|problem| if problem.status() == 404 { none() } else { problem })?;
+    let workflow = definition(api, &row.schedule)?;
+    let hook = workflow.hook.as_ref().ok_or_else(none)?;
+    let unusable = || Problem::new(ProblemKind::Conflict, "the secret of this webhook can't be used; set it again");
+    let stored = api
+        .backend
+        .ledger()
+        .document(&DocumentKind::Secret.named(&hook.secret))
+        .map(|(row, secret)| (row.version, secret.text.clone()));
+    let (version, sealed) = stored.ok_or_else(unusable)?;
+    let Some(secret) = api.backend.open_sealed(SealedFor::Secret(hook.secret.clone(), version), sealed).await else {
+        return ask_dispatcher(api, request).await;
+    };
+    verify(signed, &secret.map_err(|_| unusable())?.0, &request.body, api.backend.now())?;
+    if row.paused {
+        return Err(Problem::new(
+            ProblemKind::Conflict,
+            "the workflow is paused; send the request again when it is resumed",
+        ));
+    }
+    let body =
+        if request.body.is_empty() { Ok(serde_json::Value::Null) } else { serde_json::from_slice(&request.body) };
+    let body = body.map_err(|error| Problem::new(ProblemKind::Malformed, format!("the body is not JSON: {error}")))?;
+    let params = hook.params(body).map_err(|why| Problem::invalid_field("", why))?;
+    let by = format!("hook/{}", row.schedule.name);
+    let key = format!("{by}/{}", signed.id);
+    match trigger(api, request, &workflow, RunBody::of(params), by, Some(key)).await? {
+        (Outcome::Submitted { id, deduplicated, .. }, _) => {
+            let status = if deduplicated { StatusCode::OK } else { StatusCode::CREATED };
+            Response::json_with_status(status, &HookAnswer { id: Id(id), deduplicated })
+        }
+        _ => Err(crate::commit::unexpected_reply()),
+    }
+}

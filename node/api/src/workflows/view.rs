@@ -1,0 +1,129 @@
+//! Workflows in responses: the definition, so that it can be sent back, and how its runs fare.
+
+use crate::backend::Backend;
+use crate::jobs::members;
+use crate::schedules::view::{RunView, ScheduleView};
+use crate::schema::{self, Time};
+use bytes::Bytes;
+use relais_protocol::schedule::ScheduleName;
+use relais_spec::Warning;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+/// The fields of a response that a client may send back, although it can't set them.
+const READ_ONLY: [&str; 12] = [
+    "name",
+    "version",
+    "project",
+    "times",
+    "paused",
+    "status",
+    "last_success_at",
+    "consecutive_failures",
+    "channels",
+    "next",
+    "runs",
+    "warnings",
+];
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct WorkflowPage {
+    pub(super) workflows: Vec<WorkflowView>,
+}
+
+/// A workflow. The fields of its definition are as in a `WorkflowSpec`. A list has no `steps` and no `defaults`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Workflow)]
+pub(crate) struct WorkflowView {
+    workflow: String,
+    /// The same as `workflow`.
+    name: String,
+    description: Option<String>,
+    #[schema(value_type = Option<std::collections::BTreeMap<String, schema::ParamSpec>>)]
+    params: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
+    on: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
+    alert: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
+    defaults: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
+    steps: Option<Box<RawValue>>,
+    /// The beginning of the hash of the definition and its files.
+    version: String,
+    /// The project whose files define it.
+    project: Option<String>,
+    /// Its times in plain English.
+    times: String,
+    paused: bool,
+    #[schema(value_type = schema::ScheduleStatus)]
+    status: &'static str,
+    last_success_at: Option<Time>,
+    consecutive_failures: u32,
+    /// The channels that hear of its trouble.
+    channels: Vec<String>,
+    next: Vec<Time>,
+    /// The last 20 runs, newest first, without those of backfills.
+    runs: Vec<RunView>,
+    /// After a change: the values that may be mistakes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Warning>,
+}
+
+impl WorkflowView {
+    pub(super) fn read(backend: &dyn Backend, name: &ScheduleName) -> Option<Self> {
+        let (snapshot, text) = super::snapshot(&backend.ledger(), name)?;
+        let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
+        let definition = members::of(&text)?;
+        let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
+        let ScheduleView {
+            description: times,
+            paused,
+            status,
+            last_success_at,
+            consecutive_failures,
+            channels,
+            next,
+            runs,
+            ..
+        } = ScheduleView::of(&snapshot, backend.now());
+        Some(Self {
+            workflow: name.to_string(),
+            name: name.to_string(),
+            description: definition.get("description").and_then(|json| serde_json::from_str(json).ok()),
+            params: raw("params"),
+            on: raw("on"),
+            alert: raw("alert"),
+            defaults: raw("defaults"),
+            steps: raw("steps"),
+            version: schedule.job.fields.workflow()?.name(),
+            project: schedule.fields.project().cloned(),
+            times,
+            paused,
+            status,
+            last_success_at,
+            consecutive_failures,
+            channels: channels.to_vec(),
+            next,
+            runs,
+            warnings: Vec::new(),
+        })
+    }
+
+    pub(super) fn without_steps(self) -> Self {
+        Self { defaults: None, steps: None, ..self }
+    }
+
+    pub(super) fn with_warnings(self, warnings: Option<Vec<Warning>>) -> Self {
+        Self { warnings: warnings.unwrap_or_default(), ..self }
+    }
+}
+
+/// Removes the fields that only responses have. `name` stays unless the body is a response, because it is a likely mistake.
+pub(super) fn without_read_only(body: &Bytes) -> Bytes {
+    let given = std::str::from_utf8(body).ok().and_then(members::of);
+    let Some(mut given) = given.filter(|given| given.contains_key("version")) else { return body.clone() };
+    given.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+    members::write(&given).into()
+}

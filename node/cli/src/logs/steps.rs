@@ -1,0 +1,179 @@
+//! Shows the steps of a run as a tree with their output, and waits for its end.
+
+use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_TIMED_OUT, Failure, one_line};
+use crate::jobs::wait::interrupted;
+use crate::output::humanize::elapsed;
+use crate::output::{Format, Printer};
+use crate::signals::unless_interrupted;
+use relais_client::types::{Job, RunStep, WorkflowRun};
+use relais_client::{Client, Request, Response};
+use relais_protocol::time::UnixMs;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// How long a look at a run waits for its end while the steps are shown, and otherwise.
+const SHORT_WAIT: Duration = Duration::from_millis(200);
+const LONG_WAIT: Duration = Duration::from_secs(20);
+/// The output of so many items of a step is shown.
+const ITEMS_SHOWN: usize = 20;
+
+/// What was printed of a run.
+#[derive(Default)]
+struct Tree {
+    /// The last line of each step.
+    lines: HashMap<String, String>,
+    /// The step under which the last line stands.
+    current: String,
+    /// For each job, its attempt and the bytes of that which were printed.
+    printed: HashMap<String, (u64, usize)>,
+}
+
+fn has_ended(state: &str) -> bool {
+    ["succeeded", "failed", "cancelled", "expired", "skipped"].contains(&state)
+}
+
+async fn read(
+    client: &Client,
+    id: &str,
+    wait: Duration,
+    has_results: bool,
+) -> Result<(Response, WorkflowRun), Failure> {
+    let path = format!("/v1/runs/{id}?wait={}ms&without_results={}", wait.as_millis(), !has_results);
+    let response = client.send(&Request::get(path).long_poll(client.retry_for_waiting())).await?;
+    let run = response.json()?;
+    Ok((response, run))
+}
+
+/// Prints the steps that have begun, with their output so far.
+pub(crate) async fn print(client: &Client, printer: Printer, id: &str) -> Result<(), Failure> {
+    Tree::default().update(client, printer, &read(client, id, Duration::ZERO, false).await?.1).await
+}
+
+/// Waits for the end of a run, and returns the exit code for it.
+pub(crate) async fn until_ended(client: &Client, printer: Printer, id: &str, shows_steps: bool) -> Result<u8, Failure> {
+    let is_json = matches!(printer.format, Format::Json | Format::Jsonl);
+    let shows_steps = shows_steps && printer.format == Format::Table;
+    let wait = async {
+        let mut tree = Tree::default();
+        loop {
+            let (response, run) = read(client, id, if shows_steps { SHORT_WAIT } else { LONG_WAIT }, is_json).await?;
+            if shows_steps {
+                tree.update(client, printer, &run).await?;
+            }
+            if has_ended(&run.state) {
+                return Ok::<_, Failure>((response, run));
+            }
+        }
+    };
+    let Some(ended) = unless_interrupted(wait).await else { return Ok(interrupted(id)) };
+    let (response, run) = ended?;
+    if is_json {
+        printer.json(&response)?;
+    } else if shows_steps {
+        printer.line(&format!(
+            "└─ the run has {}",
+            if run.state == "cancelled" { "been cancelled" } else { &run.state }
+        ))?;
+    }
+    if let Some(error) = &run.error {
+        tell!(
+            "relais: {}; `relais logs {id}` has the output, and `relais retry {id}` continues the run",
+            one_line(error)
+        );
+    }
+    Ok(match run.state.as_str() {
+        "succeeded" => 0,
+        "cancelled" => EXIT_CANCELLED,
+        "expired" => EXIT_TIMED_OUT,
+        _ => EXIT_FAILED,
+    })
+}
+
+impl Tree {
+    async fn update(&mut self, client: &Client, printer: Printer, run: &WorkflowRun) -> Result<(), Failure> {
+        for (name, step) in
+            in_order(run).into_iter().filter(|(_, step)| step.state != "pending" && step.state != "queued")
+        {
+            let line = format!("├─ {name} {}", summary(&run.id, name, step, None));
+            let is_new = self.lines.get(name) != Some(&line);
+            if !is_new && has_ended(&step.state) {
+                continue;
+            }
+            // The first line of a step stands above its output, and the last one below.
+            if !self.lines.contains_key(name) {
+                self.print_line(printer, name, &line)?;
+            }
+            self.print_output(client, printer, name, step).await?;
+            if self.lines.get(name) != Some(&line) && (has_ended(&step.state) || step.items.is_none()) {
+                self.print_line(printer, name, &line)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn print_line(&mut self, printer: Printer, name: &str, line: &str) -> Result<(), Failure> {
+        self.lines.insert(name.to_owned(), line.to_owned());
+        name.clone_into(&mut self.current);
+        printer.line(line)
+    }
+
+    /// Prints the new lines of a step's job, or of its first items and one that has failed.
+    async fn print_output(
+        &mut self,
+        client: &Client,
+        printer: Printer,
+        name: &str,
+        step: &RunStep,
+    ) -> Result<(), Failure> {
+        if step.started_at.is_none() || ["approval", "task"].contains(&step.kind.as_str()) {
+            return Ok(());
+        }
+        let group = step.group.as_ref().and_then(|id| id.parse::<relais_protocol::group::GroupId>().ok());
+        let count = step.items.as_ref().map_or(0, |items| items.total.min(ITEMS_SHOWN as u64) as u32);
+        let mut jobs: Vec<String> =
+            group.iter().flat_map(|group| (0..count).map(|at| group.member(at).to_string())).collect();
+        jobs.extend(step.job.clone().filter(|job| !jobs.contains(job)));
+        for id in jobs {
+            let Ok(response) = client.send(&Request::get(format!("/v1/jobs/{id}"))).await else { continue };
+            let job: Job = response.json()?;
+            let offset =
+                self.printed.get(&id).filter(|(attempt, _)| *attempt == job.attempt).map_or(0, |(_, bytes)| *bytes);
+            let output = match client.send(&Request::get(format!("/v1/jobs/{id}/logs?offset={offset}"))).await {
+                Ok(response) => response.body,
+                Err(error) if job.is_terminal() => format!("relais: {}\n", Failure::from(error)).into(),
+                Err(_) => continue,
+            };
+            let whole_lines = output.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+            let new = &output[..if job.is_terminal() { output.len() } else { whole_lines }];
+            if !new.is_empty() && self.current != name {
+                name.clone_into(&mut self.current);
+                printer.line(&format!("├─ {name}"))?;
+            }
+            let item = job.array.as_ref().map_or_else(String::new, |array| format!("[{}] ", array.index));
+            String::from_utf8_lossy(new).lines().try_for_each(|line| printer.line(&format!("│    {item}{line}")))?;
+            self.printed.insert(id, (job.attempt, offset + new.len()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the steps of a run, each after those that it needs.
+pub(crate) fn in_order(run: &WorkflowRun) -> Vec<(&String, &RunStep)> {
+    let mut steps: Vec<_> = run.steps.iter().collect();
+    steps.sort_by_key(|(_, step)| step.position);
+    steps
+}
+
+/// Says how a step stands. Without `now`, it has no duration until it has ended.
+pub(crate) fn summary(run: &str, name: &str, step: &RunStep, now: Option<UnixMs>) -> String {
+    let mut text = step.state.clone();
+    if step.started_at.is_some() && (step.finished_at.is_some() || now.is_some()) {
+        text += &format!(" ({})", elapsed(step.started_at.as_deref(), step.finished_at.as_deref(), now));
+    }
+    let items = step.items.as_ref().map(|items| format!("{} of {} items have succeeded", items.succeeded, items.total));
+    let question = step.approval.as_ref().filter(|_| step.state == "waiting");
+    let question = question.map(|approval| format!("{} `relais approve {run} {name}`", approval.text));
+    let reason = step.reason.as_ref().map(|reason| reason.trim_start_matches("skipped, because ").to_owned());
+    text.extend(reason.or(question).or(items).map(|more| format!(": {more}")));
+    text
+}

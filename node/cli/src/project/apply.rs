@@ -1,0 +1,148 @@
+//! `relais apply` and `relais diff`: make the cluster match the files of a project, or say where it does not.
+
+use super::documents::{self, Document, Documents, PROJECT_FILE};
+use crate::args::ClientOptions;
+use crate::failure::Failure;
+use crate::output::Format;
+use relais_client::Request;
+use relais_client::types::{Applied, AppliedObject};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// A difference shows so many characters of a value.
+const VALUE_CHARS_MAX: usize = 200;
+
+/// Create or change workflows, schedules, queues, connections and channels from YAML files
+#[derive(clap::Args)]
+#[command(after_help = "\
+It checks everything first, and then changes all or nothing.
+
+Examples:
+  relais apply orders.yaml
+  relais apply . --prune --dry-run")]
+pub(crate) struct Apply {
+    #[command(flatten)]
+    files: Files,
+    /// Only print what would change
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Show how the cluster differs from YAML files
+#[derive(clap::Args)]
+#[command(after_help = "\
+The exit code is 0 if they are equal, 1 if they differ, and another one for an error.
+
+Example:
+  relais diff . --prune")]
+pub(crate) struct Diff {
+    #[command(flatten)]
+    files: Files,
+}
+
+#[derive(clap::Args)]
+struct Files {
+    /// A file, or a folder with files
+    path: PathBuf,
+    /// Also delete the objects of this project that have no document any more
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+impl Apply {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        self.files.send(self.dry_run, true).await.map(|_| 0)
+    }
+}
+
+impl Diff {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        match self.files.send(true, false).await {
+            Ok(differs) => Ok(differs.into()),
+            Err(failure) if failure.exit_code() == 1 => Err(Failure::Usage(failure.to_string())),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// Returns the document of a pointer into the request, and the pointer into that.
+fn place<'a>(all: &'a [Document], pointer: &str) -> Option<(&'a Document, String)> {
+    let rest = pointer.strip_prefix("/documents/")?;
+    let (number, pointer) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    Some((all.get(number.parse::<usize>().ok()?)?, pointer.to_owned()))
+}
+
+impl Files {
+    /// Returns whether anything differs.
+    async fn send(&self, dry_run: bool, shows_unchanged: bool) -> Result<bool, Failure> {
+        let (printer, Documents { project, all }) = (self.options.printer(), Documents::read(&self.path)?);
+        if self.prune && !project.as_ref().is_some_and(|(_, is_whole)| *is_whole) {
+            return Err(Failure::Usage(format!(
+                "--prune needs the whole project: give the folder that has {PROJECT_FILE}, with `project: NAME`"
+            )));
+        }
+        let list = all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
+        let body = format!(
+            r#"{{"project":{},"prune":{},"documents":[{list}]}}"#,
+            json!(project.map(|(name, _)| name)),
+            self.prune
+        );
+        let request = Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body);
+        let response = self
+            .options
+            .client()?
+            .send(&request)
+            .await
+            .map_err(|error| documents::refused(error, |pointer| place(&all, pointer)))?;
+        let applied: Applied = response.json()?;
+        for warning in &applied.warnings {
+            let detail = format!("warning: {}", warning.detail);
+            tell!(
+                "{}",
+                place(&all, &warning.pointer)
+                    .map_or(detail.clone(), |(document, pointer)| document.message(&pointer, &detail))
+            );
+        }
+        let is_changed = |object: &&AppliedObject| object.action != "unchanged";
+        let mut shown = applied
+            .objects
+            .iter()
+            .filter(|object| is_changed(object) || shows_unchanged && printer.format == Format::Table);
+        match printer.format {
+            Format::Json => printer.json(&response)?,
+            Format::Jsonl => printer.json_rows(&response, "objects")?,
+            Format::Quiet => shown.try_for_each(|object| printer.line(&format!("{} {}", object.kind, object.name)))?,
+            Format::Table => {
+                shown.flat_map(|object| lines(object, dry_run)).try_for_each(|line| printer.line(&line))?
+            }
+        }
+        Ok(applied.objects.iter().any(|object| is_changed(&object)))
+    }
+}
+
+fn lines(object: &AppliedObject, dry_run: bool) -> Vec<String> {
+    let what = match (object.action.as_str(), dry_run) {
+        ("unchanged", _) => "unchanged".to_owned(),
+        (action, true) => format!("would be {action}d"),
+        (action, false) => format!("{action}d"),
+    };
+    let mut lines = vec![format!("{} {} {what}", object.kind, object.name)];
+    let shown = |value: &Value| match value.to_string() {
+        _ if value.is_null() => "nothing".to_owned(),
+        long if long.chars().count() > VALUE_CHARS_MAX => long.chars().take(VALUE_CHARS_MAX).chain(['…']).collect(),
+        short => short,
+    };
+    for difference in &object.differences {
+        let field = difference.pointer.trim_start_matches('/').replace('/', ".").replace("~1", "/");
+        lines.push(format!("  {field}: {} -> {}", shown(&difference.before), shown(&difference.after)));
+    }
+    if object.action == "update" && object.differences.is_empty() {
+        lines.push(
+            if object.kind == "workflow" { "  the order of its steps or parameters" } else { "  a hidden value" }
+                .to_owned(),
+        );
+    }
+    lines
+}

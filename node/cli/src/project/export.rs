@@ -1,0 +1,171 @@
+//! `relais export`: writes the objects of a cluster as files for `relais apply`.
+
+use super::documents::{PROJECT_FILE, is_file_list};
+use super::writer;
+use crate::args::ClientOptions;
+use crate::failure::Failure;
+use crate::output::Format;
+use crate::submit::input::tree::Node;
+use crate::submit::input::yaml;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use relais_client::Request;
+use relais_client::url::Query;
+use relais_protocol::redaction::HIDDEN;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Component, Path, PathBuf};
+use std::rc::Rc;
+
+/// Write workflows, schedules, queues, connections and channels as YAML for `relais apply`
+#[derive(clap::Args)]
+#[command(after_help = "\
+Secrets appear only by name.
+
+Examples:
+  relais export
+  relais export orders --project orders")]
+pub(crate) struct Export {
+    /// A new or empty folder for the documents and their files [default: print the documents]
+    #[arg(value_name = "DIR")]
+    folder: Option<PathBuf>,
+    /// Only the objects of this project
+    #[arg(long, value_name = "NAME")]
+    project: Option<String>,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+#[derive(Deserialize)]
+struct Exported {
+    documents: Vec<Box<RawValue>>,
+    files: BTreeMap<String, String>,
+}
+
+/// The files of one document: their hashes, and whether they are programs, by their paths.
+type Files = BTreeMap<String, (String, bool)>;
+
+impl Export {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (printer, mut query) = (self.options.printer(), Query::default());
+        if let Some(folder) =
+            self.folder.as_ref().filter(|folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()))
+        {
+            return Err(Failure::Usage(format!(
+                "{} is not empty; give a new folder, so that no file is overwritten",
+                folder.display()
+            )));
+        }
+        self.project.iter().for_each(|project| query.append_pair("project", project));
+        query.append_pair("contents", &self.folder.is_some().to_string());
+        let response = self.options.client()?.send(&Request::get(query.path("/v1/export"))).await?;
+        if self.folder.is_none() && printer.format != Format::Table {
+            return printer.json(&response).map(|()| 0);
+        }
+        let Exported { documents, files: contents } = response.json()?;
+        for (number, json) in documents.iter().enumerate() {
+            let node = yaml::read(json.get()).map_err(Failure::Local)?.remove(0);
+            let Node::Map(entries) = &*node else { continue };
+            let Some((kind, name)) = entries.first().map(|(kind, name)| (kind, name.as_text())) else { continue };
+            if json.get().contains(HIDDEN) {
+                tell!(
+                    "relais: warning: the {kind} {name} has hidden values; `{HIDDEN}` keeps them only in this cluster"
+                );
+            }
+            let mut files = Files::new();
+            let text = writer::write(&tidied(
+                &node,
+                &mut Vec::new(),
+                self.folder.is_some().then_some((&mut files, &contents)),
+            ));
+            let Some(folder) = &self.folder else {
+                printer.bytes(format!("{}{text}", if number == 0 { "" } else { "---\n" }).as_bytes())?;
+                continue;
+            };
+            let own = format!("{kind}s/{name}");
+            write(
+                folder,
+                &if files.is_empty() { format!("{own}.yaml") } else { format!("{own}/{name}.{kind}.yaml") },
+                text.as_bytes(),
+                false,
+            )?;
+            for (path, (hash, is_program)) in files {
+                let content = STANDARD.decode(contents.get(&hash).map_or("", String::as_str)).unwrap_or_default();
+                write(folder, &format!("{own}/{path}"), &content, is_program)?;
+            }
+        }
+        if let Some(folder) = &self.folder {
+            self.project
+                .iter()
+                .try_for_each(|name| write(folder, PROJECT_FILE, format!("project: {name}\n").as_bytes(), false))?;
+            printer.line(&format!("{} objects are in {}", documents.len(), folder.display()))?;
+        }
+        Ok(0)
+    }
+}
+
+fn write(folder: &Path, path: &str, content: &[u8], is_program: bool) -> Result<(), Failure> {
+    let whole = folder.join(path);
+    let create = || {
+        if !Path::new(path).components().all(|part| matches!(part, Component::Normal(_))) {
+            return Err(std::io::Error::other("it is outside of the folder"));
+        }
+        fs::create_dir_all(whole.parent().unwrap_or(folder))?;
+        fs::OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(if is_program { 0o755 } else { 0o644 })
+            .open(&whole)?
+            .write_all(content)
+    };
+    create().map_err(|error| Failure::Local(format!("can't write {}: {error}", whole.display())))
+}
+
+/// Leaves out the fields without a value. With `files`, it replaces each file by its path, and collects them there.
+fn tidied(
+    node: &Rc<Node>,
+    path: &mut Vec<String>,
+    mut files: Option<(&mut Files, &BTreeMap<String, String>)>,
+) -> Rc<Node> {
+    let is_data = path.first().is_some_and(|key| key == "steps" || key == "on" || key == "params")
+        || path.iter().any(|key| ["payload", "metadata", "inputs"].contains(&key.as_str()));
+    Rc::new(match (&**node, &mut files) {
+        (Node::List(items), Some((files, contents))) if is_file_list(path) => {
+            Node::List(items.iter().map(|file| as_path(file, files, contents)).collect())
+        }
+        (Node::Map(entries), _) => {
+            let mut kept = Vec::new();
+            for (key, value) in entries {
+                path.push(key.clone());
+                let value = tidied(value, path, files.as_mut().map(|(files, contents)| (&mut **files, *contents)));
+                path.pop();
+                let is_empty = match &*value {
+                    Node::Plain { json, .. } => json == "null",
+                    Node::Map(entries) => entries.is_empty() && key != "payload",
+                    // An empty list of channels says that nobody hears.
+                    Node::List(items) => items.is_empty() && key != "to",
+                    Node::Text(_) => false,
+                };
+                kept.extend((is_data || !is_empty).then(|| (key.clone(), value)));
+            }
+            Node::Map(kept)
+        }
+        _ => return node.clone(),
+    })
+}
+
+/// Returns the path of a file. If another file of the document has that path, returns the file with its content.
+fn as_path(file: &Rc<Node>, files: &mut Files, contents: &BTreeMap<String, String>) -> Rc<Node> {
+    let [path, hash, mode] =
+        ["path", "sha256", "mode"].map(|field| file.get(field).map_or("", |value| value.as_text()).to_owned());
+    let own = (hash, u32::from_str_radix(&mode, 8).is_ok_and(|mode| mode & 0o100 != 0));
+    if *files.entry(path.clone()).or_insert_with(|| own.clone()) == own {
+        return Rc::new(Node::Text(path));
+    }
+    let fields = [("path", path), ("mode", mode), ("base64", contents.get(&own.0).cloned().unwrap_or_default())];
+    Rc::new(Node::Map(fields.map(|(field, text)| (field.to_owned(), Rc::new(Node::Text(text)))).into()))
+}

@@ -1,0 +1,188 @@
+//! `relais import crontab`: prints the lines of a crontab as schedules for `relais apply`.
+//!
+//! What cron takes from its machine is written out: the time zone, the user, the home folder, the umask and the node.
+
+use super::crontab::{self, Entry};
+use super::writer;
+use crate::args::ClientOptions;
+use crate::failure::{Failure, one_line};
+use crate::submit::input::yaml;
+use nix::unistd::{User, getuid};
+use relais_client::Request;
+use relais_client::types::Node;
+use relais_host::config::NodeName;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+const SYSTEM_FILE: &str = "/etc/crontab";
+/// Cron gets variables from these files through PAM.
+const SYSTEM_VARIABLES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
+/// The words of a command that say nothing about it.
+const PLAIN_WORDS: [&str; 12] =
+    ["cd", "test", "sh", "bash", "python", "python3", "env", "nice", "exec", "flock", "timeout", "command"];
+
+/// Print the work of another scheduler as YAML for `relais apply`; it changes nothing
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  relais import crontab > cron.yaml")]
+pub(crate) struct Import {
+    #[command(subcommand)]
+    source: Source,
+}
+
+#[derive(clap::Subcommand)]
+enum Source {
+    /// Print the lines of a crontab as schedules
+    #[command(
+        after_help = "Examples:\n  relais import crontab > cron.yaml\n  relais import crontab /etc/cron.d/backup --system"
+    )]
+    Crontab(Crontab),
+}
+
+#[derive(clap::Args)]
+struct Crontab {
+    /// The crontab, or - for standard input [default: your own; with --system, /etc/crontab]
+    file: Option<PathBuf>,
+    /// Each line has a user before its command, as in /etc/crontab and /etc/cron.d
+    #[arg(long)]
+    system: bool,
+    /// The node that runs the commands [default: that of this machine]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+impl Import {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let Source::Crontab(crontab) = self.source;
+        let (origin, bytes) = crontab.read()?;
+        let text =
+            relais_protocol::text::decode(&bytes).map_err(|error| Failure::Usage(format!("{origin}: {error}")))?;
+        let wrong = |(line, why): (usize, String)| Failure::Usage(format!("{origin}:{line}: {why}"));
+        let entries = crontab::read(&text, crontab.system).map_err(wrong)?;
+        let (node, mut names, mut documents) = (crontab.node().await, BTreeSet::new(), Vec::new());
+        for entry in &entries {
+            let mut document = format!("# {}\n", one_line(text.lines().nth(entry.line - 1).unwrap_or_default()));
+            let mut warn = |what: &str| {
+                tell!("{origin}:{}: warning: {what}", entry.line);
+                document += &format!("# {}\n", one_line(what));
+            };
+            let Some(cron) = &entry.cron else {
+                warn(
+                    "not imported, because a cluster has no `@reboot`; leave this line in cron, or make it a systemd unit",
+                );
+                documents.push(document);
+                continue;
+            };
+            if let Some(address) = entry.variables.get("MAILTO").filter(|address| !address.is_empty()) {
+                warn(&format!(
+                    "cron mails the output to {address}; to hear of failures, add a channel, and `alert: {{to: [CHANNEL]}}`"
+                ));
+            }
+            let (name, zone) = (json!(name_for(&entry.command, &node, &mut names)), json!(time_zone(entry)));
+            let job = job(entry, &node).map_err(|why| wrong((entry.line, why)))?;
+            let json = format!(r#"{{"schedule":{name},"cron":{},"time_zone":{zone},"job":{job}}}"#, json!(cron));
+            documents.push(document + &writer::write(&yaml::read(&json).map_err(Failure::Local)?[0]));
+        }
+        if entries.is_empty() {
+            return Err(Failure::Usage(format!("{origin} has no line with a command")));
+        }
+        crontab.options.printer().bytes(documents.join("---\n").as_bytes()).map(|()| 0)
+    }
+}
+
+impl Crontab {
+    /// Returns the name of the crontab, and its content.
+    fn read(&self) -> Result<(String, Vec<u8>), Failure> {
+        let (origin, read) = match self.file.as_deref().or(self.system.then_some(Path::new(SYSTEM_FILE))) {
+            Some(path) if path == Path::new("-") => {
+                let mut bytes = Vec::new();
+                ("standard input".to_owned(), std::io::stdin().read_to_end(&mut bytes).map(|_| bytes))
+            }
+            Some(path) => (path.display().to_string(), std::fs::read(path)),
+            None => {
+                let listed = std::process::Command::new("crontab").arg("-l").output().and_then(|output| {
+                    match output.status.success() {
+                        true => Ok(output.stdout),
+                        false => Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr))),
+                    }
+                });
+                ("crontab -l".to_owned(), listed)
+            }
+        };
+        let bytes =
+            read.map_err(|error| Failure::Usage(format!("can't read {origin}: {error}; give the file of a crontab")))?;
+        Ok((origin, bytes))
+    }
+
+    /// Returns the node that the cluster has on this machine. Without an answer, that is the name which a new one would get.
+    async fn node(&self) -> String {
+        let own = async {
+            let response = self.options.client().ok()?.send(&Request::get("/v1/nodes")).await.ok()?;
+            let mut nodes = response.rows::<Node>("nodes").ok()?.into_iter();
+            nodes
+                .find(|node| node.machine == relais_host::metrics::machine_id() && node.role != "witness")
+                .map(|node| node.name)
+        };
+        let by_host = || NodeName::from_host_name(&hostname::get().unwrap_or_default().to_string_lossy()).to_string();
+        if let Some(node) = &self.node { node.clone() } else { own.await.unwrap_or_else(by_host) }
+    }
+}
+
+fn time_zone(entry: &Entry) -> String {
+    let of_machine = || jiff::tz::TimeZone::system().iana_name().map(str::to_owned);
+    let zone = entry.variables.get("CRON_TZ").cloned().or_else(of_machine);
+    zone.unwrap_or_else(|| {
+        tell!("relais: warning: the time zone of this machine has no name, so line {} gets UTC", entry.line);
+        "UTC".to_owned()
+    })
+}
+
+/// Returns a new name after the node and the program, so that the crontabs of several machines don't replace each other.
+fn name_for(command: &str, node: &str, taken: &mut BTreeSet<String>) -> String {
+    let mut words = command
+        .split([' ', '\t', ';', '&', '|', '('])
+        .filter(|word| !word.is_empty() && !word.contains('=') && !word.starts_with('-'));
+    let mut program = String::new();
+    while program.is_empty()
+        && let Some(word) = words.next()
+    {
+        let name = word.rsplit('/').next().unwrap_or_default().split('.').next().unwrap_or_default().to_lowercase();
+        match name.as_str() {
+            "cd" => drop(words.next()),
+            plain if PLAIN_WORDS.contains(&plain) => {}
+            _ => program = name.chars().filter(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).take(28).collect(),
+        }
+    }
+    let base = format!("{node:.28}.{}", if program.is_empty() { "cron" } else { &program });
+    let mut names = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}-{number}")));
+    names.find(|name| taken.insert(name.clone())).unwrap_or_default()
+}
+
+fn job(entry: &Entry, node: &str) -> Result<serde_json::Value, String> {
+    let user = entry.user.as_deref().map_or_else(|| User::from_uid(getuid()), User::from_name).ok().flatten();
+    let user =
+        user.ok_or_else(|| format!("this machine has no user `{}`", entry.user.as_deref().unwrap_or("with your id")))?;
+    let mut env = std::collections::BTreeMap::from(
+        [("SHELL", "/bin/sh"), ("PATH", "/usr/bin:/bin")].map(|(name, value)| (name.to_owned(), value.to_owned())),
+    );
+    env.insert("HOME".to_owned(), user.dir.to_string_lossy().into_owned());
+    for text in SYSTEM_VARIABLES.into_iter().filter_map(|path| std::fs::read_to_string(path).ok()) {
+        env.extend(
+            text.lines()
+                .filter(|line| !line.starts_with('#'))
+                .filter_map(crontab::variable)
+                .map(|(name, value)| (name.to_owned(), value.to_owned())),
+        );
+    }
+    env.extend(entry.variables.clone());
+    env.insert("LOGNAME".to_owned(), user.name.clone());
+    let mut payload = json!({"command": [env["SHELL"], "-c", entry.command], "cwd": env["HOME"], "env": env, "user": user.name,
+        "umask": "022", "background": "keep"});
+    if !entry.input.is_empty() {
+        payload["stdin"] = entry.input.as_str().into();
+    }
+    Ok(json!({"kind": "exec", "payload": payload, "requires": {"labels": {"node": node}}}))
+}

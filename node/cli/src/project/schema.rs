@@ -1,0 +1,80 @@
+//! `relais schema`: prints a JSON Schema of the documents, made from the description of the API.
+
+use crate::failure::Failure;
+use crate::output::{Format, Printer};
+use serde_json::{Map, Value, json};
+
+const DESCRIPTION: &str = include_str!("../../../api/openapi.json");
+const PREFIX: &str = "#/components/schemas/";
+/// The key of each kind of document, and the schema of its other fields.
+const KINDS: [(&str, &str); 5] = [
+    ("workflow", "WorkflowSpec"),
+    ("schedule", "ScheduleSpec"),
+    ("queue", "QueueSpec"),
+    ("connection", "ConnectionSpec"),
+    ("channel", "ChannelSpec"),
+];
+
+/// Print a JSON Schema of the YAML files, for editors
+#[derive(clap::Args)]
+#[command(after_help = "\
+Editors with the YAML language server use it if a file begins with this line:
+  # yaml-language-server: $schema=relais.schema.json
+
+Example:
+  relais schema > relais.schema.json")]
+pub(crate) struct Schema {}
+
+impl Schema {
+    pub(crate) fn run(self) -> Result<u8, Failure> {
+        Printer::new(Format::Json).styled_line(&format!("{:#}", schema())).map(|()| 0)
+    }
+}
+
+fn schema() -> Value {
+    let mut known = serde_json::from_str::<Value>(DESCRIPTION).unwrap_or_default()["components"]["schemas"].take();
+    known["JobSpec"]["properties"]["files"] = known["StepSpec"]["properties"]["files"].clone();
+    let document = |(key, name): (&str, &str)| {
+        let mut schema = known[name].clone();
+        schema["properties"][key] = json!({"type": "string", "description": format!("The name of the {key}.")});
+        schema["required"] = schema["required"].as_array().into_iter().flatten().cloned().chain([key.into()]).collect();
+        schema
+    };
+    let mut root = json!({"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "A document for relais apply", "anyOf": KINDS.map(document)});
+    let mut used = Map::new();
+    link(&mut root, &known, &mut used);
+    root["$defs"] = used.into();
+    root
+}
+
+/// Points all references to `$defs`, and adds the schemas that they name to `used`.
+fn link(value: &mut Value, known: &Value, used: &mut Map<String, Value>) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| link(item, known, used)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| link(field, known, used)),
+        Value::String(text) if text.starts_with(PREFIX) => {
+            let name = text.split_off(PREFIX.len());
+            *text = format!("#/$defs/{name}");
+            if !used.contains_key(&name) {
+                used.insert(name.clone(), Value::Null);
+                let mut schema = known[&name].clone();
+                link(&mut schema, known, used);
+                used.insert(name, schema);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reference_has_its_schema() {
+        let schema = schema();
+        assert!(schema["$defs"]["StepSpec"]["properties"]["for_each"].is_object());
+        assert!(schema["$defs"].as_object().expect("schemas").values().all(Value::is_object));
+        assert_eq!(schema["anyOf"][0]["required"], json!(["steps", "workflow"]));
+    }
+}

@@ -1,0 +1,154 @@
+//! `relais workflows`: lists, shows, pauses and deletes workflows. The modules have the commands for their runs.
+
+pub(crate) mod approve;
+pub(crate) mod backfill;
+pub(crate) mod run;
+pub(crate) mod runs;
+
+use crate::args::ClientOptions;
+use crate::failure::Failure;
+use crate::output::humanize::relative_time;
+use crate::output::table::Table;
+use crate::output::{Format, Printer};
+use relais_client::types::Workflow;
+use relais_client::{Request, Response};
+use serde_json::Value;
+
+/// List, show, pause and delete workflows
+#[derive(clap::Args)]
+#[command(after_help = "\
+`relais apply` creates and changes them, and `relais run` starts one.
+
+Examples:
+  relais workflows
+  relais workflows show orders")]
+pub(crate) struct Workflows {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List the workflows with their status and next times
+    #[command(after_help = "Example:\n  relais workflows ls -o json")]
+    Ls,
+    /// Show a workflow with its parameters and its last runs
+    #[command(after_help = "Example:\n  relais workflows show orders")]
+    Show(Name),
+    /// Delete a workflow, but keep its runs
+    #[command(after_help = "Example:\n  relais workflows rm orders")]
+    Rm(Name),
+    /// Pause the schedule and the webhook of a workflow
+    #[command(after_help = "Example:\n  relais workflows pause orders")]
+    Pause(Name),
+    /// Resume a paused workflow; times during the pause are not made up for
+    #[command(after_help = "Example:\n  relais workflows resume orders")]
+    Resume(Name),
+}
+
+#[derive(clap::Args)]
+struct Name {
+    /// The name of the workflow
+    #[arg(value_parser = workflow_name)]
+    name: String,
+}
+
+fn workflow_name(text: &str) -> Result<String, String> {
+    crate::schedules::schedule_name(text).map_err(|why| why.replace("schedule", "workflow"))
+}
+
+impl Workflows {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (printer, client) = (self.options.printer(), self.options.client()?);
+        let path = |name: &str| format!("/v1/workflows/{name}");
+        let (name, request, done) = match self.command.unwrap_or(Command::Ls) {
+            Command::Ls => return list(printer, &client.send(&Request::get("/v1/workflows")).await?).map(|()| 0),
+            Command::Show(Name { name }) => (name.clone(), Request::get(path(&name)), None),
+            Command::Rm(Name { name }) => {
+                (name.clone(), Request::delete(path(&name)), Some("is deleted; its runs are kept"))
+            }
+            Command::Pause(Name { name }) => {
+                (name.clone(), Request::post(path(&name) + ":pause", "{}"), Some("is paused"))
+            }
+            Command::Resume(Name { name }) => {
+                (name.clone(), Request::post(path(&name) + ":resume", "{}"), Some("is resumed"))
+            }
+        };
+        let response = client.send(&request).await?;
+        match (printer.format, done) {
+            (Format::Json | Format::Jsonl, _) => printer.json(&response),
+            (Format::Quiet, _) => printer.line(&name),
+            (Format::Table, Some(done)) => printer.line(&format!("{name} {done}")),
+            (Format::Table, None) => show(printer, &response),
+        }
+        .map(|()| 0)
+    }
+}
+
+fn list(printer: Printer, response: &Response) -> Result<(), Failure> {
+    let workflows: Vec<Workflow> = response.rows("workflows")?;
+    match printer.format {
+        Format::Json => printer.json(response),
+        Format::Jsonl => printer.json_rows(response, "workflows"),
+        Format::Quiet => workflows.iter().try_for_each(|workflow| printer.line(&workflow.name)),
+        Format::Table if workflows.is_empty() => {
+            printer.note("no workflows; `relais apply FILE` creates one");
+            Ok(())
+        }
+        Format::Table => {
+            let mut table =
+                Table::new(printer, &["NAME", "STATUS", "NEXT", "LAST SUCCESS", "FAILURES", "PROJECT", "VERSION"]);
+            for Workflow { name, status, next, last_success_at, consecutive_failures, project, version, .. } in
+                workflows
+            {
+                let [next, last] = [next.first(), last_success_at.as_ref()]
+                    .map(|time| relative_time(time.map(String::as_str), response.date));
+                table.row([
+                    name,
+                    status,
+                    next,
+                    last,
+                    consecutive_failures.to_string(),
+                    project.unwrap_or_else(|| "-".to_owned()),
+                    version,
+                ]);
+            }
+            table.print()
+        }
+    }
+}
+
+fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
+    let (workflow, mut table) = (response.json::<Workflow>()?, Table::key_values(printer));
+    table.field("name", &workflow.name);
+    table.field("description", workflow.description.as_deref().unwrap_or_default());
+    table.field("status", &workflow.status);
+    table.field("version", &workflow.version);
+    table.field("project", workflow.project.as_deref().unwrap_or_default());
+    table.field("times", &workflow.times);
+    table.field("next", &workflow.next.join(", "));
+    if !workflow.on["webhook"].is_null() {
+        table.field("webhook", &format!("POST /v1/hooks/{}", workflow.name));
+    }
+    table.field(
+        "alerts go to",
+        &if workflow.channels.is_empty() { "nobody".to_owned() } else { workflow.channels.join(", ") },
+    );
+    for (name, param) in workflow.params.iter().flatten() {
+        let mut text = format!("{name}: {}", param.r#type.as_deref().unwrap_or("string"));
+        text.extend((!param.choices.is_empty()).then(|| format!(", one of {}", Value::from(param.choices.clone()))));
+        text +=
+            &if param.default.is_null() { ", required".to_owned() } else { format!(", by default {}", param.default) };
+        table.field("parameter", &text);
+    }
+    table.field(
+        "steps",
+        &workflow.steps.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", "),
+    );
+    for run in workflow.runs.iter().take(5) {
+        table.field("run", &format!("{} {} {}", run.time, run.state, run.job.as_deref().unwrap_or_default()));
+    }
+    table.print()
+}

@@ -1,0 +1,39 @@
+//! `relais approve` and `relais reject`: answer an approval step.
+
+use crate::args::ClientOptions;
+use crate::failure::Failure;
+use crate::jobs::job_ref::{JobRef, Owner};
+use crate::output::Format;
+use relais_client::Request;
+
+/// An answer to an approval step.
+#[derive(clap::Args)]
+pub(crate) struct Answer {
+    /// The run: its id, the beginning of it, or `last`
+    run: JobRef,
+    /// The name of the step
+    step: String,
+    /// A comment, which becomes part of the step's result
+    #[arg(long, value_name = "TEXT")]
+    comment: Option<String>,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+impl Answer {
+    /// `verb` is `approve` or `reject`.
+    pub(crate) async fn run(self, verb: &str) -> Result<u8, Failure> {
+        let (printer, client) = (self.options.printer(), self.options.client()?);
+        let (id, body) = (
+            self.run.find(&client, Owner::User).await?.job,
+            serde_json::json!({"step": self.step, "comment": self.comment}),
+        );
+        let response = client.send(&Request::post(format!("/v1/runs/{id}:{verb}"), body.to_string())).await?;
+        match printer.format {
+            Format::Json | Format::Jsonl => printer.json(&response),
+            Format::Quiet => printer.line(&id),
+            Format::Table => printer.line(&format!("{} is {}ed", self.step, verb.trim_end_matches('e'))),
+        }
+        .map(|()| 0)
+    }
+}

@@ -1,0 +1,61 @@
+//! `relais backfill`: starts the runs of a workflow's past times.
+
+use super::run::{Params, stored};
+use crate::args::ClientOptions;
+use crate::failure::Failure;
+use crate::output::Format;
+use relais_client::{Request, types};
+
+/// Run a workflow for its past times, oldest first and at a low priority
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  relais backfill orders --from 2026-11-01 --to 2026-11-30 --parallel 4 --dry-run")]
+pub(crate) struct Backfill {
+    /// The name of the workflow
+    name: String,
+    /// The first date, in the time zone of the workflow
+    #[arg(long, value_name = "DATE")]
+    from: String,
+    /// The last date
+    #[arg(long, value_name = "DATE")]
+    to: String,
+    /// How many of the runs go on at a time
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    parallel: u32,
+    /// Also run the times that have succeeded
+    #[arg(long)]
+    again: bool,
+    #[command(flatten)]
+    params: Params,
+    /// Only print the times
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    options: ClientOptions,
+}
+
+impl Backfill {
+    pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let (printer, client) = (self.options.printer(), self.options.client()?);
+        let params = self.params.typed(&stored(&client, &self.name).await?);
+        let body = serde_json::json!({"from": self.from, "to": self.to, "parallel": self.parallel, "again": self.again, "params": params});
+        let path = format!("/v1/workflows/{}:backfill?dry_run={}", self.name, self.dry_run);
+        let response = client.send(&Request::post(path, body.to_string())).await?;
+        let types::Backfill { runs, left_out, .. } = response.json()?;
+        match printer.format {
+            Format::Json => printer.json(&response)?,
+            Format::Jsonl => printer.json_rows(&response, "runs")?,
+            Format::Quiet => runs.iter().try_for_each(|run| printer.line(run.id.as_ref().unwrap_or(&run.time)))?,
+            Format::Table => {
+                runs.iter().try_for_each(|run| {
+                    printer.line(format!("{} {}", run.time, run.id.as_deref().unwrap_or_default()).trim_end())
+                })?;
+                let started = if self.dry_run { "would be started" } else { "are started" };
+                tell!(
+                    "relais: {} runs {started}; {left_out} times are left out, because their runs have succeeded or go on",
+                    runs.len()
+                );
+            }
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,32 @@
+//! Reads workflows, and decides the steps of their runs. It knows no HTTP and does no IO.
+//!
+//! ```text
+//!   JSON text ─► Workflow ─► a schedule, with the definition as a file
+//!
+//!   events of the ledger ─► Driver ─► state: how each step stands
+//!                                     rules: which steps may start, and how the run ends
+//!                                     work:  the job or group of a step ─► records
+//! ```
+//!
+//! [`relais_protocol::workflow`] says how the ledger stores all that.
+
+pub mod params;
+pub mod rounds;
+pub mod state;
+
+mod definition;
+mod driver;
+mod expression;
+mod names;
+mod rules;
+mod template;
+mod value_type;
+mod versions;
+mod work;
+
+pub use definition::{Hook, Need, Step, Workflow};
+pub use driver::Driver;
+pub use versions::Versions;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,228 @@
+//! How the steps of a run stand, by their jobs and groups in the ledger.
+
+use crate::definition::Step;
+use relais_core::ledger::{GroupView, JobFilter, Ledger};
+use relais_protocol::group::GroupId;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::Job;
+use relais_protocol::spec::Origin;
+use relais_protocol::state::StateName;
+use relais_protocol::workflow::{CONTESTED, Skip, step_ids};
+use serde_json::Value;
+use std::ops::Deref;
+
+/// So many jobs are read at a time, because the node can't apply journal entries meanwhile.
+pub(crate) const JOBS_PER_READ: usize = 250;
+/// The most bytes in the results of all items of a step.
+const RESULTS_BYTES_MAX: usize = 16 << 20;
+
+/// Locks a ledger for a short read.
+pub trait Source {
+    /// Returns the lock.
+    fn ledger(&self) -> impl Deref<Target = Ledger>;
+}
+
+impl<G: Deref<Target = Ledger>, F: Fn() -> G> Source for F {
+    fn ledger(&self) -> impl Deref<Target = Ledger> {
+        self()
+    }
+}
+
+/// How far a step has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It is not decided yet.
+    Pending,
+    /// Its job or group has not ended.
+    Open,
+    /// It has succeeded.
+    Succeeded,
+    /// It has failed.
+    Failed,
+    /// Its job or group was cancelled.
+    Cancelled,
+    /// It was skipped.
+    Skipped(Skip),
+    /// The two sides of a split have given it different work, or its job is lost. No `allow_failure` covers that.
+    Broken,
+}
+
+impl Progress {
+    /// Returns whether the step has ended.
+    #[must_use]
+    pub fn has_ended(self) -> bool {
+        !matches!(self, Self::Pending | Self::Open)
+    }
+
+    /// Returns its name in the API and in expressions.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Open => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed | Self::Broken => "failed",
+            Self::Cancelled => "cancelled",
+            Self::Skipped(_) => "skipped",
+        }
+    }
+}
+
+/// What the ledger has of a step.
+#[derive(Debug)]
+pub struct StepState {
+    /// How far it has come.
+    pub progress: Progress,
+    /// Its job, unless it is a group.
+    pub job: Option<Job>,
+    /// Its group.
+    pub group: Option<GroupView>,
+}
+
+impl StepState {
+    /// Reads a step of a run.
+    #[must_use]
+    pub fn read(ledger: &Ledger, run: &Job, step: &Step) -> Self {
+        let round = run.rounds_of(&step.name).pop().unwrap_or(run.rerun);
+        let (group, job) = step_ids(run.id, round, &step.name);
+        let group = ledger.group(group);
+        let job = if group.is_none() { ledger.job(job) } else { None };
+        let body_hash = group.as_ref().map(|group| group.row.body_hash).or(job.as_ref().map(|job| job.body_hash));
+        let progress = match (&group, &job) {
+            (Some(group), _) => of_group(group),
+            (_, Some(job)) => of_job(job),
+            _ if round == run.rerun => Progress::Pending,
+            _ => Progress::Broken,
+        };
+        // If the run has succeeded, one side has done all of its work.
+        let is_contested =
+            body_hash == Some(CONTESTED) && progress.has_ended() && run.state.name() != StateName::Succeeded;
+        Self { progress: if is_contested { Progress::Broken } else { progress }, job, group }
+    }
+
+    /// Returns the id of its job or group.
+    #[must_use]
+    pub fn id(&self) -> Option<JobId> {
+        self.group.as_ref().map(|group| group.row.id.as_job()).or(self.job.as_ref().map(|job| job.id))
+    }
+
+    /// Returns its job, or one of its items that has failed.
+    #[must_use]
+    pub fn failed_job(&self, ledger: &Ledger) -> Option<Job> {
+        let Some(group) = &self.group else { return self.job.clone() };
+        let filter = JobFilter {
+            states: vec![StateName::Failed, StateName::Expired],
+            group: Some(group.row.id),
+            ..JobFilter::default()
+        };
+        (failed_items(group) > 0).then(|| ledger.list(&filter, None, 1, 20 * JOBS_PER_READ).0.pop())?
+    }
+
+    /// Says why it has failed or was skipped. `job` is its [failed job](Self::failed_job).
+    #[must_use]
+    pub fn reason(&self, job: Option<&Job>) -> Option<String> {
+        let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
+        match (self.progress, &self.group) {
+            (Progress::Broken, _) if self.id().is_none() => Some("its job was deleted".to_owned()),
+            (Progress::Broken, _) => Some("the two sides of a split have given it different work".to_owned()),
+            (Progress::Failed, Some(group)) => {
+                let mut text = format!("{} of {} items have failed", failed_items(group), group.row.count);
+                text.extend(
+                    job.and_then(item_of).zip(of_job).map(|((index, _), why)| format!("; item {index}: {why}")),
+                );
+                Some(text)
+            }
+            (Progress::Cancelled, Some(_)) => Some("cancelled".to_owned()),
+            (Progress::Failed | Progress::Cancelled | Progress::Skipped(_), None) => of_job,
+            _ => None,
+        }
+    }
+}
+
+fn of_job(job: &Job) -> Progress {
+    match (job.state.name(), job.spec.fields.step().and_then(|step| step.skip)) {
+        (_, Some(skip)) => Progress::Skipped(skip),
+        (StateName::Succeeded, _) => Progress::Succeeded,
+        (StateName::Failed | StateName::Expired, _) => Progress::Failed,
+        (StateName::Cancelled, _) => Progress::Cancelled,
+        _ => Progress::Open,
+    }
+}
+
+fn failed_items(group: &GroupView) -> u64 {
+    group.counts[StateName::Failed as usize] + group.counts[StateName::Expired as usize]
+}
+
+fn of_group(group: &GroupView) -> Progress {
+    match group.row.ended {
+        None => Progress::Open,
+        Some(_) if group.row.healing => Progress::Open,
+        Some(_) if failed_items(group) > group.row.max_failures.unwrap_or(0).into() => Progress::Failed,
+        Some(_) if group.counts[StateName::Cancelled as usize] > 0 => Progress::Cancelled,
+        Some(_) if group.forgotten > 0 => Progress::Broken,
+        Some(_) => Progress::Succeeded,
+    }
+}
+
+/// Returns the index of an item's job, and the item as JSON text.
+pub(crate) fn item_of(job: &Job) -> Option<(u32, &str)> {
+    let Some(Origin::Member { index, input }) = &job.spec.options().origin else { return None };
+    Some((*index, input.as_deref().unwrap_or_default()))
+}
+
+/// Returns the groups that a step had in its rounds, oldest first. The first one has all items.
+pub fn groups_of(source: &impl Source, run: &Job, step: &Step) -> Vec<GroupView> {
+    let ids = run.rounds_of(&step.name).into_iter().map(|round| step_ids(run.id, round, &step.name).0);
+    ids.filter_map(|id| source.ledger().group(id)).collect()
+}
+
+/// Calls `visit` for each item of a group that has succeeded.
+pub(crate) fn each_success(
+    source: &impl Source,
+    group: GroupId,
+    mut visit: impl FnMut(Job) -> Result<(), String>,
+) -> Result<(), String> {
+    let filter = JobFilter { states: vec![StateName::Succeeded], group: Some(group), ..JobFilter::default() };
+    let mut before = None;
+    loop {
+        let (jobs, next) = source.ledger().list(&filter, before, JOBS_PER_READ, JOBS_PER_READ);
+        jobs.into_iter().try_for_each(&mut visit)?;
+        before = next;
+        if before.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns the result of a job, or null.
+#[must_use]
+pub fn result_of(job: &Job) -> Value {
+    job.result.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+/// Returns the results of a step's items, in their order. An item that has not succeeded has null.
+///
+/// # Errors
+/// If they are too long together.
+pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Vec<Value>, String> {
+    let groups = groups_of(source, run, step);
+    let mut results = vec![Value::Null; groups.iter().map(|group| group.row.count).max().unwrap_or(0) as usize];
+    let mut bytes = 0;
+    for group in groups {
+        each_success(source, group.row.id, |job| {
+            bytes += job.result.as_ref().map_or(0, String::len);
+            let position = item_of(&job).and_then(|(index, _)| index.checked_sub(group.spec.first));
+            if let Some(result) = position.and_then(|position| results.get_mut(position as usize)) {
+                *result = result_of(&job);
+            }
+            let too_long = || {
+                format!(
+                    "the results of `{}` have more than 16 MiB; let its items store their data elsewhere",
+                    step.name
+                )
+            };
+            (bytes <= RESULTS_BYTES_MAX).then_some(()).ok_or_else(too_long)
+        })?;
+    }
+    Ok(results)
+}

@@ -1,0 +1,72 @@
+//! Mistakes in definitions.
+
+use super::read;
+use serde_json::{Value, json};
+
+/// Checks that the step `b` is refused beside the valid steps `alpha` and `many`.
+#[track_caller]
+fn refused(step: &Value, pointer: &str, words: &str) {
+    let steps = json!({"alpha": {"run": "true"}, "many": {"for_each": "${{ [1] }}", "run": "true"}, "b": step});
+    let said = read(&steps).expect_err(&step.to_string());
+    assert!(said.starts_with(&format!("/steps/b{pointer}")) && said.contains(words), "{step}: {said}");
+}
+
+#[test]
+fn a_wrong_name_gets_the_nearest_right_one() {
+    refused(&json!({"run": "true", "needs": ["alpah"]}), "/needs", "`alpha`");
+    refused(&json!({"run": "true", "neds": ["alpha"]}), "/neds", "`needs`");
+    refused(&json!({"run": "true", "needs": {"alpha": "finshed"}}), "/needs", "`finished`");
+    refused(&json!({"run": "true", "env": {"A": "${{ params.regoin }}"}}), "/env/A", "`region`");
+    refused(&json!({"run": "true", "env": {"A": "${{ run.dte }}"}}), "/env/A", "`date`");
+}
+
+#[test]
+fn a_step_sees_only_the_steps_before_it() {
+    for expression in ["steps.alpha.result", "steps['alpha'].result"] {
+        refused(
+            &json!({"run": "true", "env": {"A": format!("${{{{ {expression} }}}}")}}),
+            "/env/A",
+            "add it to `needs`",
+        );
+    }
+    refused(&json!({"run": "true", "needs": ["many"], "env": {"A": "${{ steps.many.result }}"}}), "/env/A", "results");
+    refused(&json!({"run": "true", "env": {"A": "${{ item }}"}}), "/env/A", "item");
+}
+
+#[test]
+fn a_cycle_is_spelt_out() {
+    let steps = json!({"a": {"run": "true", "needs": ["b"]}, "b": {"run": "true", "needs": ["a"]}});
+    let said = read(&steps).expect_err("a cycle");
+    assert!(said.contains("a needs b needs a") || said.contains("b needs a needs b"), "{said}");
+}
+
+#[test]
+fn wrong_types_are_found_before_a_run() {
+    refused(&json!({"run": "true", "if": "params.count > 1"}), "/if", "true or false");
+    refused(&json!({"run": "true", "if": "${{ params.region > 50 }}"}), "/if", "a string and a number");
+    refused(&json!({"run": "true", "for_each": "${{ params.region }}"}), "/for_each", "a list");
+    refused(&json!({"run": "true", "timeout": "soon"}), "/timeout", "");
+    refused(&json!({"run": "true", "command": ["true"]}), "", "exactly one of");
+    refused(&json!({"run": "true", "keep": ["../x"]}), "/keep/0", "");
+}
+
+#[test]
+fn a_value_chooses_no_code_host_or_right() {
+    const VALUE: &str = "${{ params.region }}";
+    refused(&json!({"run": format!("echo {VALUE}")}), "/run", "`env`");
+    refused(&json!({"command": [VALUE]}), "/command/0", "the program");
+    for before in
+        [&["sh", "-c"][..], &["/bin/bash", "-eo", "pipefail", "-c"], &["python3.11", "-c"], &["ssh", "a"], &["env"]]
+    {
+        let command = [before, &[VALUE]].concat();
+        refused(&json!({"command": command}), "/command", "would become code");
+    }
+    refused(&json!({"command": ["sh"], "stdin": VALUE}), "/stdin", "would become code");
+    refused(&json!({"run": "true", "env": {"A": {"secret": VALUE}}}), "/env/A", "secret");
+    refused(&json!({"http": {"url": format!("https://example.org{VALUE}")}}), "/http/url", "the host");
+    for field in ["user", "queue", "cwd"] {
+        refused(&json!({"run": "true", field: VALUE}), &format!("/{field}"), "can't have an expression");
+    }
+    let allowed = json!({"a": {"command": ["sh", "-c", "echo \"$1\" '{{.Names}}'", "script", VALUE]}});
+    assert_eq!(read(&allowed).map(drop), Ok(()));
+}

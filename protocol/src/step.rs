@@ -1,0 +1,55 @@
+//! What the jobs of runs and steps store about their workflow.
+
+use crate::file::FileHash;
+use crate::run::Run;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A version of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Version {
+    /// The name of the workflow.
+    pub workflow: String,
+    /// The file with the definition, which has the hashes of all other files.
+    pub sha256: FileHash,
+    /// The length of that file.
+    pub size: u64,
+}
+
+impl Version {
+    /// Returns its name for people: the beginning of the hash.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{:.12}", self.sha256.to_string())
+    }
+}
+
+/// The step that a job or a group is.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Step {
+    /// Its run. `schedule` is the name of the workflow.
+    pub run: Run,
+    /// Its name.
+    pub name: String,
+    /// The files and folders that a successful attempt passes on.
+    pub keep: Vec<String>,
+    /// Why it was skipped, if it was. Its job is then cancelled.
+    pub skip: Option<Skip>,
+    /// Whether a person answers it.
+    pub is_approval: bool,
+}
+
+/// Why a step was skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Skip {
+    /// Its `if` was false, or its needs were not met although nothing has failed.
+    Condition,
+    /// An earlier step has failed.
+    Failure,
+    /// The run was cancelled.
+    Cancel,
+}
+
+/// The rounds in which the steps of a continued run were decided, by step. The last one counts. The others have items that
+/// succeeded. A step that is not listed belongs to the current round.
+pub type Rounds = BTreeMap<String, Vec<u16>>;
