@@ -183,7 +183,7 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
         "{said}"
     );
     cluster.retry_until_accepted("PATCH", "/v1/nodes/n2", &json!({"slots": null, "labels": null}));
-    assert_eq!(shown(&cluster), (Some(8), json!({"zone": "b"}), Some(8)));
+    assert_eq!(shown(&cluster), (Some(8), json!({"zone": "b", "node": "n2"}), Some(8)));
     assert_eq!(running(&cluster), 10, "what runs goes on");
     cancel_all(&cluster);
 }

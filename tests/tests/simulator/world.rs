@@ -50,7 +50,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("dedupe-skipped", "ledger", Profile::Any, 17),
     ("limit-in-memory", "ledger", Profile::Any, 1),
     ("memory-ignored", "ledger", Profile::Any, 1),
-    ("no-node-kept-free", "ledger", Profile::Any, 1),
+    ("no-node-kept-free", "ledger", Profile::Any, 4),
     ("cancel-not-kept", "ledger", Profile::Any, 8),
     ("late-report-accepted", "ledger", Profile::Any, 8),
     ("terminal-overwritten", "ledger", Profile::Any, 8),
@@ -86,8 +86,8 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     // Workflows.
     ("step-starts-early", "rules of runs", Profile::Workflows, 1),
     ("step-decided-twice", "driver of runs", Profile::Workflows, 1),
-    ("open-runs-forgotten", "driver of runs", Profile::Workflows, 1),
-    ("continued-run-forgets", "ledger's runs", Profile::Workflows, 1),
+    ("open-runs-forgotten", "driver of runs", Profile::Workflows, 6),
+    ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
     // The pair.
     ("tail-dropped", "model of the journal's fork", Profile::Pair, 3),
     ("merge-drops-tombstones", "ledger's merge", Profile::Pair, 4),
