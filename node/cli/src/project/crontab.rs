@@ -67,14 +67,15 @@ pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, St
     Ok(entries)
 }
 
-/// Reads `NAME = value`. Quotes keep the blanks at the ends of the value, and nothing in it is expanded.
+/// Reads `NAME = value`. Quotes keep the blanks before the value, but not those after it. Nothing in it is expanded.
 pub(super) fn variable(line: &str) -> Option<(&str, &str)> {
     fn unquoted(text: &str) -> &str {
         let text = text.trim_matches(BLANKS);
         ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(text)
     }
     let (name, value) = line.split_once('=')?;
-    Some((unquoted(name), unquoted(value))).filter(|(name, _)| !name.is_empty() && !name.contains(BLANKS))
+    Some((unquoted(name), unquoted(value).trim_end_matches(BLANKS)))
+        .filter(|(name, _)| !name.is_empty() && !name.contains(BLANKS))
 }
 
 /// The first `%` begins the input, and each further one is a line break. A backslash before it makes it plain text.
@@ -84,11 +85,8 @@ fn split_input(text: &str) -> (String, String) {
         command.push(chars.next_if(|next| c == '\\' && ['%', '\\'].contains(next)).unwrap_or(c));
     }
     while let Some(c) = chars.next() {
-        match (c, chars.next_if(|_| c == '\\')) {
-            (_, Some('%')) => input.push('%'),
-            ('%', _) => input.push('\n'),
-            (_, escaped) => input.extend([c].into_iter().chain(escaped)),
-        }
+        let escaped = chars.next_if(|next| (c, *next) == ('\\', '%'));
+        input.push(escaped.unwrap_or(if c == '%' { '\n' } else { c }));
     }
     if !input.is_empty() && !input.ends_with('\n') {
         input.push('\n');
@@ -107,7 +105,7 @@ mod tests {
         let parts = |at: usize| {
             (entries[at].cron.as_deref(), &*entries[at].command, &*entries[at].input, &*entries[at].variables["A"])
         };
-        assert_eq!(parts(0), (Some("0 0 * * *"), "date +%F", "one\ntwo % \\n\n", " b "));
+        assert_eq!(parts(0), (Some("0 0 * * *"), "date +%F", "one\ntwo % \\n\n", " b"));
         assert_eq!(parts(1), (Some("*/5 1 * * mon"), "X=1 y", "", "$HOME"));
         assert_eq!((parts(2).0, entries[1].user.as_deref(), entries[2].line), (None, Some("me"), 6));
     }

@@ -165,9 +165,9 @@ fn job(entry: &Entry, node: &str) -> Result<serde_json::Value, String> {
     let user = entry.user.as_deref().map_or_else(|| User::from_uid(getuid()), User::from_name).ok().flatten();
     let user =
         user.ok_or_else(|| format!("this machine has no user `{}`", entry.user.as_deref().unwrap_or("with your id")))?;
-    let mut env = std::collections::BTreeMap::from(
-        [("SHELL", "/bin/sh"), ("PATH", "/usr/bin:/bin")].map(|(name, value)| (name.to_owned(), value.to_owned())),
-    );
+    // Without `LANG`, the job would get that of its node. `C` is the locale of a process that has none.
+    let defaults = [("SHELL", "/bin/sh"), ("PATH", "/usr/bin:/bin"), ("LANG", "C")];
+    let mut env = std::collections::BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
     env.insert("HOME".to_owned(), user.dir.to_string_lossy().into_owned());
     for text in SYSTEM_VARIABLES.into_iter().filter_map(|path| std::fs::read_to_string(path).ok()) {
         env.extend(

@@ -61,9 +61,9 @@ fn collect(cluster: &Cluster) -> BTreeMap<usize, String> {
 fn each_command_gets_the_same_arguments_input_folder_and_variables() {
     let cluster = one_node();
     let folder = cluster.folder().display().to_string();
-    // Relais adds its own variables, and `USER`.
+    // Relais adds its own variables and `USER`. It has `LANG=C` where cron has no `LANG`, which means the same.
     let script = format!(
-        r#"{{ printf '[%s]\n' "$@"; od -c; pwd; umask; id; env | grep -v -e ^RELAIS_ -e ^USER= | sort; }} > {folder}/seen/$1.part
+        r#"{{ printf '[%s]\n' "$@"; od -c; pwd; umask; id; env | grep -v -e ^RELAIS_ -e ^USER= -e '^LANG=C$' | sort; }} > {folder}/seen/$1.part
         mv {folder}/seen/$1.part {folder}/seen/$1"#
     );
     let text = CRONTAB.replace("probe", &format!("/bin/sh {}", write(&cluster, "probe", script)));
