@@ -27,7 +27,7 @@ fn pytest(python: &str, files: &[&str]) {
 #[ignore = "needs Python with pytest"]
 fn tasks_run_and_end_as_they_should() {
     for python in tier::size(&[OLD][..], &[OLD, NEW]) {
-        pytest(python, &["test_tasks.py", "test_local.py"]);
+        pytest(python, &["test_tasks.py", "test_local.py", "test_connection.py"]);
     }
 }
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import http.client
 import json
 import os
 import ssl
@@ -12,6 +11,7 @@ import time
 from collections import defaultdict
 from typing import Any, Protocol
 
+from .connection import Connection, Response
 from .errors import RelaisError, RequestRefused, Unreachable
 from .settings import Address, Settings
 from .values import Json
@@ -42,7 +42,7 @@ class HttpTransport:
         self.nodes = list(settings.addresses)
         self.current = self.nodes[0]
         self._learn_at = 0.0
-        self._idle: defaultdict[tuple[int, Address], list[tuple[float, http.client.HTTPConnection]]] = defaultdict(list)
+        self._idle: defaultdict[tuple[int, Address], list[tuple[float, Connection]]] = defaultdict(list)
         self._headers = {"Content-Type": "application/json", "Prefer": "return=minimal"}
         if settings.token:
             self._headers["Authorization"] = f"Bearer {settings.token}"
@@ -79,17 +79,12 @@ class HttpTransport:
         self, node: Address, method: str, path: str, body: bytes | None, key: str | None, limit: float
     ) -> tuple[Any, str]:
         idle = self._idle[os.getpid(), node]
-        connection = self._reuse(idle) or self._connection(node)
+        headers = self._headers if key is None else {**self._headers, "Idempotency-Key": key}
         try:
-            if connection.sock is None:
-                connection.connect()
-            connection.sock.settimeout(limit)
-            headers = self._headers if key is None else {**self._headers, "Idempotency-Key": key}
-            connection.request(method, f"{node.prefix}/v1/{path}", body, headers)
-            response = connection.getresponse()
-            data = response.read()
-        except (OSError, http.client.HTTPException) as error:
-            connection.close()
+            tls = self._tls if node.scheme == "https" else None
+            connection = self._reuse(idle) or Connection(node, tls, CONNECT_LIMIT)
+            response = connection.exchange(method, f"{node.prefix}/v1/{path}", headers, body or b"", limit)
+        except OSError as error:
             while other := self._reuse(idle):
                 other.close()
             if isinstance(error, ssl.SSLCertVerificationError) and node in self.settings.addresses:
@@ -97,26 +92,23 @@ class HttpTransport:
                     f"{node} is not trusted: {error.verify_message}; use `relais login` or `ca`"
                 ) from None
             raise _TryAgain(str(error) or type(error).__name__) from None
-        idle.append((time.monotonic(), connection))
-        return _read(node, response, data)
+        if connection.is_open:
+            idle.append((time.monotonic(), connection))
+        return _read(node, response)
 
     @staticmethod
-    def _reuse(idle: list[tuple[float, http.client.HTTPConnection]]) -> http.client.HTTPConnection | None:
+    def _reuse(idle: list[tuple[float, Connection]]) -> Connection | None:
         with contextlib.suppress(IndexError):
             since, connection = idle.pop()
-            if time.monotonic() - since > IDLE_MAX:
+            while time.monotonic() - since > IDLE_MAX:
                 connection.close()
+                since, connection = idle.pop()
             return connection
         return None
 
     @functools.cached_property
     def _tls(self) -> ssl.SSLContext:
         return self.settings.tls()
-
-    def _connection(self, node: Address) -> http.client.HTTPConnection:
-        if node.scheme == "https":
-            return http.client.HTTPSConnection(node.host, node.port, timeout=CONNECT_LIMIT, context=self._tls)
-        return http.client.HTTPConnection(node.host, node.port, timeout=CONNECT_LIMIT)
 
     def _learn_nodes(self, node: Address, served_by: str) -> None:
         self._learn_at = time.monotonic() + LEARN_EVERY
@@ -130,8 +122,9 @@ class HttpTransport:
             self.nodes = list(dict.fromkeys(self.settings.addresses + others))
 
 
-def _read(node: Address, response: http.client.HTTPResponse, data: bytes) -> tuple[Any, str]:
-    is_json, served_by = "json" in response.getheader("Content-Type", ""), response.getheader("Relais-Node")
+def _read(node: Address, response: Response) -> tuple[Any, str]:
+    data, served_by = response.body, response.headers.get("relais-node")
+    is_json = "json" in response.headers.get("content-type", "")
     if response.status >= 300:
         problem: Json = json.loads(data) if is_json and served_by else {"detail": f"{node} answers {response.status}"}
         if response.status in TRY_AGAIN:

@@ -1,0 +1,119 @@
+"""One connection to a node, over HTTP/1.1.
+
+`http.client` parses each head as a mail message, which costs more CPU time than all the rest of a small task.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import socket
+import ssl
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from .settings import Address
+
+LINE_BYTES_MAX, HEADERS_MAX = 64 << 10, 100
+_STATUS_LINE = re.compile(r"HTTP/1\.([01]) ([1-5]\d\d)\b")
+
+
+class Response(NamedTuple):
+    status: int
+    # The names are in lower case.
+    headers: dict[str, str]
+    body: bytes
+
+
+class Connection:
+    """It sends one request at a time. Every failure of the network or of the other side is an OSError."""
+
+    def __init__(self, node: Address, tls: ssl.SSLContext | None, connect_limit: float) -> None:
+        plain = socket.create_connection((node.host, node.port), connect_limit)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._socket = tls.wrap_socket(plain, server_hostname=node.host) if tls else plain
+        self._reader = self._socket.makefile("rb")
+        host = f"[{node.host}]" if ":" in node.host else node.host.encode("idna").decode()
+        self._host = host if node.port == (443 if tls else 80) else f"{host}:{node.port}"
+        self.is_open = True
+
+    def close(self) -> None:
+        self.is_open = False
+        self._reader.close()
+        self._socket.close()
+
+    def __del__(self) -> None:
+        if hasattr(self, "_reader"):
+            self.close()
+
+    def exchange(self, method: str, target: str, headers: Mapping[str, str], body: bytes, limit: float) -> Response:
+        """Sends a request and reads its response. Each read and write may take `limit` seconds."""
+        lines = [f"{method} {target} HTTP/1.1", f"Host: {self._host}", f"Content-Length: {len(body)}"]
+        lines += [f"{name}: {value}" for name, value in headers.items()]
+        for line in lines:
+            if not (line.isascii() and line.isprintable()):
+                raise ValueError(f"{line!r} can't be sent in HTTP; use printable ASCII characters")
+        if self._socket.gettimeout() != limit:
+            self._socket.settimeout(limit)
+        try:
+            # A server that refuses a long body may answer and close before it has read all of it.
+            with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+                self._socket.sendall("\r\n".join([*lines, "", ""]).encode() + body)
+            while (response := self._read_response()).status < 200:
+                pass
+        except BaseException:
+            self.close()
+            raise
+        return response
+
+    def _read_response(self) -> Response:
+        if not (first := _STATUS_LINE.match(self._read_line())):
+            raise ConnectionError("the answer is not HTTP")
+        status, headers = int(first[2]), self._read_headers()
+        is_last = first[1] == "0" or "close" in headers.get("connection", "").lower()
+        if status < 200 or status in (204, 304):
+            body = b""
+        elif "chunked" in headers.get("transfer-encoding", "").lower():
+            body = self._read_chunks()
+        elif "content-length" in headers:
+            body = self._read_bytes(_size(headers["content-length"], 10))
+        else:
+            body, is_last = self._reader.read(), True
+        if is_last and status >= 200:
+            self.close()
+        return Response(status, headers, body)
+
+    def _read_headers(self) -> dict[str, str]:
+        headers: dict[str, str] = {}
+        for _ in range(HEADERS_MAX):
+            if not (line := self._read_line()):
+                return headers
+            name, _colon, value = line.partition(":")
+            headers[name.lower()] = value.strip()
+        raise ConnectionError(f"the answer has more than {HEADERS_MAX} headers")
+
+    def _read_chunks(self) -> bytes:
+        chunks = []
+        while size := _size(self._read_line().partition(";")[0], 16):
+            chunks.append(self._read_bytes(size))
+            self._read_line()
+        self._read_headers()
+        return b"".join(chunks)
+
+    def _read_line(self) -> str:
+        line = self._reader.readline(LINE_BYTES_MAX)
+        if not line.endswith(b"\n"):
+            raise ConnectionError("the answer is incomplete")
+        return line.decode("latin-1").rstrip("\r\n")
+
+    def _read_bytes(self, count: int) -> bytes:
+        if len(data := self._reader.read(count)) < count:
+            raise ConnectionError("the answer is incomplete")
+        return data
+
+
+def _size(text: str, base: int) -> int:
+    with contextlib.suppress(ValueError):
+        if 0 <= (size := int(text, base)) < 1 << 32:
+            return size
+    raise ConnectionError(f"the answer has the length {text[:40]!r}")
