@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 
 /// The most batches in flight.
 const FLIGHTS_MAX: usize = 3;
+/// The most records that [`Batches::next_few`] returns.
+const FEW_RECORDS: usize = 64;
 
 struct Proposal {
     /// `None` for the dispatcher's own records.
@@ -106,6 +108,12 @@ impl Batches {
 
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
+    }
+
+    /// Returns the records of the next batch if it is about to be sent and is short. Otherwise it returns none.
+    pub(super) fn next_few(&self) -> impl Iterator<Item = &Record> {
+        let is_next = !self.in_flight() && self.waiting_records <= FEW_RECORDS;
+        self.waiting.iter().take_while(move |_| is_next).flat_map(|proposal| &proposal.records)
     }
 
     pub(super) fn hold(&mut self, hold: bool) {

@@ -3,7 +3,7 @@
 //! ```text
 //! request ─► waiting ─► granting (record in flight) ─► reply with leases
 //!              ▲           └ no job left: waits again
-//!              └── starts when a matching job is queued
+//!              └── starts when a matching job is queued, or in the entry that submits one
 //! ```
 //!
 //! A grant is a record, and the client gets its reply after the commit. Heartbeats are not records: the dispatcher
@@ -15,11 +15,11 @@ use super::{DispatcherCore, Effect, Now, Rejection, Ticket};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
 use relais_protocol::lease::{
-    HeartbeatAnswer, Lease, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
+    EXTERNAL, HeartbeatAnswer, Lease, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
 };
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::{Committed, Outcome, Outcomes, Record};
-use relais_protocol::spec::Labels;
+use relais_protocol::spec::{Labels, StartTime};
 use relais_protocol::state::StateName;
 use relais_protocol::time::Mono;
 use std::collections::BTreeMap;
@@ -132,6 +132,17 @@ impl ExternalWorkers {
 
 fn release((job, fence): (JobId, Fence)) -> Record {
     Record::LeaseEnd(Box::new(LeaseEnd { job, fence, how: LeaseOutcome::Released }))
+}
+
+/// Returns whether a record submits a job that the request can probably lease at once. The ledger decides.
+fn submits_for(record: &Record, ask: &LeaseRequest) -> bool {
+    let Record::Submit(submit) = record else { return false };
+    let (spec, options) = (&submit.spec, submit.spec.options());
+    spec.kind == EXTERNAL
+        && options.start == StartTime::Now
+        && options.depends_on.is_empty()
+        && ask.takes(&options.requires)
+        && (ask.queues.is_empty() || ask.queues.iter().any(|pattern| pattern.matches(spec.queue.as_str())))
 }
 
 impl DispatcherCore {
@@ -260,7 +271,8 @@ impl DispatcherCore {
         Some(vec![Effect::LeaseGrant(waiter.ticket, Ok(LeaseGrant { index: committed.index, leases }))])
     }
 
-    /// Proposes lease records for waiting requests that match a queued job. The others keep waiting and cost no entry.
+    /// Proposes lease records for waiting requests that match a queued job, or one that the next entry submits. The others
+    /// keep waiting and cost no entry.
     pub(super) fn propose_grants(&mut self, ledger: &Ledger) {
         if self.external_workers.waiting.is_empty() || self.dispatcher_term.is_none() || !self.batches.is_open() {
             return;
@@ -269,13 +281,13 @@ impl DispatcherCore {
             let same = self.external_workers.granting.values().filter(|one| criteria(&one.ask) == criteria(ask));
             same.map(|one| usize::from(one.ask.max)).sum::<usize>()
         };
+        let coming = |ask: &LeaseRequest| self.batches.next_few().filter(|record| submits_for(record, ask)).count();
         let mut remaining: BTreeMap<Criteria<'_>, usize> = BTreeMap::new();
         let mut chosen = Vec::new();
         for (place, waiter) in self.external_workers.waiting.iter().enumerate() {
-            let most = COUNTED_JOBS_MAX;
-            let with_criteria = remaining.entry(criteria(&waiter.ask));
-            let available = with_criteria
-                .or_insert_with(|| ledger.count_leasable(&waiter.ask, most).saturating_sub(in_flight(&waiter.ask)));
+            let ask = &waiter.ask;
+            let count = || (ledger.count_leasable(ask, COUNTED_JOBS_MAX) + coming(ask)).saturating_sub(in_flight(ask));
+            let available = remaining.entry(criteria(ask)).or_insert_with(count);
             if *available > 0 {
                 *available = available.saturating_sub(usize::from(waiter.ask.max));
                 chosen.push(place);

@@ -101,6 +101,29 @@ fn lease_requests_get_queued_jobs_at_once_or_wait_for_new_ones() {
 }
 
 #[test]
+fn a_waiting_request_gets_a_new_job_in_the_entry_of_its_submit() {
+    let mut fixture = Fixture::new();
+    fixture.ask(1, 1, 5_000, false);
+    let before = fixture.core.counts().batches;
+    fixture.external(1);
+    assert_eq!(fixture.granted(), [(1, Ok(vec![fixture.lease(1)]))]);
+    assert_eq!(fixture.core.counts().batches - before, 1);
+}
+
+#[test]
+fn a_request_waits_on_if_a_submit_brings_no_new_job() {
+    let mut fixture = Fixture::new();
+    fixture.external(1);
+    fixture.ask(1, 1, 0, false);
+    fixture.ask(2, 2, 5_000, false);
+    fixture.effects.clear();
+    fixture.external(1);
+    assert_eq!(fixture.granted(), [], "the submit was a repetition");
+    fixture.external(2);
+    assert_eq!(fixture.granted(), [(2, Ok(vec![fixture.lease(2)]))]);
+}
+
+#[test]
 fn a_lease_that_is_not_renewed_is_lost_one_second_after_its_end() {
     let mut fixture = Fixture::new();
     fixture.external(1);
