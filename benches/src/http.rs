@@ -1,9 +1,10 @@
-//! A blocking HTTP/1.1 client that uses little CPU: one persistent connection, one request at a time, requests built in
+//! An HTTP/1.1 client that uses little CPU: one persistent connection, one request at a time, requests built in
 //! advance. It never sends a request twice, and understands only answers of `relais`.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 /// The size of one read.
@@ -11,7 +12,14 @@ const READ_BYTES: usize = 64 << 10;
 /// The length of an id as text.
 const ID_CHARS: usize = 36;
 
-/// A connection to one node.
+/// A connection to one node for a task. Many of them need no thread each.
+#[derive(Debug)]
+pub struct AsyncConnection {
+    stream: tokio::net::TcpStream,
+    buffer: Vec<u8>,
+}
+
+/// A connection to one node that blocks its thread.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -58,17 +66,12 @@ impl Connection {
     pub fn send(&mut self, request: &[u8]) -> io::Result<Answer> {
         self.buffer.clear();
         self.stream.write_all(request)?;
-        let head = loop {
-            if let Some(end) = self.buffer.windows(4).position(|four| four == b"\r\n\r\n") {
-                break end + 4;
+        loop {
+            self.read_more()?;
+            if let Some(answer) = whole_answer(&self.buffer)? {
+                return Ok(answer);
             }
-            self.read_more()?;
-        };
-        let (status, length) = read_head(&self.buffer[..head])?;
-        while self.buffer.len() < head + length {
-            self.read_more()?;
         }
-        Ok(Answer { status, body: self.buffer[head..head + length].to_vec() })
     }
 
     fn read_more(&mut self) -> io::Result<()> {
@@ -78,6 +81,40 @@ impl Connection {
         self.buffer.truncate(start + *read.as_ref().unwrap_or(&0));
         if read? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     }
+}
+
+impl AsyncConnection {
+    /// Connects to a node.
+    ///
+    /// # Errors
+    /// When nobody listens there.
+    pub async fn open(addr: SocketAddr) -> io::Result<Self> {
+        let stream = tokio::net::TcpStream::connect(addr).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, buffer: Vec::with_capacity(4 << 10) })
+    }
+
+    /// Sends a request and reads the response.
+    ///
+    /// # Errors
+    /// As [`Connection::send`].
+    pub async fn send(&mut self, request: &[u8]) -> io::Result<Answer> {
+        self.buffer.clear();
+        self.stream.write_all(request).await?;
+        while self.stream.read_buf(&mut self.buffer).await? > 0 {
+            if let Some(answer) = whole_answer(&self.buffer)? {
+                return Ok(answer);
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
+/// Returns the response in `bytes`, or `None` if a part of it is still missing.
+fn whole_answer(bytes: &[u8]) -> io::Result<Option<Answer>> {
+    let Some(head) = bytes.windows(4).position(|four| four == b"\r\n\r\n").map(|end| end + 4) else { return Ok(None) };
+    let (status, length) = read_head(&bytes[..head])?;
+    Ok(bytes.get(head..head + length).map(|body| Answer { status, body: body.to_vec() }))
 }
 
 /// Returns the status and the length of the body.

@@ -4,10 +4,12 @@
 use crate::Failed;
 use crate::cluster::{Cluster, Node, until};
 use crate::figure::{ms, quantile};
-use crate::http::{Answer, Connection, request};
+use crate::http::{Answer, AsyncConnection, Connection, request};
 use crate::record::Record;
+use futures::future::try_join_all;
 use std::sync::Barrier;
 use std::time::Duration;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
 /// Jobs per batch.
@@ -97,16 +99,34 @@ fn created_of(body: &[u8]) -> usize {
 /// When one was not acknowledged.
 pub fn submit_singles(cluster: &Cluster, record: &Record, time: Duration) -> Result<(Duration, usize), Failed> {
     let whole = request("POST", "/v1/jobs", "Content-Type: application/json\r\n", job().as_bytes());
-    let (took, each) = together(cluster, SINGLE_CONNECTIONS, |connection| {
-        let (start, mut ids) = (Instant::now(), Vec::new());
-        while start.elapsed() < time {
-            ids.push(created(&connection.send(&whole)?)?);
-        }
+    let submit = |mut connection: AsyncConnection, start: Instant| {
+        let whole = whole.clone();
+        tokio::spawn(async move {
+            let mut ids = Vec::new();
+            while start.elapsed() < time {
+                ids.push(created(&connection.send(&whole).await?)?);
+            }
+            Ok::<_, Failed>(ids)
+        })
+    };
+    client_runtime()?.block_on(async {
+        let nodes = cluster.voters().iter().cycle().take(SINGLE_CONNECTIONS);
+        let connections = try_join_all(nodes.map(|node| AsyncConnection::open(node.http))).await?;
+        let start = Instant::now();
+        let clients = try_join_all(connections.into_iter().map(|connection| submit(connection, start)));
+        let ended = tokio::time::timeout(time + END_LIMIT, clients).await.ok().and_then(Result::ok);
+        let took = start.elapsed();
+        let each = ended.ok_or_else(|| Failed::Answer("a client hangs or has panicked".into()))?;
+        let ids = each.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
         let count = ids.len();
         record.note(ids);
-        Ok(count)
-    })?;
-    Ok((took, each.into_iter().sum()))
+        Ok((took, count))
+    })
+}
+
+/// Returns the runtime for many clients at once. Those of Relais and those of its peer get the same.
+pub(crate) fn client_runtime() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }
 
 /// Submits jobs in batches and waits until all jobs in the record have succeeded. Returns the total time.

@@ -44,7 +44,7 @@ impl Servers {
     /// Starts the servers, and waits until they can create a stream with three replicas.
     pub(super) fn start(program: &Path, folder: &Path) -> Result<Self, Failed> {
         let folder = tempfile::Builder::new().prefix("peer-").tempdir_in(folder)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        let runtime = crate::workloads::client_runtime()?;
         let mut all = Self { servers: Vec::new(), runtime, streams: AtomicU32::new(0), folder };
         let routes = (0..SERVERS).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
         for (number, route) in routes.iter().enumerate() {
