@@ -176,7 +176,7 @@ export class JobLog {
 
   /** There is one event for each stream, but one note is enough. */
   private lose(reason: string): void {
-    if (reason !== this.reason) this.note(reason);
+    if (reason !== this.reason) this.note(reason.replaceAll("`", ""));
     this.reason = reason;
   }
 

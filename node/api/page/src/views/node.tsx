@@ -8,7 +8,7 @@ import { bytes, count, plural, rate, span } from "../format";
 import { isReporting, refresh } from "../live/data";
 import { useResource } from "../live/resource";
 import { described } from "../live/rows";
-import { Empty, Loading, Meter, Panel, Progress, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
+import { Empty, Loading, Meter, Panel, Progress, Prose, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { HistoryPanel, RangeChoice, useHistory, wholeTick } from "../parts/history";
 import { go, hrefOf, hrefOfJob } from "../router";
@@ -30,7 +30,7 @@ export function NodeView({ name }: { name: string }) {
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <div class="job-head">
         <p class="job-title">{node.name}</p>
-        <p class="job-state" id="node-state" data-state={node.status}><StateBadge state={node.status} />{node.reason && <span>{node.reason}</span>}</p>
+        <p class="job-state" id="node-state" data-state={node.status}><StateBadge state={node.status} />{node.reason && <span><Prose text={node.reason} /></span>}</p>
         <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a><button type="button" onClick={() => remove(node)}>Remove …</button></div>
       </div>
       <div class="columns">

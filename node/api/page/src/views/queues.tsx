@@ -6,7 +6,7 @@ import type { Queue, QueuePage } from "../api/types";
 import { count, isDuration, plural, span } from "../format";
 import { queuesPath, readQueues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
-import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable } from "../parts/widgets";
+import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable, Prose } from "../parts/widgets";
 import { confirmed, Dialog, done, showNotice } from "../parts/dialogs";
 import { hrefOf } from "../router";
 
@@ -77,7 +77,7 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
         {row.held_by === null && !row.unschedulable && <span class="muted">nothing</span>}
         {row.held_by !== null && <Badge word={row.held_by} tone="warn" />}
         {row.opens_at && <small>until <Ago at={row.opens_at} /></small>}
-        {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{plural(row.unschedulable.jobs, "job")}: {row.unschedulable.reason}</small></>}
+        {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{plural(row.unschedulable.jobs, "job")}: <Prose text={row.unschedulable.reason} /></small></>}
       </td>
       <td class="acts">
         <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>

@@ -67,7 +67,7 @@ function InstanceLine({ one }: { one: Instance }) {
       <Badge word={one.state} tone={TONES[one.state]} /> <a href={hrefOfJob(one.job)}>{one.node === null ? "its job" : `on ${one.node}`}</a> {one.address}
       {one.started_at !== null && <span class="muted"> started <Ago at={one.started_at} /></span>}
       {one.reason !== null && <small><Prose text={one.reason} /></small>}
-      {one.error !== null && <small>Last failure: {one.error}</small>}
+      {one.error !== null && <small>Last failure: <Prose text={one.error} /></small>}
     </div>
   );
 }

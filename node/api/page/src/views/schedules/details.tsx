@@ -4,7 +4,7 @@ import type { Firing, Schedule } from "../../api/types";
 import { count, moment, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { described } from "../../live/rows";
-import { Ago, Badge } from "../../parts/widgets";
+import { Ago, Badge, Prose } from "../../parts/widgets";
 import { pathOf } from "./form";
 import { hrefOfRun, toneOfRun } from "./runs";
 
@@ -16,7 +16,7 @@ export function Details({ row, onDelete }: { row: Schedule; onDelete: () => void
   return (
     <div class="schedule-parts">
       <div class="stack">
-        {row.warnings?.map((one) => <p class="warning" key={one.detail}>{one.detail}</p>)}
+        {row.warnings?.map((one) => <p class="warning" key={one.detail}><Prose text={one.detail} /></p>)}
         <p><code>{row.every === null ? row.cron : `every ${row.every}`}</code> <span class="muted">{row.time_zone}</span></p>
         <p>Submits <b>{described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}; missed times: {row.missed}; overlap: {row.overlap}.</p>
         <p>{row.channels.length === 0 ? "No channel hears of its trouble." : `Alerts go to ${row.channels.join(", ")}.`}{row.alert?.late && ` It is late after ${row.alert.late}.`}</p>

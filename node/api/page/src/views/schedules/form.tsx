@@ -6,7 +6,7 @@ import { requestJson, requestText, RequestError, errorText } from "../../api/cli
 import type { SchedulePreview, Problem, Schedule } from "../../api/types";
 import { moment } from "../../format";
 import { members, pretty, Raw, write } from "../../json";
-import { Ago, Loading, Panel } from "../../parts/widgets";
+import { Ago, Loading, Panel, Prose } from "../../parts/widgets";
 import { showNotice } from "../../parts/dialogs";
 import { How, type Parts, What } from "../submit";
 import { BLANK, build, type Form } from "../submit/spec";
@@ -226,7 +226,7 @@ function Preview({ times, errors }: { times: ReturnType<typeof timesOf>; errors:
   return (
     <div id="preview">
       <p class="cron-words">{known.description}</p>
-      {known.warnings.map((one) => <p class="warning" role="status" key={one.detail}>{one.detail}</p>)}
+      {known.warnings.map((one) => <p class="warning" role="status" key={one.detail}><Prose text={one.detail} /></p>)}
       <ol class="times">{known.next.map((at) => <li key={at}><time dateTime={at}>{moment(at)}</time> <span class="muted"><Ago at={at} /></span></li>)}</ol>
       <p class="note">In the time zone of this browser.</p>
     </div>

@@ -6,7 +6,7 @@ import { ENDED, RETRIABLE, type RunStep, type WorkflowRun } from "../../api/type
 import { moment, plural } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
-import { Badge, ErrorMessage, Loading, Panel, StateBadge, Took, toneOf, useNow } from "../../parts/widgets";
+import { Badge, ErrorMessage, Loading, Panel, Prose, StateBadge, Took, toneOf, useNow } from "../../parts/widgets";
 import { hrefOfWorkflow } from "../../router";
 import { Graph } from "./graph";
 import { continueRun, StepPanel } from "./step";
@@ -65,7 +65,7 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
       <p class="job-state" id="run-state" data-state={run.state}>
         <StateBadge state={run.state} />
         {run.cancel_requested && !ENDED.has(run.state) && <Badge word="cancel requested" tone="warn" />}
-        {run.error && <span class="job-error">{run.error}</span>}
+        {run.error && <span class="job-error"><Prose text={run.error} /></span>}
       </p>
       <div class="buttons">
         {RETRIABLE.has(run.state) && <button type="button" onClick={() => continueRun(run, null, onChange)}>Continue</button>}

@@ -6,7 +6,7 @@ import type { RunPage, Workflow, WorkflowRun } from "../../api/types";
 import { moment } from "../../format";
 import { useResource } from "../../live/resource";
 import { done } from "../../parts/dialogs";
-import { Badge, Empty, ErrorMessage, Loading, Panel, toneOf } from "../../parts/widgets";
+import { Badge, Empty, ErrorMessage, Loading, Panel, Prose, toneOf } from "../../parts/widgets";
 import { hrefOfJob, hrefOfWorkflowRun } from "../../router";
 import { STATUS_TONE } from "../schedules/runs";
 import { RunForm } from "./form";
@@ -42,7 +42,7 @@ export function WorkflowView({ name }: { name: string }) {
         <p class="job-state"><Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} /><span class="muted">Runs {workflow.times}; version {workflow.version}</span></p>
         <div class="buttons"><button type="button" onClick={() => void toggle()}>{workflow.paused ? "Resume" : "Pause"}</button></div>
       </div>
-      {workflow.failed_scan && <p class="note" role="alert">New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed: {workflow.failed_scan.error}</p>}
+      {workflow.failed_scan && <p class="note" role="alert">New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed: <Prose text={workflow.failed_scan.error} /></p>}
       <Panel title="Start a run" id="start"><RunForm path={path} params={workflow.params ?? {}} /></Panel>
       <Panel title="Last runs" id="runs">
         {page === null ? <Loading what="its runs" /> : <Grid runs={page.runs} />}
