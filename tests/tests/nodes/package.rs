@@ -65,6 +65,7 @@ fn the_package_is_installed_started_upgraded_and_removed() {
         );
     }
     assert_eq!(machines[0].run("systemd-analyze verify relais.service 2>&1"), "");
+    the_tutorial_works(&machines[0]);
     start_cluster(&machines, &wires);
     jobs_can_do_what_jobs_do(&machines[1]);
     an_upgrade_lets_jobs_finish(&machines[0], &machines[1]);
@@ -80,6 +81,26 @@ fn the_package_is_installed_started_upgraded_and_removed() {
     machines[1].run("dpkg --install /tmp/relais_2.deb");
     join(&machines[0], &machines[1..2]);
     jobs_can_do_what_jobs_do(&machines[1]);
+}
+
+/// Follows the tutorial as a user without root.
+fn the_tutorial_works(machine: &Machine) {
+    let blocks = include_str!("../../../docs/tutorial.md").split("```sh\n").skip(1);
+    let commands: String = blocks.filter_map(|block| block.split("```").next()).collect();
+    let printed = machine.run(&format!(
+        "useradd --create-home learner && cd ~learner && cat > tutorial.sh <<'END'
+relais dev > dev.log 2>&1 &
+trap \"kill $!; wait\" EXIT
+until grep -q 'Ctrl-C stops all nodes' dev.log; do kill -0 $! || {{ cat dev.log; exit 1; }}; sleep 0.1; done
+export RELAIS_ADDR=127.0.0.1:7700,127.0.0.1:7701,127.0.0.1:7702
+cd \"$(mktemp -d)\"
+{commands}END
+su learner -c 'timeout {} bash -e tutorial.sh'",
+        LIMIT.as_secs()
+    ));
+    for promised in ["we have sold 7", "sales has failed", "sales has recovered"] {
+        assert!(printed.contains(promised), "`{promised}` is not in:\n{printed}");
+    }
 }
 
 /// Starts the node of the first machine, and lets the others join it.
