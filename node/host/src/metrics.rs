@@ -192,6 +192,13 @@ pub fn open_files_max() -> Result<u64, MetricsError> {
     read_metric("/proc/self/limits", "limit on open files", parse::open_files_max)
 }
 
+/// Returns whether this process has at most two cores. Then it costs more to wake another thread for a short step than to
+/// do the step.
+#[must_use]
+pub fn has_few_cores() -> bool {
+    std::thread::available_parallelism().map_or(1, usize::from) <= 2
+}
+
 /// Returns an id of this machine, by which nodes on the same machine are detected: 16 hexadecimal digits.
 ///
 /// It is a hash of `/etc/machine-id`, which must not be published itself. Containers often have no such file. Then it

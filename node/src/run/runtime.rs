@@ -6,14 +6,12 @@
 
 use crate::run::StartFailed;
 use actix_rt::{Arbiter, ArbiterHandle};
-use std::num::NonZeroUsize;
+use relais_host::metrics::has_few_cores;
 use std::sync::mpsc;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The number of threads if there are enough cores for them.
 const THREADS: usize = 2;
-/// Up to this number of cores, one thread runs everything.
-const FEW_CORES: usize = 2;
 
 /// The core runtime, and the thread of the dispatcher actor.
 pub(super) struct CoreRuntime {
@@ -34,8 +32,7 @@ impl CoreRuntime {
     /// The system can't create threads.
     pub(super) fn start() -> Result<Self, StartFailed> {
         let failed = |error: std::io::Error| no_threads(&error);
-        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        if cores > FEW_CORES {
+        if !has_few_cores() {
             let mut builder = Builder::new_multi_thread();
             builder.worker_threads(THREADS).thread_name("relais-engine").enable_all();
             let runtime = builder.build().map_err(failed)?;

@@ -16,7 +16,7 @@ use actix_service::{
 use actix_web::dev::{AppConfig, Server};
 use actix_web::{App, web};
 use nix::sys::socket::{Backlog, listen};
-use relais_host::metrics::{RESERVED_FILE_DESCRIPTORS, open_files_max};
+use relais_host::metrics::{RESERVED_FILE_DESCRIPTORS, has_few_cores, open_files_max};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
@@ -25,8 +25,6 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The number of threads that serve requests.
-const WORKERS: usize = 2;
 /// How long an idle connection stays open.
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// The time for the first byte of a connection and the TLS handshake, and then for the first request head.
@@ -46,9 +44,10 @@ pub(crate) fn serve(api: &Arc<Api>, addr: SocketAddr) -> Result<(Server, SocketA
     // The backlog of the standard library is shorter.
     Backlog::new(BACKLOG).and_then(|backlog| listen(&listener, backlog)).map_err(|error| failed(error.into()))?;
     let bound = listener.local_addr().map_err(failed)?;
+    let threads = if has_few_cores() { 1 } else { 2 };
     let builder = Server::build()
-        .workers(WORKERS)
-        .max_concurrent_connections(connections_max())
+        .workers(threads)
+        .max_concurrent_connections(connections_max() / threads)
         .shutdown_timeout(1)
         .disable_signals();
     let (api, stopping) = (api.clone(), builder.graceful_shutdown_signal());
@@ -98,12 +97,11 @@ pub(crate) fn serve(api: &Arc<Api>, addr: SocketAddr) -> Result<(Server, SocketA
     Ok((builder.map_err(failed)?.run(), bound))
 }
 
-/// The maximum number of connections per thread. If the limit of open files is low, the journal and the connections to
+/// The maximum number of connections. If the limit of open files is low, the journal and the connections to
 /// other nodes have priority.
 fn connections_max() -> usize {
-    const USUAL: u64 = 25_000;
+    const USUAL: u64 = 50_000;
     let files = open_files_max().unwrap_or(u64::MAX);
-    let connections =
-        files.saturating_sub(RESERVED_FILE_DESCRIPTORS).max(RESERVED_FILE_DESCRIPTORS / 8) / WORKERS as u64;
+    let connections = files.saturating_sub(RESERVED_FILE_DESCRIPTORS).max(RESERVED_FILE_DESCRIPTORS / 8);
     usize::try_from(connections.min(USUAL)).unwrap_or(USUAL as usize)
 }
