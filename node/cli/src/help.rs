@@ -27,7 +27,7 @@ const JOB_OPTIONS: [(&str, &str); 7] = [
     ("Arrays", "array inputs max-failures"),
 ];
 
-/// What Rust says of a wrong number, and what people would.
+/// Rust's messages about a wrong number, each with a plainer one.
 const NUMBER_ERRORS: [(&str, &str); 4] = [
     ("invalid digit found in string", "not a whole number"),
     ("cannot parse integer from empty string", "not a whole number"),

@@ -6,7 +6,7 @@ use relais_protocol::message::StartOrder;
 /// The resource of which the cluster has a pool. Each node has its own units of the other one.
 pub(crate) const POOL: &str = "licence";
 
-/// What only one process may have at a time.
+/// A resource that only one process may hold at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Claim {
     Instance(String, u32),
