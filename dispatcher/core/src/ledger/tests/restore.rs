@@ -68,6 +68,29 @@ fn fencing_tokens_grow_from_one_restore_of_a_backup_to_the_next() {
 }
 
 #[test]
+fn a_deleted_queue_stays_deleted_through_a_merge_and_a_restore_unless_it_has_a_job() {
+    use super::queues::{pause, set, submit_to};
+    use relais_protocol::fields::Field;
+    for deleting in [0, 1] {
+        let mut sides = split_pair(|fixture: &mut Fixture| {
+            ["empty", "used"].into_iter().for_each(|queue| drop(fixture.apply(pause(queue, true))));
+        });
+        sides[deleting].now += 1_000;
+        for queue in ["empty", "used"] {
+            sides[deleting].apply(set(queue, |config| config.fields.extend([Field::Deleted(())])));
+        }
+        sides[1 - deleting].apply(submit_to("used", 50, 1, JobOptions::default()));
+        let [loser, mut winner] = sides;
+        winner.merge_with(&loser);
+        for side in [winner.restored("n1").0, winner] {
+            let names: Vec<&str> = side.ledger.queue_names().map(QueueName::as_str).collect();
+            assert_eq!(names, ["used"]);
+            assert!(!side.state(1).is_terminal());
+        }
+    }
+}
+
+#[test]
 fn a_split_ends_with_a_restore() {
     let [mut one, _] = split_pair(|fixture| drop(fixture.apply(submit(1, JobOptions::default()))));
     assert!(one.ledger.is_merge_pending());
