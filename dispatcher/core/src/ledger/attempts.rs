@@ -161,7 +161,7 @@ impl Ledger {
         } else {
             retry_wait_ms(&policy, job.failures, xxh3_64_with_seed(&job.id.0.to_be_bytes(), number))
         };
-        let at = self.head.now.plus(delay_ms.unwrap_or(wait));
+        let at = self.head.now.plus(delay_ms.unwrap_or(wait).max(self.may_still_run_ms(&job)));
         self.change_state(job, JobState::Retrying { at });
     }
 

@@ -4,6 +4,7 @@
 //! dispatcher keeps the time of each lease. The ledger only learns that a lease has ended.
 
 use super::{Event, Ledger};
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, Incarnation, JobId, LeaseRequestId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
@@ -163,6 +164,18 @@ impl Ledger {
             let error = JobError { kind: ErrorKind::Timeout, message };
             self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });
         }
+    }
+
+    /// Returns how long an external worker may go on with the attempt that has just ended, in ms.
+    ///
+    /// If a time-out is found late, the cluster's clock may have jumped ahead. By its own clock, the worker then still has
+    /// time, and only the end of its lease stops it.
+    pub(super) fn may_still_run_ms(&self, job: &Job) -> u64 {
+        let is_late = deadline(job).is_some_and(|(at, _)| self.head.now.since(at) > TIMEOUT_GRACE_MS);
+        let attempt = job.attempts.last().filter(|_| is_late && self.entry_has(Feature::Tasks));
+        let timed_out =
+            attempt.filter(|last| last.end.as_ref().is_some_and(|end| end.outcome == AttemptOutcome::TimedOut));
+        timed_out.and_then(|last| last.external_worker.as_ref()).map_or(0, |worker| worker.lease_ms + TIMEOUT_GRACE_MS)
     }
 
     /// Returns whether jobs of this kind can run: on any node, on an external worker, or on a known node that offers

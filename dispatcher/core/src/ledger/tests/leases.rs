@@ -269,6 +269,27 @@ fn job_kinds_are_known_once_a_node_offers_them() {
 }
 
 #[test]
+fn if_the_clock_jumps_past_a_timeout_the_next_attempt_waits_for_the_end_of_the_lease() {
+    let lease_ms = asks(1, &[]).lease_ms;
+    for (step_ms, wait_ms) in [(1_500, 1), (3_600_000, lease_ms + 1_000)] {
+        let mut fixture = Fixture::new(1);
+        let retry = RetryPolicy { max_attempts: 2, initial_interval_ms: 0, ..RetryPolicy::default() };
+        fixture.apply(external("default", 50, 1, JobOptions { timeout_ms: Some(500), retry, ..JobOptions::default() }));
+        fixture.grant(asks(1, &[]));
+        fixture.now += step_ms;
+        fixture.apply(Record::Tick);
+        if wait_ms > 1 {
+            fixture.now += wait_ms - 1;
+            fixture.apply(Record::Tick);
+            assert_eq!(fixture.state(1), StateName::Retrying);
+        }
+        fixture.now += 1;
+        fixture.apply(Record::Tick);
+        assert_eq!(fixture.state(1), StateName::Queued, "after {step_ms} ms");
+    }
+}
+
+#[test]
 fn leases_survive_a_restart() {
     let mut fixture = Fixture::new(1);
     let timed = JobOptions { timeout_ms: Some(5_000), ..JobOptions::default() };
