@@ -11,8 +11,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
-/// With fewer calls than this under way, a submit waits for no other one.
-const CALLS_AT_ONCE: usize = 2;
+/// With fewer calls than this under way, a submit waits for no other one. A submit that waits here can miss the next journal
+/// entry, so a lower number makes more and smaller entries.
+const CALLS_AT_ONCE: usize = 8;
 /// Otherwise it waits for the end of a call, but no longer than this.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(1);
 /// The submits of one call.
