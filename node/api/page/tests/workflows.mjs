@@ -50,6 +50,8 @@ export async function workflows(given) {
     const hasState = (state) => page.locator(`#run-state[data-state=${state}]`).waitFor();
 
     await page.goto(new URL("/workflows", node.url).href);
+    await page.getByRole("link", { name: "orders", exact: true }).waitFor();
+    await shoot("workflows");
     await page.getByRole("link", { name: "orders", exact: true }).click();
     await page.getByLabel("region").selectOption("us");
     await page.getByLabel("note").fill(MARKUP);
