@@ -107,6 +107,12 @@ impl Overlay {
         self.changed.insert(key, value);
     }
 
+    /// Sets or deletes rows with distinct keys. For many rows that are nearly sorted, this is faster than [`Overlay::write`].
+    pub fn write_all(&mut self, rows: Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+        self.changed_bytes += rows.iter().map(|(key, row)| key.len() + row.as_ref().map_or(0, Vec::len)).sum::<usize>();
+        self.changed.append(&mut rows.into_iter().collect());
+    }
+
     /// Returns the approximate size of the changes that the store has not taken yet.
     #[must_use]
     pub fn changed_bytes(&self) -> usize {
@@ -181,7 +187,11 @@ mod tests {
             let mut overlay = Overlay::new(base.clone());
             let mut model = BTreeMap::new();
             for (key, value, step) in steps {
-                overlay.write(vec![key], value.map(|v| vec![v]));
+                if step % 2 == 0 {
+                    overlay.write(vec![key], value.map(|v| vec![v]));
+                } else {
+                    overlay.write_all(vec![(vec![key], value.map(|v| vec![v]))]);
+                }
                 match value {
                     Some(v) => { model.insert(vec![key], vec![v]); }
                     None => { model.remove(&vec![key]); }

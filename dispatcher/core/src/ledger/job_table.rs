@@ -20,12 +20,23 @@ enum Changed {
     State,
 }
 
+/// The place of a job in memory.
+#[derive(Default)]
+struct Slot {
+    /// `None` while the job is taken out. Boxed, because a job has some hundred bytes and the map moves its entries.
+    job: Option<Box<Job>>,
+    /// `None` if the job has not changed since the last checkpoint.
+    changed: Option<Changed>,
+}
+
+fn is_running(job: &Job) -> bool {
+    matches!(job.state, JobState::Running { .. })
+}
+
 /// Reads and writes jobs. Keeps a job in memory while it runs, and after a change until the next checkpoint.
 #[derive(Default)]
 pub(super) struct JobTable {
-    /// Boxed, because a job has some hundred bytes and the map moves its entries.
-    hot: BTreeMap<JobId, Box<Job>>,
-    changed: BTreeMap<JobId, Changed>,
+    hot: BTreeMap<JobId, Slot>,
     /// The whole rows that were not written yet when their jobs got a state row.
     unwritten: Vec<(JobId, Vec<u8>)>,
     /// Jobs that were created up to this time have waited. `None` if the current entry may write no state rows.
@@ -56,15 +67,12 @@ impl JobTable {
 
     /// Returns a copy of the job.
     pub(super) fn read(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        if let Some(job) = self.hot.get(&id) {
-            return Some((**job).clone());
-        }
-        self.read_cold(overlay, id)
+        self.in_memory(id).cloned().or_else(|| self.read_cold(overlay, id))
     }
 
     /// Returns the state of the job.
     pub(super) fn state(&self, overlay: &Overlay, id: JobId) -> Option<StateName> {
-        let hot = self.hot.get(&id).map(|job| job.state.name());
+        let hot = self.in_memory(id).map(|job| job.state.name());
         hot.or_else(|| self.read_cold(overlay, id).map(|job| job.state.name()))
     }
 
@@ -85,12 +93,13 @@ impl JobTable {
 
     /// Returns the job if it is in memory. Running jobs always are.
     pub(super) fn in_memory(&self, id: JobId) -> Option<&Job> {
-        self.hot.get(&id).map(|job| &**job)
+        self.hot.get(&id)?.job.as_deref()
     }
 
     /// Takes the job out to change it. Give it back with [`JobTable::put`] or [`JobTable::put_back`].
     pub(super) fn take(&mut self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        let job = self.hot.remove(&id).map(|job| *job).or_else(|| self.read_cold(overlay, id))?;
+        let hot = self.hot.get_mut(&id).and_then(|slot| slot.job.take());
+        let job = hot.map(|job| *job).or_else(|| self.read_cold(overlay, id))?;
         if Some(job.created_at) <= self.waited_until {
             self.taken.push(job.clone());
         }
@@ -104,7 +113,10 @@ impl JobTable {
     /// Stores a new or changed job.
     pub(super) fn put(&mut self, job: Job) {
         let before = self.remove_taken(job.id).filter(|before| job_rows::only_state_differs(before, &job));
-        let earlier = self.changed.insert(job.id, if before.is_some() { Changed::State } else { Changed::Whole });
+        self.note_creation(&job);
+        self.deleted.remove(&job.id);
+        let slot = self.hot.entry(job.id).or_default();
+        let earlier = slot.changed.replace(if before.is_some() { Changed::State } else { Changed::Whole });
         if let (Some(before), Some(Changed::Whole)) = (before, earlier) {
             self.unwritten.push((job.id, codec::encode(codec::FORMAT, &before)));
         }
@@ -113,16 +125,15 @@ impl JobTable {
             let texts = job.spec.input_bytes() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
             self.changed_bytes += (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on);
         }
-        self.note_creation(&job);
-        self.deleted.remove(&job.id);
-        self.hot.insert(job.id, Box::new(job));
+        slot.job = Some(Box::new(job));
     }
 
     /// Gives back a job that did not change.
     pub(super) fn put_back(&mut self, job: Job) {
         self.remove_taken(job.id);
-        if self.changed.contains_key(&job.id) || matches!(job.state, JobState::Running { .. }) {
-            self.hot.insert(job.id, Box::new(job));
+        if is_running(&job) || self.hot.get(&job.id).is_some_and(|slot| slot.changed.is_some()) {
+            let slot = self.hot.entry(job.id).or_default();
+            slot.job = Some(Box::new(job));
         }
     }
 
@@ -130,7 +141,6 @@ impl JobTable {
     pub(super) fn delete(&mut self, id: JobId) {
         self.remove_taken(id);
         self.hot.remove(&id);
-        self.changed.remove(&id);
         self.deleted.insert(id);
     }
 
@@ -145,29 +155,30 @@ impl JobTable {
         for (id, row) in std::mem::take(&mut self.unwritten) {
             overlay.write(job_key(id), Some(row));
         }
+        let last_with_state = self.last_with_state;
+        let (mut wholes, mut states) = (Vec::new(), Vec::new());
         for id in std::mem::take(&mut self.deleted) {
-            self.write_whole(overlay, id, None);
+            wholes.push((job_key(id), None));
+            states.extend((Some(id) <= last_with_state).then(|| (state_key(id), None)));
         }
-        for (id, changed) in std::mem::take(&mut self.changed) {
-            let Some(job) = self.hot.get(&id) else { continue };
-            if changed == Changed::Whole {
-                self.write_whole(overlay, id, Some(codec::encode(codec::FORMAT, &**job)));
-            } else {
-                overlay.write(state_key(id), Some(job_rows::encode_state(job)));
-                self.last_with_state = self.last_with_state.max(Some(id));
+        self.hot.retain(|&id, slot| {
+            let Some(job) = slot.job.as_deref() else { return false };
+            match slot.changed.take() {
+                None => return true,
+                Some(Changed::Whole) => {
+                    wholes.push((job_key(id), Some(codec::encode(codec::FORMAT, job))));
+                    states.extend((Some(id) <= last_with_state).then(|| (state_key(id), None)));
+                }
+                Some(Changed::State) => {
+                    states.push((state_key(id), Some(job_rows::encode_state(job))));
+                    self.last_with_state = self.last_with_state.max(Some(id));
+                }
             }
             self.last_stored = self.last_stored.max(Some(id));
-            if !matches!(job.state, JobState::Running { .. }) {
-                self.hot.remove(&id);
-            }
-        }
-    }
-
-    fn write_whole(&self, overlay: &mut Overlay, id: JobId, row: Option<Vec<u8>>) {
-        overlay.write(job_key(id), row);
-        if self.may_have_state_row(id) {
-            overlay.write(state_key(id), None);
-        }
+            is_running(job)
+        });
+        states.append(&mut wholes);
+        overlay.write_all(states);
     }
 
     fn may_have_state_row(&self, id: JobId) -> bool {
@@ -176,18 +187,16 @@ impl JobTable {
 
     /// Calls `visit` for each job with `from <= id <= to`, newest first, until it returns `false`.
     pub(super) fn newest_first(&self, overlay: &Overlay, from: JobId, to: JobId, visit: impl FnMut(&Job) -> bool) {
-        self.visit(
-            overlay,
-            (from, to),
-            self.hot.range(from..=to).map(|(id, job)| (id, job.as_ref())).rev(),
-            true,
-            visit,
-        );
+        self.visit(overlay, (from, to), self.in_memory_between(from, to).rev(), true, visit);
     }
 
     /// Like [`JobTable::newest_first`], but oldest first.
     pub(super) fn oldest_first(&self, overlay: &Overlay, from: JobId, to: JobId, visit: impl FnMut(&Job) -> bool) {
-        self.visit(overlay, (from, to), self.hot.range(from..=to).map(|(id, job)| (id, job.as_ref())), false, visit);
+        self.visit(overlay, (from, to), self.in_memory_between(from, to), false, visit);
+    }
+
+    fn in_memory_between(&self, from: JobId, to: JobId) -> impl DoubleEndedIterator<Item = (&JobId, &Job)> {
+        self.hot.range(from..=to).filter_map(|(id, slot)| Some((id, slot.job.as_deref()?)))
     }
 
     fn visit<'a>(
@@ -207,7 +216,7 @@ impl JobTable {
             while going && let Some((_, job)) = hot.next_if(|(hot_id, _)| comes_before(**hot_id, id)) {
                 going = visit(job);
             }
-            if !going || self.deleted.contains(&id) || self.hot.contains_key(&id) {
+            if !going || self.deleted.contains(&id) || self.in_memory(id).is_some() {
                 return going;
             }
             match job_rows::decode(key, row, |id| self.may_have_state_row(id).then(|| states.take(id))?) {

@@ -66,7 +66,7 @@ fn is_block(stored: &[u8]) -> bool {
 }
 
 /// Compresses a block, unless that makes it larger.
-pub(crate) fn compress(block: Vec<u8>) -> Vec<u8> {
+pub(crate) fn compress(mut block: Vec<u8>) -> Vec<u8> {
     let mut compressed = vec![0; COMPRESSED_HEADER + lz4_flex::block::get_maximum_output_size(block.len())];
     let Ok(length) = lz4_flex::block::compress_into(&block[1..], &mut compressed[COMPRESSED_HEADER..]) else {
         return block;
@@ -75,7 +75,11 @@ pub(crate) fn compress(block: Vec<u8>) -> Vec<u8> {
     compressed.shrink_to_fit();
     compressed[0] = COMPRESSED;
     compressed[1..COMPRESSED_HEADER].copy_from_slice(&(block.len() as u16).to_le_bytes());
-    if compressed.len() < block.len() { compressed } else { block }
+    if compressed.len() < block.len() {
+        return compressed;
+    }
+    block.shrink_to_fit();
+    block
 }
 
 /// Returns the uncompressed block.
@@ -232,7 +236,7 @@ impl KeySpace {
         kv: &KvStore,
         changes: &mut Peekable<I>,
         meta: &mut CheckpointMeta,
-    ) -> Result<BlockRewrite, StoreError> {
+    ) -> Result<BlockRewrite<'c>, StoreError> {
         let mut rewrite = BlockRewrite::default();
         rewrite.batch.is_append = true;
         let mut next: Option<Vec<u8>> = None;
@@ -261,7 +265,7 @@ impl KeySpace {
         block: Option<Row>,
         end: Option<&[u8]>,
         changes: &mut Peekable<I>,
-        rewrite: &mut BlockRewrite,
+        rewrite: &mut BlockRewrite<'c>,
         meta: &mut CheckpointMeta,
     ) -> Result<(), StoreError> {
         let mut old = Vec::new().into_iter().peekable();
@@ -271,10 +275,11 @@ impl KeySpace {
             has_own_key = !is_block(&stored);
             rewrite.replaced.push((kv_key, chunk_count(&stored)));
         }
+        let unchanged = |(key, row): Row| ((key.into(), row.into()), has_own_key);
         while let Some((key, row)) = changes.next_if(|(key, _)| end.is_none_or(|end| *key < end)) {
             rewrite.batch.rows += 1;
             while let Some(before) = old.next_if(|(old, _)| old.as_slice() < key) {
-                rewrite.rows.push((before, has_own_key));
+                rewrite.rows.push(unchanged(before));
             }
             rewrite.batch.is_append &= old.peek().is_none() && row.is_some();
             if let Some((_, old)) = old.next_if(|(old, _)| old.as_slice() == key) {
@@ -282,10 +287,10 @@ impl KeySpace {
             }
             if let Some(row) = row {
                 meta.add(key, row);
-                rewrite.rows.push(((key.to_vec(), row.to_vec()), false));
+                rewrite.rows.push(((key.into(), row.into()), false));
             }
         }
-        rewrite.rows.extend(old.map(|row| (row, has_own_key)));
+        rewrite.rows.extend(old.map(unchanged));
         Ok(())
     }
 }

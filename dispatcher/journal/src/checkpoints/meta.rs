@@ -4,7 +4,7 @@ use crate::checkpoints::key_space::KeySpace;
 use crate::types::{LogId, Membership, SnapshotMeta};
 use relais_protocol::ids::Index;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The key of the [`CheckpointMeta`]. It is outside of both key spaces for rows.
 pub(crate) const META_KEY: &[u8] = b"m.meta";
@@ -77,9 +77,24 @@ pub(crate) fn space(space_id: u8) -> KeySpace {
 }
 
 fn row_hash(key: &[u8], value: &[u8]) -> u128 {
-    let mut hasher = Xxh3::new();
-    hasher.update(&(key.len() as u64).to_le_bytes());
-    hasher.update(key);
-    hasher.update(value);
-    hasher.digest128()
+    // For a small row, the copy costs less than the state of a streaming hash.
+    xxh3_128(&[&(key.len() as u64).to_le_bytes(), key, value].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The sum of these hashes is stored, and nodes of different versions compare it.
+    #[test]
+    fn the_hash_of_a_row_is_that_of_the_released_versions() {
+        for length in [0, 1, 100, 229, 230, 300, 1_024, 70_000] {
+            let row: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
+            let mut released = xxhash_rust::xxh3::Xxh3::new();
+            released.update(&3_u64.to_le_bytes());
+            released.update(b"key");
+            released.update(&row);
+            assert_eq!(row_hash(b"key", &row), released.digest128(), "{length} bytes");
+        }
+    }
 }

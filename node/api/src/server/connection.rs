@@ -102,9 +102,21 @@ impl RequestLines {
 
     /// Returns how many request lines end in `bytes`.
     fn count(&mut self, bytes: &[u8]) -> u32 {
-        // Without a line break only the last bytes matter.
-        let ends = bytes.contains(&b'\n');
-        let from = if ends { 0 } else { bytes.len().saturating_sub(Self::VERSION.len() + 2) };
+        let (mut count, mut from) = (0, 0);
+        for to in memchr::memchr_iter(b'\n', bytes).map(|at| at + 1).chain([bytes.len()]) {
+            count += self.count_in_line(&bytes[from..to]);
+            from = to;
+        }
+        count
+    }
+
+    /// Like [`RequestLines::count`], for bytes that have a line break only at their end.
+    fn count_in_line(&mut self, bytes: &[u8]) -> u32 {
+        // Only the last bytes matter: the version, its digit and the line break.
+        let from = bytes.len().saturating_sub(Self::VERSION.len() + 3);
+        if from > 0 {
+            self.matched = 0;
+        }
         let mut count = 0;
         for byte in &bytes[from..] {
             let digit = Self::VERSION.len();

@@ -1,11 +1,14 @@
 //! Distributes the rows of neighbouring blocks to new blocks.
 
-use crate::checkpoints::blocks::{BLOCK_BYTES, PACKED, ROW_HEADER, Row, WriteBatch, compress};
+use crate::checkpoints::blocks::{BLOCK_BYTES, PACKED, ROW_HEADER, WriteBatch, compress};
 use crate::checkpoints::key_space::{CHUNK_BYTES, KeySpace};
 use crate::checkpoints::kv_store::Change;
+use std::borrow::Cow;
+
+/// A key and its row. Those of a change are borrowed, and those of a replaced block are owned.
+type Row<'c> = (Cow<'c, [u8]>, Cow<'c, [u8]>);
 
 /// A block that is being built.
-#[derive(Default)]
 struct BlockBuilder {
     last: Vec<u8>,
     bytes: Vec<u8>,
@@ -37,9 +40,9 @@ fn is_small(key: &[u8], row: &[u8]) -> bool {
 }
 
 /// Appends the blocks for `rows` to `written`. Returns whether all of them fit into one block.
-fn write_blocks(rows: &[&Row], space: KeySpace, written: &mut Vec<Change>) -> bool {
+fn write_blocks(rows: &[&Row<'_>], space: KeySpace, written: &mut Vec<Change>) -> bool {
     let Some(first) = rows.first() else { return true };
-    let mut builder = BlockBuilder::default();
+    let mut builder = BlockBuilder { last: Vec::new(), bytes: Vec::with_capacity(BLOCK_BYTES) };
     rows.iter().for_each(|(key, row)| builder.push(key, row));
     let stored = compress(builder.bytes);
     if stored.len() <= CHUNK_BYTES || rows.len() == 1 {
@@ -54,16 +57,16 @@ fn write_blocks(rows: &[&Row], space: KeySpace, written: &mut Vec<Change>) -> bo
 
 /// Some neighbouring blocks, and the rows that replace their content.
 #[derive(Default)]
-pub(crate) struct BlockRewrite {
+pub(crate) struct BlockRewrite<'c> {
     /// The keys of the replaced blocks in the store, with their number of chunks.
     pub(crate) replaced: Vec<(Vec<u8>, u32)>,
     /// The rows, each with whether it is already stored under its own key.
-    pub(crate) rows: Vec<(Row, bool)>,
+    pub(crate) rows: Vec<(Row<'c>, bool)>,
     /// The resulting batch.
     pub(crate) batch: WriteBatch,
 }
 
-impl BlockRewrite {
+impl BlockRewrite<'_> {
     pub(crate) fn bytes(&self) -> usize {
         self.rows.iter().map(|((key, row), _)| size_of_row(key, row)).sum()
     }
