@@ -128,7 +128,9 @@ impl JobSpec {
     /// Has this job and its `on_complete` job encoded so that version 0.5.0 reads them.
     pub fn use_old_form(&mut self) {
         let of_webhook = self.options().notify.iter().flat_map(|webhook| webhook.fields.iter());
-        if self.fields.iter().chain(of_webhook).any(holds) {
+        // Only from a payload of `exec` can files be read back. Another job with files, such as a run, has no old form.
+        let has_old_form = self.kind == EXEC || self.fields.files().is_none();
+        if self.fields.iter().chain(of_webhook).any(holds) && has_old_form {
             self.fields.set(Field::OldForm(()));
         }
         if let Some(follows) = self.options.as_mut().and_then(|options| options.on_complete.as_mut()) {

@@ -79,6 +79,8 @@ impl Record {
                 let setting = |text: &String| Self::Setting { key: change.id.name.clone(), value: text.clone() };
                 change.content.as_ref().map(|content| setting(&content.text))
             }
+            // Version 0.5.0 has neither workflows nor services. In the old form, their job would count as changed.
+            Self::ScheduleSet(set) if set.schedule.kind() != "schedule" => None,
             _ => return self.new_job_mut().into_iter().for_each(|spec| spec.use_old_form()),
         };
         if let Some(old) = old {

@@ -4,6 +4,9 @@ use super::*;
 use crate::codec::{FORMAT, decode, encode, feature_of};
 use crate::file::FileHash;
 use crate::ids::{Fence, JobId};
+use crate::record::Record;
+use crate::schedule::{Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
+use crate::service::Service;
 use crate::spec::{JobOptions, OnDisconnect, QueueName};
 
 const PAYLOAD: &str = r#"{ "command" : ["]}"], "env": {"TZ": "UTC", "A": 0, "B": 0}}"#;
@@ -112,4 +115,29 @@ fn the_input_of_an_attempt_has_both_forms() {
     assert_eq!(input(r#"{"command":["a"]}"#, Fields::default()).in_old_form(&order("exec", "{}", limits())), old);
     assert_eq!(old.clone().in_new_form("exec"), input(r#"{"command":["a"]}"#, limits()));
     assert_eq!(old.clone().in_new_form("own"), old);
+}
+
+/// A node that has just started asks for the old form, because it does not know the versions of the others yet.
+#[test]
+fn what_has_no_old_form_is_stored_as_it_is() {
+    let files = || fields().iter().filter(|field| matches!(field, Field::Files(_))).cloned().collect();
+    let run = spec(crate::workflow::WORKFLOW, "{}", files());
+    let mut sent = run.clone();
+    sent.use_old_form();
+    assert_eq!(decode(FORMAT, &encode(FORMAT, &sent), 999), Ok(run));
+
+    let service = Service { count: Some(1), with: None, port: None, health: None, version: Default::default() };
+    let schedule = Schedule {
+        name: ScheduleName::parse("web").unwrap(),
+        cron: String::new(),
+        time_zone: String::new(),
+        job: spec("exec", PAYLOAD, files()),
+        missed: Missed::default(),
+        overlap: Overlap::default(),
+        fields: Fields::from_iter([Field::Service(Box::new(service))]),
+    };
+    let set = Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None }));
+    let mut sent = set.clone();
+    sent.use_old_form();
+    assert_eq!(sent, set);
 }
