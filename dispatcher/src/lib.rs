@@ -30,6 +30,8 @@ const TICK_MS: u64 = 20;
 /// The longest one on the dispatcher, whose ticks show that it is not stuck, and on other nodes.
 const DISPATCHER_REST_MS: u64 = 250;
 const OTHER_REST_MS: u64 = 500;
+/// The longest time for which a batch gathers records.
+const GATHER_TIME_MAX: Duration = Duration::from_millis(1);
 /// If no input was handled for this long, the core is told that there was a pause. This is the length of the shortest
 /// lease. A busy machine delays the actor for less.
 const PAUSE_MS: u64 = 2_000;
@@ -298,6 +300,15 @@ impl DispatcherActor {
             if let Some((_, Some(input))) = self.in_flight.pop_front() {
                 self.step(input, ctx);
             }
+        }
+        if self.core.is_gathering() {
+            let gathering = self.next_batch;
+            ctx.run_later(GATHER_TIME_MAX, move |actor, ctx| {
+                actor.handle_queue(ctx);
+                if actor.next_batch == gathering {
+                    actor.step(Input::Tick, ctx);
+                }
+            });
         }
     }
 

@@ -6,8 +6,8 @@
 //! client or a worker ([`Effect::Reply`], [`Effect::Answer`], [`Effect::Order`]) is created from committed records.
 //!
 //! While a batch is in flight, new records collect for the next one. If there are many, the next batch is sent before
-//! the first has ended. No timer is involved: an idle dispatcher proposes at once, and a busy one adapts its batches to
-//! the speed of the disk. The caller must report the ends of batches in the order in which they were proposed.
+//! the first has ended. An idle dispatcher proposes at once, and a busy one adapts its batches to the speed of the disk.
+//! The caller must report the ends of batches in the order in which they were proposed.
 
 mod batches;
 mod clock;
@@ -19,10 +19,11 @@ mod pause;
 mod promotion;
 mod retention;
 mod schedules;
+mod space;
 mod workers;
 
-pub use batches::Space;
 pub use clock::ClockStatus;
+pub use space::Space;
 
 use crate::ledger::{Event, Ledger};
 use batches::Batches;
@@ -261,6 +262,12 @@ impl DispatcherCore {
         self.batches.in_flight() || !self.batches.is_empty() && !self.batches.is_stopped()
     }
 
+    /// Returns whether the next batch waits for more records. It does so until the next [`Input::Tick`].
+    #[must_use]
+    pub fn is_gathering(&self) -> bool {
+        self.batches.is_gathering()
+    }
+
     /// Stores why the next dispatcher term starts, for the failover report.
     pub fn explain_term(&mut self, cause: &str, suspected_at: UnixMs, confirmed_at: Option<UnixMs>) {
         self.recorder.explain(cause, suspected_at, confirmed_at);
@@ -446,6 +453,7 @@ impl DispatcherCore {
     }
 
     fn tick(&mut self, now: Now, ledger: &Ledger, effects: &mut Vec<Effect>) {
+        self.batches.stop_gathering();
         if self.dispatcher_term.is_none() {
             return;
         }

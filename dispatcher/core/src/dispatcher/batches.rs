@@ -2,8 +2,11 @@
 //!
 //! If many records are waiting, the next batch does not wait: it is written to disk while the last one is applied. A
 //! few records wait, because an entry costs more than its records.
+//!
+//! Callers that a batch has answered often propose again at once. So after a batch with several of them, the next one
+//! gathers records until it is as large, or until the next tick.
 
-use super::{DispatcherCore, Effect, Now, Rejection, Ticket};
+use super::{DispatcherCore, Effect, Now, Rejection, Space, Ticket};
 use crate::ledger::Ledger;
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
@@ -11,11 +14,12 @@ use relais_protocol::record::{
     BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Batch, Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal,
 };
 use relais_protocol::time::UnixMs;
-use relais_protocol::workflow::RunChange;
 use std::collections::VecDeque;
 
 /// The most batches in flight.
 const FLIGHTS_MAX: usize = 3;
+/// After a batch with at least this many proposals, the next one gathers records. A few callers never wait for that.
+const GATHER_FROM: usize = 4;
 /// The most records that [`Batches::next_few`] returns.
 const FEW_RECORDS: usize = 64;
 
@@ -52,6 +56,8 @@ pub(super) struct Batches {
     held: bool,
     drained_reported: bool,
     space: Space,
+    /// The next batch waits for this many records, or for the next tick.
+    awaited_records: usize,
 }
 
 impl Batches {
@@ -179,7 +185,16 @@ impl Batches {
         drained
     }
 
-    /// Returns whether a batch is due: none is in flight, or at least `overlap` records are waiting.
+    pub(super) fn stop_gathering(&mut self) {
+        self.awaited_records = 0;
+    }
+
+    pub(super) fn is_gathering(&self) -> bool {
+        self.awaited_records > 0 && !self.in_flight()
+    }
+
+    /// Returns whether a batch is due: none is in flight and no more records are awaited, or at least `overlap` records are
+    /// waiting.
     fn may_send(&self, overlap: usize) -> bool {
         // A `Promote` needs a batch of its own and nothing else in flight: other records would still belong to the old
         // term. Records after a merge would be rejected if the merge raises the epoch. Records after a time correction
@@ -187,7 +202,8 @@ impl Batches {
         if self.in_flight() && (self.promoting || self.blocks_next || self.promote.is_some()) {
             return false;
         }
-        let has_room = !self.in_flight() || self.flights.len() < FLIGHTS_MAX && self.waiting_records >= overlap;
+        let enough = if self.in_flight() { overlap } else { self.awaited_records.min(overlap) };
+        let has_room = self.flights.len() < FLIGHTS_MAX && self.waiting_records >= enough;
         self.promote.is_some() || self.is_open() && !self.awaits_clock && !self.waiting.is_empty() && has_room
     }
 
@@ -196,6 +212,7 @@ impl Batches {
         if !self.may_send(overlap) {
             return None;
         }
+        self.stop_gathering();
         if let Some(records) = self.promote.take() {
             self.promoting = true;
             self.flights.push_back(vec![(None, records.len())]);
@@ -230,6 +247,8 @@ impl Batches {
     /// Ends the oldest batch in flight as committed. Returns the outcomes for each ticket.
     pub(super) fn commit(&mut self, committed: &Committed) -> Vec<(Ticket, Committed)> {
         self.promoting = false;
+        let shared = self.flights.front().filter(|flight| flight.len() >= GATHER_FROM);
+        self.awaited_records = shared.into_iter().flatten().map(|(_, records)| records).sum();
         let mut rest = committed.outcomes.each.as_slice();
         let mut replies = Vec::new();
         for (ticket, count) in self.end_flight() {
@@ -269,48 +288,6 @@ impl Batches {
             effects.extend(proposal.ticket.map(|ticket| Effect::Reply(ticket, Err(Rejection::NotDispatcher))));
         }
     }
-}
-
-/// The disk space of a majority of the voters. New jobs are rejected first, so that there is space for the records that
-/// end jobs and delete them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Space {
-    /// All records are accepted.
-    #[default]
-    Enough,
-    /// New jobs are rejected.
-    Low,
-    /// All records are rejected.
-    Out,
-}
-
-impl Space {
-    /// Returns whether these records can be written.
-    #[must_use]
-    pub fn takes(self, records: &[Record]) -> bool {
-        match self {
-            Self::Enough => true,
-            Self::Low => !records.iter().any(adds_work),
-            Self::Out => false,
-        }
-    }
-}
-
-fn adds_work(record: &Record) -> bool {
-    // The steps of a run are work that was accepted before.
-    matches!(record, Record::Run(run) if matches!(run.change, RunChange::Continue(_)))
-        || matches!(
-            record,
-            Record::Submit(_)
-                | Record::SubmitGroup(_)
-                | Record::Retry { .. }
-                | Record::RetryFromStart { .. }
-                | Record::ScheduleSet(_)
-                | Record::ScheduleTriggered { .. }
-                | Record::ScheduleFired(_)
-                | Record::Merge(_)
-                | Record::FilePiece(_)
-        )
 }
 
 /// Returns whether the records were rejected because their dispatcher term had ended. Then none of them was applied.

@@ -4,6 +4,7 @@ mod clocks;
 mod external_workers;
 mod failover;
 mod gates;
+mod gathering;
 mod large;
 mod merges;
 mod rest;
