@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-import uuid
 import warnings
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, overload
@@ -82,7 +81,7 @@ class Relais:
     def submit(self, spec: Mapping[str, Any], **options: Unpack[Options]) -> Job[Any]:
         """Submits a job in the form of the HTTP API."""
         job = job_options.apply(options, dict(spec))
-        job.setdefault("idempotency_key", uuid.uuid4().hex)
+        job.setdefault("idempotency_key", os.urandom(16).hex())
         answer = self.transport.send("POST", "jobs", encode(job))
         for warning in answer.get("warnings", []):
             warnings.warn(f"{warning['pointer']} {warning['detail']}", stacklevel=3)
@@ -113,7 +112,7 @@ class Relais:
         """Starts a run of a stored workflow."""
         check(params, "params")
         path, body = f"workflows/{quote(workflow, safe='')}:run", encode({"params": params or {}})
-        return Run(self.transport, self.transport.send("POST", path, body, key=key or uuid.uuid4().hex)["id"])
+        return Run(self.transport, self.transport.send("POST", path, body, key=key or os.urandom(16).hex())["id"])
 
     def job(self, id: str) -> Job[Any]:
         """Returns the handle of a job, without a request."""

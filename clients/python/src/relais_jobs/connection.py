@@ -86,9 +86,11 @@ class Connection:
     def _read_headers(self) -> dict[str, str]:
         headers: dict[str, str] = {}
         for _ in range(HEADERS_MAX):
-            if not (line := self._read_line()):
+            name, colon, value = self._reader.readline(LINE_BYTES_MAX).decode("latin-1").partition(":")
+            if name in ("\r\n", "\n") and not colon:
                 return headers
-            name, _colon, value = line.partition(":")
+            if not (value or name).endswith("\n"):
+                raise ConnectionError("the answer is incomplete")
             headers[name.lower()] = value.strip()
         raise ConnectionError(f"the answer has more than {HEADERS_MAX} headers")
 

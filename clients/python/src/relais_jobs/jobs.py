@@ -29,7 +29,10 @@ class Handle(Generic[R]):
 
     def __init__(self, transport: Transport, id: str) -> None:
         self.id, self._transport = id, transport
-        self._path = f"{self._collection}/{quote(id, safe='')}"
+
+    @property
+    def _path(self) -> str:
+        return f"{self._collection}/{quote(self.id, safe='')}"
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id}>"

@@ -40,7 +40,13 @@ class Task(Generic[P, R]):
     def __init__(self, app: Relais, function: Callable[..., Any], name: str, options: Options) -> None:
         functools.update_wrapper(self, function, updated=())  # type: ignore[arg-type]
         self.app, self.function, self.name = app, function, name
-        self._options, self._signature = job_options.check(options), inspect.signature(function, follow_wrapped=False)
+        self._options, signature = job_options.check(options), inspect.signature(function, follow_wrapped=False)
+
+        @functools.lru_cache
+        def check_call(positional: int, *names: str) -> None:
+            signature.bind(*range(positional), **dict.fromkeys(names))
+
+        self._check_call = check_call
 
     def __repr__(self) -> str:
         return f"<Task {self.name}>"
@@ -53,7 +59,7 @@ class Task(Generic[P, R]):
 
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Returns when the cluster has stored the job."""
-        self._signature.bind(*args, **kwargs)
+        self._check_call(len(args), *kwargs)
         check(args, "args")
         check(kwargs, "kwargs")
         return self.app.submit(self._spec({"args": args, "kwargs": kwargs}), **self._options)
@@ -64,7 +70,7 @@ class Task(Generic[P, R]):
     def map(self, items: Iterable[Any]) -> Group[R]:
         """Submits one job for each item, which is its only argument. The cluster stores all of them or none."""
         inputs = list(items)
-        self._signature.bind(None)
+        self._check_call(1)
         check(inputs, "items")
         if not inputs:
             return EmptyGroup(self.app.transport, "")

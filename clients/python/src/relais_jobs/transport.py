@@ -132,4 +132,4 @@ def _read(node: Address, response: Response) -> tuple[Any, str]:
         raise RequestRefused(response.status, problem)
     if served_by is None:
         raise RelaisError(f"{node} is not a node of Relais; check the address")
-    return json.loads(data) if is_json else data.decode(errors="replace"), served_by
+    return json.loads(data.decode()) if is_json else data.decode(errors="replace"), served_by

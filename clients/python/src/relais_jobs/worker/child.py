@@ -53,7 +53,7 @@ class Channel:
                 return None
             self.unread += data
         line, _, self.unread = self.unread.partition(b"\n")
-        return json.loads(line)
+        return json.loads(line.decode())
 
 
 class SharedStream(io.TextIOBase):

@@ -6,6 +6,7 @@ import codecs
 import contextlib
 import json
 import os
+import select
 import selectors
 import signal
 import socket
@@ -48,10 +49,12 @@ class Process:
         self.channel.setblocking(False)
         selector.register(self.channel, selectors.EVENT_READ, self._on_channel)
         self.pipes: dict[str, tuple[IO[bytes], codecs.IncrementalDecoder]] = {}
+        self.output = select.poll()
         for stream in ("stdout", "stderr"):
             pipe = getattr(self.child, stream)
             os.set_blocking(pipe.fileno(), False)
             self.pipes[stream] = pipe, codecs.getincrementaldecoder("utf-8")("replace")
+            self.output.register(pipe, select.POLLIN)
             selector.register(pipe, selectors.EVENT_READ, lambda _, stream=stream: self._read_pipe(stream))
 
     def send(self, lease: str, order: object) -> None:
@@ -87,7 +90,7 @@ class Process:
             data = b""
         *lines, self.unread = (self.unread + data).split(b"\n")
         for line in lines:
-            lease, kind, value = json.loads(line)
+            lease, kind, value = json.loads(line.decode())
             if kind in ("end", "ready"):
                 self.read_output()
             self.on_message(self, lease, kind, value)
@@ -96,7 +99,7 @@ class Process:
         return bool(data)
 
     def read_output(self) -> None:
-        for stream in list(self.pipes):
+        for stream in list(self.pipes) if self.output.poll(0) else ():
             self._read_pipe(stream)
 
     def _read_pipe(self, stream: str) -> None:
@@ -114,6 +117,7 @@ class Process:
     def _close_pipe(self, stream: str) -> None:
         pipe, _ = self.pipes.pop(stream)
         self.selector.unregister(pipe)
+        self.output.unregister(pipe)
         pipe.close()
 
     def print_stack(self) -> None:
