@@ -89,7 +89,9 @@ impl Document {
 impl File {
     fn read(path: &Path) -> Result<(Rc<Self>, Vec<Rc<Node>>), Failure> {
         let wrong = |why: &dyn ToString| Failure::Usage(format!("{}: {}", path.display(), why.to_string()));
-        let bytes = fs::read(path).map_err(|error| wrong(&error))?;
+        let bytes = fs::read(path).map_err(|error| {
+            Failure::Usage(format!("can't read {}: {error}; name a YAML file that you can read", path.display()))
+        })?;
         let text = relais_protocol::text::decode(&bytes).map_err(|error| wrong(&error))?.into_owned();
         let nodes = yaml::read(&text).map_err(|why| {
             let (why, place) = why.rsplit_once(" at line ").unwrap_or((&why, "1"));
