@@ -59,7 +59,7 @@ class Task(Generic[P, R]):
 
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Returns when the cluster has stored the job."""
-        self._check_call(len(args), *kwargs)
+        self._check_call(len(args), *kwargs.keys())
         check(args, "args")
         check(kwargs, "kwargs")
         return self.app.submit(self._spec({"args": args, "kwargs": kwargs}), **self._options)
