@@ -12,6 +12,7 @@ mod election_thread;
 mod facts;
 mod identity;
 mod inbound;
+mod join_request;
 mod low_memory;
 mod runtime;
 mod service_manager;

@@ -66,6 +66,8 @@ pub enum Feature {
     DeletedQueues,
     /// A history that began with a takeover keeps its odd or even epochs after the merge.
     EpochsKeepTheirSide,
+    /// The reply to a join request says whether asking again can help.
+    JoinRetries,
 }
 
 impl Feature {
@@ -99,7 +101,8 @@ impl Feature {
             | Self::Services
             | Self::Tasks
             | Self::DeletedQueues
-            | Self::EpochsKeepTheirSide => 6,
+            | Self::EpochsKeepTheirSide
+            | Self::JoinRetries => 6,
         }
     }
 

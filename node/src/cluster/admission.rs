@@ -7,6 +7,7 @@ use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinReque
 use crate::cluster::removal::Removal;
 use crate::cluster::voters::Voters;
 use bytes::Bytes;
+use relais_host::failure::OperationFailed::{self, Refused, Unavailable};
 use relais_host::failure::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
@@ -47,20 +48,20 @@ const JOIN_BYTES_MAX: usize = 64 << 10;
 const ADMIT_LIMIT: Duration = Duration::from_secs(4);
 
 /// Explains why a join was not committed, and what to do.
-fn join_not_committed(error: &ProposeFailed) -> String {
+fn join_not_committed(error: &ProposeFailed) -> OperationFailed {
     let next = match error {
-        ProposeFailed::NoDispatcher(_) => "try again when there is one",
-        ProposeFailed::TimedOut(_) => "try again",
+        ProposeFailed::NoDispatcher(_) => return Unavailable(format!("{error}; try again when there is one")),
+        ProposeFailed::TimedOut(_) => return Unavailable(format!("{error}; try again")),
         ProposeFailed::DiskFull => "free some space (`relais doctor` shows where), and try again",
         ProposeFailed::Refused(_) => "then try again",
         ProposeFailed::TooLong(_) => "use a shorter --name",
     };
-    format!("{error}; {next}")
+    Refused(format!("{error}; {next}"))
 }
 
 /// Explains why the cluster refused a node, and what to do.
-fn join_refused(outcome: Option<&Outcome>, name: &str) -> String {
-    match outcome {
+fn join_refused(outcome: Option<&Outcome>, name: &str) -> OperationFailed {
+    Refused(match outcome {
         Some(Outcome::Refused(Refusal::TokenUnknown)) => {
             "the join token is unknown, revoked or expired; create a new one with `relais token create`".to_owned()
         }
@@ -73,12 +74,12 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> String {
                 .to_owned()
         }
         Some(Outcome::Refused(Refusal::NotBootstrapped | Refusal::StaleTerm)) => {
-            "the cluster's dispatcher has just been elected; try again in a moment".to_owned()
+            return "the cluster's dispatcher has just been elected; try again in a moment".into();
         }
         other => {
             format!("the cluster sent an unexpected answer ({other:?}); check the log of its dispatcher, and try again")
         }
-    }
+    })
 }
 
 /// Returns the public key of a signing request. The request itself differs each time, because its signature is
@@ -98,11 +99,18 @@ impl Admission {
     /// Answers a join request, or forwards it to a node that can.
     pub(crate) async fn answer(self: Arc<Self>, remote: SocketAddr, request: Bytes) -> Bytes {
         let reply = match codec::decode::<JoinRequest>(codec::FORMAT, &request, JOIN_BYTES_MAX) {
-            Ok(join) if self.node.identity.read().ca.can_sign() => match node_of_certificate(&join.secret) {
-                Some((_, node)) => self.renew(node, &join).await,
-                None => self.clone().admit(join).await,
-            },
-            Ok(_) => return self.forward(request).await,
+            Ok(join) => {
+                let can_sign = self.node.identity.read().ca.can_sign();
+                let reply = match node_of_certificate(&join.secret) {
+                    _ if !can_sign => match self.forward(request).await {
+                        Ok(reply) => return reply,
+                        Err(failed) => Err(failed),
+                    },
+                    Some((_, node)) => self.renew(node, &join).await,
+                    None => self.clone().admit(&join).await,
+                };
+                reply.unwrap_or_else(|failed| join.reply_for(failed))
+            }
             Err(error) => JoinReply::Refused(format!(
                 "the join request can't be decoded ({error}): the new node runs another version; install relais {}, \
                  which this cluster runs, and start again",
@@ -112,52 +120,49 @@ impl Admission {
         match &reply {
             JoinReply::Admitted { node, .. } => tracing::info!(%remote, %node, "issued the certificate of a node"),
             JoinReply::Refused(reason) => tracing::warn!(%remote, reason, "refused a join request"),
+            JoinReply::Unavailable(reason) => tracing::warn!(%remote, reason, "a join request has to wait"),
         }
         codec::encode(codec::FORMAT, &reply).into()
     }
 
-    async fn forward(&self, request: Bytes) -> Bytes {
-        let refused = |reason: &str| Bytes::from(codec::encode(codec::FORMAT, &JoinReply::Refused(reason.to_owned())));
-        let Some(dispatcher) = self.node.election.view().dispatcher else {
-            return refused("there is no dispatcher at the moment; try again, or join through another node");
-        };
+    async fn forward(&self, request: Bytes) -> Result<Bytes, OperationFailed> {
+        let dispatcher = self.node.election.view().dispatcher;
+        let dispatcher =
+            dispatcher.ok_or("there is no dispatcher at the moment; try again, or join through another node")?;
         match self.node.control(dispatcher, &Control::Admit(request.to_vec()), ADMIT_LIMIT).await {
-            Ok(ControlAnswer::Admitted(reply)) => reply.into(),
-            _ => refused("the dispatcher did not answer; try again"),
+            Ok(ControlAnswer::Admitted(reply)) => Ok(reply.into()),
+            _ => Err("the dispatcher did not answer; try again".into()),
         }
     }
 
-    async fn admit(self: Arc<Self>, join: JoinRequest) -> JoinReply {
-        if let Err(error) = self.client.clone().wait_until_fresh().await {
-            return JoinReply::Refused(format!("{error}; try again when there is a dispatcher"));
-        }
+    /// Waits until this node's ledger has all that the cluster has committed.
+    async fn catch_up(&self) -> Result<(), OperationFailed> {
+        let fresh = self.client.clone().wait_until_fresh().await;
+        fresh.map_err(|error| Unavailable(format!("{error}; try again when there is a dispatcher")))
+    }
+
+    async fn admit(self: Arc<Self>, join: &JoinRequest) -> Result<JoinReply, OperationFailed> {
+        self.catch_up().await?;
         if let Some(why) = too_old(&join.version, self.node.ledger.read().rules()) {
-            return JoinReply::Refused(format!("this node {why}"));
+            return Err(Refused(format!("this node {why}")));
         }
         let record = Record::Join(Box::new(Join {
             name: join.name.clone(),
             secret_hash: SecretHash::of(&join.secret).0,
             key_hash: sha256(&public_key(&join.signing_request)),
         }));
-        let mut outcome = self.commit(record.clone()).await;
-        if outcome == Ok(Some(Outcome::Refused(Refusal::NameTaken))) {
-            outcome = match self.removal.clone().free_name(&join.name).await {
-                Ok(()) => self.commit(record).await,
-                Err(why) => Err(why),
-            };
+        let mut outcome = self.commit(record.clone()).await?;
+        if outcome == Some(Outcome::Refused(Refusal::NameTaken)) {
+            self.removal.clone().free_name(&join.name).await?;
+            outcome = self.commit(record).await?;
         }
-        match outcome {
-            // The new node must get the CAs that the cluster trusts now.
-            Ok(Some(Outcome::Joined { node })) => match self.client.clone().wait_until_fresh().await {
-                Ok(()) => self.sign(node, &join),
-                Err(error) => JoinReply::Refused(format!("{error}; try again when there is a dispatcher")),
-            },
-            Ok(outcome) => JoinReply::Refused(join_refused(outcome.as_ref(), &join.name)),
-            Err(why) => JoinReply::Refused(why),
-        }
+        let Some(Outcome::Joined { node }) = outcome else { return Err(join_refused(outcome.as_ref(), &join.name)) };
+        // The new node must get the CAs that the cluster trusts now.
+        self.catch_up().await?;
+        self.sign(node, join)
     }
 
-    async fn commit(&self, join: Record) -> Result<Option<Outcome>, String> {
+    async fn commit(&self, join: Record) -> Result<Option<Outcome>, OperationFailed> {
         let committed = self.client.clone().propose(vec![join]).await;
         committed
             .map(|committed| committed.outcomes.each.into_iter().next())
@@ -166,20 +171,18 @@ impl Admission {
 
     /// Renews the certificate of a node, also if it has expired. The node must prove that it has the key by which the
     /// cluster knows it.
-    async fn renew(&self, node: NodeId, request: &JoinRequest) -> JoinReply {
-        if let Err(error) = self.client.clone().wait_until_fresh().await {
-            return JoinReply::Refused(format!("{error}; try again when there is a dispatcher"));
-        }
+    async fn renew(&self, node: NodeId, request: &JoinRequest) -> Result<JoinReply, OperationFailed> {
+        self.catch_up().await?;
         let known = self.node.ledger.read().node(node).map(|row| row.key_hash);
         let key = public_key(&request.signing_request);
         match known {
-            None => JoinReply::Refused(
+            None => Err(Refused(
                 "this node was removed from the cluster; it can join again with an empty --data-dir".to_owned(),
-            ),
+            )),
             Some(hash) if hash == sha256(&key) || hash == [0; 32] && self.certifies(&request.secret, &key) => {
                 self.sign(node, request)
             }
-            Some(_) => JoinReply::Refused(format!("node {node} of this cluster has another key")),
+            Some(_) => Err(Refused(format!("node {node} of this cluster has another key"))),
         }
     }
 
@@ -191,23 +194,20 @@ impl Admission {
             && public_key_of(certificate).is_ok_and(|certified| certified == key)
     }
 
-    fn sign(&self, node: NodeId, join: &JoinRequest) -> JoinReply {
+    fn sign(&self, node: NodeId, join: &JoinRequest) -> Result<JoinReply, OperationFailed> {
         let rotation = self.node.ledger.read().ca_rotation();
         let identity = self.node.identity.read();
         let signed =
             identity.ca.admit(identity.cluster, node, &join.signing_request, self.node.clock.unix(), CERTIFICATE_DAYS);
-        match signed {
-            Ok(certificate) => JoinReply::Admitted {
-                cluster: identity.cluster,
-                node,
-                certificate: certificate.to_pem(),
-                ca: rotation.map_or_else(|| identity.ca_pem(), |rotation| rotation.trusted()),
-                peers: self.known_addresses(),
-            },
-            Err(error) => {
-                JoinReply::Refused(format!("its key could not be signed ({error}); join through another node"))
-            }
-        }
+        let certificate = signed
+            .map_err(|error| Refused(format!("its key could not be signed ({error}); join through another node")))?;
+        Ok(JoinReply::Admitted {
+            cluster: identity.cluster,
+            node,
+            certificate: certificate.to_pem(),
+            ca: rotation.map_or_else(|| identity.ca_pem(), |rotation| rotation.trusted()),
+            peers: self.known_addresses(),
+        })
     }
 
     fn known_addresses(&self) -> Vec<(NodeId, String, String)> {
@@ -274,15 +274,16 @@ mod tests {
     fn refusals_say_what_to_do() {
         let refused = |refusal| join_refused(Some(&Outcome::Refused(refusal)), "n2");
         let table = [
-            (refused(Refusal::TokenUnknown), "`relais token create`"),
-            (refused(Refusal::NameTaken), "another --name"),
-            (refused(Refusal::KeyRemoved), "empty --data-dir"),
-            (refused(Refusal::NotBootstrapped), "try again in a moment"),
-            (join_not_committed(&ProposeFailed::DiskFull), "free some space"),
-            (join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())), "try again when there is one"),
+            (refused(Refusal::TokenUnknown), "`relais token create`", false),
+            (refused(Refusal::NameTaken), "another --name", false),
+            (refused(Refusal::KeyRemoved), "empty --data-dir", false),
+            (refused(Refusal::NotBootstrapped), "try again in a moment", true),
+            (join_not_committed(&ProposeFailed::DiskFull), "free some space", false),
+            (join_not_committed(&ProposeFailed::NoDispatcher("why".to_owned())), "try again when there is one", true),
         ];
-        for (message, next) in table {
-            assert!(message.contains(next), "{message}");
+        for (failed, next, passes) in table {
+            assert!(failed.to_string().contains(next), "{failed}");
+            assert_eq!(matches!(failed, Unavailable(_)), passes, "{failed}");
         }
     }
 }

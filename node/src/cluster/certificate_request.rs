@@ -1,5 +1,7 @@
 //! The request for a node's certificate, with which a node joins or renews, and how long the certificate is valid.
 
+use relais_host::failure::OperationFailed;
+use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -38,4 +40,35 @@ pub enum JoinReply {
     },
     /// The request was refused, with the reason.
     Refused(String),
+    /// The cluster can't decide now, for this reason. It may have stored the request, which is safe to repeat.
+    Unavailable(String),
+}
+
+impl JoinRequest {
+    /// Returns the reply for a failure, in a form that the sender can read.
+    pub(crate) fn reply_for(&self, failed: OperationFailed) -> JoinReply {
+        match failed {
+            OperationFailed::Unavailable(why) if Feature::JoinRetries.is_in(rules_of(&self.version)) => {
+                JoinReply::Unavailable(why)
+            }
+            OperationFailed::Unavailable(why) | OperationFailed::Refused(why) => JoinReply::Refused(why),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_can_read_it_is_told_to_ask_again() {
+        let reply = |version: &str, failed| {
+            let (secret, signing_request) = (Vec::new(), Vec::new());
+            JoinRequest { secret, name: "n2".into(), signing_request, version: version.into() }.reply_for(failed)
+        };
+        let passing = || OperationFailed::Unavailable("an election".into());
+        assert!(matches!(reply("0.6.0", passing()), JoinReply::Unavailable(why) if why == "an election"));
+        assert!(matches!(reply("0.5.0", passing()), JoinReply::Refused(why) if why == "an election"));
+        assert!(matches!(reply("0.6.0", OperationFailed::Refused("no".into())), JoinReply::Refused(_)));
+    }
 }

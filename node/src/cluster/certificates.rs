@@ -302,7 +302,7 @@ async fn on_disk<T: Send + 'static>(
 fn certificate_of(reply: &[u8]) -> Result<NodeCert, String> {
     match codec::decode(codec::FORMAT, reply, JOIN_ANSWER_BYTES_MAX).map_err(text)? {
         JoinReply::Admitted { certificate, .. } => NodeCert::from_pem(&certificate).map_err(text),
-        JoinReply::Refused(reason) => Err(reason),
+        JoinReply::Refused(reason) | JoinReply::Unavailable(reason) => Err(reason),
     }
 }
 

@@ -220,21 +220,21 @@ impl Removal {
     ///
     /// # Errors
     /// The name is not free. The text says why, and what to do.
-    pub(crate) async fn free_name(self: Arc<Self>, name: &str) -> Result<(), String> {
+    pub(crate) async fn free_name(self: Arc<Self>, name: &str) -> Result<(), OperationFailed> {
         let gone = self.node_gone_for_good(name)?;
         tracing::warn!(node = %gone, name, "a new machine takes the name of a node that is gone");
         let removal = self.clone();
         let work = self.node.runtime.spawn(async move { removal.ask(gone, RemoveOptions::default()).await });
         match timeout(NAME_LIMIT, work).await {
-            Ok(Ok(result)) => result.map_err(|error| error.to_string()),
-            _ => Err(format!("the old node `{name}` is being removed; try again in a moment")),
+            Ok(Ok(result)) => result,
+            _ => Err(format!("the old node `{name}` is being removed; try again in a moment").into()),
         }
     }
 
-    fn node_gone_for_good(&self, name: &str) -> Result<NodeId, String> {
+    fn node_gone_for_good(&self, name: &str) -> Result<NodeId, OperationFailed> {
         let ledger = self.node.ledger.read();
         let Some(row) = ledger.nodes().find(|row| row.name == name) else {
-            return Err("the old node has just been removed; try again".to_owned());
+            return Err("the old node has just been removed; try again".into());
         };
         let after_ms = ledger.settings().replace_after_ms;
         let away_ms = self.node.clock.unix().since(row.since);
@@ -247,11 +247,11 @@ impl Removal {
             NodeState::Offline | NodeState::Joining => "it has not been gone for long",
             _ => "it was heard a moment ago",
         };
-        Err(format!(
+        Err(OperationFailed::Refused(format!(
             "the name `{name}` is taken by another node of this cluster, and {why}. If that node is gone for good, run \
              `relais node remove {name}`, and start again. Otherwise use another --name, or, if this is that node, its \
              old data directory"
-        ))
+        )))
     }
 
     /// Refuses removed nodes as soon as this node learns of them, as long as it runs.

@@ -1,26 +1,17 @@
 //! The identity of a node: loaded from its data directory, created with a new cluster, or received from the cluster
 //! that it joins.
 
-use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
+use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinRequest};
 use crate::run::StartFailed;
 use crate::run::addresses::{check_peers, join_addresses};
-use bytes::Bytes;
+use crate::run::join_request::{self, Admitted};
 use relais_host::clock::Clock;
 use relais_host::config::{JoinTarget, StartConfig};
 use relais_host::data_dir::{DataDir, KnownPeer, write_atomically};
 use relais_host::entropy;
-use relais_protocol::codec;
 use relais_protocol::ids::{ClusterId, NodeId};
 use relais_transport::identity::{ClusterCa, Identity, JoinToken, NodeCert, NodeKey};
-use relais_transport::{JoinAnswer, JoinError};
-use std::net::SocketAddr;
-use std::time::Duration;
 
-/// How long a joining node tries again while the cluster is busy, in ms; its shortest pause, and the largest random
-/// addition to it.
-const BUSY_LIMIT_MS: u64 = 60_000;
-const BUSY_PAUSE_MIN_MS: u64 = 500;
-const BUSY_PAUSE_MORE_MS: u64 = 1_500;
 /// The file of a key that has no certificate yet.
 const NEW_KEY: &str = "new-key.pem";
 
@@ -90,34 +81,13 @@ async fn join(
         signing_request: key.signing_request().map_err(StartFailed::of)?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let request = codec::encode(codec::FORMAT, &request);
-    let (addr, answer) = match ask_for_admission(addrs, token.ca_sha256, request.into(), clock).await {
-        Ok(answered) => answered,
-        Err(error) => {
-            let may_be_admitted =
-                matches!(error, JoinError::Interrupted { .. } | JoinError::TimedOut(_) | JoinError::Busy(_));
-            if is_new_key && !may_be_admitted {
-                remove_joining_key(dir);
-            }
-            return Err(StartFailed::of(error));
+    let admitted = join_request::ask(addrs, token.ca_sha256, &request, clock).await;
+    let Admitted { addr, server, node, certificate, ca, peers } = admitted.map_err(|failed| {
+        if is_new_key && !failed.may_be_stored {
+            remove_joining_key(dir);
         }
-    };
-    let reply = codec::decode(codec::FORMAT, &answer.answer, relais_transport::JOIN_ANSWER_BYTES_MAX);
-    let (node, certificate, ca, peers) = match reply {
-        Ok(JoinReply::Admitted { node, certificate, ca, peers, .. }) => (node, certificate, ca, peers),
-        Ok(JoinReply::Refused(reason)) => {
-            if is_new_key {
-                remove_joining_key(dir);
-            }
-            return Err(StartFailed(format!("the cluster refused this node: {reason}")));
-        }
-        Err(error) => {
-            return Err(StartFailed(format!(
-                "the cluster's answer can't be decoded ({error}): it runs another version; install that one here, and \
-                 start again"
-            )));
-        }
-    };
+        StartFailed(failed.reason)
+    })?;
     let certificate = NodeCert::from_pem(&certificate).map_err(StartFailed::of)?;
     let first_ca = ClusterCa::from_pem(&ca, None).map_err(StartFailed::of)?;
     let identity = Identity::new(first_ca, certificate, key).and_then(|identity| identity.with_cas(&ca, ""));
@@ -131,8 +101,8 @@ async fn join(
         .into_iter()
         .filter_map(|(node, name, addr)| Some(KnownPeer { node, name, addr: addr.parse().ok()? }))
         .collect();
-    if !known.iter().any(|peer| peer.node == answer.server) {
-        known.push(KnownPeer { node: answer.server, name: answer.server.to_string(), addr });
+    if !known.iter().any(|peer| peer.node == server) {
+        known.push(KnownPeer { node: server, name: server.to_string(), addr });
     }
     known.retain(|peer| peer.node != node);
     // Nothing is saved if this fails. The next start joins as the same node, because it uses the same key.
@@ -143,44 +113,6 @@ async fn join(
     }
     save(&identity, config, dir, known)?;
     Ok(identity)
-}
-
-/// Sends the join request to one address after another, until a node answers. Returns its address and the answer.
-async fn ask_for_admission(
-    (others, last): (Vec<SocketAddr>, SocketAddr),
-    ca_sha256: [u8; 32],
-    request: Bytes,
-    clock: &Clock,
-) -> Result<(SocketAddr, JoinAnswer), JoinError> {
-    for addr in others {
-        match send_join_request(addr, ca_sha256, request.clone(), clock).await {
-            Err(error @ JoinError::Unreachable { .. }) => {
-                tracing::warn!("{error}; trying the next address of this name")
-            }
-            answered => return answered.map(|answer| (addr, answer)),
-        }
-    }
-    send_join_request(last, ca_sha256, request, clock).await.map(|answer| (last, answer))
-}
-
-/// Sends the join request. While the cluster is busy because many nodes join at once, it tries again, each time after a
-/// random pause.
-async fn send_join_request(
-    addr: SocketAddr,
-    ca_sha256: [u8; 32],
-    request: Bytes,
-    clock: &Clock,
-) -> Result<JoinAnswer, JoinError> {
-    let began = clock.mono();
-    loop {
-        match relais_transport::join(addr, ca_sha256, request.clone(), clock).await {
-            Err(JoinError::Busy(_)) if clock.mono().since(began) < BUSY_LIMIT_MS => {
-                let pause = BUSY_PAUSE_MIN_MS + entropy::random_u64() % BUSY_PAUSE_MORE_MS;
-                tokio::time::sleep(Duration::from_millis(pause)).await;
-            }
-            answered => return answered,
-        }
-    }
 }
 
 /// Returns the key to join with, and whether it is new. If the answer to a join request was lost, the request can be

@@ -72,6 +72,21 @@ fn invalid_join_tokens_are_refused() {
 }
 
 #[test]
+fn a_node_that_asks_while_there_is_no_dispatcher_joins_once_there_is_one() {
+    let mut cluster = Cluster::start(3, Options::default());
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let mut node = cluster.plan(3);
+    node.start();
+    cluster.until("the node to wait", |_| node.log().contains("can't admit this node yet").then_some(()));
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    cluster.nodes.push(node);
+    cluster.await_whole();
+    let mut names = names(&cluster);
+    names.sort();
+    assert_eq!(names, ["n1", "n2", "n3", "n4"]);
+}
+
+#[test]
 fn a_new_node_serves_no_stale_answers() {
     let cluster = Cluster::start(1, Options::default());
     let id = cluster.nodes[0].submit(&json!({"kind": "noop", "payload": {}}));
