@@ -47,7 +47,8 @@ pub(super) fn largest(run: &mut Run) -> Result<(), Failed> {
     ours.cluster.grow(workers, SLOTS)?;
     let mut figures = vec![("started and joined, s", start.elapsed().as_secs_f64(), 60.0)];
     let dispatcher = ours.cluster.pids()[ours.cluster.await_whole()?.dispatcher];
-    figures.push(("idle dispatcher, % of a core", process::percent_of_a_core(&[dispatcher], run.scale.idle)?[0], 20.0));
+    let idle = process::percent_of_a_core(&[dispatcher], run.scale.idle)?;
+    run.add_figure(Figure::new("W13", format!("{workers} workers, idle dispatcher, % of a core"), idle));
 
     print_progress("W13, two jobs for each node");
     let count = (2 * ours.cluster.nodes.len()).div_ceil(BATCH_CONNECTIONS);
