@@ -357,7 +357,8 @@ impl Ledger {
         if !self.corrects_time() || proposed == self.head.dispatcher_term || batch.records.iter().any(starts_term) {
             self.advance_time(batch.stamp);
         }
-        self.jobs.begin_entry(self.head.now, self.entry_has(Feature::StateRows));
+        let queued = self.ready_queues.counts()[StateName::Queued as usize];
+        self.jobs.begin_entry(self.head.now, self.entry_has(Feature::StateRows), queued);
         // A merge can raise the epoch in the middle of its batch. The records after it are still valid.
         let mut merges = false;
         for (position, record) in batch.records.into_iter().enumerate() {

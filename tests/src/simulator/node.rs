@@ -169,6 +169,8 @@ impl Node {
         let raft = Raft::new(self.raft_id(), self.disk.log.clone(), applied);
         let mut ledger = Ledger::load(self.disk.rows.clone(), Index(applied)).expect("rows of this run decode");
         ledger.limit_transitions(MOVES_MAX);
+        // Replicas that encode their queued jobs at different times must stay equal.
+        ledger.set_long_queue(u64::from(self.id.0 % 3) * 4);
         let mut election = Election::new(ElectionConfig::default(), self.id, rng.next(), mono);
         let unsettled = self.disk.unsettled.clone();
         let mut worker =

@@ -9,7 +9,8 @@ use crate::rows::Rows;
 use relais_protocol::codec;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, JobId};
-use relais_protocol::job::{Attempt, Cancel, Ending, Job, JobError};
+use relais_protocol::job::{Attempt, Cancel, Ending, Job, JobError, JobPosition};
+use relais_protocol::spec::JobSpec;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::WebhookDelivery;
@@ -22,6 +23,31 @@ pub(super) const WAITED_MS: u64 = 1_000;
 /// A scan reads so many state rows ahead, or so many bytes of them.
 const PAGE_ROWS: usize = 256;
 const PAGE_BYTES: usize = 256 << 10;
+
+/// The fields of a job that no state row has.
+pub(super) struct FixedPart {
+    pub(super) id: JobId,
+    spec: JobSpec,
+    submitted_by: String,
+    numbers: (JobPosition, u64, UnixMs, Stamp),
+}
+
+impl FixedPart {
+    /// Copies them, if possible without new memory: the neighbours in a queue mostly differ only in name and payload.
+    pub(super) fn of(job: &Job, spare: Option<Self>) -> Self {
+        let (id, numbers) = (job.id, (job.place, job.body_hash, job.created_at, job.submit_stamp));
+        let Some(Self { mut spec, mut submitted_by, .. }) = spare else {
+            return Self { id, spec: job.spec.clone(), submitted_by: job.submitted_by.clone(), numbers };
+        };
+        submitted_by.clone_from(&job.submitted_by);
+        spec.name.clone_from(&job.spec.name);
+        spec.payload.clone_from(&job.spec.payload);
+        if spec != job.spec {
+            spec = job.spec.clone();
+        }
+        Self { id, spec, submitted_by, numbers }
+    }
+}
 
 macro_rules! state_row {
     ($($field:ident: $type:ty,)*) => {
@@ -40,11 +66,13 @@ macro_rules! state_row {
             Ok(())
         }
 
-        /// Returns whether a state row holds all that has changed.
-        pub(super) fn only_state_differs(before: &Job, job: &Job) -> bool {
-            let Job { id, spec, place, submitted_by, body_hash, created_at, submit_stamp, $($field: _,)* } = before;
-            (id, spec, place, submitted_by) == (&job.id, &job.spec, &job.place, &job.submitted_by)
-                && (body_hash, created_at, submit_stamp) == (&job.body_hash, &job.created_at, &job.submit_stamp)
+        impl FixedPart {
+            /// Returns whether a state row holds all that has changed in `job`.
+            pub(super) fn is_part_of(&self, job: &Job) -> bool {
+                let Job { id, spec, place, submitted_by, body_hash, created_at, submit_stamp, $($field: _,)* } = job;
+                (*id, spec, submitted_by) == (self.id, &self.spec, &self.submitted_by)
+                    && (*place, *body_hash, *created_at, *submit_stamp) == self.numbers
+            }
         }
     };
 }

@@ -1,6 +1,6 @@
 //! The job table. Running jobs and recent changes are in memory, all other jobs are on disk.
 
-use super::job_rows::{self, StateScan, WAITED_MS, state_key};
+use super::job_rows::{self, FixedPart, StateScan, WAITED_MS, state_key};
 use super::tables::{self, job_key};
 use crate::rows::{Overlay, Rows};
 use relais_protocol::codec;
@@ -8,10 +8,16 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// The approximate size of a row without its texts, dependencies and attempts, in bytes.
 const ROW_BYTES: usize = 300;
+/// The memory that an encoded row takes beyond its length, in bytes.
+const ENCODED_EXTRA: usize = 100;
+/// From this number of queued jobs on, a new one will hardly start before the next checkpoint.
+const LONG_QUEUE: u64 = 25_000;
 
 /// The [row](job_rows) that the last change of a job writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,16 +39,32 @@ fn is_running(job: &Job) -> bool {
     matches!(job.state, JobState::Running { .. })
 }
 
+fn approximate_bytes(job: &Job) -> usize {
+    let options = job.spec.options();
+    let texts = job.spec.input_bytes() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
+    (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on)
+}
+
 /// Reads and writes jobs. Keeps a job in memory while it runs, and after a change until the next checkpoint.
+///
+/// A job that will not be needed soon is encoded at once, while it is still in the CPU's cache. That does not change its
+/// rows, so replicas may decide differently.
 #[derive(Default)]
 pub(super) struct JobTable {
     hot: BTreeMap<JobId, Slot>,
-    /// The whole rows that were not written yet when their jobs got a state row.
-    unwritten: Vec<(JobId, Vec<u8>)>,
+    /// Whole rows for the next checkpoint. Each replaces both stored rows of its job.
+    wholes: BTreeMap<JobId, Vec<u8>>,
+    /// State rows for the next checkpoint. They are newer than `wholes`, and older than `hot`.
+    states: BTreeMap<JobId, Vec<u8>>,
+    is_queue_long: bool,
+    /// Replaces [`LONG_QUEUE`].
+    pub(super) long_queue: Option<u64>,
     /// Jobs that were created up to this time have waited. `None` if the current entry may write no state rows.
     waited_until: Option<UnixMs>,
-    /// Jobs that have waited, as they were when they were taken out.
-    taken: Vec<Job>,
+    /// The jobs that have waited and are taken out, as they were then.
+    taken: Vec<FixedPart>,
+    /// The last one that was given back. The next one reuses its memory.
+    spare: Option<FixedPart>,
     deleted: BTreeSet<JobId>,
     changed_bytes: usize,
     /// The greatest stored id. Ids begin with a timestamp, so this usually avoids a disk read for new jobs.
@@ -59,8 +81,9 @@ impl JobTable {
         Self { last_with_state: job_rows::last_with_state(rows), ..Self::default() }
     }
 
-    /// Begins an entry at the time `now`.
-    pub(super) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool) {
+    /// Begins an entry at the time `now`, with `queued` jobs in all queues.
+    pub(super) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool, queued: u64) {
+        self.is_queue_long = queued >= self.long_queue.unwrap_or(LONG_QUEUE);
         self.waited_until = now.0.checked_sub(WAITED_MS).filter(|_| has_state_rows).map(UnixMs);
         self.taken.clear();
     }
@@ -91,41 +114,69 @@ impl JobTable {
         JobId::first_at(time.0.saturating_sub(self.created_later_ms))
     }
 
-    /// Returns the job if it is in memory. Running jobs always are.
+    /// Returns the job if it is in memory and not encoded. Running jobs always are.
     pub(super) fn in_memory(&self, id: JobId) -> Option<&Job> {
         self.hot.get(&id)?.job.as_deref()
     }
 
     /// Takes the job out to change it. Give it back with [`JobTable::put`] or [`JobTable::put_back`].
     pub(super) fn take(&mut self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        let hot = self.hot.get_mut(&id).and_then(|slot| slot.job.take());
-        let job = hot.map(|job| *job).or_else(|| self.read_cold(overlay, id))?;
+        let has_waited = |job: &Job| Some(job.created_at) <= self.waited_until;
+        let hot = self.hot.get_mut(&id).and_then(|slot| {
+            let job = slot.job.take()?;
+            let needs_whole_row = slot.changed.take_if(|changed| *changed == Changed::Whole && has_waited(&job));
+            Some((job, needs_whole_row.is_some()))
+        });
+        let job = match hot {
+            Some((job, needs_whole_row)) => {
+                // The next change may write only a state row.
+                if needs_whole_row {
+                    self.encode_whole(&job);
+                }
+                *job
+            }
+            None => self.read_cold(overlay, id)?,
+        };
         if Some(job.created_at) <= self.waited_until {
-            self.taken.push(job.clone());
+            self.taken.push(FixedPart::of(&job, self.spare.take()));
         }
         Some(job)
     }
 
-    fn remove_taken(&mut self, id: JobId) -> Option<Job> {
-        self.taken.iter().rposition(|job| job.id == id).map(|at| self.taken.remove(at))
+    /// Returns the fixed part that the job had when it was taken out, if it has waited.
+    fn remove_taken(&mut self, id: JobId) -> Option<&FixedPart> {
+        let at = self.taken.iter().rposition(|part| part.id == id)?;
+        Some(self.spare.insert(self.taken.remove(at)))
+    }
+
+    fn encode_whole(&mut self, job: &Job) {
+        let row = codec::encode(codec::FORMAT, job);
+        self.changed_bytes += row.len() + ENCODED_EXTRA;
+        self.wholes.insert(job.id, row);
+        self.states.remove(&job.id);
     }
 
     /// Stores a new or changed job.
     pub(super) fn put(&mut self, job: Job) {
-        let before = self.remove_taken(job.id).filter(|before| job_rows::only_state_differs(before, &job));
+        let only_state = self.remove_taken(job.id).is_some_and(|before| before.is_part_of(&job));
         self.note_creation(&job);
         self.deleted.remove(&job.id);
-        let slot = self.hot.entry(job.id).or_default();
-        let earlier = slot.changed.replace(if before.is_some() { Changed::State } else { Changed::Whole });
-        if let (Some(before), Some(Changed::Whole)) = (before, earlier) {
-            self.unwritten.push((job.id, codec::encode(codec::FORMAT, &before)));
+        if only_state && !is_running(&job) {
+            let row = job_rows::encode_state(&job);
+            self.changed_bytes += row.len() + ENCODED_EXTRA;
+            self.states.insert(job.id, row);
+            self.hot.remove(&job.id);
+        } else if self.is_queue_long && job.state == JobState::Queued {
+            self.encode_whole(&job);
+            self.hot.remove(&job.id);
+        } else {
+            let slot = self.hot.entry(job.id).or_default();
+            let earlier = slot.changed.replace(if only_state { Changed::State } else { Changed::Whole });
+            if !only_state && earlier != Some(Changed::Whole) {
+                self.changed_bytes += approximate_bytes(&job);
+            }
+            slot.job = Some(Box::new(job));
         }
-        if earlier.is_none() {
-            let options = job.spec.options();
-            let texts = job.spec.input_bytes() + options.metadata.len() + job.result.as_ref().map_or(0, String::len);
-            self.changed_bytes += (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on);
-        }
-        slot.job = Some(Box::new(job));
     }
 
     /// Gives back a job that did not change.
@@ -141,6 +192,8 @@ impl JobTable {
     pub(super) fn delete(&mut self, id: JobId) {
         self.remove_taken(id);
         self.hot.remove(&id);
+        self.wholes.remove(&id);
+        self.states.remove(&id);
         self.deleted.insert(id);
     }
 
@@ -152,15 +205,9 @@ impl JobTable {
     /// Writes all changed rows to `overlay` and drops the jobs that do not run from memory.
     pub(super) fn write_changed(&mut self, overlay: &mut Overlay) {
         self.changed_bytes = 0;
-        for (id, row) in std::mem::take(&mut self.unwritten) {
-            overlay.write(job_key(id), Some(row));
-        }
+        self.write_encoded(overlay);
         let last_with_state = self.last_with_state;
         let (mut wholes, mut states) = (Vec::new(), Vec::new());
-        for id in std::mem::take(&mut self.deleted) {
-            wholes.push((job_key(id), None));
-            states.extend((Some(id) <= last_with_state).then(|| (state_key(id), None)));
-        }
         self.hot.retain(|&id, slot| {
             let Some(job) = slot.job.as_deref() else { return false };
             match slot.changed.take() {
@@ -181,63 +228,99 @@ impl JobTable {
         overlay.write_all(states);
     }
 
+    /// Writes the rows of the jobs that are encoded or deleted.
+    fn write_encoded(&mut self, overlay: &mut Overlay) {
+        let (wholes, states) = (std::mem::take(&mut self.wholes), std::mem::take(&mut self.states));
+        let deleted = std::mem::take(&mut self.deleted);
+        let replaced = deleted.iter().chain(wholes.keys());
+        let outdated = replaced.filter(|id| self.may_have_state_row(**id) && !states.contains_key(id));
+        let mut rows: Vec<_> = outdated.map(|id| (state_key(*id), None)).collect();
+        self.last_stored = self.last_stored.max(wholes.keys().next_back().copied());
+        self.last_with_state = self.last_with_state.max(states.keys().next_back().copied());
+        rows.extend(deleted.into_iter().map(|id| (job_key(id), None)));
+        rows.extend(wholes.into_iter().map(|(id, row)| (job_key(id), Some(row))));
+        rows.extend(states.into_iter().map(|(id, row)| (state_key(id), Some(row))));
+        overlay.write_all(rows);
+    }
+
     fn may_have_state_row(&self, id: JobId) -> bool {
         Some(id) <= self.last_with_state
     }
 
     /// Calls `visit` for each job with `from <= id <= to`, newest first, until it returns `false`.
     pub(super) fn newest_first(&self, overlay: &Overlay, from: JobId, to: JobId, visit: impl FnMut(&Job) -> bool) {
-        self.visit(overlay, (from, to), self.in_memory_between(from, to).rev(), true, visit);
+        self.visit(overlay, from..=to, true, visit);
     }
 
     /// Like [`JobTable::newest_first`], but oldest first.
     pub(super) fn oldest_first(&self, overlay: &Overlay, from: JobId, to: JobId, visit: impl FnMut(&Job) -> bool) {
-        self.visit(overlay, (from, to), self.in_memory_between(from, to), false, visit);
+        self.visit(overlay, from..=to, false, visit);
     }
 
-    fn in_memory_between(&self, from: JobId, to: JobId) -> impl DoubleEndedIterator<Item = (&JobId, &Job)> {
-        self.hot.range(from..=to).filter_map(|(id, slot)| Some((id, slot.job.as_deref()?)))
+    /// Returns the ids of the jobs that need no stored row, in order or in reverse.
+    fn recent_ids(&self, range: RangeInclusive<JobId>, reverse: bool) -> impl Iterator<Item = JobId> {
+        fn directed(mut ids: impl DoubleEndedIterator<Item = JobId>, reverse: bool) -> impl Iterator<Item = JobId> {
+            std::iter::from_fn(move || if reverse { ids.next_back() } else { ids.next() })
+        }
+        let hot = self.hot.range(range.clone()).filter(|(_, slot)| slot.job.is_some()).map(|(id, _)| *id);
+        let mut hot = directed(hot, reverse).peekable();
+        let mut encoded = directed(self.wholes.range(range).map(|(id, _)| *id), reverse).peekable();
+        std::iter::from_fn(move || {
+            let heads = hot.peek().into_iter().chain(encoded.peek()).copied();
+            let id = if reverse { heads.max() } else { heads.min() }?;
+            hot.next_if_eq(&id);
+            encoded.next_if_eq(&id);
+            Some(id)
+        })
     }
 
-    fn visit<'a>(
+    fn visit(
         &self,
         overlay: &Overlay,
-        (from, to): (JobId, JobId),
-        hot: impl Iterator<Item = (&'a JobId, &'a Job)>,
+        range: RangeInclusive<JobId>,
         newest_first: bool,
         mut visit: impl FnMut(&Job) -> bool,
     ) {
-        let (mut hot, mut states) = (hot.peekable(), StateScan::new(overlay, newest_first));
+        let (from, after) = (job_key(*range.start()), [job_key(*range.end()), vec![0]].concat());
+        let mut recent = self.recent_ids(range, newest_first).peekable();
+        let mut states = StateScan::new(overlay, newest_first);
+        let read = |id| self.in_memory(id).map(Cow::Borrowed).or_else(|| self.read_cold(overlay, id).map(Cow::Owned));
         let mut going = true;
-        let comes_before = |hot: JobId, cold: JobId| if newest_first { hot > cold } else { hot < cold };
-        let after = job_key(to).into_iter().chain([0]).collect::<Vec<u8>>();
-        overlay.scan(&job_key(from), &after, newest_first, |key, row| {
+        overlay.scan(&from, &after, newest_first, |key, row| {
             let Some(id) = tables::job_of(key) else { return true };
-            while going && let Some((_, job)) = hot.next_if(|(hot_id, _)| comes_before(**hot_id, id)) {
-                going = visit(job);
+            while going && let Some(id) = recent.next_if(|next| if newest_first { *next > id } else { *next < id }) {
+                going = read(id).is_none_or(|job| visit(&job));
             }
-            if !going || self.deleted.contains(&id) || self.in_memory(id).is_some() {
-                return going;
-            }
-            match job_rows::decode(key, row, |id| self.may_have_state_row(id).then(|| states.take(id))?) {
-                Ok(job) => going = visit(&job),
-                Err(error) => tracing::error!(%id, %error, "can't decode a stored job"),
+            if going && !self.deleted.contains(&id) && recent.peek() != Some(&id) {
+                going = self.decode(id, row, || states.take(id)).is_none_or(|job| visit(&job));
             }
             going
         });
-        while going && let Some((_, job)) = hot.next() {
-            going = visit(job);
+        while going && let Some(id) = recent.next() {
+            going = read(id).is_none_or(|job| visit(&job));
         }
     }
 
     fn read_cold(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
+        if let Some(row) = self.wholes.get(&id) {
+            return self.decode(id, row, || None);
+        }
         if Some(id) > self.last_stored || self.deleted.contains(&id) {
             return None;
         }
-        let key = job_key(id);
-        let row = overlay.read(&key)?;
-        job_rows::decode(&key, &row, |id| self.may_have_state_row(id).then(|| overlay.read(&state_key(id)))?)
-            .inspect_err(|error| tracing::error!(%id, %error, "can't decode a stored job"))
-            .ok()
+        self.decode(id, &overlay.read(&job_key(id))?, || overlay.read(&state_key(id)))
+    }
+
+    /// Decodes a whole row, and the newest state row of its job.
+    fn decode(&self, id: JobId, row: &[u8], stored_state: impl FnOnce() -> Option<Vec<u8>>) -> Option<Job> {
+        let recent_state = self.states.get(&id).cloned();
+        let state = recent_state.or_else(|| self.may_have_state_row(id).then(stored_state)?);
+        match job_rows::decode(&job_key(id), row, |_| state) {
+            Ok(job) => Some(job),
+            Err(error) => {
+                tracing::error!(%id, %error, "can't decode a stored job");
+                None
+            }
+        }
     }
 }

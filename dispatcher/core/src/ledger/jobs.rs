@@ -20,6 +20,13 @@ use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::state::JobState;
 
 impl Ledger {
+    /// Sets the number of queued jobs from which on new ones are encoded at once, so that small tests reach it. It may differ
+    /// between replicas.
+    #[doc(hidden)]
+    pub fn set_long_queue(&mut self, jobs: u64) {
+        self.jobs.long_queue = Some(jobs);
+    }
+
     /// Returns the version stamp for rows that change now.
     pub(super) fn stamp(&self) -> Stamp {
         (self.head.dispatcher_term.generation, self.applied)

@@ -377,6 +377,7 @@ proptest! {
         let load = |from: Index| {
             let mut ledger = Ledger::load(rows.clone(), from).unwrap();
             ledger.limit_transitions(2);
+            ledger.set_long_queue(0);
             ledger
         };
         let applied = other.applied();

@@ -13,16 +13,18 @@
 //!
 //! A change of one row can change several keys of the store, see [`WriteBatch`].
 
+mod cache;
 mod rewrite;
+
+pub(crate) use cache::BlockCache;
 
 use crate::checkpoints::key_space::{KeySpace, chunk_count};
 use crate::checkpoints::kv_store::{Change, KvStore};
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::disk::StoreError;
+use cache::CachedBlock;
 use rewrite::BlockRewrite;
-use std::collections::VecDeque;
 use std::iter::Peekable;
-use std::ops::Range;
 
 /// The first byte of a block.
 pub(crate) const PACKED: u8 = 2;
@@ -38,8 +40,6 @@ pub(crate) const BLOCK_BYTES: usize = 8_000;
 pub(crate) const ROW_HEADER: usize = 1 + 2 + 2;
 /// The maximum number of blocks that one batch merges if they have become nearly empty.
 const BLOCKS_PER_BATCH: usize = 64;
-/// The number of blocks in the cache.
-const CACHED_BLOCKS: usize = 16;
 
 /// A key and its row.
 pub(crate) type Row = (Vec<u8>, Vec<u8>);
@@ -115,56 +115,6 @@ fn each_row(stored: &[u8], mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), St
     Ok(())
 }
 
-/// An uncompressed block, with an index of its rows.
-#[derive(Debug)]
-struct CachedBlock {
-    stored: Vec<u8>,
-    /// All keys, one after the other.
-    keys: Vec<u8>,
-    /// For each row, the place of its key in `keys` and its own place in `stored`.
-    rows: Vec<(Range<usize>, Range<usize>)>,
-}
-
-impl CachedBlock {
-    fn of(stored: Vec<u8>) -> Result<Self, StoreError> {
-        let (mut keys, mut rows) = (Vec::new(), Vec::new());
-        each_row(&stored, |key, row| {
-            let start = row.as_ptr().addr() - stored.as_ptr().addr();
-            rows.push((keys.len()..keys.len() + key.len(), start..start + row.len()));
-            keys.extend_from_slice(key);
-        })?;
-        Ok(Self { stored, keys, rows })
-    }
-
-    /// Returns whether `key` is one of the keys, or between two of them.
-    fn covers(&self, key: &[u8]) -> bool {
-        let Some(((first, _), (last, _))) = self.rows.first().zip(self.rows.last()) else { return false };
-        &self.keys[first.clone()] <= key && key <= &self.keys[last.clone()]
-    }
-
-    fn row(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let found = self.rows.binary_search_by(|(other, _)| self.keys[other.clone()].cmp(key)).ok()?;
-        Some(self.stored[self.rows[found].1.clone()].to_vec())
-    }
-}
-
-/// The blocks that were read last. Reads of neighbouring rows, for example from a queue, then decompress each block
-/// only once. Must be cleared when the key-value store changes.
-#[derive(Debug, Default)]
-pub(crate) struct BlockCache(VecDeque<CachedBlock>);
-
-impl BlockCache {
-    fn put(&mut self, block: CachedBlock) {
-        self.0.truncate(CACHED_BLOCKS - 1);
-        self.0.push_front(block);
-    }
-
-    /// Removes all blocks.
-    pub(crate) fn clear(&mut self) {
-        self.0.clear();
-    }
-}
-
 impl KeySpace {
     /// Returns the block that would contain `key`: its key in the store, and its value.
     fn find_block(self, kv: &KvStore, key: &[u8]) -> Result<Option<Row>, StoreError> {
@@ -200,18 +150,19 @@ impl KeySpace {
         kv: &KvStore,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(block) = block_cache.0.iter().find(|block| block.covers(key)) {
+        if let Some(block) = block_cache.find(key) {
             return Ok(block.row(key));
         }
         let Some((kv_key, stored)) = self.find_block(kv, key)? else { return Ok(None) };
         if !is_block(&stored) {
             return if kv_key[1..] == *key { self.assemble(kv, key, &stored).map(Some) } else { Ok(None) };
         }
-        let block = CachedBlock::of(decompress(stored)?)?;
-        let found = block.row(key);
-        if block.covers(key) {
-            block_cache.put(block);
+        let mut block = CachedBlock::of(decompress(stored)?)?;
+        if !block.covers(key) {
+            block.extend_to(kv.first_after(&kv_key, &self.end())?.map(|next| next[1..].to_vec()));
         }
+        let found = block.row(key);
+        block_cache.put(block);
         Ok(found)
     }
 

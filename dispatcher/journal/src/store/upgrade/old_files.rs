@@ -34,8 +34,7 @@ pub(crate) struct TailFrames {
     pub(crate) committed: Option<LogId>,
 }
 
-/// Reads the tail file up to the first piece that is damaged or does not follow the one before. Format 1 has no such
-/// file.
+/// Reads the tail file up to the first piece that is damaged or does not follow the one before.
 pub(crate) fn read_tail(path: &Path) -> io::Result<TailFrames> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(TailFrames::default()),
