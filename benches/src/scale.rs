@@ -28,7 +28,7 @@ pub struct Scale {
     pub faults: usize,
     /// W6: rounds per fault for JetStream, which needs seconds for each.
     pub peer_faults: usize,
-    /// W7: jobs submitted and finished with each queue length.
+    /// W7: jobs submitted and finished in one turn.
     pub growth_jobs: usize,
     /// W8: worker nodes in addition to the three voters.
     pub workers: usize,

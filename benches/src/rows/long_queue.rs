@@ -1,5 +1,6 @@
 //! W7: the cost of a long queue. At each length, the benchmark measures the same submits while no jobs run, and then
-//! the same number of submits and ends.
+//! the same number of submits and ends. A second cluster, whose queue stays empty, takes turns with it: the speed of a shared
+//! machine changes from one minute to the next.
 
 use crate::Failed;
 use crate::figure::{Aim, Figure, quantile};
@@ -21,48 +22,59 @@ const DISK_TIMES: f64 = 1.1;
 /// The limit for a node's memory with the longest queue, as in W4.
 const MEMORY_MB: f64 = 150.0;
 const SHARE: usize = BATCH_JOBS * BATCH_CONNECTIONS;
+/// The turns of each cluster in a round. One turn changes fewer rows than a checkpoint holds, so it may pay for none.
+const TURNS: usize = 5;
 
-/// The measurements with one queue length.
-struct Depth {
-    queued: usize,
+/// The measurements of one cluster, one for each round.
+#[derive(Default)]
+struct Rounds {
     p99_ms: Vec<f64>,
     done_per_second: Vec<f64>,
 }
 
 /// Runs W7.
 pub(super) fn with_depth(run: &mut Run) -> Result<(), Failed> {
-    let mut ours = RelaisCluster::start(run, 0)?;
-    // No job may be deleted before the count.
-    ours.cluster.set(r#"{"retention_count":"100000000"}"#)?;
-    let mut depths = Vec::new();
-    for queued in [0, run.scale.queued / 100, run.scale.queued] {
-        depths.push(at(run, &ours, queued)?);
+    let (mut ours, empty) = (RelaisCluster::start(run, 0)?, RelaisCluster::start(run, 0)?);
+    for each in [&ours, &empty] {
+        // No job may be deleted before the count.
+        each.cluster.set(r#"{"retention_count":"100000000"}"#)?;
     }
-    let empty = &depths[0];
-    for depth in &depths[1..] {
-        let queued = depth.queued;
-        let p99 = Figure::new("W7", format!("submit p99, {queued} queued, open loop, ms"), depth.p99_ms.clone());
-        run.add_figure(p99.beside("with none", empty.p99_ms.clone()).aim(Aim::TimesAtMost(2.0)));
-        let what = format!("dispatch with {queued} queued, jobs/s");
-        let rate = Figure::new("W7", what, depth.done_per_second.clone());
-        run.add_figure(rate.beside("with none", empty.done_per_second.clone()).aim(Aim::TimesAtLeast(0.9)));
+    for queued in [run.scale.queued / 100, run.scale.queued] {
+        print_progress(&format!("W7, {queued} queued"));
+        let [long, none] = in_turns(run, [(&ours, queued), (&empty, 0)])?;
+        let p99 = Figure::new("W7", format!("submit p99, {queued} queued, open loop, ms"), long.p99_ms);
+        run.add_figure(p99.beside("with none", none.p99_ms).aim(Aim::TimesAtMost(2.0)));
+        let rate = Figure::new("W7", format!("dispatch with {queued} queued, jobs/s"), long.done_per_second);
+        run.add_figure(rate.beside("with none", none.done_per_second).aim(Aim::TimesAtLeast(0.9)));
     }
+    empty.finish(run)?;
     let full_mb = disk(run, &ours)?;
     restart(run, &mut ours)?;
     run_and_delete_all(run, &ours, full_mb)?;
     ours.cluster.await_whole().map(drop)
 }
 
-/// Fills the queue up to a length and measures there.
-fn at(run: &Run, ours: &RelaisCluster, queued: usize) -> Result<Depth, Failed> {
-    print_progress(&format!("W7, {queued} queued"));
-    let mut depth = Depth { queued, p99_ms: Vec::new(), done_per_second: Vec::new() };
+/// Measures two clusters, each with its queue length.
+fn in_turns(run: &Run, clusters: [(&RelaisCluster, usize); 2]) -> Result<[Rounds; 2], Failed> {
+    let mut both = <[Rounds; 2]>::default();
+    let jobs = run.scale.growth_jobs / SHARE * SHARE;
     for _ in 0..run.scale.rounds {
-        fill(ours, queued)?;
-        depth.p99_ms.push(open_loop::submit(&ours.cluster, &ours.record, run.scale.arrivals)?.at(0.99));
-        depth.done_per_second.push(dispatch(run, ours, queued)?);
+        for ((ours, queued), rounds) in clusters.into_iter().zip(&mut both) {
+            fill(ours, queued)?;
+            rounds.p99_ms.push(open_loop::submit(&ours.cluster, &ours.record, run.scale.arrivals)?.at(0.99));
+        }
+        let mut times = [Duration::ZERO; 2];
+        for _ in 0..TURNS {
+            for ((ours, queued), time) in clusters.into_iter().zip(&mut times) {
+                fill(ours, queued)?;
+                *time += dispatch(ours, queued, jobs)?;
+            }
+        }
+        for (rounds, time) in both.iter_mut().zip(times) {
+            rounds.done_per_second.push((TURNS * jobs) as f64 / time.as_secs_f64());
+        }
     }
-    Ok(depth)
+    Ok(both)
 }
 
 fn fill(ours: &RelaisCluster, queued: usize) -> Result<(), Failed> {
@@ -71,9 +83,9 @@ fn fill(ours: &RelaisCluster, queued: usize) -> Result<(), Failed> {
     workloads::submit_batches(&ours.cluster, &ours.record, missing / SHARE).map(drop)
 }
 
-/// Returns the jobs that finish per second while the same number is submitted.
-fn dispatch(run: &Run, ours: &RelaisCluster, queued: usize) -> Result<f64, Failed> {
-    let (cluster, jobs) = (&ours.cluster, run.scale.growth_jobs / SHARE * SHARE);
+/// Returns the time in which `jobs` jobs finish while the same number is submitted.
+fn dispatch(ours: &RelaisCluster, queued: usize, jobs: usize) -> Result<Duration, Failed> {
+    let cluster = &ours.cluster;
     cluster.set_slots(0..cluster::VOTERS, SLOTS)?;
     if queued == 0 {
         workloads::await_done(&cluster.nodes[0], &ours.record)?;
@@ -84,7 +96,7 @@ fn dispatch(run: &Run, ours: &RelaisCluster, queued: usize) -> Result<f64, Faile
     let took = start.elapsed();
     cluster.set_slots(0..cluster::VOTERS, 0)?;
     workloads::await_none(&cluster.nodes[0], "running")?;
-    Ok(jobs as f64 / took.as_secs_f64())
+    Ok(took)
 }
 
 fn ended(ours: &RelaisCluster) -> Result<u64, Failed> {
