@@ -74,28 +74,76 @@ fn a_changed_spec_writes_the_whole_job_and_removes_its_state_row() {
 }
 
 #[test]
-fn the_rows_do_not_depend_on_the_times_of_checkpoints() {
-    let digest = |checkpoints: u32| {
+fn the_rows_depend_neither_on_the_times_of_checkpoints_nor_on_when_jobs_are_encoded() {
+    let outcome = |(checkpoints, long_queue): (u32, u64)| {
         let mut fixture = Fixture::new(1);
-        let steps: [fn(&mut Fixture); 6] = [
+        let expiring = |fixture: &mut Fixture| {
+            let expires_at = Some(UnixMs(fixture.now + WAITED_MS));
+            fixture.apply(submit(2, JobOptions { expires_at, ..JobOptions::default() }));
+        };
+        let steps: [fn(&mut Fixture); 10] = [
             |fixture| drop(fixture.apply(submit(1, held()))),
             Fixture::wait,
             |fixture| drop(fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Failed))),
             |fixture| drop(fixture.apply(Record::Delete { job: JobId(1) })),
             |fixture| drop(fixture.apply(submit(1, held()))),
             Fixture::wait,
+            expiring,
+            Fixture::wait,
+            // This changes the spec, so the state row of the expired job must go.
+            |fixture| drop(fixture.apply(Record::retry(JobId(2)))),
+            |fixture| drop(fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Succeeded))),
         ];
+        let mut seen = Vec::new();
         for (number, step) in steps.iter().enumerate() {
+            fixture.ledger.set_long_queue(long_queue);
             step(&mut fixture);
             if checkpoints >> number & 1 == 1 {
                 fixture.write_job_rows();
                 fixture.ledger = fixture.stored();
             }
+            seen.push([1, 2].map(|id| fixture.ledger.job(JobId(id))));
         }
-        assert_eq!(fixture.state(1), StateName::Running);
-        fixture.ledger.digest()
+        assert_eq!([1, 2].map(|id| fixture.state(id)), [StateName::Succeeded, StateName::Running]);
+        (seen, fixture.ledger.digest())
     };
-    assert_eq!((0..64).map(digest).collect::<BTreeSet<u128>>().len(), 1);
+    let expected = outcome((0, u64::MAX));
+    for case in (0..1 << 10).flat_map(|checkpoints| [(checkpoints, 0), (checkpoints, u64::MAX)]) {
+        assert!(outcome(case) == expected, "{case:?}");
+    }
+}
+
+#[test]
+fn a_long_queue_keeps_no_decoded_jobs_and_a_scan_finds_each_once() {
+    let mut fixture = Fixture::new(1);
+    fixture.ledger.set_long_queue(3);
+    for id in [5, 1, 8, 3, 7] {
+        fixture.apply(submit(id, JobOptions::default()));
+    }
+    fixture.write_job_rows();
+    fixture.ledger.set_long_queue(5);
+    for id in [4, 9, 2, 6] {
+        fixture.apply(submit(id, JobOptions::default()));
+    }
+    let decoded = |fixture: &Fixture| {
+        (1..=9).filter(|id| fixture.ledger.jobs.in_memory(JobId(*id)).is_some()).collect::<Vec<_>>()
+    };
+    assert_eq!(decoded(&fixture), [4, 5], "one runs, and one came while the queue was short");
+    fixture.wait();
+    for id in [3, 4, 6] {
+        fixture.apply(Record::Cancel { job: JobId(id), reason: String::new() });
+    }
+    fixture.apply(Record::Delete { job: JobId(6) });
+    assert_eq!(decoded(&fixture), [5]);
+
+    let (ledger, mut seen) = (&fixture.ledger, Vec::new());
+    let mut note = |job: &relais_protocol::job::Job| {
+        seen.push((job.id.0, job.state == JobState::Cancelled));
+        true
+    };
+    ledger.jobs.oldest_first(&ledger.overlay, JobId(0), JobId(9), &mut note);
+    ledger.jobs.newest_first(&ledger.overlay, JobId(2), JobId(8), &mut note);
+    assert_eq!(seen, [1, 2, 3, 4, 5, 7, 8, 9, 8, 7, 5, 4, 3, 2].map(|id| (id, [3, 4].contains(&id))));
 }
 
 #[test]
