@@ -264,6 +264,21 @@ impl ForwardedResponse {
     }
 }
 
+/// A part of the output of an attempt. Nodes send it to each other, too.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct OutputQuery {
+    /// The job.
+    pub job: JobId,
+    /// The number of the attempt.
+    pub attempt: u16,
+    /// One stream, or both.
+    pub view: View,
+    /// Where the part begins.
+    pub start: Start,
+    /// Its greatest length.
+    pub bytes_max: usize,
+}
+
 /// The functions of a node that the HTTP API uses.
 pub trait Backend: Send + Sync + 'static {
     /// The node that answers and the dispatcher that it knows, for the headers of each response.
@@ -342,15 +357,7 @@ pub trait Backend: Send + Sync + 'static {
         async { Err(BackupFailed::NoAuthority) }.boxed()
     }
     /// Reads captured output from the node that stores it, at most 1 MiB per call.
-    fn output(
-        &self,
-        node: NodeId,
-        job: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> BoxFuture<'static, Result<Chunk, OutputFailed>>;
+    fn output(&self, node: NodeId, query: OutputQuery) -> BoxFuture<'static, Result<Chunk, OutputFailed>>;
     /// Stores output of an external attempt, if possible at the node `at`. Returns the node that has it, and after the last
     /// report the end of the output.
     fn store_output(
@@ -361,15 +368,7 @@ pub trait Backend: Send + Sync + 'static {
         async { Err("this node stores no output".to_owned()) }.boxed()
     }
     /// Reads captured output that ran on `node` from a copy. `None` if no node has one.
-    fn output_copy(
-        &self,
-        _node: NodeId,
-        _job: JobId,
-        _attempt: u16,
-        _view: View,
-        _start: Start,
-        _bytes_max: usize,
-    ) -> BoxFuture<'static, Option<OutputCopy>> {
+    fn output_copy(&self, _node: NodeId, _query: OutputQuery) -> BoxFuture<'static, Option<OutputCopy>> {
         async { None }.boxed()
     }
     /// The progress of attempts that run on `node`, in the same order. Empty if the node does not answer.

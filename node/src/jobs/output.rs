@@ -13,14 +13,14 @@ use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
 use bytes::Bytes;
+use relais_api::backend::OutputQuery;
 use relais_core::ledger::Event;
 use relais_host::failure::OutputFailed;
 use relais_protocol::codec;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::message::{CONTROL_BYTES_MAX, Call, Reply};
 use relais_transport::Purpose;
-use relais_worker::output::{Chunk, Output, Start, View};
-use serde::{Deserialize, Serialize};
+use relais_worker::output::{Chunk, Output};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -70,31 +70,13 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of output in one chunk.
 const CHUNK_BYTES_MAX: usize = 512 << 10;
 
-/// The format of [`OutputQuery`].
+/// The format of [`OutputQuery`], and of the [`Chunk`] that answers it.
 const QUERY_FORMAT: u8 = 2;
-
-/// A part of the output of an attempt. The answer is a [`Chunk`].
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct OutputQuery {
-    job: JobId,
-    attempt: u16,
-    view: View,
-    start: Start,
-    bytes_max: u64,
-}
 
 impl JobOutput {
     /// Reads output from the node that has it.
-    pub(crate) async fn read(
-        self: Arc<Self>,
-        node: NodeId,
-        job: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> Result<Chunk, OutputFailed> {
-        let query = OutputQuery { job, attempt, view, start, bytes_max: bytes_max.min(CHUNK_BYTES_MAX) as u64 };
+    pub(crate) async fn read(self: Arc<Self>, node: NodeId, mut query: OutputQuery) -> Result<Chunk, OutputFailed> {
+        query.bytes_max = query.bytes_max.min(CHUNK_BYTES_MAX);
         if node == self.node.id {
             return self.read_here(query).await.map_err(OutputFailed::Gone);
         }
@@ -117,7 +99,7 @@ impl JobOutput {
     }
 
     async fn read_here(&self, q: OutputQuery) -> Result<Chunk, String> {
-        let bytes_max = usize::try_from(q.bytes_max).unwrap_or(CHUNK_BYTES_MAX).min(CHUNK_BYTES_MAX);
+        let bytes_max = q.bytes_max.min(CHUNK_BYTES_MAX);
         self.store.read(q.job, q.attempt, q.view, q.start, bytes_max).await.map_err(|error| error.to_string())
     }
 

@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use parking_lot::RwLockReadGuard;
 use relais_api::backend::{
-    ActorState, Backend, CertificateStatus, ClusterStatus, ForwardedRequest, ForwardedResponse, OutputCopy, Readiness,
-    RecoveryPlan, RemoveOptions, ResponseMetadata,
+    ActorState, Backend, CertificateStatus, ClusterStatus, ForwardedRequest, ForwardedResponse, OutputCopy,
+    OutputQuery, Readiness, RecoveryPlan, RemoveOptions, ResponseMetadata,
 };
 use relais_api::exposition::Page;
 use relais_api::samples::Sample;
@@ -25,7 +25,7 @@ use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::DeliveryProgress;
 use relais_worker::executor::InputError;
-use relais_worker::output::{Chunk, Start, View};
+use relais_worker::output::Chunk;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
@@ -235,16 +235,8 @@ impl Backend for ApiBackend {
         self.try_on_runtime(BackupFailed::Local, self.0.backups.clone().download(public_key))
     }
 
-    fn output(
-        &self,
-        node: NodeId,
-        job: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> BoxFuture<'static, Result<Chunk, OutputFailed>> {
-        self.try_on_runtime(OutputFailed::Gone, self.0.output.clone().read(node, job, attempt, view, start, bytes_max))
+    fn output(&self, node: NodeId, query: OutputQuery) -> BoxFuture<'static, Result<Chunk, OutputFailed>> {
+        self.try_on_runtime(OutputFailed::Gone, self.0.output.clone().read(node, query))
     }
 
     fn store_output(
@@ -255,16 +247,8 @@ impl Backend for ApiBackend {
         self.try_on_runtime(std::convert::identity, self.0.external_output.clone().store(at, report))
     }
 
-    fn output_copy(
-        &self,
-        node: NodeId,
-        job: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> BoxFuture<'static, Option<OutputCopy>> {
-        self.on_runtime(self.0.output.clone().read_copy(node, job, attempt, view, start, bytes_max))
+    fn output_copy(&self, node: NodeId, query: OutputQuery) -> BoxFuture<'static, Option<OutputCopy>> {
+        self.on_runtime(self.0.output.clone().read_copy(node, query))
     }
 
     fn progress(&self, node: NodeId, attempts: Vec<(JobId, Fence)>) -> BoxFuture<'static, Vec<Option<String>>> {

@@ -18,6 +18,37 @@ use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
 use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
+
+/// Returns the first row of a job.
+pub(super) fn blocked_job(submit: Submit, place: JobPosition, created_at: UnixMs, stamp: Stamp) -> Job {
+    Job {
+        id: submit.id,
+        spec: submit.spec,
+        place,
+        submitted_by: submit.submitted_by,
+        body_hash: submit.body_hash,
+        created_at,
+        queued_at: None,
+        finished_at: None,
+        state: JobState::Blocked,
+        attempts: Vec::new(),
+        failures: 0,
+        losses: 0,
+        cancel: None,
+        error: None,
+        result: None,
+        changed: stamp,
+        submit_stamp: stamp,
+        state_stamp: stamp,
+        ended_by: None,
+        rerun: 0,
+        endings: Vec::new(),
+        alias_of: None,
+        replaced_by: None,
+        notice: None,
+    }
+}
 
 impl Ledger {
     /// Sets the number of queued jobs from which on new ones are encoded at once, so that small tests reach it. It may differ
@@ -71,33 +102,8 @@ impl Ledger {
 
     /// Returns the row of a job that is submitted now, in the state `Blocked`.
     pub(super) fn new_job(&self, position: JobPosition, submit: Submit) -> Job {
-        let now = self.head.now;
-        Job {
-            id: submit.id,
-            place: position,
-            submitted_by: submit.submitted_by,
-            body_hash: submit.body_hash,
-            created_at: now,
-            queued_at: None,
-            finished_at: None,
-            state: JobState::Blocked,
-            attempts: Vec::new(),
-            failures: 0,
-            losses: 0,
-            cancel: None,
-            error: None,
-            result: None,
-            changed: self.stamp(),
-            submit_stamp: self.stamp(),
-            state_stamp: self.stamp(),
-            ended_by: None,
-            rerun: self.tombstones.first_retry_number(submit.id),
-            endings: Vec::new(),
-            alias_of: None,
-            replaced_by: None,
-            notice: None,
-            spec: submit.spec,
-        }
+        let rerun = self.tombstones.first_retry_number(submit.id);
+        Job { rerun, ..blocked_job(submit, position, self.head.now, self.stamp()) }
     }
 
     /// Returns why a submit would be refused now. The parents in `coming` will be submitted before it.

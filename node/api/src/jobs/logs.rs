@@ -9,7 +9,7 @@ mod frame;
 pub(crate) use follow::StreamEnd;
 pub(crate) use frame::{GapEvent, MissingOutput, OutputEvent};
 
-use crate::backend::{Backend, OutputCopy};
+use crate::backend::{Backend, OutputCopy, OutputQuery};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{Body, HandlerResult, Response};
@@ -105,7 +105,8 @@ impl AttemptOutput {
             None => {}
         }
         let wrote = self.tail_bytes.is_some_and(|bytes| bytes > 0);
-        let failed = match backend.output(self.node, self.job, self.attempt, view, start, bytes_max).await {
+        let query = OutputQuery { job: self.job, attempt: self.attempt, view, start, bytes_max };
+        let failed = match backend.output(self.node, query).await {
             Ok(chunk) if wrote && chunk.lengths.of(View::Merged) == 0 => {
                 let why = "its node deleted it to free disk space (--max-output, --min-free)";
                 OutputFailed::Gone(why.to_owned())
@@ -114,7 +115,7 @@ impl AttemptOutput {
             Err(_) if self.tail_bytes == Some(0) => return own(Chunk::default()),
             Err(failed) => failed,
         };
-        match backend.output_copy(self.node, self.job, self.attempt, view, start, bytes_max).await {
+        match backend.output_copy(self.node, query).await {
             Some(OutputCopy { chunk, node, until: None }) => Ok(ReadOutput { chunk, copy: Some(node), cut: None }),
             // If the attempt has ended, its row has newer output.
             Some(OutputCopy { chunk, node, until: Some(until) }) if !wrote => {

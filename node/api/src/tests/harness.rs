@@ -2,7 +2,7 @@
 
 use crate::backend::{
     Backend, CertificateStatus, ClusterStatus, ForwardedHead, ForwardedRequest, ForwardedResponse, NodeStatus,
-    OutputCopy, Readiness, RecoveryPlan, RemoveOptions, ResponseMetadata, RotationStatus,
+    OutputCopy, OutputQuery, Readiness, RecoveryPlan, RemoveOptions, ResponseMetadata, RotationStatus,
 };
 use crate::{Api, CertificateFiles, HttpConfig};
 use base64::Engine;
@@ -439,15 +439,8 @@ impl Backend for TestNode {
         async move { Err(OperationFailed::Refused("there is a dispatcher, `n1`: nothing is to be recovered".to_owned())) }.boxed()
     }
 
-    fn output(
-        &self,
-        node: NodeId,
-        _: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> BoxFuture<'static, Result<Chunk, OutputFailed>> {
+    fn output(&self, node: NodeId, query: OutputQuery) -> BoxFuture<'static, Result<Chunk, OutputFailed>> {
+        let OutputQuery { attempt, view, start, bytes_max, .. } = query;
         let outputs = self.outputs.lock();
         let answer = match outputs.get(&attempt) {
             None => Err(OutputFailed::OutOfReach(format!("n{node}"))),
@@ -456,15 +449,8 @@ impl Backend for TestNode {
         async move { answer }.boxed()
     }
 
-    fn output_copy(
-        &self,
-        _: NodeId,
-        _: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> BoxFuture<'static, Option<OutputCopy>> {
+    fn output_copy(&self, _: NodeId, query: OutputQuery) -> BoxFuture<'static, Option<OutputCopy>> {
+        let OutputQuery { attempt, view, start, bytes_max, .. } = query;
         let copies = self.copies.lock();
         let copy = copies.get(&attempt).map(|(all, until)| {
             let chunk = part_of(all, view, start, bytes_max.min(5));

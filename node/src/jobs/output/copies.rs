@@ -7,14 +7,14 @@
 //! When a holder is gone for good, or this node has restarted, it asks the present holders which copies they lack.
 
 use super::holders::{Holder, holders, rank};
-use super::{CHUNK_BYTES_MAX, JobOutput, OUTPUT_BYTES_MAX, OUTPUT_LIMIT, OutputQuery};
+use super::{CHUNK_BYTES_MAX, JobOutput, OUTPUT_BYTES_MAX, OUTPUT_LIMIT};
 use bytes::Bytes;
-use relais_api::backend::OutputCopy;
+use relais_api::backend::{OutputCopy, OutputQuery};
 use relais_protocol::codec;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::time::Mono;
 use relais_transport::Purpose;
-use relais_worker::output::{CopiedChunk, CopyPart, OutputLengths, Start, View};
+use relais_worker::output::{CopiedChunk, CopyPart, OutputLengths, View};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl JobOutput {
     }
 
     async fn read_copy_here(&self, q: OutputQuery) -> Result<Option<CopiedChunk>, String> {
-        let bytes_max = usize::try_from(q.bytes_max).unwrap_or(CHUNK_BYTES_MAX).min(CHUNK_BYTES_MAX);
+        let bytes_max = q.bytes_max.min(CHUNK_BYTES_MAX);
         self.store.read_copy(q.job, q.attempt, q.view, q.start, bytes_max).await.map_err(|error| error.to_string())
     }
 
@@ -113,20 +113,11 @@ impl JobOutput {
     }
 
     /// Reads output that ran on `source` from a copy. Prefers copies that have all of it.
-    pub(crate) async fn read_copy(
-        self: Arc<Self>,
-        source: NodeId,
-        job: JobId,
-        attempt: u16,
-        view: View,
-        start: Start,
-        bytes_max: usize,
-    ) -> Option<OutputCopy> {
-        let query = OutputQuery { job, attempt, view, start, bytes_max: bytes_max as u64 };
+    pub(crate) async fn read_copy(self: Arc<Self>, source: NodeId, query: OutputQuery) -> Option<OutputCopy> {
         let mut holders = self.holders(source);
         holders.retain(|holder| holder.is_online || holder.node == self.node.id);
         let mut found: Option<OutputCopy> = None;
-        for holder in rank(job, &holders).into_iter().take(HOLDERS_ASKED) {
+        for holder in rank(query.job, &holders).into_iter().take(HOLDERS_ASKED) {
             let copied = if holder == self.node.id {
                 self.read_copy_here(query).await.ok().flatten()
             } else {

@@ -1,5 +1,6 @@
 //! The tasks of a group: create members, abort, cancel members, end, and be removed.
 
+use super::super::jobs::blocked_job;
 use super::super::{Event, Ledger};
 use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::planted::is_planted;
@@ -330,30 +331,7 @@ fn member(row: &GroupRow, spec: &GroupSpec, index: u32, input: Option<String>) -
     if let Some(node) = spec.nodes.get(index as usize).filter(|_| !is_planted("every-node-unbound")) {
         options.requires.node = Some(*node);
     }
-    Job {
-        id: row.id.member(index),
-        spec: own,
-        place: row.place,
-        submitted_by: spec.submitted_by.clone(),
-        body_hash: row.body_hash,
-        created_at: row.created_at,
-        queued_at: None,
-        finished_at: None,
-        state: JobState::Blocked,
-        attempts: Vec::new(),
-        failures: 0,
-        losses: 0,
-        cancel: None,
-        error: None,
-        result: None,
-        changed: row.submit_stamp,
-        submit_stamp: row.submit_stamp,
-        state_stamp: row.submit_stamp,
-        ended_by: None,
-        rerun: 0,
-        endings: Vec::new(),
-        alias_of: None,
-        notice: None,
-        replaced_by: None,
-    }
+    let submitted_by = spec.submitted_by.clone();
+    let submit = Submit { id: row.id.member(index), spec: own, body_hash: row.body_hash, submitted_by };
+    blocked_job(submit, row.place, row.created_at, row.submit_stamp)
 }
