@@ -114,15 +114,13 @@ fn is_readable(version_byte: u8, version: u8) -> bool {
     version_byte & !LAYOUT_BITS == version && layout_in(version_byte) <= LAYOUT_MAX
 }
 
-fn write<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(256);
+fn write<T: Serialize + ?Sized>(version: u8, value: &T, bytes: &mut Vec<u8>) {
     bytes.push(version);
     // In memory, bincode fails only for a sequence of unknown length, and the types of this crate have none.
     bincode::DefaultOptions::new()
         .with_fixint_encoding()
-        .serialize_into(&mut bytes, value)
+        .serialize_into(bytes, value)
         .expect("a value of fixed shape is written to memory");
-    bytes
 }
 
 fn size<T: Serialize + ?Sized>(value: &T) -> usize {
@@ -133,9 +131,18 @@ fn size<T: Serialize + ?Sized>(value: &T) -> usize {
 /// Encodes `value`, preceded by `version`.
 #[must_use]
 pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    match pass(0, || write(version, value)) {
-        (bytes, Needs { layout: 0, .. }) => bytes,
-        (_, Needs { layout, .. }) => pass(layout, || write(version | layout.reverse_bits() >> 1, value)).0,
+    let mut bytes = Vec::with_capacity(256);
+    append(version, value, &mut bytes);
+    bytes
+}
+
+/// Like [`encode`], but appends the result to `bytes`.
+pub fn append<T: Serialize + ?Sized>(version: u8, value: &T, bytes: &mut Vec<u8>) {
+    let start = bytes.len();
+    let layout = pass(0, || write(version, value, bytes)).1.layout;
+    if layout > 0 {
+        bytes.truncate(start);
+        pass(layout, || write(version | layout.reverse_bits() >> 1, value, bytes));
     }
 }
 
@@ -143,7 +150,9 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
 /// not know them.
 #[must_use]
 pub fn encode_without_fields<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    pass(0, || write(version, value)).0
+    let mut bytes = Vec::with_capacity(256);
+    pass(0, || write(version, value, &mut bytes));
+    bytes
 }
 
 /// Returns the length of the result of [`encode`] without encoding the value.

@@ -427,16 +427,22 @@ impl Ledger {
             + self.groups.changed_bytes()
     }
 
-    /// Returns all rows that changed since the last call.
-    pub fn drain_changes(&mut self) -> Arc<Changes> {
-        self.jobs.write_changed(&mut self.overlay);
+    /// Writes the tables that keep their changes in memory to the overlay.
+    fn write_changed(&mut self) {
         self.nodes.write_changed(&mut self.overlay);
         self.schedules.write_changed(&mut self.overlay);
         self.groups.write_changed(&mut self.overlay);
+        // They are the most, and the last ones are not copied.
+        self.overlay.write_all(self.jobs.take_changes());
+    }
+
+    /// Returns all rows that changed since the last call.
+    pub fn drain_changes(&mut self) -> Arc<Changes> {
+        self.write_changed();
         let mut changes = self.overlay.drain();
         for (bug, kind) in [("keys-not-kept", tables::IDEMPOTENCY_KEY), ("unique-not-kept", tables::UNIQUE_KEY)] {
             if crate::planted::is_planted(bug) {
-                Arc::make_mut(&mut changes).retain(|key, _| key[0] != kind);
+                changes = Arc::new(changes.iter().filter(|(key, _)| key[0] != kind).collect());
             }
         }
         changes

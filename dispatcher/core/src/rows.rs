@@ -3,6 +3,11 @@
 //! An [`Overlay`] combines both. It does not write to disk: the store takes the changes with [`Overlay::drain`] and confirms
 //! them with [`Overlay::kept`].
 
+mod changes;
+
+pub use changes::{Change, Changes};
+pub(crate) use changes::{Place, RowBuffer};
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,29 +21,27 @@ pub trait Rows: Send + Sync {
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool);
 }
 
-/// Changed rows by key; `None` for deleted ones.
-pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
-
-/// Returns the changes of all `layers` in a range of keys, in order or in reverse. Of two changes of a row, that of the
-/// earlier layer wins. It works row by row, because most scans stop early.
+/// Returns the changes of all sorted `layers`, in order or in reverse. Of two changes of a row, that of the earlier layer
+/// wins. It works row by row, because most scans stop early.
 pub fn merge<'a>(
-    layers: impl Iterator<Item = &'a Changes>,
-    range: (Bound<&[u8]>, Bound<&[u8]>),
+    layers: impl IntoIterator<Item = impl DoubleEndedIterator<Item = Change<'a>>>,
     reverse: bool,
-) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
-    let rows_of = |layer: &'a Changes| {
-        let mut rows = layer.range::<[u8], _>(range);
-        std::iter::from_fn(move || if reverse { rows.next_back() } else { rows.next() }).peekable()
-    };
-    let mut layers: Vec<_> = layers.map(rows_of).collect();
+) -> impl Iterator<Item = Change<'a>> {
+    let layers = layers.into_iter().map(|layer| directed(layer, reverse).peekable());
+    let mut layers: Vec<_> = layers.collect();
     std::iter::from_fn(move || {
         let heads = layers.iter_mut().filter_map(|layer| layer.peek().copied());
         let (key, value) = heads.min_by(|a, b| if reverse { b.0.cmp(a.0) } else { a.0.cmp(b.0) })?;
         for layer in &mut layers {
             layer.next_if(|(other, _)| *other == key);
         }
-        Some((key.as_slice(), value.as_deref()))
+        Some((key, value))
     })
+}
+
+/// Returns the items in order or in reverse.
+pub(crate) fn directed<T>(mut items: impl DoubleEndedIterator<Item = T>, reverse: bool) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || if reverse { items.next_back() } else { items.next() })
 }
 
 /// Rows in memory, for tests, the simulator and ledgers without a store.
@@ -49,9 +52,9 @@ impl MemoryRows {
     /// Applies `changes`.
     pub fn keep(&self, changes: &Changes) {
         let mut rows = self.0.write();
-        for (key, value) in changes {
+        for (key, value) in changes.iter() {
             match value {
-                Some(value) => rows.insert(key.clone(), value.clone()),
+                Some(value) => rows.insert(key.to_vec(), value.to_vec()),
                 None => rows.remove(key),
             };
         }
@@ -66,12 +69,7 @@ impl Rows for MemoryRows {
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
         let rows = self.0.read_recursive();
         let range = rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-        let _ = if reverse {
-            range.rev().try_for_each(|(k, v)| visit(k, v).then_some(()))
-        } else {
-            let mut range = range;
-            range.try_for_each(|(k, v)| visit(k, v).then_some(()))
-        };
+        directed(range, reverse).all(|(key, row)| visit(key, row));
     }
 }
 
@@ -80,7 +78,10 @@ pub struct Overlay {
     base: Arc<dyn Rows>,
     /// Changes that the store has taken, but may not have written yet. Oldest first.
     in_flight: Vec<Arc<Changes>>,
-    changed: Changes,
+    /// The changes up to the last call of [`Overlay::write_all`].
+    sorted: Changes,
+    /// The changes since.
+    changed: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     changed_bytes: usize,
 }
 
@@ -88,17 +89,22 @@ impl Overlay {
     /// Returns an empty buffer over `base`.
     #[must_use]
     pub fn new(base: Arc<dyn Rows>) -> Self {
-        Self { base, in_flight: Vec::new(), changed: Changes::new(), changed_bytes: 0 }
+        Self { base, in_flight: Vec::new(), sorted: Changes::default(), changed: BTreeMap::new(), changed_bytes: 0 }
     }
 
     /// Returns the current value of `key`.
     #[must_use]
     pub fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let in_flight = || self.in_flight.iter().rev().find_map(|changes| changes.get(key));
-        if let Some(row) = self.changed.get(key).or_else(in_flight) {
+        if let Some(row) = self.changed.get(key) {
             return row.clone();
         }
-        self.base.read(key)
+        let change = self.layers().find_map(|changes| changes.get(key));
+        change.map_or_else(|| self.base.read(key), |(_, row)| row.map(<[u8]>::to_vec))
+    }
+
+    /// Returns the sorted changes, the newest first.
+    fn layers(&self) -> impl Iterator<Item = &Changes> {
+        std::iter::once(&self.sorted).chain(self.in_flight.iter().rev().map(Arc::as_ref))
     }
 
     /// Sets or deletes a row.
@@ -107,10 +113,10 @@ impl Overlay {
         self.changed.insert(key, value);
     }
 
-    /// Sets or deletes rows with distinct keys. For many rows that are nearly sorted, this is faster than [`Overlay::write`].
-    pub fn write_all(&mut self, rows: Vec<(Vec<u8>, Option<Vec<u8>>)>) {
-        self.changed_bytes += rows.iter().map(|(key, row)| key.len() + row.as_ref().map_or(0, Vec::len)).sum::<usize>();
-        self.changed.append(&mut rows.into_iter().collect());
+    /// Sets or deletes many rows. They are not copied, but all earlier changes are.
+    pub fn write_all(&mut self, rows: Changes) {
+        self.changed_bytes += rows.bytes();
+        self.sorted = rows.over(std::mem::take(&mut self.changed)).over(self.sorted.iter());
     }
 
     /// Returns the approximate size of the changes that the store has not taken yet.
@@ -121,8 +127,11 @@ impl Overlay {
 
     /// Returns all changes to the store. They stay readable here until [`Overlay::kept`].
     pub fn drain(&mut self) -> Arc<Changes> {
+        if !self.changed.is_empty() {
+            self.write_all(Changes::default());
+        }
         self.changed_bytes = 0;
-        let drained = Arc::new(std::mem::take(&mut self.changed));
+        let drained = Arc::new(std::mem::take(&mut self.sorted));
         self.in_flight.push(drained.clone());
         drained
     }
@@ -134,8 +143,11 @@ impl Overlay {
 
     /// Calls `visit` for all current rows with `from <= key < to`, in order or in reverse, until it returns `false`.
     pub fn scan(&self, from: &[u8], to: &[u8], reverse: bool, mut visit: impl FnMut(&[u8], &[u8]) -> bool) {
-        let layers = std::iter::once(&self.changed).chain(self.in_flight.iter().rev().map(Arc::as_ref));
-        let mut over = merge(layers, (Bound::Included(from), Bound::Excluded(to)), reverse).peekable();
+        let changed = self.changed.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+        let mut layers: Vec<Box<dyn DoubleEndedIterator<Item = Change<'_>>>> =
+            vec![Box::new(changed.map(|(key, row)| (key.as_slice(), row.as_deref())))];
+        layers.extend(self.layers().map(|changes| Box::new(changes.range(from, Some(to))) as _));
+        let mut over = merge(layers, reverse).peekable();
         let mut going = true;
         self.base.scan(from, to, reverse, &mut |key, value| {
             while let Some((over_key, over_value)) = over.peek().copied() {
@@ -190,7 +202,7 @@ mod tests {
                 if step % 2 == 0 {
                     overlay.write(vec![key], value.map(|v| vec![v]));
                 } else {
-                    overlay.write_all(vec![(vec![key], value.map(|v| vec![v]))]);
+                    overlay.write_all([([key], value.map(|v| [v]))].into_iter().collect());
                 }
                 match value {
                     Some(v) => { model.insert(vec![key], vec![v]); }

@@ -134,8 +134,8 @@ impl CheckpointStore {
     fn read_row(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let mut state = self.state.lock();
         let state = &mut *state;
-        if let Some(row) = state.overlays.iter().rev().find_map(|changes| changes.get(key)) {
-            return Ok(row.clone());
+        if let Some((_, row)) = state.overlays.iter().rev().find_map(|changes| changes.get(key)) {
+            return Ok(row.map(<[u8]>::to_vec));
         }
         let space = state.meta.space();
         space.read_row_cached(&mut state.block_cache, &state.database.kv, key)
@@ -144,7 +144,8 @@ impl CheckpointStore {
     /// Reads the next rows of a scan.
     pub(crate) fn scan_page(&self, from: &[u8], to: &[u8], reverse: bool) -> Result<Page, StoreError> {
         let state = self.state.lock();
-        let overlays = state.overlays.iter().rev().map(Arc::as_ref);
+        let overlays =
+            state.overlays.iter().rev().map(|changes| changes.range(from, Some(to).filter(|to| !to.is_empty())));
         read_page(&state.database.kv, state.meta.space(), overlays, (from, to), reverse, SCAN_PAGE)
     }
 

@@ -115,7 +115,7 @@ fn batch(bytes: &[u8]) -> bool {
     (batch.generation, batch.epoch) = (one.dispatcher_term().generation, one.dispatcher_term().epoch);
     let effects = [one.apply_batch(Index(3), batch.clone()), other.apply_batch(Index(3), batch)];
     assert_eq!(effects[0].outcomes, effects[1].outcomes);
-    assert_eq!(one.drain_changes(), other.drain_changes());
+    assert!(one.drain_changes().iter().eq(other.drain_changes().iter()), "equal entries have changed different rows");
     true
 }
 

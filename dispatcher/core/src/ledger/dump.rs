@@ -67,7 +67,9 @@ enum Typed {
 /// If the row can't be decoded.
 pub fn dump(rows: &dyn Rows, key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, LoadError> {
     let typed = match key.first() {
-        Some(&tables::JOB) => Typed::Job(job_rows::decode(key, row, |id| rows.read(&job_rows::state_key(id)))?.into()),
+        Some(&tables::JOB) => {
+            Typed::Job(job_rows::decode(key, row, |id| rows.read(&tables::job_key(tables::JOB_STATE, id)))?.into())
+        }
         Some(&tables::NODE) => Typed::Node(tables::decode_row(key, row)?),
         Some(&tables::REMOVED_NODE) => Typed::RemovedNode(tables::decode_row(key, row)?),
         Some(&tables::IDEMPOTENCY_KEY) => {

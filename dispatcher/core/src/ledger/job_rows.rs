@@ -4,7 +4,8 @@
 //! is, and each change writes only the state row. So a long payload is not written again, and neither are the rows of its
 //! neighbours in the store.
 
-use super::{LoadError, tables};
+use super::LoadError;
+use super::tables::{self, JOB_STATE, job_key};
 use crate::rows::Rows;
 use relais_protocol::codec;
 use relais_protocol::history::Stamp;
@@ -33,35 +34,40 @@ pub(super) struct FixedPart {
 }
 
 impl FixedPart {
-    /// Copies them, if possible without new memory: the neighbours in a queue mostly differ only in name and payload.
-    pub(super) fn of(job: &Job, spare: Option<Self>) -> Self {
-        let (id, numbers) = (job.id, (job.place, job.body_hash, job.created_at, job.submit_stamp));
-        let Some(Self { mut spec, mut submitted_by, .. }) = spare else {
-            return Self { id, spec: job.spec.clone(), submitted_by: job.submitted_by.clone(), numbers };
-        };
-        submitted_by.clone_from(&job.submitted_by);
-        spec.name.clone_from(&job.spec.name);
-        spec.payload.clone_from(&job.spec.payload);
-        if spec != job.spec {
-            spec = job.spec.clone();
-        }
-        Self { id, spec, submitted_by, numbers }
+    pub(super) fn of(job: &Job) -> Self {
+        Self { id: job.id, spec: job.spec.clone(), submitted_by: job.submitted_by.clone(), numbers: numbers_of(job) }
     }
+
+    /// Copies those of another job, if possible without new memory: the neighbours in a queue mostly differ only in name and
+    /// payload.
+    pub(super) fn set(&mut self, job: &Job) {
+        (self.id, self.numbers) = (job.id, numbers_of(job));
+        self.submitted_by.clone_from(&job.submitted_by);
+        self.spec.name.clone_from(&job.spec.name);
+        self.spec.payload.clone_from(&job.spec.payload);
+        if self.spec != job.spec {
+            self.spec = job.spec.clone();
+        }
+    }
+}
+
+fn numbers_of(job: &Job) -> (JobPosition, u64, UnixMs, Stamp) {
+    (job.place, job.body_hash, job.created_at, job.submit_stamp)
 }
 
 macro_rules! state_row {
     ($($field:ident: $type:ty,)*) => {
         /// Encodes the state row of a job.
-        pub(super) fn encode_state(job: &Job) -> Vec<u8> {
+        pub(super) fn encode_state(job: &Job, bytes: &mut Vec<u8>) {
             #[derive(Serialize)]
             struct State<'a> { $($field: &'a $type,)* }
-            codec::encode(codec::FORMAT, &State { $($field: &job.$field,)* })
+            codec::append(codec::FORMAT, &State { $($field: &job.$field,)* }, bytes);
         }
 
         fn decode_state(job: &mut Job, row: &[u8]) -> Result<(), LoadError> {
             #[derive(Deserialize)]
             struct State { $($field: $type,)* }
-            let state: State = tables::decode_row(&state_key(job.id), row)?;
+            let state: State = tables::decode_row(&job_key(JOB_STATE, job.id), row)?;
             $(job.$field = state.$field;)*
             Ok(())
         }
@@ -97,11 +103,6 @@ state_row! {
     notice: Option<Box<WebhookDelivery>>,
 }
 
-/// Returns the key of a job's state row.
-pub(super) fn state_key(id: JobId) -> Vec<u8> {
-    tables::key(tables::JOB_STATE, &id.0.to_be_bytes())
-}
-
 /// Decodes the job under `key`. `state_of` returns its state row, if it has one.
 pub(super) fn decode(
     key: &[u8],
@@ -118,7 +119,7 @@ pub(super) fn decode(
 /// Returns the greatest id of a job with a state row.
 pub(super) fn last_with_state(rows: &dyn Rows) -> Option<JobId> {
     let mut last = None;
-    rows.scan(&[tables::JOB_STATE], &[tables::JOB_STATE + 1], true, &mut |key, _| {
+    rows.scan(&[JOB_STATE], &[JOB_STATE + 1], true, &mut |key, _| {
         last = tables::job_of(key);
         false
     });
@@ -161,8 +162,8 @@ impl<'a> StateScan<'a> {
 
     fn read_page(&mut self, first: JobId) {
         let (from, to) = match self.newest_first {
-            true => (vec![tables::JOB_STATE], [state_key(first), vec![0]].concat()),
-            false => (state_key(first), vec![tables::JOB_STATE + 1]),
+            true => (vec![JOB_STATE], [&job_key(JOB_STATE, first)[..], &[0]].concat()),
+            false => (job_key(JOB_STATE, first).to_vec(), vec![JOB_STATE + 1]),
         };
         let mut bytes = 0;
         self.is_last_page = true;

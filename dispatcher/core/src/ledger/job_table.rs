@@ -1,8 +1,8 @@
 //! The job table. Running jobs and recent changes are in memory, all other jobs are on disk.
 
-use super::job_rows::{self, FixedPart, StateScan, WAITED_MS, state_key};
-use super::tables::{self, job_key};
-use crate::rows::{Overlay, Rows};
+use super::job_rows::{self, FixedPart, StateScan, WAITED_MS};
+use super::tables::{self, JOB, JOB_STATE, job_key};
+use crate::rows::{Changes, Overlay, Place, RowBuffer, Rows, directed};
 use relais_protocol::codec;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -10,11 +10,12 @@ use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::ops::RangeInclusive;
 
 /// The approximate size of a row without its texts, dependencies and attempts, in bytes.
 const ROW_BYTES: usize = 300;
-/// The memory that an encoded row takes beyond its length, in bytes.
+/// The memory that an encoded row takes for its key and in the maps, in bytes.
 const ENCODED_EXTRA: usize = 100;
 /// From this number of queued jobs on, a new one will hardly start before the next checkpoint.
 const LONG_QUEUE: u64 = 25_000;
@@ -45,6 +46,14 @@ fn approximate_bytes(job: &Job) -> usize {
     (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on)
 }
 
+fn whole_row(buffer: &mut RowBuffer, job: &Job) -> Place {
+    buffer.set(&job_key(JOB, job.id), |bytes| codec::append(codec::FORMAT, job, bytes))
+}
+
+fn state_row(buffer: &mut RowBuffer, job: &Job) -> Place {
+    buffer.set(&job_key(JOB_STATE, job.id), |bytes| job_rows::encode_state(job, bytes))
+}
+
 /// Reads and writes jobs. Keeps a job in memory while it runs, and after a change until the next checkpoint.
 ///
 /// A job that will not be needed soon is encoded at once, while it is still in the CPU's cache. That does not change its
@@ -52,19 +61,20 @@ fn approximate_bytes(job: &Job) -> usize {
 #[derive(Default)]
 pub(super) struct JobTable {
     hot: BTreeMap<JobId, Slot>,
-    /// Whole rows for the next checkpoint. Each replaces both stored rows of its job.
-    wholes: BTreeMap<JobId, Vec<u8>>,
-    /// State rows for the next checkpoint. They are newer than `wholes`, and older than `hot`.
-    states: BTreeMap<JobId, Vec<u8>>,
+    /// The encoded rows for the next checkpoint.
+    encoded: RowBuffer,
+    /// The whole rows among them. Each replaces both stored rows of its job.
+    wholes: BTreeMap<JobId, Place>,
+    /// The state rows among them. They are newer than `wholes`, and older than `hot`.
+    states: BTreeMap<JobId, Place>,
     is_queue_long: bool,
     /// Replaces [`LONG_QUEUE`].
     pub(super) long_queue: Option<u64>,
     /// Jobs that were created up to this time have waited. `None` if the current entry may write no state rows.
     waited_until: Option<UnixMs>,
-    /// The jobs that have waited and are taken out, as they were then.
+    /// The first `taken_count` are the jobs that have waited and are taken out, as they were then. The others are spare memory.
     taken: Vec<FixedPart>,
-    /// The last one that was given back. The next one reuses its memory.
-    spare: Option<FixedPart>,
+    taken_count: usize,
     deleted: BTreeSet<JobId>,
     changed_bytes: usize,
     /// The greatest stored id. Ids begin with a timestamp, so this usually avoids a disk read for new jobs.
@@ -85,7 +95,8 @@ impl JobTable {
     pub(super) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool, queued: u64) {
         self.is_queue_long = queued >= self.long_queue.unwrap_or(LONG_QUEUE);
         self.waited_until = now.0.checked_sub(WAITED_MS).filter(|_| has_state_rows).map(UnixMs);
-        self.taken.clear();
+        self.taken.truncate(1);
+        self.taken_count = 0;
     }
 
     /// Returns a copy of the job.
@@ -138,21 +149,27 @@ impl JobTable {
             None => self.read_cold(overlay, id)?,
         };
         if Some(job.created_at) <= self.waited_until {
-            self.taken.push(FixedPart::of(&job, self.spare.take()));
+            match self.taken.get_mut(self.taken_count) {
+                Some(spare) => spare.set(&job),
+                None => self.taken.push(FixedPart::of(&job)),
+            }
+            self.taken_count += 1;
         }
         Some(job)
     }
 
     /// Returns the fixed part that the job had when it was taken out, if it has waited.
     fn remove_taken(&mut self, id: JobId) -> Option<&FixedPart> {
-        let at = self.taken.iter().rposition(|part| part.id == id)?;
-        Some(self.spare.insert(self.taken.remove(at)))
+        let at = self.taken[..self.taken_count].iter().rposition(|part| part.id == id)?;
+        self.taken[at..self.taken_count].rotate_left(1);
+        self.taken_count -= 1;
+        Some(&self.taken[self.taken_count])
     }
 
     fn encode_whole(&mut self, job: &Job) {
-        let row = codec::encode(codec::FORMAT, job);
-        self.changed_bytes += row.len() + ENCODED_EXTRA;
-        self.wholes.insert(job.id, row);
+        let place = whole_row(&mut self.encoded, job);
+        self.changed_bytes += place.row_bytes() + ENCODED_EXTRA;
+        self.wholes.insert(job.id, place);
         self.states.remove(&job.id);
     }
 
@@ -162,9 +179,9 @@ impl JobTable {
         self.note_creation(&job);
         self.deleted.remove(&job.id);
         if only_state && !is_running(&job) {
-            let row = job_rows::encode_state(&job);
-            self.changed_bytes += row.len() + ENCODED_EXTRA;
-            self.states.insert(job.id, row);
+            let place = state_row(&mut self.encoded, &job);
+            self.changed_bytes += place.row_bytes() + ENCODED_EXTRA;
+            self.states.insert(job.id, place);
             self.hot.remove(&job.id);
         } else if self.is_queue_long && job.state == JobState::Queued {
             self.encode_whole(&job);
@@ -202,45 +219,37 @@ impl JobTable {
         self.changed_bytes
     }
 
-    /// Writes all changed rows to `overlay` and drops the jobs that do not run from memory.
-    pub(super) fn write_changed(&mut self, overlay: &mut Overlay) {
+    /// Returns all changed rows, and drops the jobs that do not run from memory.
+    pub(super) fn take_changes(&mut self) -> Changes {
         self.changed_bytes = 0;
-        self.write_encoded(overlay);
+        let (mut buffer, deleted) = (take(&mut self.encoded), take(&mut self.deleted));
+        let (old_wholes, old_states) = (take(&mut self.wholes), take(&mut self.states));
+        let replaced = deleted.iter().chain(old_wholes.keys()).filter(|id| self.may_have_state_row(**id));
+        let outdated: Vec<_> = replaced.map(|id| buffer.delete(&job_key(JOB_STATE, *id))).collect();
+        self.last_stored = self.last_stored.max(old_wholes.keys().next_back().copied());
+        self.last_with_state = self.last_with_state.max(old_states.keys().next_back().copied());
         let last_with_state = self.last_with_state;
+        // In each table, the newest change of a row must come first.
         let (mut wholes, mut states) = (Vec::new(), Vec::new());
         self.hot.retain(|&id, slot| {
             let Some(job) = slot.job.as_deref() else { return false };
             match slot.changed.take() {
                 None => return true,
                 Some(Changed::Whole) => {
-                    wholes.push((job_key(id), Some(codec::encode(codec::FORMAT, job))));
-                    states.extend((Some(id) <= last_with_state).then(|| (state_key(id), None)));
+                    wholes.push(whole_row(&mut buffer, job));
+                    states.extend((Some(id) <= last_with_state).then(|| buffer.delete(&job_key(JOB_STATE, id))));
                 }
                 Some(Changed::State) => {
-                    states.push((state_key(id), Some(job_rows::encode_state(job))));
+                    states.push(state_row(&mut buffer, job));
                     self.last_with_state = self.last_with_state.max(Some(id));
                 }
             }
             self.last_stored = self.last_stored.max(Some(id));
             is_running(job)
         });
-        states.append(&mut wholes);
-        overlay.write_all(states);
-    }
-
-    /// Writes the rows of the jobs that are encoded or deleted.
-    fn write_encoded(&mut self, overlay: &mut Overlay) {
-        let (wholes, states) = (std::mem::take(&mut self.wholes), std::mem::take(&mut self.states));
-        let deleted = std::mem::take(&mut self.deleted);
-        let replaced = deleted.iter().chain(wholes.keys());
-        let outdated = replaced.filter(|id| self.may_have_state_row(**id) && !states.contains_key(id));
-        let mut rows: Vec<_> = outdated.map(|id| (state_key(*id), None)).collect();
-        self.last_stored = self.last_stored.max(wholes.keys().next_back().copied());
-        self.last_with_state = self.last_with_state.max(states.keys().next_back().copied());
-        rows.extend(deleted.into_iter().map(|id| (job_key(id), None)));
-        rows.extend(wholes.into_iter().map(|(id, row)| (job_key(id), Some(row))));
-        rows.extend(states.into_iter().map(|(id, row)| (state_key(id), Some(row))));
-        overlay.write_all(rows);
+        states.extend(old_states.into_values().chain(outdated).chain(wholes).chain(old_wholes.into_values()));
+        states.extend(deleted.into_iter().map(|id| buffer.delete(&job_key(JOB, id))));
+        Changes::new(buffer, states)
     }
 
     fn may_have_state_row(&self, id: JobId) -> bool {
@@ -259,9 +268,6 @@ impl JobTable {
 
     /// Returns the ids of the jobs that need no stored row, in order or in reverse.
     fn recent_ids(&self, range: RangeInclusive<JobId>, reverse: bool) -> impl Iterator<Item = JobId> {
-        fn directed(mut ids: impl DoubleEndedIterator<Item = JobId>, reverse: bool) -> impl Iterator<Item = JobId> {
-            std::iter::from_fn(move || if reverse { ids.next_back() } else { ids.next() })
-        }
         let hot = self.hot.range(range.clone()).filter(|(_, slot)| slot.job.is_some()).map(|(id, _)| *id);
         let mut hot = directed(hot, reverse).peekable();
         let mut encoded = directed(self.wholes.range(range).map(|(id, _)| *id), reverse).peekable();
@@ -281,7 +287,7 @@ impl JobTable {
         newest_first: bool,
         mut visit: impl FnMut(&Job) -> bool,
     ) {
-        let (from, after) = (job_key(*range.start()), [job_key(*range.end()), vec![0]].concat());
+        let (from, after) = (job_key(JOB, *range.start()), [&job_key(JOB, *range.end())[..], &[0]].concat());
         let mut recent = self.recent_ids(range, newest_first).peekable();
         let mut states = StateScan::new(overlay, newest_first);
         let read = |id| self.in_memory(id).map(Cow::Borrowed).or_else(|| self.read_cold(overlay, id).map(Cow::Owned));
@@ -302,20 +308,20 @@ impl JobTable {
     }
 
     fn read_cold(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        if let Some(row) = self.wholes.get(&id) {
-            return self.decode(id, row, || None);
+        if let Some(place) = self.wholes.get(&id) {
+            return self.decode(id, self.encoded.get(*place).1?, || None);
         }
         if Some(id) > self.last_stored || self.deleted.contains(&id) {
             return None;
         }
-        self.decode(id, &overlay.read(&job_key(id))?, || overlay.read(&state_key(id)))
+        self.decode(id, &overlay.read(&job_key(JOB, id))?, || overlay.read(&job_key(JOB_STATE, id)))
     }
 
     /// Decodes a whole row, and the newest state row of its job.
     fn decode(&self, id: JobId, row: &[u8], stored_state: impl FnOnce() -> Option<Vec<u8>>) -> Option<Job> {
-        let recent_state = self.states.get(&id).cloned();
+        let recent_state = self.states.get(&id).and_then(|place| self.encoded.get(*place).1).map(<[u8]>::to_vec);
         let state = recent_state.or_else(|| self.may_have_state_row(id).then(stored_state)?);
-        match job_rows::decode(&job_key(id), row, |_| state) {
+        match job_rows::decode(&job_key(JOB, id), row, |_| state) {
             Ok(job) => Some(job),
             Err(error) => {
                 tracing::error!(%id, %error, "can't decode a stored job");

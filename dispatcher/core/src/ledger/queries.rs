@@ -252,10 +252,7 @@ impl Ledger {
     /// reads all rows and is meant for tests: the store updates its own digest with each change.
     #[must_use]
     pub fn digest(&mut self) -> u128 {
-        self.jobs.write_changed(&mut self.overlay);
-        self.nodes.write_changed(&mut self.overlay);
-        self.schedules.write_changed(&mut self.overlay);
-        self.groups.write_changed(&mut self.overlay);
+        self.write_changed();
         let mut digest = 0u128;
         self.overlay.scan(&[0], &[0xff], false, |key, row| {
             let mut whole = key.to_vec();

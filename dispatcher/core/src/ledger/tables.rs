@@ -76,9 +76,11 @@ pub(super) fn key(table: u8, id: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Returns the key of a job's row.
-pub(super) fn job_key(id: JobId) -> Vec<u8> {
-    key(JOB, &id.0.to_be_bytes())
+/// Returns the key of a job's row in `table`.
+pub(super) fn job_key(table: u8, id: JobId) -> [u8; 17] {
+    let mut key = [table; 17];
+    key[1..].copy_from_slice(&id.0.to_be_bytes());
+    key
 }
 
 /// Returns the id of the job in a row's key.

@@ -77,7 +77,7 @@ fn create_checkpoint(
         (state.database.clone(), state.meta.clone())
     };
     let mut meta = CheckpointMeta { applied: Some(applied), membership: Membership::new(Some(applied), alone), ..meta };
-    database.write_rows(changes.iter().map(|(key, row)| (key.as_slice(), row.as_deref())), &mut meta)?;
+    database.write_rows(changes.iter(), &mut meta)?;
     database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
     database::publish_first(new, &database, &meta)?;
     let vote = Some(Vote::new(summary.term, raft.0));

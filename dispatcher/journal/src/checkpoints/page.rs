@@ -3,8 +3,7 @@
 use crate::checkpoints::key_space::KeySpace;
 use crate::checkpoints::kv_store::KvStore;
 use crate::disk::StoreError;
-use relais_core::rows::{Changes, merge};
-use std::ops::Bound;
+use relais_core::rows::{Change, merge};
 
 /// Some rows, in order.
 #[derive(Debug, Default)]
@@ -51,12 +50,12 @@ impl PageBuilder {
     }
 }
 
-/// Reads the rows `from..to`, in order or in reverse order. An empty `to` means no upper bound. Rows of `overlays`, the
-/// newest first, replace stored ones.
+/// Reads the rows `from..to`, in order or in reverse order. An empty `to` means no upper bound. `overlays` are the
+/// changes in that range, the newest first.
 pub(crate) fn read_page<'o>(
     kv: &KvStore,
     space: KeySpace,
-    overlays: impl Iterator<Item = &'o Changes>,
+    overlays: impl Iterator<Item = impl DoubleEndedIterator<Item = Change<'o>>>,
     (from, to): (&[u8], &[u8]),
     reverse: bool,
     size: PageSize,
@@ -65,8 +64,7 @@ pub(crate) fn read_page<'o>(
     if !to.is_empty() && from >= to {
         return Ok(builder.page);
     }
-    let end = if to.is_empty() { Bound::Unbounded } else { Bound::Excluded(to) };
-    let mut overlay = merge(overlays, (Bound::Included(from), end), reverse);
+    let mut overlay = merge(overlays, reverse);
     let mut next = overlay.next();
     let end = if to.is_empty() { space.end() } else { space.key(to) };
     let mut has_room = true;

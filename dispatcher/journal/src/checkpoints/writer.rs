@@ -307,14 +307,13 @@ impl CheckpointWriter {
     }
 
     fn checkpoint(&mut self, draft: CheckpointDraft) -> Result<CheckpointMeta, StoreError> {
-        if let Some(key) = draft.changes.keys().find(|key| key.len() > KEY_BYTES_MAX) {
+        if let Some((key, _)) = draft.changes.iter().find(|(key, _)| key.len() > KEY_BYTES_MAX) {
             return Err(StoreError::Damaged(format!("a key of {} bytes is too long", key.len())));
         }
         let (database, mut meta) = self.take_spare()?;
         meta.applied = draft.applied;
         meta.membership = draft.membership;
-        let rows = draft.changes.iter().map(|(key, row)| (key.as_slice(), row.as_deref()));
-        let batches = meta.space().write_batches(&database.kv, rows, &mut meta)?;
+        let batches = meta.space().write_batches(&database.kv, draft.changes.iter(), &mut meta)?;
         apply_batches(&database, &meta, &draft.changes, &batches)?;
         database.kv.write(META_KEY, Some(&codec::encode(codec::FORMAT, &meta)))?;
         database.sync(self.syncer())?;
@@ -400,7 +399,7 @@ fn apply_batches(
     changes: &Changes,
     batches: &[WriteBatch],
 ) -> Result<(), StoreError> {
-    let mut keys = changes.keys().map(Vec::as_slice);
+    let mut keys = changes.iter().map(|(key, _)| key);
     batches
         .iter()
         .try_for_each(|batch| apply_batch(database, meta, &keys.by_ref().take(batch.rows).collect::<Vec<_>>(), batch))

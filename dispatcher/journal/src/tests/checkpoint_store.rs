@@ -6,7 +6,6 @@ use crate::checkpoints::writer::{CheckpointCommand, CheckpointDraft};
 use crate::types::{self, Membership};
 use crate::*;
 use openraft::CommittedLeaderId;
-use relais_core::rows::Changes;
 use std::collections::BTreeMap;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -29,7 +28,7 @@ impl Fixture {
 
     /// Changes some random rows in the model. Returns the draft of a checkpoint, which readers see at once.
     fn draft(&mut self, count: u64) -> CheckpointDraft {
-        let mut changes = Changes::new();
+        let mut changes = BTreeMap::new();
         for _ in 0..count {
             let key = self.rng.below(200).to_be_bytes()[6..].to_vec();
             let length = [0, 3, 300, 5_000, 40_000][self.rng.below(5) as usize];
@@ -40,7 +39,7 @@ impl Fixture {
     }
 
     /// Makes these changes in the model. Returns the draft of a checkpoint, which readers see at once.
-    fn draft_of(&mut self, changes: Changes) -> CheckpointDraft {
+    fn draft_of(&mut self, changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>) -> CheckpointDraft {
         for (key, row) in &changes {
             match row {
                 Some(row) => drop(self.model.insert(key.clone(), row.clone())),
@@ -49,7 +48,7 @@ impl Fixture {
         }
         self.index += 1;
         let applied = Some(types::LogId::new(CommittedLeaderId::new(1, 1), self.index));
-        let changes = Arc::new(changes);
+        let changes: Arc<Changes> = Arc::new(changes.into_iter().collect());
         self.store.checkpoints.lock().overlays.push_back(changes.clone());
         CheckpointDraft { changes, applied, membership: Membership::default(), is_compared: false }
     }

@@ -59,7 +59,7 @@ impl StateMachine for Map {
     fn drain_changes(&self) -> Arc<Changes> {
         let mut state = self.state.lock();
         state.bytes = 0;
-        Arc::new(std::mem::take(&mut state.changed))
+        Arc::new(std::mem::take(&mut state.changed).into_iter().collect())
     }
 
     fn pending_bytes(&self) -> usize {

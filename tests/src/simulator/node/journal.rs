@@ -13,7 +13,7 @@ use relais_core::dispatcher::Input as DispatcherInput;
 use relais_core::election::{Input, JournalView};
 use relais_core::ledger::{Effects, Event as LedgerEvent, Ledger};
 use relais_core::planted::is_planted as planted;
-use relais_core::rows::{Changes, MemoryRows, Rows};
+use relais_core::rows::{MemoryRows, Rows};
 use relais_protocol::ids::{DispatcherTerm, Incarnation, Index, NodeId, RaftId};
 use relais_protocol::message::LogPosition;
 use relais_protocol::record::{Batch, Committed, Outcome, Record};
@@ -101,10 +101,10 @@ impl Simulation {
     fn send_snapshot(&mut self, id: NodeId, to: RaftId) {
         let node = self.node(id);
         let (index, from) = (node.disk.checkpoint, node.raft_id());
-        let mut rows = Changes::new();
+        let mut rows = Vec::new();
         node.disk.rows.scan(&[0], &[0xff], false, &mut |key, row| {
             if !(planted("snapshot-without-keys") && key[0] == b'k') {
-                rows.insert(key.to_vec(), Some(row.to_vec()));
+                rows.push((key.to_vec(), Some(row.to_vec())));
             }
             true
         });
@@ -114,7 +114,7 @@ impl Simulation {
         let (at, members) = (LogPosition::new(term, index), log.members_at(index).clone());
         let message = RaftMessage::Snapshot {
             term: process.raft.stable.term,
-            snapshot: Arc::new(Snapshot { at, members, rows }),
+            snapshot: Arc::new(Snapshot { at, members, rows: rows.into_iter().collect() }),
         };
         self.send(id, to.node(), Message::Raft(from, to, Box::new(message)));
     }

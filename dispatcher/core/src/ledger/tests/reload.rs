@@ -40,13 +40,13 @@ impl Fixture {
     /// Returns the ledger of a node that received all rows in a snapshot.
     pub(super) fn load_snapshot(&mut self) -> Ledger {
         let digest = self.ledger.digest();
-        let mut all = crate::rows::Changes::new();
+        let mut all = Vec::new();
         self.ledger.overlay.scan(&[0], &[0xff], false, |key, row| {
-            all.insert(key.to_vec(), Some(row.to_vec()));
+            all.push((key.to_vec(), Some(row.to_vec())));
             true
         });
         let rows = Arc::new(MemoryRows::default());
-        rows.keep(&all);
+        rows.keep(&all.into_iter().collect());
         let mut installed = Ledger::load(rows, self.ledger.applied()).unwrap();
         installed.check_invariants().unwrap();
         assert_eq!(installed.digest(), digest);

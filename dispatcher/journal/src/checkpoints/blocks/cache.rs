@@ -55,12 +55,12 @@ impl CachedBlock {
 
     /// Returns whether no other block can have `key`.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
-        self.key(0).is_some_and(|first| first <= key)
-            && match &self.end {
-                End::LastRow => Some(key) <= self.key(self.rows.len() - 1),
-                End::NextBlock(next) => key < next.as_slice(),
-                End::Open => true,
-            }
+        let is_before_end = match &self.end {
+            End::LastRow => Some(key) <= self.key(self.rows.len().saturating_sub(1)),
+            End::NextBlock(next) => key < next.as_slice(),
+            End::Open => true,
+        };
+        is_before_end && self.key(0).is_some_and(|first| first <= key)
     }
 
     pub(super) fn row(&mut self, key: &[u8]) -> Option<Vec<u8>> {

@@ -10,7 +10,7 @@ use crate::checkpoints::page::{PageSize, read_page};
 use crate::checkpoints::row_codec;
 use crate::disk::StoreError;
 use parking_lot::Mutex;
-use relais_core::rows::Changes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The maximum size of a page, unless a single row is larger.
@@ -32,7 +32,7 @@ struct State {
     /// The next key to read.
     next_key: Vec<u8>,
     /// The original rows from `next_key` on that have changed since.
-    preserved: Changes,
+    preserved: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     preserved_bytes: usize,
     is_done: bool,
     is_cancelled: bool,
@@ -46,7 +46,7 @@ impl SnapshotReader {
     /// A reader for the rows in `database`, which `meta` describes. With `preserved_max`, later checkpoints wait for it
     /// when it keeps more bytes of original rows. It must then read at the speed of a local disk.
     pub(crate) fn new(database: Arc<Database>, meta: CheckpointMeta, preserved_max: Option<usize>) -> Self {
-        let (next_key, preserved) = (Vec::new(), Changes::new());
+        let (next_key, preserved) = (Vec::new(), BTreeMap::new());
         let state = State { next_key, preserved, preserved_bytes: 0, is_done: false, is_cancelled: false };
         Self { database, meta, preserved_max, state: Mutex::new(state) }
     }
@@ -90,7 +90,8 @@ impl SnapshotReader {
             return Ok(None);
         }
         let range = (state.next_key.as_slice(), [].as_slice());
-        let (overlay, max) = (std::iter::once(&state.preserved), PageSize::AtMost(PAGE_BYTES));
+        let preserved = state.preserved.iter().map(|(key, row)| (key.as_slice(), row.as_deref()));
+        let (overlay, max) = (std::iter::once(preserved), PageSize::AtMost(PAGE_BYTES));
         let page = read_page(&self.database.kv, self.meta.space(), overlay, range, false, max)?;
         drop(readers);
         let mut bytes = Vec::new();
