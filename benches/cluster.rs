@@ -81,11 +81,11 @@ fn measure(scale: &'static Scale, rows: &[Row]) -> Result<bool, Failed> {
     let folder = std::env::var_os("RELAIS_BENCH_DIR").map_or_else(|| results.clone(), PathBuf::from);
     let peer = JetStream::find().map_err(|why| println!("SKIPPED: JetStream: {why}; ours is measured alone")).ok();
     let released = std::env::var_os("RELAIS_RELEASED").map(PathBuf::from);
-    let released = released.map(|path| if path.is_dir() { path.join("0.5.0/relais") } else { path });
     let mut run = Run::new(scale, program.clone(), folder.clone(), peer);
+    run.released = released.map(|path| if path.is_dir() { path.join("0.5.0/relais") } else { path });
     for row in rows {
         row.run(&mut run);
-        if let Some(released) = released.clone().filter(|_| row.is_for_released()) {
+        if let Some(released) = run.released.clone().filter(|_| row.is_repeated_by_released()) {
             let mut other = Run::new(scale, released, folder.clone(), None);
             row.run(&mut other);
             run.add_released(other);

@@ -11,6 +11,7 @@ mod memory;
 mod neighbours;
 mod processes;
 mod submits;
+mod throughput;
 
 use crate::Failed;
 use crate::run::{Run, print_progress};
@@ -90,10 +91,10 @@ impl Row {
         }
     }
 
-    /// Returns whether the released program can do this work.
+    /// Returns whether the released program does this row afterwards. In W1 and W2 it takes turns, and it can't do W9 to W11.
     #[must_use]
-    pub fn is_for_released(self) -> bool {
-        !matches!(self, Self::W9 | Self::W10 | Self::W11)
+    pub fn is_repeated_by_released(self) -> bool {
+        !matches!(self, Self::W1 | Self::W2 | Self::W9 | Self::W10 | Self::W11)
     }
 
     /// Runs the row. If it fails, adds the reason to the run.

@@ -6,7 +6,7 @@ use crate::jetstream::{JetStream, Servers};
 use crate::record::Record;
 use crate::scale::Scale;
 use crate::{Failed, disk, process, workloads};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const SMALL_BYTES: usize = 512;
 const LARGE_BYTES: usize = 64 << 10;
@@ -18,6 +18,8 @@ pub struct Run {
     pub scale: &'static Scale,
     /// The program that is measured.
     pub program: PathBuf,
+    /// The released program, if it is measured too.
+    pub released: Option<PathBuf>,
     /// The folder for all data. Its disk is measured.
     pub folder: PathBuf,
     /// The system to compare with, if it is installed.
@@ -56,7 +58,8 @@ impl Run {
     #[must_use]
     pub fn new(scale: &'static Scale, program: PathBuf, folder: PathBuf, peer: Option<JetStream>) -> Self {
         let (figures, failures) = (Vec::new(), Vec::new());
-        Self { scale, program, folder, peer, figures, failures, acknowledged: 0, small: Vec::new(), large: Vec::new() }
+        let (small, large) = (Vec::new(), Vec::new());
+        Self { scale, program, released: None, folder, peer, figures, failures, acknowledged: 0, small, large }
     }
 
     /// Starts the servers of the other system, if it is installed.
@@ -74,10 +77,14 @@ impl Run {
 
     /// Adds a result with its comparison.
     pub fn add_comparison(&mut self, work: &str, what: &str, pair: Comparison, aim: Option<Aim>) {
+        self.add_figure(Figure { aim, ..self.compared(work, what, pair) });
+    }
+
+    /// Returns a result with its comparison.
+    #[must_use]
+    pub fn compared(&self, work: &str, what: &str, pair: Comparison) -> Figure {
         let name = self.peer.as_ref().map(JetStream::name).unwrap_or_default();
-        let mut figure = Figure::new(work, what, pair.ours).beside(&name, pair.theirs);
-        figure.aim = aim;
-        self.add_figure(figure);
+        Figure::new(work, what, pair.ours).beside(&name, pair.theirs)
     }
 
     /// Gives the figures those of a run of the released program.
@@ -118,7 +125,12 @@ impl RelaisCluster {
     /// # Errors
     /// When they do not become a cluster.
     pub fn start(run: &Run, slots: u32) -> Result<Self, Failed> {
-        let cluster = Cluster::start(&run.program, &run.folder, slots)?;
+        Self::of(&run.program, run, slots)
+    }
+
+    /// The same with another program.
+    pub(crate) fn of(program: &Path, run: &Run, slots: u32) -> Result<Self, Failed> {
+        let cluster = Cluster::start(program, &run.folder, slots)?;
         let before = cluster.await_whole()?;
         Ok(Self { cluster, record: Record::default(), before })
     }

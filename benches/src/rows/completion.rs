@@ -1,7 +1,8 @@
 //! W2 and W3: the time from a submit until the job's end is journaled, with many jobs at once and one at a time.
 
+use super::throughput::Throughput;
 use crate::Failed;
-use crate::figure::{Aim, Figure};
+use crate::figure::Aim;
 use crate::run::{Comparison, RelaisCluster, Run, print_progress};
 use crate::workloads;
 
@@ -11,29 +12,13 @@ const SLOTS: u32 = 1_000;
 
 /// Runs W2.
 pub(super) fn many(run: &mut Run) -> Result<(), Failed> {
-    let (ours, theirs) = (RelaisCluster::start(run, SLOTS)?, run.servers()?);
-    let (mut rates, mut cpu, mut syncs) = (Comparison::default(), Comparison::default(), Vec::new());
     let jobs = run.scale.done_jobs;
-    for number in 1..=run.scale.rounds {
-        print_progress(&format!("W2, round {number}"));
-        run.measure_disk()?;
-        let (cpu_before, syncs_before) = (ours.cpu()?, ours.syncs()?);
-        let took = workloads::submit_to_done(&ours.cluster, &ours.record, jobs)?;
-        rates.ours.push(jobs as f64 / took.as_secs_f64());
-        cpu.ours.push(1e6 * (ours.cpu()? - cpu_before) / jobs as f64);
-        syncs.push((ours.syncs()? - syncs_before) / jobs as f64);
-        if let Some(servers) = &theirs {
-            let before = servers.cpu()?;
-            let took = servers.publish_to_ack(jobs)?;
-            rates.theirs.push(jobs as f64 / took.as_secs_f64());
-            cpu.theirs.push(1e6 * (servers.cpu()? - before) / jobs as f64);
-        }
-    }
-    let what = format!("submit to succeeded, {jobs} jobs, jobs/s");
-    run.add_comparison("W2", &what, rates, Some(Aim::TimesAtLeast(1.5)));
-    run.add_figure(Figure::new("W2", "syncs per job, all three journals", syncs));
-    run.add_comparison("W2", "CPU per job, three nodes, µs", cpu, None);
-    ours.finish(run)
+    let what = &format!("submit to succeeded, {jobs} jobs, jobs/s");
+    Throughput { work: "W2", what, jobs, slots: SLOTS, syncs_aim: None }.run(
+        run,
+        |ours| workloads::submit_to_done(&ours.cluster, &ours.record, jobs),
+        |servers| servers.publish_to_ack(jobs),
+    )
 }
 
 /// Runs W3.

@@ -1,5 +1,6 @@
 //! W1 and W1s: acknowledged jobs per second, on a cluster that runs none of them.
 
+use super::throughput::Throughput;
 use crate::Failed;
 use crate::figure::{Aim, Figure};
 use crate::open_loop;
@@ -8,33 +9,13 @@ use crate::workloads::{self, BATCH_CONNECTIONS, BATCH_JOBS, SINGLE_CONNECTIONS};
 
 /// Runs W1.
 pub(super) fn batches(run: &mut Run) -> Result<(), Failed> {
-    let (ours, theirs) = (RelaisCluster::start(run, 0)?, run.servers()?);
-    let (mut rates, mut cpu, mut syncs) = (Comparison::default(), Comparison::default(), Vec::new());
-    let jobs = run.scale.batches * BATCH_JOBS * BATCH_CONNECTIONS;
-    for number in 1..=run.scale.rounds {
-        print_progress(&format!("W1, round {number}"));
-        run.measure_disk()?;
-        let (cpu_before, syncs_before) = (ours.cpu()?, ours.syncs()?);
-        let took = workloads::submit_batches(&ours.cluster, &ours.record, run.scale.batches)?;
-        rates.ours.push(jobs as f64 / took.as_secs_f64());
-        cpu.ours.push(1e6 * (ours.cpu()? - cpu_before) / jobs as f64);
-        syncs.push((ours.syncs()? - syncs_before) / jobs as f64);
-        if let Some(servers) = &theirs {
-            let before = servers.cpu()?;
-            let took = servers.publish_many(jobs, BATCH_CONNECTIONS, BATCH_JOBS, |_| Ok(()))?;
-            rates.theirs.push(jobs as f64 / took.as_secs_f64());
-            cpu.theirs.push(1e6 * (servers.cpu()? - before) / jobs as f64);
-        }
-    }
-    run.add_comparison(
-        "W1",
-        "durable submits in batches of 1,000, acknowledged/s",
-        rates,
-        Some(Aim::TimesAtLeast(1.5)),
-    );
-    run.add_figure(Figure::new("W1", "syncs per job, all three journals", syncs).aim(Aim::AtMost(0.02)));
-    run.add_comparison("W1", "CPU per job, three nodes, µs", cpu, None);
-    ours.finish(run)
+    let (batches, what) = (run.scale.batches, "durable submits in batches of 1,000, acknowledged/s");
+    let jobs = batches * BATCH_JOBS * BATCH_CONNECTIONS;
+    Throughput { work: "W1", what, jobs, slots: 0, syncs_aim: Some(Aim::AtMost(0.02)) }.run(
+        run,
+        |ours| workloads::submit_batches(&ours.cluster, &ours.record, batches),
+        |servers| servers.publish_many(jobs, BATCH_CONNECTIONS, BATCH_JOBS, |_| Ok(())),
+    )
 }
 
 /// Runs W1s.
