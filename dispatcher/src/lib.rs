@@ -177,7 +177,7 @@ impl DispatcherActor {
 
     /// Handles all queued items.
     fn handle_queue(&mut self, ctx: &mut Context<Self>) {
-        assert!(!relais_core::planted::dispatcher_panics(), "deliberate panic for a test");
+        assert!(!relais_core::planted::is_planted("dispatcher-panics"), "deliberate panic for a test");
         for item in self.handle.take() {
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;

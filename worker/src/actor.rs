@@ -7,7 +7,7 @@ mod persisted_term;
 mod progress;
 
 use crate::core::{Effect, Input, Worker, WorkerCounts};
-use crate::executor::{AttemptResult, ErrorType, Executors, Outcome, StopReason, Task, origin};
+use crate::executor::{AttemptResult, Executors, Outcome, StopReason, Task, origin};
 use crate::output::Output;
 use crate::spawner::Spawner;
 use actix::prelude::*;
@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use persisted_term::PersistedTerm;
 use progress::Progress;
 use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::job::{AttemptOutcome, JobError};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::record::Finish;
 use relais_protocol::spec::OnDisconnect;
@@ -447,7 +447,7 @@ fn finish(job: JobId, fence: Fence, node: NodeId, ended: AttemptResult) -> Finis
         Outcome::Cancelled => AttemptOutcome::Cancelled,
         Outcome::NodeFault => AttemptOutcome::Lost,
     };
-    let error = ended.error.map(|(kind, message)| JobError { kind: error_kind(kind), message });
+    let error = ended.error.map(|(kind, message)| JobError { kind, message });
     Finish {
         job,
         fence,
@@ -461,19 +461,6 @@ fn finish(job: JobId, fence: Fence, node: NodeId, ended: AttemptResult) -> Finis
         output_tail: ended.output.tail,
     }
     .bounded()
-}
-
-fn error_kind(kind: ErrorType) -> ErrorKind {
-    match kind {
-        ErrorType::Exit => ErrorKind::Exit,
-        ErrorType::Signal => ErrorKind::Signal,
-        ErrorType::Timeout => ErrorKind::Timeout,
-        ErrorType::Spawn => ErrorKind::Spawn,
-        ErrorType::Http => ErrorKind::Http,
-        ErrorType::Cancelled => ErrorKind::Cancelled,
-        ErrorType::Worker => ErrorKind::Worker,
-        ErrorType::WorkerFinal => ErrorKind::WorkerFinal,
-    }
 }
 
 #[cfg(test)]

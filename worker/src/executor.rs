@@ -25,6 +25,7 @@ use crate::output::{Capture, OutputSummary, Stream};
 use futures::future::BoxFuture;
 use relais_protocol::fields::Fields;
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::job::ErrorKind;
 use relais_protocol::time::{UnixMs, duration_text};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -107,44 +108,6 @@ pub enum Outcome {
     NodeFault,
 }
 
-/// The `error.type` of an attempt in the API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ErrorType {
-    /// The exit code was not 0.
-    Exit,
-    /// The process was ended by a signal that Relais did not send.
-    Signal,
-    /// The time-out has passed.
-    Timeout,
-    /// The process could not be started, or its end was not observed.
-    Spawn,
-    /// The HTTP request failed, or its answer had no 2xx status.
-    Http,
-    /// The attempt was stopped from outside.
-    Cancelled,
-    /// The handler returned an error or panicked.
-    Worker,
-    /// The handler returned an error that a retry can't fix.
-    WorkerFinal,
-}
-
-impl ErrorType {
-    /// Returns the name in the API.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Exit => "exit",
-            Self::Signal => "signal",
-            Self::Timeout => "timeout",
-            Self::Spawn => "spawn",
-            Self::Http => "http",
-            Self::Cancelled => "cancelled",
-            Self::Worker => "worker",
-            Self::WorkerFinal => "worker_final",
-        }
-    }
-}
-
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttemptResult {
@@ -155,7 +118,7 @@ pub struct AttemptResult {
     /// The number of the signal that ended the process.
     pub signal: Option<i32>,
     /// Type and message of the error, unless the attempt succeeded.
-    pub error: Option<(ErrorType, String)>,
+    pub error: Option<(ErrorKind, String)>,
     /// Why the attempt was stopped, if it was.
     pub stopped: Option<StopReason>,
     /// The result as JSON text, up to 64 KiB.
@@ -175,14 +138,14 @@ pub(crate) struct AttemptStatus {
     outcome: Outcome,
     exit_code: Option<i32>,
     signal: Option<i32>,
-    error: Option<(ErrorType, String)>,
+    error: Option<(ErrorKind, String)>,
     stopped: Option<StopReason>,
     result: Option<String>,
     progress: Option<String>,
 }
 
 impl AttemptStatus {
-    fn new(outcome: Outcome, error: Option<(ErrorType, String)>) -> Self {
+    fn new(outcome: Outcome, error: Option<(ErrorKind, String)>) -> Self {
         Self { outcome, exit_code: None, signal: None, error, stopped: None, result: None, progress: None }
     }
 
@@ -190,12 +153,12 @@ impl AttemptStatus {
         Self::new(Outcome::Succeeded, None)
     }
 
-    fn failed(error_type: ErrorType, message: impl Into<String>) -> Self {
+    fn failed(error_type: ErrorKind, message: impl Into<String>) -> Self {
         Self::new(Outcome::Failed, Some((error_type, message.into())))
     }
 
     fn node_fault(message: impl Into<String>) -> Self {
-        Self::new(Outcome::NodeFault, Some((ErrorType::Spawn, message.into())))
+        Self::new(Outcome::NodeFault, Some((ErrorKind::Spawn, message.into())))
     }
 
     fn timed_out(timeout_ms: u64) -> Self {
@@ -203,7 +166,7 @@ impl AttemptStatus {
             "stopped after its time-out of {}; if the job needs more time, increase `timeout`",
             duration_text(timeout_ms)
         );
-        Self::new(Outcome::TimedOut, Some((ErrorType::Timeout, message)))
+        Self::new(Outcome::TimedOut, Some((ErrorKind::Timeout, message)))
     }
 
     fn stopped(stop: StopReason) -> Self {
@@ -212,7 +175,7 @@ impl AttemptStatus {
             StopReason::Shutdown => "stopped because its node was shutting down",
             StopReason::Fenced => "killed because the lease of its node expired",
         };
-        let error = Some((ErrorType::Cancelled, message.to_owned()));
+        let error = Some((ErrorKind::Cancelled, message.to_owned()));
         Self { stopped: Some(stop), ..Self::new(Outcome::Cancelled, error) }
     }
 
@@ -319,7 +282,7 @@ impl Executors {
             known.join(", ")
         );
         let now = (self.clock)();
-        AttemptStatus::failed(ErrorType::Spawn, message).with(task.output, now, now)
+        AttemptStatus::failed(ErrorKind::Spawn, message).with(task.output, now, now)
     }
 }
 

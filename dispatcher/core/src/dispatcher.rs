@@ -347,7 +347,7 @@ impl DispatcherCore {
             effects.push(Effect::Reply(ticket, Err(Rejection::Full)));
             return;
         }
-        if crate::planted::early_acknowledgement() {
+        if crate::planted::is_planted("early-acknowledgement") {
             effects.push(Effect::Reply(ticket, Ok(crate::planted::assumed_outcomes(&records))));
             self.batches.add_own(records);
             return;

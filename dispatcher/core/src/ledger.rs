@@ -365,7 +365,7 @@ impl Ledger {
             let starts_term = starts_term(&record);
             let of_this_term = proposed == self.head.dispatcher_term || merges;
             merges |= of_this_term && matches!(record, Record::Merge(_));
-            let outcome = if starts_term || of_this_term || crate::planted::epoch_ignored() {
+            let outcome = if starts_term || of_this_term || crate::planted::is_planted("epoch-ignored") {
                 effects.hash_rows |= record == Record::HashRows;
                 self.apply_record(JobPosition::new(index, position), record, &effects.outcomes.each)
             } else {

@@ -20,6 +20,7 @@ use crate::http::response::HandlerResult;
 use crate::http::route::{Route, RouteError};
 use crate::page::PageFile;
 use operation::Operation;
+use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
@@ -106,22 +107,10 @@ fn decoded(path: &str) -> Option<Cow<'_, str>> {
 }
 
 fn percent_decoded(segment: &str) -> Option<Cow<'_, str>> {
-    if !segment.contains('%') {
-        return Some(Cow::Borrowed(segment));
-    }
-    let mut bytes = Vec::with_capacity(segment.len());
-    let mut rest = segment.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let digit = |byte: Option<u8>| byte.and_then(|byte| char::from(byte).to_digit(16));
-        let (high, low) = (digit(rest.next())?, digit(rest.next())?);
-        bytes.push(u8::try_from(high * 16 + low).ok()?);
-    }
-    let text = String::from_utf8(bytes).ok()?;
-    (!text.contains(char::is_control)).then_some(Cow::Owned(text))
+    let is_escape =
+        |rest: &str| rest.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let text = percent_decode_str(segment).decode_utf8().ok()?;
+    (segment.split('%').skip(1).all(is_escape) && !text.contains(char::is_control)).then_some(text)
 }
 
 #[cfg(test)]

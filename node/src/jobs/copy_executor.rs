@@ -10,8 +10,9 @@ use crate::jobs::scans;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_copy_spec::{CopyTask, SEEN_VARIABLE, ScanTask, Task as EngineTask};
+use relais_protocol::job::ErrorKind;
 use relais_protocol::message::{Call, Reply};
-use relais_worker::executor::{AttemptResult, ErrorType, Exec, Executor, Outcome, StopReason, StopSignal, Task};
+use relais_worker::executor::{AttemptResult, Exec, Executor, Outcome, StopReason, StopSignal, Task};
 use serde_json::{Map, Value};
 use std::convert::Infallible;
 use std::error::Error;
@@ -77,14 +78,14 @@ impl CopyExecutor {
             && ended.outcome == Outcome::Succeeded
         {
             let message = format!("the files were copied, but the schedule can't remember them: {why}; retry the job");
-            (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorType::Worker, message)));
+            (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorKind::Worker, message)));
         }
         if let Some((scan, file)) = scan
             && ended.outcome == Outcome::Succeeded
             && let Err(why) = self.start_runs(&scan, ended.result.as_deref(), file).await
         {
             let message = format!("the runs for the new files could not be started: {why}");
-            (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorType::Worker, message)));
+            (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorKind::Worker, message)));
         }
         match (ended.outcome, failure) {
             (Outcome::Succeeded, _) => {
@@ -97,11 +98,11 @@ impl CopyExecutor {
             }
             (Outcome::Cancelled, _) if *stop.borrow() == Some(StopReason::Shutdown) => {
                 ended.stopped = Some(StopReason::Shutdown);
-                ended.error = Some((ErrorType::Cancelled, "stopped because its node was shutting down".to_owned()));
+                ended.error = Some((ErrorKind::Cancelled, "stopped because its node was shutting down".to_owned()));
             }
-            (Outcome::Failed, Some(Failure::Refused(why))) => ended.error = Some((ErrorType::Worker, why)),
+            (Outcome::Failed, Some(Failure::Refused(why))) => ended.error = Some((ErrorKind::Worker, why)),
             (Outcome::Failed, Some(Failure::Lost(why))) => {
-                (ended.outcome, ended.error) = (Outcome::NodeFault, Some((ErrorType::Worker, why)));
+                (ended.outcome, ended.error) = (Outcome::NodeFault, Some((ErrorKind::Worker, why)));
             }
             _ => {}
         }
@@ -163,8 +164,8 @@ fn take_engine_error(ended: &mut AttemptResult) {
     let Some(Value::String(message)) = result.remove(relais_copy::RESULT_ERROR) else { return };
     ended.result = (!result.is_empty()).then(|| Value::from(result).to_string());
     match (ended.outcome, ended.exit_code) {
-        (Outcome::Failed, Some(1)) => ended.error = Some((ErrorType::Worker, message)),
-        (Outcome::Failed, Some(2)) => ended.error = Some((ErrorType::WorkerFinal, message)),
+        (Outcome::Failed, Some(1)) => ended.error = Some((ErrorKind::Worker, message)),
+        (Outcome::Failed, Some(2)) => ended.error = Some((ErrorKind::WorkerFinal, message)),
         _ => {}
     }
 }

@@ -283,7 +283,8 @@ fn sync_mode() -> SyncMode {
         .ok()
         .and_then(|ms| ms.parse().ok())
         .map_or(Duration::ZERO, Duration::from_millis);
-    let planted = if relais_core::planted::sync_skipped() { PlantedBug::SkipFsync } else { PlantedBug::None };
+    let planted =
+        if relais_core::planted::is_planted("sync-skipped") { PlantedBug::SkipFsync } else { PlantedBug::None };
     SyncMode { delay, planted }
 }
 

@@ -119,7 +119,7 @@ impl Host {
         }
         simulation.observer.count(|counts| counts.put_aside += 1);
         put_aside(&self.home.join("journal"))?;
-        if !planted::old_raft_id_reused() {
+        if !planted::is_planted("old-raft-id-reused") {
             self.state.lock().journal += 1;
         }
         Ok(())
@@ -140,7 +140,7 @@ impl Host {
         let mut options = StoreOptions::new(self.home.join("journal"), id, on_fatal);
         options.disk = Some(disk.clone());
         options.kept_entries = simulation.plan.kept_entries;
-        if planted::sync_skipped() {
+        if planted::is_planted("sync-skipped") {
             options.sync.planted = PlantedBug::SkipFsync;
         }
         options

@@ -28,8 +28,8 @@ pub use users::{JobUsers, UserError};
 
 use super::payload::{Background, ExecPayload};
 use super::{
-    AttemptResult, AttemptStatus, Clock, ErrorType, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task,
-    timeout, wait_for_stop, write_message,
+    AttemptResult, AttemptStatus, Clock, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task, timeout,
+    wait_for_stop, write_message,
 };
 use crate::control_groups::ControlGroups;
 use crate::spawner::{Exit, Process, ProcessSpec, SpawnError, Spawner};
@@ -40,6 +40,7 @@ use health::{HealthWatch, Surroundings};
 use nix::sys::signal::Signal;
 use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
 use relais_protocol::file::JobFile;
+use relais_protocol::job::ErrorKind;
 use status::{Cause, ended_by_stop_signal, killed_processes, not_prepared, status_of};
 use std::os::fd::OwnedFd;
 use std::pin::pin;
@@ -191,7 +192,7 @@ impl Exec {
             && let Some(why) = container::why_not_started(ended.exit_code, &ended.output.tail)
         {
             let message = format!("node `{}` can't start a container of the image {image}: {why}", task.node_name);
-            ended.error = Some((ErrorType::Spawn, message));
+            ended.error = Some((ErrorKind::Spawn, message));
         }
         ended
     }
@@ -302,7 +303,7 @@ impl Exec {
         let files = Arc::clone(files);
         let read = tokio::task::spawn_blocking(move || kept::read(&files, &paths)).await;
         let kept = read.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown))?;
-        let kept = kept.map_err(|why| AttemptStatus::failed(ErrorType::Worker, why))?;
+        let kept = kept.map_err(|why| AttemptStatus::failed(ErrorKind::Worker, why))?;
         let stored = match &self.store {
             Some(store) => store.keep(task.job, task.fence, kept).await,
             None => Err("this node has no access to files of jobs".to_owned()),
@@ -390,7 +391,7 @@ impl Executor for Exec {
                 Ok(payload) => self.run_process(payload, task, stop).await,
                 Err(error) => {
                     let now = (self.clock)();
-                    AttemptStatus::failed(ErrorType::Spawn, error.to_string()).with(task.output, now, now)
+                    AttemptStatus::failed(ErrorKind::Spawn, error.to_string()).with(task.output, now, now)
                 }
             }
         }
@@ -461,7 +462,7 @@ async fn clean_up(
         Ok(text) => pass_on(text, &mut None, task.input.save_checkpoint.as_ref()),
         Err(why) => ignore_checkpoint(task, &why).await,
     }
-    if let (Some((ErrorType::Exit | ErrorType::Spawn, message)), Some(reason)) = (&mut status.error, reason) {
+    if let (Some((ErrorKind::Exit | ErrorKind::Spawn, message)), Some(reason)) = (&mut status.error, reason) {
         message.push_str(&format!("; {reason}"));
     }
     match result {
@@ -471,7 +472,7 @@ async fn clean_up(
         // Later steps would go on without the result.
         Err(error) if task.fields.step().is_some() && status.outcome == Outcome::Succeeded => {
             (status.outcome, status.error) =
-                (Outcome::Failed, Some((ErrorType::Worker, format!("its result file: {error}"))));
+                (Outcome::Failed, Some((ErrorKind::Worker, format!("its result file: {error}"))));
         }
         Err(error) => write_message(&task.output, &format!("ignored the result file: {error}")).await,
     }

@@ -5,11 +5,12 @@
 //! `await`. A thread that it blocks can't be interrupted.
 
 use super::{
-    AttemptResult, AttemptStatus, Clock, ErrorType, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task,
-    TaskInput, timeout, wait_for_stop,
+    AttemptResult, AttemptStatus, Clock, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task, TaskInput,
+    timeout, wait_for_stop,
 };
 use futures::future::{BoxFuture, FutureExt};
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::job::ErrorKind;
 use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use relais_protocol::lease::{PROGRESS_BYTES_MAX, RESULT_BYTES_MAX};
 use serde_json::Value;
@@ -227,14 +228,14 @@ fn status_of(handled: Result<Handled, JoinError>) -> AttemptStatus {
             let text = value.to_string();
             if text.len() > RESULT_BYTES_MAX {
                 let message = "the result is longer than 64 KiB; store the data elsewhere and return its location";
-                return AttemptStatus::failed(ErrorType::WorkerFinal, message);
+                return AttemptStatus::failed(ErrorKind::WorkerFinal, message);
             }
             AttemptStatus { result: Some(text), ..AttemptStatus::new(Outcome::Succeeded, None) }
         }
-        Ok(Err(HandlerError { message, is_final: true })) => AttemptStatus::failed(ErrorType::WorkerFinal, message),
-        Ok(Err(HandlerError { message, .. })) => AttemptStatus::failed(ErrorType::Worker, message),
+        Ok(Err(HandlerError { message, is_final: true })) => AttemptStatus::failed(ErrorKind::WorkerFinal, message),
+        Ok(Err(HandlerError { message, .. })) => AttemptStatus::failed(ErrorKind::Worker, message),
         Err(error) => {
-            AttemptStatus::failed(ErrorType::Worker, format!("the handler of the job panicked: {}", panic_text(error)))
+            AttemptStatus::failed(ErrorKind::Worker, format!("the handler of the job panicked: {}", panic_text(error)))
         }
     }
 }

@@ -9,11 +9,12 @@ mod redirects;
 
 use super::origin;
 use super::payload::{Body, HttpPayload};
-use super::{AttemptResult, AttemptStatus, Clock, ErrorType, Executor, StopSignal, Task, run_with_limits};
+use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run_with_limits};
 use crate::http_client::{HttpClient, error_text, url_text};
 use crate::output::{Capture, Stream};
 use futures::future::{BoxFuture, FutureExt};
 use redirects::Answer;
+use relais_protocol::job::ErrorKind;
 use reqwest::header::HeaderValue;
 use std::sync::Arc;
 
@@ -80,7 +81,7 @@ impl Executor for Http {
             let started_at = (self.clock)();
             let status = match HttpPayload::parse_text(&task.payload) {
                 Ok(payload) => run_with_limits(self.exchange(payload, &task), task.timeout_ms, stop).await,
-                Err(error) => AttemptStatus::failed(ErrorType::Http, error.to_string()),
+                Err(error) => AttemptStatus::failed(ErrorKind::Http, error.to_string()),
             };
             status.with(task.output, started_at, (self.clock)())
         }
@@ -105,9 +106,9 @@ async fn receive(answer: Answer, what: &str, output: &Capture) -> AttemptStatus 
     let via = redirected_to.map(|url| format!(" by {}, to which it was redirected", url_text(&url)));
     let refusal = refusal.map(|refusal| format!("; {refusal}"));
     let (via, refusal) = (via.unwrap_or_default(), refusal.unwrap_or_default());
-    AttemptStatus::failed(ErrorType::Http, format!("{what} was answered with {status}{via}{refusal}"))
+    AttemptStatus::failed(ErrorKind::Http, format!("{what} was answered with {status}{via}{refusal}"))
 }
 
 fn failed(what: &str, error: reqwest::Error) -> AttemptStatus {
-    AttemptStatus::failed(ErrorType::Http, format!("{what} failed: {}", error_text(error)))
+    AttemptStatus::failed(ErrorKind::Http, format!("{what} failed: {}", error_text(error)))
 }

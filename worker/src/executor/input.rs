@@ -1,11 +1,12 @@
 //! The steps around every executor: gets the secrets and the checkpoint of an attempt, passes its checkpoints on, and
 //! masks the secrets in everything that it leaves behind.
 
-use super::{AttemptResult, AttemptStatus, Clock, ErrorType, Executor, ProgressSink, StopSignal, Task, wait_for_stop};
+use super::{AttemptResult, AttemptStatus, Clock, Executor, ProgressSink, StopSignal, Task, wait_for_stop};
 use crate::mask::{Mask, Masks};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::job::ErrorKind;
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::lease::PROGRESS_BYTES_MAX;
 use relais_protocol::message::AttemptInput;
@@ -75,7 +76,7 @@ async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> R
         biased;
         reason = wait_for_stop(&mut stop, None) => Err(AttemptStatus::stopped(reason)),
         input = source.input(task.job, task.fence) => input.map_err(|error| match error {
-            InputError::Refused(why) => AttemptStatus::failed(ErrorType::Spawn, why),
+            InputError::Refused(why) => AttemptStatus::failed(ErrorKind::Spawn, why),
             InputError::Unavailable(why) => AttemptStatus::node_fault(why),
         }),
     }

@@ -2,9 +2,10 @@
 //! tests, and for benchmarks of everything around the executors.
 
 use super::payload::NoopPayload;
-use super::{AttemptResult, AttemptStatus, Clock, ErrorType, Executor, StopSignal, Task, run_with_limits};
+use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run_with_limits};
 use crate::output::OutputSummary;
 use futures::future::{BoxFuture, FutureExt};
+use relais_protocol::job::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ impl Executor for Noop {
             let started_at = (self.clock)();
             let status = match NoopPayload::parse(&task.payload_value()) {
                 Ok(payload) => run_with_limits(pass(payload, task.attempt), task.timeout_ms, stop).await,
-                Err(error) => AttemptStatus::failed(ErrorType::Spawn, error.to_string()),
+                Err(error) => AttemptStatus::failed(ErrorKind::Spawn, error.to_string()),
             };
             status.with(task.output, started_at, (self.clock)())
         }
@@ -57,7 +58,7 @@ async fn pass(payload: NoopPayload, attempt: u16) -> AttemptStatus {
 fn end(payload: NoopPayload, attempt: u16) -> AttemptStatus {
     if attempt <= payload.fail_times {
         let message = format!("attempt {attempt} failed as requested: `fail_times` is {}", payload.fail_times);
-        return AttemptStatus { exit_code: Some(1), ..AttemptStatus::failed(ErrorType::Exit, message) };
+        return AttemptStatus { exit_code: Some(1), ..AttemptStatus::failed(ErrorKind::Exit, message) };
     }
     AttemptStatus { exit_code: Some(0), ..AttemptStatus::succeeded() }
 }

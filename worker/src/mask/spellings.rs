@@ -4,6 +4,7 @@ use super::VALUE_BYTES_MIN;
 use crate::http_client::url_text;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use percent_encoding::percent_decode_str;
 use relais_protocol::redaction::url_passwords;
 use reqwest::Url;
 use serde_json::Value;
@@ -61,19 +62,8 @@ fn passwords_in_text(text: &str) -> Vec<String> {
     let shown =
         Url::parse(text).ok().filter(|url| url.scheme().starts_with("http") && url.path().len() >= LINE_BYTES_MIN);
     let shown = shown.into_iter().flat_map(|url| [url_text(&url), url.path().to_owned()]);
-    written.flat_map(|password| [password.to_owned(), percent_decoded(password)]).chain(shown).collect()
-}
-
-fn percent_decoded(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => bytes.extend([&[byte], &part.as_bytes()[2..]].concat()),
-            None => bytes.extend([b"%", part.as_bytes()].concat()),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    let decoded = |password| percent_decode_str(password).decode_utf8_lossy().into_owned();
+    written.flat_map(|password| [password.to_owned(), decoded(password)]).chain(shown).collect()
 }
 
 fn encodings(text: &str) -> Vec<String> {

@@ -6,12 +6,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_protocol::fields::Field;
 use relais_protocol::file::FileHash;
-use relais_worker::executor::{AttemptResult, ErrorType, Exec, FileStore, Outcome, clear_work_folder};
+use relais_protocol::job::ErrorKind;
+use relais_worker::executor::{AttemptResult, Exec, FileStore, Outcome, clear_work_folder};
 use relais_worker::output::{Position, Start, Stream, View};
 use serde_json::json;
 use std::sync::Arc;
 
-fn error(ended: &AttemptResult) -> (ErrorType, &str) {
+fn error(ended: &AttemptResult) -> (ErrorKind, &str) {
     let (error_type, message) = ended.error.as_ref().expect("an error");
     (*error_type, message)
 }
@@ -41,11 +42,11 @@ async fn exit_codes_and_signals_are_reported() {
     let node = Node::start();
     let ended = node.run(node.shell("exit 7")).await;
     assert_eq!((ended.outcome, ended.exit_code), (Outcome::Failed, Some(7)));
-    assert_eq!(error(&ended), (ErrorType::Exit, "exit code 7"));
+    assert_eq!(error(&ended), (ErrorKind::Exit, "exit code 7"));
 
     let ended = node.run(node.shell("kill -USR1 $$")).await;
     assert_eq!((ended.outcome, ended.exit_code, ended.signal), (Outcome::Failed, None, Some(10)));
-    assert_eq!(error(&ended), (ErrorType::Signal, "ended by signal 10 (SIGUSR1)"));
+    assert_eq!(error(&ended), (ErrorKind::Signal, "ended by signal 10 (SIGUSR1)"));
 
     let ended = node.run(node.task("exec", json!({"command": ["bash", "-c", "kill -40 $$"]}))).await;
     assert_eq!((ended.outcome, ended.signal), (Outcome::Failed, Some(40)));
@@ -89,7 +90,7 @@ async fn the_error_for_a_missing_command_names_it() {
     ] {
         let ended = node.run(node.task("exec", json!({"command": [command]}))).await;
         let (error_type, message) = error(&ended);
-        assert_eq!((ended.outcome, error_type), (Outcome::Failed, ErrorType::Spawn));
+        assert_eq!((ended.outcome, error_type), (Outcome::Failed, ErrorKind::Spawn));
         assert!(message.contains(command) && message.contains(part) && message.contains("n1"), "{message}");
     }
     assert_eq!(std::fs::read_dir(node.work()).unwrap().count(), 0);
@@ -106,7 +107,7 @@ async fn errors_of_the_operating_system_are_explained() {
     assert!(write.status().expect("a shell").success());
     let ended = node.run(node.task("exec", json!({"command": [script]}))).await;
     let (error_type, message) = error(&ended);
-    assert_eq!(error_type, ErrorType::Spawn);
+    assert_eq!(error_type, ErrorKind::Spawn);
     assert!(message.contains("#!/bin/sh"), "{message}");
     let ended = node.run(node.task("exec", json!({"command": ["true", "x".repeat(300_000)]}))).await;
     assert!(error(&ended).1.contains("too long"), "{ended:?}");
@@ -119,7 +120,7 @@ async fn the_error_for_a_missing_working_folder_names_it() {
     let node = Node::start();
     let ended = node.run(node.task("exec", json!({"command": ["true"], "cwd": "/no/such/folder"}))).await;
     let (error_type, message) = error(&ended);
-    assert_eq!(error_type, ErrorType::Spawn);
+    assert_eq!(error_type, ErrorKind::Spawn);
     assert!(message.contains("`/no/such/folder` does not exist on node `n1`"), "{message}");
     let ended = node.run(node.task("exec", json!({"command": ["true"], "cwd": "/etc/passwd"}))).await;
     assert!(error(&ended).1.contains("is not a folder"), "{ended:?}");
@@ -130,7 +131,7 @@ async fn an_unwritable_working_folder_fails_the_job_but_not_its_start() {
     let node = Node::start();
     let task = node.task("exec", json!({"command": ["sh", "-c", "pwd; echo x > file"], "cwd": "/proc"}));
     let ended = node.run(task).await;
-    assert_eq!((ended.outcome, error(&ended).0), (Outcome::Failed, ErrorType::Exit));
+    assert_eq!((ended.outcome, error(&ended).0), (Outcome::Failed, ErrorKind::Exit));
     assert!(stdout(&ended).contains("/proc\n"), "{}", stdout(&ended));
 
     let mut task = node.shell("exit 0");
@@ -138,7 +139,7 @@ async fn an_unwritable_working_folder_fails_the_job_but_not_its_start() {
     task.work_dir = node.path("file");
     let ended = node.run(task).await;
     let (error_type, message) = error(&ended);
-    assert_eq!(error_type, ErrorType::Spawn);
+    assert_eq!(error_type, ErrorKind::Spawn);
     assert!(message.contains("can't create files for the job"), "{message}");
 }
 
@@ -273,7 +274,7 @@ async fn the_error_for_an_unknown_kind_lists_the_known_ones() {
     let node = Node::start();
     let ended = node.run(node.task("brew", json!({}))).await;
     let (error_type, message) = error(&ended);
-    assert_eq!(error_type, ErrorType::Spawn);
+    assert_eq!(error_type, ErrorKind::Spawn);
     assert!(message.contains("`brew`") && message.contains("exec, http, noop"), "{message}");
 }
 

@@ -1,9 +1,10 @@
 //! Tests of `http` with a small server on loopback.
 
 use super::node::{Node, until};
+use relais_protocol::job::ErrorKind;
 use relais_protocol::spec::Origin;
 use relais_worker::executor::origin::env_vars;
-use relais_worker::executor::{ErrorType, Outcome, StopReason};
+use relais_worker::executor::{Outcome, StopReason};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -66,7 +67,7 @@ async fn an_answer_without_2xx_fails() {
     let (node, server) = (Node::start(), Server::start(answer("500 Internal Server Error", "oh")).await);
     let ended = node.run(node.task("http", json!({"url": format!("{}?token=secret", server.url)}))).await;
     let (error_type, message) = ended.error.unwrap();
-    assert_eq!((ended.outcome, error_type), (Outcome::Failed, ErrorType::Http));
+    assert_eq!((ended.outcome, error_type), (Outcome::Failed, ErrorKind::Http));
     assert!(message.contains("was answered with 500") && !message.contains("secret"), "{message}");
     assert_eq!(ended.output.tail, b"oh");
 }
@@ -80,13 +81,13 @@ async fn refused_and_broken_connections_fail() {
     let free = closed.local_addr().unwrap();
     let ended = node.run(node.task("http", json!({"url": format!("http://{free}/")}))).await;
     let (error_type, message) = ended.error.unwrap();
-    assert_eq!(error_type, ErrorType::Http);
+    assert_eq!(error_type, ErrorKind::Http);
     assert!(message.to_lowercase().contains("refused"), "{message}");
 
     let cut = b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf".to_vec();
     let server = Server::start(cut).await;
     let ended = node.run(node.task("http", json!({"url": server.url}))).await;
-    assert_eq!((ended.outcome, ended.error.unwrap().0), (Outcome::Failed, ErrorType::Http));
+    assert_eq!((ended.outcome, ended.error.unwrap().0), (Outcome::Failed, ErrorKind::Http));
     assert_eq!(ended.output.tail, b"half");
 }
 
@@ -161,6 +162,6 @@ async fn a_post_that_would_become_a_get_fails() {
     let server = Server::start(redirect.as_bytes().to_vec()).await;
     let ended = node.run(node.task("http", json!({"method": "POST", "url": server.url, "body": "x"}))).await;
     let (error_type, message) = ended.error.unwrap();
-    assert_eq!((ended.outcome, error_type, server.asked.lock().len()), (Outcome::Failed, ErrorType::Http, 1));
+    assert_eq!((ended.outcome, error_type, server.asked.lock().len()), (Outcome::Failed, ErrorKind::Http, 1));
     assert!(message.contains("/login") && message.contains("set `url`") && !message.contains("secret"), "{message}");
 }

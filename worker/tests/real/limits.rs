@@ -2,9 +2,10 @@
 
 use super::node::{Node, clock, is_alive, pids, until};
 use relais_protocol::fields::Field;
+use relais_protocol::job::ErrorKind;
 use relais_protocol::limits::Limits;
 use relais_worker::control_groups::ControlGroups;
-use relais_worker::executor::{AttemptResult, ErrorType, Exec, JobUsers, Outcome, Task, clear_work_folder};
+use relais_worker::executor::{AttemptResult, Exec, JobUsers, Outcome, Task, clear_work_folder};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -42,7 +43,7 @@ async fn a_job_that_takes_more_memory_is_stopped_and_its_neighbours_go_on() {
     let greedy = "head -c 500M /dev/zero | tail -n 1 | wc -c";
     let ended = node.run(within(&node, 64, 0, greedy)).await;
     let (error_type, message) = ended.error.clone().expect("an error");
-    assert_eq!((ended.outcome, error_type, ended.signal), (Outcome::Failed, ErrorType::Signal, Some(9)), "{ended:?}");
+    assert_eq!((ended.outcome, error_type, ended.signal), (Outcome::Failed, ErrorKind::Signal, Some(9)), "{ended:?}");
     assert!(message.starts_with("out of memory: used 64 MiB of 64 MiB; "), "{message}");
     std::fs::write(node.path("go"), "").unwrap();
     for (ended, _stop) in neighbours {
@@ -110,7 +111,7 @@ async fn a_limited_command_that_cannot_run_is_explained() {
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let task = Task { payload: json!({"command": [script]}).to_string(), ..within(&node, 64, 0, "") };
     let (error_type, message) = node.run(task).await.error.expect("an error");
-    assert!(error_type == ErrorType::Spawn && message.contains("#!/bin/sh"), "{message}");
+    assert!(error_type == ErrorKind::Spawn && message.contains("#!/bin/sh"), "{message}");
     let ended =
         node.run(within(&node, 64, 0, "grep -E '^Sig(Blk|Ign)' /proc/$$/status | cut -f2; ls /proc/$$/fd")).await;
     let said = text(&ended);

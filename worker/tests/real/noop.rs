@@ -1,7 +1,8 @@
 //! Tests of `noop`: it takes as long, and fails as often, as the payload says.
 
 use super::node::Node;
-use relais_worker::executor::{ErrorType, Outcome, StopReason};
+use relais_protocol::job::ErrorKind;
+use relais_worker::executor::{Outcome, StopReason};
 use serde_json::json;
 
 #[tokio::test]
@@ -13,7 +14,7 @@ async fn attempts_fail_as_often_as_requested() {
         task.attempt = attempt;
         let ended = node.run(task).await;
         assert_eq!(ended.outcome, outcome, "attempt {attempt}");
-        assert_eq!(ended.error.is_some_and(|(t, _)| t == ErrorType::Exit), outcome == Outcome::Failed);
+        assert_eq!(ended.error.is_some_and(|(t, _)| t == ErrorKind::Exit), outcome == Outcome::Failed);
     }
 }
 

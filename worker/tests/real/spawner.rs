@@ -3,7 +3,8 @@
 use super::node::{Node, PROBE, is_alive, pids, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use relais_worker::executor::{ErrorType, Outcome, StopReason};
+use relais_protocol::job::ErrorKind;
+use relais_worker::executor::{Outcome, StopReason};
 use std::process::Command;
 
 #[tokio::test]
@@ -55,7 +56,7 @@ async fn if_the_spawner_dies_its_jobs_are_lost_and_it_is_restarted() {
     kill(Pid::from_raw(before as i32), Signal::SIGKILL).unwrap();
     let ended = ended.await.unwrap();
     let (error_type, message) = ended.error.unwrap();
-    assert_eq!((ended.outcome, error_type), (Outcome::NodeFault, ErrorType::Spawn));
+    assert_eq!((ended.outcome, error_type), (Outcome::NodeFault, ErrorKind::Spawn));
     assert!(message.contains("spawner process of this node died"), "{message}");
     until("its processes are killed", || !pids(&seen).into_iter().any(is_alive)).await;
     assert_eq!(node.run(node.shell("exit 0")).await.outcome, Outcome::Succeeded);
@@ -133,7 +134,7 @@ async fn a_lack_of_descriptors_only_affects_the_new_job() {
     let before = limit(held + 1);
     let failed = node.run(node.shell("exit 0")).await;
     let (error_type, message) = failed.error.unwrap();
-    assert_eq!(error_type, ErrorType::Spawn);
+    assert_eq!(error_type, ErrorKind::Spawn);
     assert!(message.contains("ulimit -n"), "{message}");
     limit(before.current.unwrap());
     assert_eq!(node.run(node.shell("exit 0")).await.outcome, Outcome::Succeeded);

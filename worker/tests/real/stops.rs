@@ -4,7 +4,8 @@ use super::node::{Node, is_alive, pids, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_protocol::fields::Field;
-use relais_worker::executor::{AttemptResult, ErrorType, Outcome, StopReason};
+use relais_protocol::job::ErrorKind;
+use relais_worker::executor::{AttemptResult, Outcome, StopReason};
 use serde_json::json;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ async fn a_timeout_sends_sigterm() {
     assert_eq!(
         ended.error,
         Some((
-            ErrorType::Timeout,
+            ErrorKind::Timeout,
             "stopped after its time-out of 200ms; if the job needs more time, increase `timeout`".to_owned()
         ))
     );
@@ -75,7 +76,7 @@ async fn a_cancel_sends_sigterm_and_an_expired_lease_sigkill() {
         stop.send_replace(Some(reason));
         let ended = ended.await.unwrap();
         assert_eq!((ended.outcome, ended.signal, ended.stopped), (Outcome::Cancelled, Some(signal), Some(reason)));
-        assert_eq!(ended.error.unwrap().0, ErrorType::Cancelled);
+        assert_eq!(ended.error.unwrap().0, ErrorKind::Cancelled);
     }
 }
 

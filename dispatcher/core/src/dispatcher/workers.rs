@@ -136,7 +136,7 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, ReportAnswer::NotDispatcher(None)));
             return;
         };
-        if report.dispatcher_term != dispatcher_term && !crate::planted::epoch_ignored() {
+        if report.dispatcher_term != dispatcher_term && !crate::planted::is_planted("epoch-ignored") {
             self.counts.stale_reports += 1;
             effects.push(Effect::Answer(ticket, ReportAnswer::StaleTerm(dispatcher_term)));
             return;

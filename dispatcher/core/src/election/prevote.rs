@@ -164,7 +164,7 @@ impl Election {
         let until = now.plus(self.config.round_ms);
         self.phase = Phase::PreVote { round: self.round, until, yes: BTreeSet::from([self.me]) };
         let others: Vec<NodeId> = self.journal.voters.iter().copied().filter(|node| *node != self.me).collect();
-        if others.is_empty() || crate::planted::confirm_round_skipped() {
+        if others.is_empty() || crate::planted::is_planted("confirm-round-skipped") {
             self.stand(now, effects);
         } else {
             effects.push(Effect::Ask(others, request));

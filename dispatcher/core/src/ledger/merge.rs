@@ -219,7 +219,7 @@ impl Ledger {
     }
 
     fn merge_tombstone(&mut self, tombstone: Tombstone, merged: &mut Merged) {
-        if crate::planted::merge_drops_tombstones() {
+        if crate::planted::is_planted("merge-drops-tombstones") {
             return;
         }
         if !self.store_tombstone(Tombstone { changed: self.stamp(), ..tombstone }) {
@@ -274,7 +274,7 @@ impl Ledger {
 
     fn merge_job(&mut self, incoming: Job, merged: &mut Merged) {
         let id = incoming.id;
-        if crate::planted::merge_drops_rows() && id.0 % 7 == 0 {
+        if crate::planted::is_planted("merge-drops-rows") && id.0 % 7 == 0 {
             return;
         }
         if self.tombstones.has_job(id, incoming.rerun) {
@@ -395,7 +395,7 @@ impl Ledger {
     /// Marks a job as an alias of the first job with the same idempotency key. Both are kept. The alias is cancelled if
     /// it has not started, unless its request body is different: then its client was promised a job of its own.
     fn mark_as_alias(&mut self, mut job: Job, owner: &KeyRow, merged: &mut Merged) {
-        if crate::planted::merge_drops_aliases() || job.alias_of.is_some() {
+        if crate::planted::is_planted("merge-drops-aliases") || job.alias_of.is_some() {
             self.jobs.put_back(job);
             return;
         }

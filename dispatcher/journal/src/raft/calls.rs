@@ -157,7 +157,7 @@ async fn wait_until_caught_up(status: &mut watch::Receiver<JournalStatus>, id: R
 
 /// Returns the index for a linearizable read. A majority must confirm that this node is the leader.
 pub(crate) async fn read_index(raft: Raft<TypeConfig>) -> Result<Index, ReadError> {
-    if relais_core::planted::read_round_skipped() {
+    if relais_core::planted::is_planted("read-round-skipped") {
         return Ok(Index(raft.metrics().borrow().last_applied.map_or(0, |at| at.index)));
     }
     match raft.get_read_log_id().await {

@@ -46,7 +46,11 @@ async fn fork_log(
     new: RaftId,
     at: &AppliedState,
 ) -> Option<(Log, ForkPoint)> {
-    let log = if relais_core::planted::tail_dropped() { drop_uncommitted(store, at).await? } else { store.log.clone() };
+    let log = if relais_core::planted::is_planted("tail-dropped") {
+        drop_uncommitted(store, at).await?
+    } else {
+        store.log.clone()
+    };
     log.fork(generation, new, at.applied).await.ok().flatten()
 }
 

@@ -3,6 +3,8 @@
 //! The only name in a node's certificate is `node-<id>.<cluster id, 32 hex digits>.relais`.
 
 use super::{IdentityError, sha256};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
@@ -382,7 +384,7 @@ fn pem(label: &str, der: &[u8]) -> String {
     const LINE: usize = 48;
     let mut text = format!("-----BEGIN {label}-----\n");
     for line in der.chunks(LINE) {
-        text.push_str(&super::token::base64(line, true));
+        text.push_str(&STANDARD.encode(line));
         text.push('\n');
     }
     text + &format!("-----END {label}-----\n")

@@ -5,6 +5,8 @@
 //! `rlt_` followed by 160 random bits.
 
 use super::{IdentityError, sha256};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use relais_host::entropy::secret_bytes;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -82,7 +84,7 @@ impl JoinToken {
         bytes.extend_from_slice(&self.expires.0.to_be_bytes());
         let check = sha256(&bytes);
         bytes.extend_from_slice(&check[..CHECK]);
-        format!("{JOIN_PREFIX}{}", base64(&bytes, false))
+        format!("{JOIN_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
     /// Parses a token and checks that it has not expired.
@@ -115,7 +117,7 @@ impl FromStr for JoinToken {
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let body = text.trim().strip_prefix(JOIN_PREFIX).ok_or(TokenError::Format)?;
-        let bytes = from_base64(body).ok_or(TokenError::Damaged)?;
+        let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (body, check) = bytes.split_at_checked(BODY).ok_or(TokenError::Damaged)?;
         if sha256(body)[..CHECK] != *check {
             return Err(TokenError::Damaged);
@@ -191,43 +193,4 @@ impl fmt::Debug for ApiToken {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-const URL_SAFE: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
-/// Encodes bytes as base64: URL-safe without padding, or with the alphabet and the padding of PEM.
-pub(super) fn base64(bytes: &[u8], for_pem: bool) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let value = group.iter().fold(0u32, |value, byte| value << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-        for digit in 0..=group.len() {
-            let character = char::from(URL_SAFE[(value >> (18 - 6 * digit)) as usize & 63]);
-            text.push(match character {
-                '-' if for_pem => '+',
-                '_' if for_pem => '/',
-                other => other,
-            });
-        }
-        if for_pem {
-            text.extend(std::iter::repeat_n('=', 3 - group.len()));
-        }
-    }
-    text
-}
-
-/// Decodes URL-safe base64 of exactly the length of a join token.
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    if text.len() != BASE64_LEN {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(BODY + CHECK);
-    for group in text.as_bytes().chunks_exact(4) {
-        let mut value = 0u32;
-        for character in group {
-            let digit = URL_SAFE.iter().position(|known| known == character)?;
-            value = value << 6 | u32::try_from(digit).ok()?;
-        }
-        bytes.extend_from_slice(&value.to_be_bytes()[1..]);
-    }
-    Some(bytes)
 }

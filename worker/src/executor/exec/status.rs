@@ -1,11 +1,12 @@
 //! Turns the end of a process into the result of its attempt.
 
-use super::super::{AttemptStatus, ErrorType, StopReason};
+use super::super::{AttemptStatus, StopReason};
 use super::diagnosis::Command;
 use super::prepare;
 use crate::control_groups::MemoryShortage;
 use crate::spawner::{Exit, LeftRunning, SpawnError};
 use nix::sys::signal::Signal;
+use relais_protocol::job::ErrorKind;
 use relais_protocol::size::rough_bytes_text;
 
 /// The reason why a process was told to end.
@@ -19,7 +20,7 @@ pub(super) enum Cause {
 pub(super) fn not_prepared(error: &prepare::PrepareError) -> AttemptStatus {
     match error.is_node_fault() {
         true => AttemptStatus::node_fault(error.to_string()),
-        false => AttemptStatus::failed(ErrorType::Spawn, error.to_string()),
+        false => AttemptStatus::failed(ErrorKind::Spawn, error.to_string()),
     }
 }
 
@@ -45,7 +46,7 @@ pub(super) fn status_of(
             return if is_node_fault {
                 AttemptStatus::node_fault(message)
             } else {
-                AttemptStatus::failed(ErrorType::Spawn, message)
+                AttemptStatus::failed(ErrorKind::Spawn, message)
             };
         }
         Err(error @ SpawnError::SpawnerDied) => match cause {
@@ -59,17 +60,17 @@ pub(super) fn status_of(
     let status = match (cause, &exit) {
         (Some(Cause::StopRequest(reason)), _) => AttemptStatus::stopped(reason),
         (Some(Cause::Timeout(ms)), _) => AttemptStatus::timed_out(ms),
-        (Some(Cause::Unhealthy(why)), _) => AttemptStatus::failed(ErrorType::Worker, why),
+        (Some(Cause::Unhealthy(why)), _) => AttemptStatus::failed(ErrorKind::Worker, why),
         (None, Exit { code: Some(0), .. }) => AttemptStatus::succeeded(),
         (None, Exit { memory_shortage: Some(shortage), .. }) => {
-            AttemptStatus::failed(ErrorType::Signal, out_of_memory(*shortage))
+            AttemptStatus::failed(ErrorKind::Signal, out_of_memory(*shortage))
         }
         (None, Exit { signal: Some(number), .. }) => {
             let name = Signal::try_from(*number).map_or("a real-time signal", Signal::as_str);
-            AttemptStatus::failed(ErrorType::Signal, format!("ended by signal {number} ({name})"))
+            AttemptStatus::failed(ErrorKind::Signal, format!("ended by signal {number} ({name})"))
         }
         (None, Exit { code, .. }) => {
-            AttemptStatus::failed(ErrorType::Exit, format!("exit code {}", code.unwrap_or_default()))
+            AttemptStatus::failed(ErrorKind::Exit, format!("exit code {}", code.unwrap_or_default()))
         }
     };
     AttemptStatus { exit_code: exit.code, signal: exit.signal, ..status }

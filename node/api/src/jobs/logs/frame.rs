@@ -2,6 +2,8 @@
 //! both streams, so that a client can continue at any node, also at one that sends the streams in another order.
 
 use crate::schema;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use relais_worker::output::{Position, Stream};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -82,7 +84,7 @@ pub(crate) fn output(stream: Stream, offset: u64, bytes: &[u8], next: JobPositio
         attempt: next.attempt,
         offset,
         text,
-        base64: text.is_none().then(|| base64(bytes)),
+        base64: text.is_none().then(|| STANDARD.encode(bytes)),
     };
     event("output", Some(next), &frame)
 }
@@ -112,31 +114,9 @@ pub(crate) fn whole_characters(bytes: &[u8]) -> usize {
     }
 }
 
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let bits = group.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-        for index in 0..4 {
-            let digit = DIGITS[(bits >> (18 - 6 * index) & 63) as usize];
-            text.push(if index <= group.len() { char::from(digit) } else { '=' });
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_follows_the_standard() {
-        let table: [(&[u8], &str); 5] =
-            [(b"", ""), (b"f", "Zg=="), (b"fo", "Zm8="), (b"foo", "Zm9v"), (&[0xff, 0xef, 0, 1], "/+8AAQ==")];
-        for (bytes, text) in table {
-            assert_eq!(base64(bytes), text);
-        }
-    }
 
     #[test]
     fn positions_are_parsed_as_they_are_written() {
