@@ -302,6 +302,9 @@ mod tests {
         assert_eq!(rows[7], row([Field::SetAt(UnixMs(5)), Field::UrlSecret("chat".into())]));
         assert_eq!((rows[7].fields.url_secret().unwrap().as_str(), rows[7].fields.sealed_text()), ("chat", None));
         let (plain, packed) = (encode(FORMAT, &rows), encode_packed(FORMAT, &rows));
+        let mut appended = vec![9];
+        codec::append(FORMAT, &rows, &mut appended);
+        assert_eq!(appended, [&[9], plain.as_slice()].concat());
         assert!(plain.len() == encoded_len(&rows) && packed.len() < plain.len());
         for bytes in [plain, packed] {
             assert_ne!(bytes[0] & !0x80, FORMAT, "earlier versions refuse this version byte");

@@ -76,7 +76,9 @@ macro_rules! state_row {
             /// Returns whether a state row holds all that has changed in `job`.
             pub(super) fn is_part_of(&self, job: &Job) -> bool {
                 let Job { id, spec, place, submitted_by, body_hash, created_at, submit_stamp, $($field: _,)* } = job;
-                (*id, spec, submitted_by) == (self.id, &self.spec, &self.submitted_by)
+                // The `memcmp` of glibc is very slow for the dangling pointer of an empty text.
+                (*id, spec) == (self.id, &self.spec)
+                    && (submitted_by.is_empty() && self.submitted_by.is_empty() || *submitted_by == self.submitted_by)
                     && (*place, *body_hash, *created_at, *submit_stamp) == self.numbers
             }
         }

@@ -15,8 +15,8 @@ use std::ops::RangeInclusive;
 
 /// The approximate size of a row without its texts, dependencies and attempts, in bytes.
 const ROW_BYTES: usize = 300;
-/// The memory that an encoded row takes for its key and in the maps, in bytes.
-const ENCODED_EXTRA: usize = 100;
+/// The memory that an encoded row takes in the maps, in bytes.
+const ENCODED_EXTRA: usize = 64;
 /// From this number of queued jobs on, a new one will hardly start before the next checkpoint.
 const LONG_QUEUE: u64 = 25_000;
 
@@ -168,7 +168,7 @@ impl JobTable {
 
     fn encode_whole(&mut self, job: &Job) {
         let place = whole_row(&mut self.encoded, job);
-        self.changed_bytes += place.row_bytes() + ENCODED_EXTRA;
+        self.changed_bytes += place.bytes() + ENCODED_EXTRA;
         self.wholes.insert(job.id, place);
         self.states.remove(&job.id);
     }
@@ -180,7 +180,7 @@ impl JobTable {
         self.deleted.remove(&job.id);
         if only_state && !is_running(&job) {
             let place = state_row(&mut self.encoded, &job);
-            self.changed_bytes += place.row_bytes() + ENCODED_EXTRA;
+            self.changed_bytes += place.bytes() + ENCODED_EXTRA;
             self.states.insert(job.id, place);
             self.hot.remove(&job.id);
         } else if self.is_queue_long && job.state == JobState::Queued {
@@ -225,31 +225,37 @@ impl JobTable {
         let (mut buffer, deleted) = (take(&mut self.encoded), take(&mut self.deleted));
         let (old_wholes, old_states) = (take(&mut self.wholes), take(&mut self.states));
         let replaced = deleted.iter().chain(old_wholes.keys()).filter(|id| self.may_have_state_row(**id));
-        let outdated: Vec<_> = replaced.map(|id| buffer.delete(&job_key(JOB_STATE, *id))).collect();
+        let outdated: Vec<_> = replaced.map(|&id| (id, buffer.delete(&job_key(JOB_STATE, id)))).collect();
         self.last_stored = self.last_stored.max(old_wholes.keys().next_back().copied());
         self.last_with_state = self.last_with_state.max(old_states.keys().next_back().copied());
         let last_with_state = self.last_with_state;
-        // In each table, the newest change of a row must come first.
         let (mut wholes, mut states) = (Vec::new(), Vec::new());
         self.hot.retain(|&id, slot| {
             let Some(job) = slot.job.as_deref() else { return false };
             match slot.changed.take() {
                 None => return true,
                 Some(Changed::Whole) => {
-                    wholes.push(whole_row(&mut buffer, job));
-                    states.extend((Some(id) <= last_with_state).then(|| buffer.delete(&job_key(JOB_STATE, id))));
+                    wholes.push((id, whole_row(&mut buffer, job)));
+                    states.extend((Some(id) <= last_with_state).then(|| (id, buffer.delete(&job_key(JOB_STATE, id)))));
                 }
                 Some(Changed::State) => {
-                    states.push(state_row(&mut buffer, job));
+                    states.push((id, state_row(&mut buffer, job)));
                     self.last_with_state = self.last_with_state.max(Some(id));
                 }
             }
             self.last_stored = self.last_stored.max(Some(id));
             is_running(job)
         });
-        states.extend(old_states.into_values().chain(outdated).chain(wholes).chain(old_wholes.into_values()));
-        states.extend(deleted.into_iter().map(|id| buffer.delete(&job_key(JOB, id))));
-        Changes::new(buffer, states)
+        states.extend(old_states.into_iter().chain(outdated));
+        wholes
+            .extend(old_wholes.into_iter().chain(deleted.into_iter().map(|id| (id, buffer.delete(&job_key(JOB, id))))));
+        for table in [&mut states, &mut wholes] {
+            // The newest change of a row comes first, and stays.
+            table.sort_by_key(|(id, _)| *id);
+            table.dedup_by_key(|(id, _)| *id);
+        }
+        const { assert!(JOB_STATE < JOB) };
+        Changes::new(buffer, states.into_iter().chain(wholes).map(|(_, place)| place).collect())
     }
 
     fn may_have_state_row(&self, id: JobId) -> bool {
