@@ -1,6 +1,58 @@
-//! Changes single values in JSON text. All other bytes stay as their author wrote them, so numbers keep their digits.
+//! Reads and changes single values in JSON text. All other bytes stay as their author wrote them, so numbers keep their
+//! digits.
 
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::fmt;
+use std::ops::Deref;
+
+/// A string that borrows from the text if it has no escapes, also within an `Option`.
+#[derive(Debug, Deserialize)]
+#[serde(transparent)]
+pub struct Text<'a>(#[serde(borrow)] pub Cow<'a, str>);
+
+impl Deref for Text<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl<'a> From<Cow<'a, str>> for Text<'a> {
+    fn from(text: Cow<'a, str>) -> Self {
+        Self(text)
+    }
+}
+
+/// Returns the names and the JSON texts of an object's fields, in their order and with duplicates; `None` if `json` is not
+/// an object.
+#[must_use]
+pub fn fields_of(json: &str) -> Option<Vec<(Cow<'_, str>, &str)>> {
+    struct Fields;
+
+    impl<'de> Visitor<'de> for Fields {
+        type Value = Vec<(Cow<'de, str>, &'de str)>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            let mut fields = Vec::new();
+            while let Some((Text(name), value)) = map.next_entry::<_, &RawValue>()? {
+                fields.push((name, value.get()));
+            }
+            Ok(fields)
+        }
+    }
+
+    let mut reader = serde_json::Deserializer::from_str(json);
+    reader.deserialize_map(Fields).ok().filter(|_| reader.end().is_ok())
+}
 
 /// Returns the length of the string at the start of `json`, with its quotes.
 fn string_len(json: &[u8]) -> usize {
@@ -47,8 +99,7 @@ pub fn replace(json: &str, mut change: impl FnMut(Token<'_>) -> Option<Replaceme
                 let len = string_len(&bytes[at..]);
                 let quoted = &json[at..at + len];
                 // Half of a surrogate pair can't be decoded. The rest of such a string still counts.
-                let text =
-                    serde_json::from_str::<String>(quoted).unwrap_or_else(|_| quoted.trim_matches('"').to_owned());
+                let Text(text) = serde_json::from_str(quoted).unwrap_or_else(|_| Text(quoted.trim_matches('"').into()));
                 (len, change(Token::Text(&text)))
             }
             b'-' | b'0'..=b'9' => {

@@ -11,11 +11,13 @@
 
 use crate::document::SecretRef;
 use crate::fields::Field;
-use crate::redaction::{PRIVATE, fields_of, private_values, replaced};
+use crate::json_text::fields_of;
+use crate::redaction::{PRIVATE, private_values, replaced};
 use crate::spec::JobSpec;
 use crate::webhook::Webhook;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::fmt;
 
 /// The most bytes in the value of a secret.
@@ -93,17 +95,17 @@ impl PlacedRef<'_> {
 pub fn references<'a>(kind: &str, payload: &'a str) -> Vec<PlacedRef<'a>> {
     let mut found = Vec::new();
     for (field, value) in fields_of(payload).unwrap_or_default() {
-        let mut add = |key, json| {
+        let mut add = |key: Option<Cow<'_, str>>, json| {
             found.extend(SecretRef::parse(json).map(|reference| PlacedRef {
                 reference,
-                field: field.clone(),
-                key,
+                field: field.to_string(),
+                key: key.map(Cow::into_owned),
                 json,
             }));
         };
-        if field == "stdin" || (kind, field.as_str()) == ("http", "url") {
+        if field == "stdin" || (kind, &*field) == ("http", "url") {
             add(None, value);
-        } else if PRIVATE.contains(&field.as_str()) {
+        } else if PRIVATE.contains(&&*field) {
             fields_of(value).unwrap_or_default().into_iter().for_each(|(key, json)| add(Some(key), json));
         }
     }

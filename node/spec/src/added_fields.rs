@@ -1,6 +1,7 @@
 //! Finds the fields in payloads and connections that version 0.5.0 does not know. Its nodes would fail such a job, so the API
 //! refuses them until the upgrade is finished.
 
+use relais_protocol::json_text::fields_of;
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_worker::executor::payload::CLIENT_VARIABLES;
 use serde_json::Value;
@@ -32,17 +33,21 @@ fn has(value: &Value, pointer: &str) -> bool {
 /// Returns the pointer of the first such field in a job's payload.
 #[must_use]
 pub fn in_payload(spec: &JobSpec) -> Option<String> {
-    let parsed = || serde_json::from_str::<Value>(&spec.payload).unwrap_or_default();
     let found = match spec.kind.as_str() {
-        // Most payloads need no parsing.
-        "exec" if spec.payload.contains("umask") || spec.payload.contains("RELAIS_") => {
-            let (payload, variables) = (parsed(), CLIENT_VARIABLES.map(|name| format!("/env/{name}")));
-            variables.into_iter().chain(["/umask".to_owned()]).find(|pointer| has(&payload, pointer))
-        }
-        COPY => in_copy(&parsed()).map(str::to_owned),
+        "exec" => in_exec(&spec.payload),
+        COPY => in_copy(&serde_json::from_str(&spec.payload).ok()?).map(str::to_owned),
         _ => None,
     };
     found.map(|pointer| format!("/payload{pointer}"))
+}
+
+fn in_exec(payload: &str) -> Option<String> {
+    let given = |object| fields_of(object).into_iter().flatten().filter(|(_, value)| *value != "null");
+    given(payload).find_map(|(name, value)| match &*name {
+        "umask" => Some("/umask".to_owned()),
+        "env" => given(value).find_map(|(name, _)| CLIENT_VARIABLES.contains(&&*name).then(|| format!("/env/{name}"))),
+        _ => None,
+    })
 }
 
 fn in_copy(payload: &Value) -> Option<&'static str> {
@@ -62,4 +67,22 @@ fn in_copy(payload: &Value) -> Option<&'static str> {
 #[must_use]
 pub fn in_connection(settings: &Value) -> Option<&'static str> {
     OF_CONNECTIONS.into_iter().find(|pointer| has(settings, pointer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_do_not_hide_a_field() {
+        for (fields, pointer) in [
+            (r#""\u0075mask": "022""#, Some("/payload/umask")),
+            (r#""env": {"A": "b", "REL\u0041IS_ADDR": "http://localhost"}"#, Some("/payload/env/RELAIS_ADDR")),
+            (r#""umask": null, "stdin": "umask RELAIS_ADDR""#, None),
+        ] {
+            let text = format!(r#"{{"kind": "exec", "payload": {{"command": ["true"], {fields}}}}}"#);
+            let spec = crate::job::check(text.as_bytes(), None).unwrap().spec;
+            assert_eq!(in_payload(&spec).as_deref(), pointer, "{fields}");
+        }
+    }
 }

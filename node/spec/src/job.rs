@@ -6,12 +6,14 @@
 mod advice;
 mod files;
 mod group;
+mod placeholder;
 mod raw;
 mod references;
 mod rules;
 
 pub use files::{NewFile, hash, path_error};
 pub use group::Array;
+pub use placeholder::placeholder_in;
 pub use raw::RawSpec;
 pub(crate) use raw::{RawFile, RawRequires};
 pub use references::{BatchReferences, ref_pointer};
@@ -22,6 +24,7 @@ use crate::fields::{FieldErrors, push};
 use crate::warning::Warning;
 use relais_protocol::codec;
 use relais_protocol::fields::Field;
+use relais_protocol::json_text::fields_of;
 use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::Value;
@@ -157,13 +160,10 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecErr
 
 /// Returns the image of a valid payload. Only nodes that allow it may get the job.
 fn image_of(kind: &str, payload: &str) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Image {
-        image: Option<String>,
-    }
-    // Most payloads need no parsing. An escape can hide the name of the field.
-    let may_have = kind == "exec" && (payload.contains("\"image\"") || payload.contains("\\u"));
-    may_have.then(|| serde_json::from_str::<Image>(payload).ok()?.image)?
+    let fields = (kind == "exec").then(|| fields_of(payload))??;
+    // Of two fields with one name, the executor reads the last.
+    let (_, image) = fields.into_iter().rfind(|(name, _)| name == "image")?;
+    serde_json::from_str(image).ok()
 }
 
 /// Checks the format of an idempotency key.
@@ -200,14 +200,10 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         push(errors, "/payload", TOO_LONG);
         return None;
     }
-    let mut value: Value = match serde_json::from_str(text) {
-        Ok(value) => value,
-        Err(error) => {
-            push(errors, "/payload", &unreadable(&error));
-            return None;
-        }
-    };
+    let placeholder = placeholder_in(text).map_err(|error| push(errors, "/payload", &unreadable(&error))).ok()?;
     let kind = raw.kind.as_ref().map(|kind| &*kind.0)?;
+    let built_in = relais_worker::executor::kind::named(kind);
+    let mut value = built_in.and_then(|_| serde_json::from_str::<Value>(text).ok()).unwrap_or_default();
     for named in relais_protocol::secret::references(kind, text) {
         let pointer = named.pointer();
         if named.reference.file && (kind, named.field.as_str()) != ("exec", "env") {
@@ -219,13 +215,13 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
             *place = if is_whole_url { "http://localhost/".into() } else { named.reference.prefix.into() };
         }
     }
-    let placeholder = relais_protocol::redaction::placeholder_in(&value);
-    if let Some(Err(wrong)) = relais_worker::executor::kind::named(kind).map(|kind| kind.check(value, text)) {
+    if let Some(Err(wrong)) = built_in.map(|kind| kind.check(value, text)) {
         push(errors, &wrong.pointer, &wrong.message);
         return None;
     }
     if let Some(pointer) = placeholder {
-        push(errors, &pointer, "is a redacted value from an API response; replace it with the real value");
+        let detail = "is a redacted value from an API response; replace it with the real value";
+        push(errors, &format!("/payload{pointer}"), detail);
         return None;
     }
     Some(text.to_owned())

@@ -111,6 +111,20 @@ fn no_work_is_left_open_and_no_lint_is_switched_off() {
     assert_none("open work, or lints that are switched off", &found);
 }
 
+/// An escape in JSON hides a name from a search of the text. Only the old form is defined by its text.
+#[test]
+fn no_product_code_searches_the_text_of_a_payload() {
+    let searches = ["contains", "find", "starts_with", "strip_prefix", "replace"].map(|way| format!("payload.{way}("));
+    let is_product = |name: &str| !name.contains("tests") && !name.starts_with("protocol/src/old_form");
+    let mut found = Vec::new();
+    for (name, text) in sources().into_iter().filter(|(name, _)| is_product(name)) {
+        let lines = text.lines().take_while(|line| *line != "mod tests {");
+        let searching = lines.filter(|line| searches.iter().any(|search| line.contains(search)));
+        found.extend(searching.map(|line| format!("{name}: {}", line.trim())));
+    }
+    assert_none("searches in the text of a payload; parse it, as `json_text::fields_of` does", &found);
+}
+
 /// The scripts in `.ci` choose ignored tests by their reasons. A test with another reason would never run.
 #[test]
 fn ignored_tests_say_which_command_runs_them() {

@@ -11,10 +11,11 @@ use crate::jobs::members::{self, Members, find, is_same};
 use crate::{Api, audit, forwarding};
 use relais_protocol::fields::Field;
 use relais_protocol::json_text::{self, Token};
-use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, placeholder_in, replaced, without_passwords};
+use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, replaced, without_passwords};
 use relais_protocol::secret::{Plaintext, SealedFor, with_opened};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::token::TokenRole;
+use relais_spec::job::placeholder_in;
 use serde_json::Value;
 use std::collections::{HashMap, VecDeque};
 
@@ -155,7 +156,9 @@ pub(crate) async fn ask_dispatcher(api: &Api, request: &Request) -> HandlerResul
 fn has_placeholder(json: &str) -> bool {
     match members::value(json) {
         Some(Value::String(text)) => text == HIDDEN || has_hidden_password(&text),
-        Some(payload) => placeholder_in(&payload).is_some() || PRIVATE.iter().any(|field| payload[*field] == HIDDEN),
+        Some(payload) => {
+            matches!(placeholder_in(json), Ok(Some(_))) || PRIVATE.iter().any(|field| payload[*field] == HIDDEN)
+        }
         None => false,
     }
 }

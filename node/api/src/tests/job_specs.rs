@@ -378,6 +378,20 @@ fn omitted_fields_have_defaults() {
 }
 
 #[test]
+fn a_job_requires_the_image_that_it_will_run_in() {
+    for (fields, image) in [
+        (r#""im\u0061ge": "a""#, Some("a")),
+        (r#""image": "a", "image": "b""#, Some("b")),
+        (r#""image": "a", "image": null"#, None),
+        (r#""env": {"image": "a"}"#, None),
+    ] {
+        let text = format!(r#"{{"kind": "exec", "payload": {{"command": ["true"], {fields}}}}}"#);
+        let spec = check(text.as_bytes(), None).unwrap().spec;
+        assert_eq!(spec.options().requires.fields.image().map(String::as_str), image, "{fields}");
+    }
+}
+
+#[test]
 fn all_fields_of_a_spec_are_parsed() {
     let text = br#"{"kind":"exec","name":"caf\u00e9","queue":"q","priority":0,"payload":{"command":["a"]},
         "delay":"1h30m","expires_at":"2026-11-23T04:00:00+02:00","timeout":"250ms","on_disconnect":"continue",

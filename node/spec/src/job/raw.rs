@@ -6,33 +6,13 @@ use crate::json::Object;
 use crate::number::{number, text};
 use crate::schema;
 use relais_protocol::file::FILES_MAX;
+use relais_protocol::json_text::Text;
 use relais_protocol::spec::Labels;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use std::borrow::Cow;
 use std::fmt;
-use std::ops::Deref;
 use utoipa::ToSchema;
-
-/// A string that borrows from the text if it has no escapes, also within an `Option`.
-#[derive(Debug, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
-
-impl Deref for Text<'_> {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.0
-    }
-}
-
-impl<'a> From<Cow<'a, str>> for Text<'a> {
-    fn from(text: Cow<'a, str>) -> Self {
-        Self(text)
-    }
-}
 
 /// A job to submit. `null` is the same as an omitted field.
 #[derive(Debug, Deserialize, ToSchema)]

@@ -1,12 +1,13 @@
 //! Checks of the fields of a job spec, and their defaults.
 
 use crate::fields::{FieldErrors, bounded, labels, one_of, push};
-use crate::job::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique, Text};
+use crate::job::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique};
 use crate::job::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::webhook_signature::SigningKey;
 use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::job::ErrorKind;
+use relais_protocol::json_text::Text;
 use relais_protocol::queue::CONCURRENCY_MAX;
 use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
 use relais_protocol::spec::{
