@@ -1,7 +1,6 @@
 //! Names within a batch: a job's own `ref`, and the `ref`s of jobs that it depends on. They are replaced by ids when
 //! the whole batch has been parsed.
 
-use crate::error::FieldError;
 use crate::fields::{FieldErrors, one_of, push};
 use crate::job::raw::RawDependency;
 use crate::json::Object;
@@ -9,9 +8,14 @@ use relais_protocol::ids::JobId;
 use relais_protocol::json_text::Text;
 use relais_protocol::spec::{Condition, DEPENDENCIES_MAX, Dependency};
 use serde::Serialize;
+use std::sync::LazyLock;
 
 /// The maximum length of a `ref`, in characters.
 const REF_CHARS_MAX: usize = 100;
+
+/// The JSON pointer of each dependency. A batch can have five million wrong ones, too many to format each pointer.
+static POINTERS: LazyLock<Vec<String>> =
+    LazyLock::new(|| (0..DEPENDENCIES_MAX).map(|index| format!("/depends_on/{index}")).collect());
 
 /// The names of a batch that a spec uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -69,10 +73,7 @@ pub(super) fn read(
                 Err(_) => push(errors, &format!("/depends_on/{index}/id"), "is not a job id"),
             },
             (None, Some(name)) => local.parents.push((reference(name, || ref_pointer(index), errors), on, index)),
-            _ => {
-                let detail = "must have either `id` or `ref`".to_owned();
-                errors.push(FieldError { pointer: format!("/depends_on/{index}"), detail });
-            }
+            _ => push(errors, &POINTERS[index], "must have either `id` or `ref`"),
         }
     }
     (known, local)
