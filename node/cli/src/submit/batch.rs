@@ -14,6 +14,7 @@ use crate::signals::unless_interrupted;
 use futures::stream::{self, StreamExt};
 use relais_client::types::Problem;
 use relais_client::{Client, Request, Response};
+use relais_protocol::json_text::fields_of;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -268,9 +269,10 @@ impl Results {
 
 /// Counts the files of a job and of its `on_complete` job. The node says what is wrong with a job that can't be read.
 fn file_count(job: &str) -> usize {
-    let job: Value = serde_json::from_str(job).unwrap_or_default();
-    let count = |files: &Value| files.as_array().map(Vec::len).or(files.as_object().map(|files| files.len()));
-    [&job, &job["on_complete"]].into_iter().filter_map(|job| count(&job["files"])).sum()
+    let field = |object, name| Some(fields_of(object)?.into_iter().rfind(|(other, _)| other == name)?.1);
+    let count = |files: Value| files.as_array().map(Vec::len).or(files.as_object().map(|files| files.len()));
+    let jobs = [Some(job), field(job, "on_complete")].into_iter().flatten();
+    jobs.filter_map(|job| count(serde_json::from_str(field(job, "files")?).ok()?)).sum()
 }
 
 /// Splits the jobs into batches of at most 10,000 jobs, 50,000 files and 16 MiB, as a JSON array.
@@ -288,7 +290,7 @@ fn split(jobs: &[String]) -> Result<Vec<Range<usize>>, Failure> {
                  submit it alone; nothing was submitted"
             )));
         }
-        let job_files = if job.contains("\"files\"") { file_count(job) } else { 0 };
+        let job_files = file_count(job);
         let is_full = bytes + job_bytes > MAX_BATCH_BYTES || files + job_files > MAX_BATCH_FILES;
         if index > start && (index - start == MAX_BATCH_JOBS || is_full) {
             batches.push(start..index);
