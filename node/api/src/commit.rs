@@ -22,6 +22,13 @@ pub(crate) async fn commit(api: &Api, record: Record) -> Result<(Outcome, Index)
     only_outcome(committed)
 }
 
+/// Like [`commit`], and then waits a moment until this node has applied the change, so that the response shows it.
+pub(crate) async fn commit_and_wait(api: &Api, record: Record) -> Result<(), Problem> {
+    let (_, index) = commit(api, record).await?;
+    wait_until_applied(api, index).await;
+    Ok(())
+}
+
 /// If a record was refused, returns the number of changes that the request has made in all its tries.
 pub(crate) async fn changes_despite_refusal(api: &Api, committed: &Committed) -> Option<u64> {
     // The ledger may have answered with the other queue's job, which the trail counts as a change.

@@ -4,7 +4,7 @@ pub(crate) mod channels;
 pub(crate) mod connections;
 pub(crate) mod secrets;
 
-use crate::commit::{commit, wait_until_applied};
+use crate::commit::commit_and_wait;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -196,9 +196,7 @@ impl Change {
 
     async fn commit(&self, api: &Api, content: Option<Document>) -> Result<(), Problem> {
         let change = DocumentChange { id: self.id.clone(), version: self.version, content, fields: Default::default() };
-        let (_, index) = commit(api, Record::DocumentChanged(Box::new(change))).await?;
-        wait_until_applied(api, index).await;
-        Ok(())
+        commit_and_wait(api, Record::DocumentChanged(Box::new(change))).await
     }
 
     /// Stores the new content. Returns the status of the response, and the definition.

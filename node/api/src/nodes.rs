@@ -5,7 +5,7 @@ pub(crate) mod remove;
 pub(crate) mod update;
 
 use crate::backend::{ActorState, NodeStatus};
-use crate::commit::{check_feature, commit, wait_until_applied};
+use crate::commit::{check_feature, commit_and_wait};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -270,7 +270,6 @@ async fn change(api: &Api, name: &str, record: impl FnOnce(NodeId) -> Record) ->
     let freshness = read::refresh(api, false).await;
     let node = NodeNames::of(&api.backend.ledger()).id(name);
     let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;
-    let (_, index) = commit(api, record(node)).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, record(node)).await?;
     show(api, name).await
 }

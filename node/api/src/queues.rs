@@ -3,7 +3,7 @@
 //! A queue exists once a job was submitted to it or it was configured. A `PUT` replaces the whole configuration:
 //! omitted fields get their defaults.
 
-use crate::commit::{check_feature, commit, wait_until_applied};
+use crate::commit::{check_feature, commit, commit_and_wait, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -188,8 +188,7 @@ pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
     }
     let act =
         QueueCommand::Set(QueueConfig { fields: [Field::Deleted(())].into_iter().collect(), ..Default::default() });
-    let (_, index) = commit(api, Record::Queue(Box::new(QueueChange { queue, act }))).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::Queue(Box::new(QueueChange { queue, act }))).await?;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }
 
@@ -263,8 +262,7 @@ pub(crate) async fn purge(api: &Api, request: &Request, name: &str) -> HandlerRe
 
 async fn change(api: &Api, queue: QueueName, act: QueueCommand, warnings: Vec<Warning>) -> HandlerResult {
     let record = Record::Queue(Box::new(QueueChange { queue: queue.clone(), act }));
-    let (_, index) = commit(api, record).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, record).await?;
     match api.backend.ledger().queue(&queue) {
         Some(view) => Response::json(&QueueRow { warnings, ..row(view, api.backend.now()) }),
         None => Response::json(&serde_json::json!({ "name": queue.as_str() })),

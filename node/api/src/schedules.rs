@@ -3,7 +3,7 @@
 pub(crate) mod edit;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit, wait_until_applied};
+use crate::commit::{check_feature, commit, commit_and_wait, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -92,8 +92,7 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.
 pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
-    let (_, index) = commit(api, Record::ScheduleRemoved(parse_name(api, name)?)).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::ScheduleRemoved(parse_name(api, name)?)).await?;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }
 
@@ -101,8 +100,7 @@ pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
 pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) -> HandlerResult {
     let _: EmptyBody = json::read_optional(&request.body)?;
     let name = parse_name(api, name)?;
-    let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::SchedulePaused { name: name.clone(), on }).await?;
     result(api, &name, StatusCode::OK, Vec::new())
 }
 

@@ -5,7 +5,7 @@
 pub(crate) mod edit;
 pub(crate) mod view;
 
-use crate::commit::{commit, wait_until_applied};
+use crate::commit::commit_and_wait;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -73,8 +73,7 @@ pub(crate) fn here(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let name = find(api, request).await?.0.schedule.name;
     edit::check_with(&api.backend.ledger(), &[(name.to_string(), None)].into())?;
-    let (_, index) = commit(api, Record::ScheduleRemoved(name)).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::ScheduleRemoved(name)).await?;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }
 
@@ -89,8 +88,7 @@ pub(crate) async fn change(api: &Api, request: &Request, record: fn(ScheduleName
             format!("the service is stopped; use `relais services start {name}`"),
         ));
     }
-    let (_, index) = commit(api, record).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, record).await?;
     result(api, name, StatusCode::OK, Vec::new())
 }
 

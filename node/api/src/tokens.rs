@@ -3,7 +3,7 @@
 
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::commit::{commit, wait_until_applied};
+use crate::commit::{commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -191,8 +191,7 @@ async fn create_api_token(
     let is_first = api.backend.ledger().tokens().all(|other| other.role == TokenRole::Join);
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
-    let (_, index) = commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     api.tokens.forget();
     created(&TokenView { token: Some(&secret), warning: warning.as_deref(), ..view(&token) })
 }
@@ -238,8 +237,7 @@ pub(crate) async fn revoke(api: &Api, text: &str) -> HandlerResult {
     let id = read_id(text).ok_or_else(|| {
         Problem::new(ProblemKind::NotFound, format!("there is no token `{text}`; GET /v1/tokens lists all tokens"))
     })?;
-    let (_, index) = commit(api, Record::TokenRevoked { id }).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::TokenRevoked { id }).await?;
     api.tokens.forget();
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }

@@ -6,7 +6,7 @@ pub(crate) mod hooks;
 pub(crate) mod start;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit, only_outcome, wait_until_applied};
+use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -161,8 +161,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
 /// `DELETE /v1/workflows/{name}`. Its runs are kept, and those that have begun go on.
 pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let name = find_current(api, request).await?.schedule.name;
-    let (_, index) = commit(api, Record::ScheduleRemoved(name)).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::ScheduleRemoved(name)).await?;
     Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
 }
 
@@ -170,8 +169,7 @@ pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn pause(api: &Api, request: &Request, on: bool) -> HandlerResult {
     let _: EmptyBody = json::read_optional(&request.body)?;
     let name = find_current(api, request).await?.schedule.name;
-    let (_, index) = commit(api, Record::SchedulePaused { name: name.clone(), on }).await?;
-    wait_until_applied(api, index).await;
+    commit_and_wait(api, Record::SchedulePaused { name: name.clone(), on }).await?;
     result(api, &name, StatusCode::OK, None)
 }
 

@@ -1,6 +1,6 @@
 //! How far back the cluster can go, and the end of an upgrade.
 
-use crate::commit::{commit, wait_until_applied};
+use crate::commit::commit_and_wait;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read, schema};
@@ -34,8 +34,7 @@ pub(crate) async fn finish(api: &Api) -> HandlerResult {
     read::refresh(api, false).await;
     let record = api.backend.ledger().finish_upgrade();
     if let Some(record) = record {
-        let (_, index) = commit(api, record).await?;
-        wait_until_applied(api, index).await;
+        commit_and_wait(api, record).await?;
     } else {
         let refused = |why| Problem::new(ProblemKind::Conflict, format!("the upgrade can't be finished: {why}"));
         api.backend.ledger().check_rules(RULES, api.backend.now()).map_err(refused)?;

@@ -3,7 +3,7 @@
 //! Values that are set here override the flags of `relais start`. `null` for `slots` or `labels` restores the values
 //! from the start. `null` for a single label removes it.
 
-use crate::commit::{commit, wait_until_applied};
+use crate::commit::commit_and_wait;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
@@ -25,8 +25,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     if changes.is_empty() {
         audit::nothing_changed();
     } else {
-        let (_, index) = commit(api, Record::NodeSet(Box::new(change))).await?;
-        wait_until_applied(api, index).await;
+        commit_and_wait(api, Record::NodeSet(Box::new(change))).await?;
     }
     show(api, name).await
 }
