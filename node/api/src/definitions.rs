@@ -11,7 +11,6 @@ use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
-use bytes::Bytes;
 use relais_protocol::document::{
     DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, check_name,
 };
@@ -242,5 +241,5 @@ pub(crate) async fn delete(api: &Api, id: DocumentId) -> HandlerResult {
     } else {
         return Err(Problem::new(ProblemKind::NotFound, missing(&api.backend.ledger(), &change.id)));
     }
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }

@@ -33,7 +33,6 @@ use crate::jobs::fields::Fields;
 use crate::jobs::view::JobView;
 use crate::read::{self, NodeNames};
 use actix_web::http::StatusCode;
-use bytes::Bytes;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{Index, JobId};
@@ -323,7 +322,7 @@ pub(crate) async fn cancel(api: &Api, request: &Request, text: &str) -> HandlerR
 pub(crate) async fn delete(api: &Api, text: &str) -> HandlerResult {
     let id = resolve(api, text).await?;
     commit(api, Record::Delete { job: id }).await?;
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }
 
 /// The job id for a full or short id. A full id needs no lookup, because the commit fails if there is no such job.

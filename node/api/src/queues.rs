@@ -10,8 +10,6 @@ use crate::http::response::{HandlerResult, Response};
 use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
 use crate::{Api, read};
-use actix_web::http::StatusCode;
-use bytes::Bytes;
 use relais_core::ledger::{Hold, QueueView, Unschedulable};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
@@ -189,7 +187,7 @@ pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
     let act =
         QueueCommand::Set(QueueConfig { fields: [Field::Deleted(())].into_iter().collect(), ..Default::default() });
     commit_and_wait(api, Record::Queue(Box::new(QueueChange { queue, act }))).await?;
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }
 
 /// `PUT /v1/queues/{name}`.

@@ -11,7 +11,6 @@ use crate::jobs::{groups, job_response};
 use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use bytes::Bytes;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::record::{Outcome, Record};
@@ -93,7 +92,7 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.
 pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
     commit_and_wait(api, Record::ScheduleRemoved(parse_name(api, name)?)).await?;
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }
 
 /// `POST /v1/schedules/{name}:pause` and `:resume`.

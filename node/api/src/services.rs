@@ -11,7 +11,6 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
-use bytes::Bytes;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{ScheduleName, ScheduleRow};
 use relais_spec::Warning;
@@ -74,7 +73,7 @@ pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let name = find(api, request).await?.0.schedule.name;
     edit::check_with(&api.backend.ledger(), &[(name.to_string(), None)].into())?;
     commit_and_wait(api, Record::ScheduleRemoved(name)).await?;
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }
 
 /// `POST /v1/services/{name}:restart`, `:stop` and `:start`.

@@ -11,7 +11,6 @@ use crate::schema::{self, Time};
 use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
-use bytes::Bytes;
 use relais_protocol::fields::Field;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
@@ -239,5 +238,5 @@ pub(crate) async fn revoke(api: &Api, text: &str) -> HandlerResult {
     })?;
     commit_and_wait(api, Record::TokenRevoked { id }).await?;
     api.tokens.forget();
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }

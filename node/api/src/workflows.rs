@@ -16,7 +16,6 @@ use crate::schedules::view::{RUNS_SHOWN, Snapshot, warnings_of};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use bytes::Bytes;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
@@ -162,7 +161,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let name = find_current(api, request).await?.schedule.name;
     commit_and_wait(api, Record::ScheduleRemoved(name)).await?;
-    Ok(Response::json_bytes(StatusCode::NO_CONTENT, Bytes::new()))
+    Ok(Response::no_content())
 }
 
 /// `POST /v1/workflows/{name}:pause` and `:resume`.

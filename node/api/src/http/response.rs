@@ -80,6 +80,11 @@ impl Response {
         Self::new(status, "application/json", Body::Complete(text.into()))
     }
 
+    /// Status 204, without a body.
+    pub(crate) fn no_content() -> Self {
+        Self::json_bytes(StatusCode::NO_CONTENT, Bytes::new())
+    }
+
     /// A plain-text response.
     pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self::new(status, "text/plain; charset=utf-8", Body::Complete(text.into()))
