@@ -64,6 +64,17 @@ pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Commit
     Ok(committed)
 }
 
+/// Commits records. The first refusal becomes a problem.
+pub(crate) async fn commit_each(api: &Api, records: Vec<Record>) -> Result<Index, Problem> {
+    let committed = commit_all(api, records).await?;
+    for outcome in committed.outcomes.each {
+        if let Outcome::Refused(refusal) = outcome {
+            return Err(refusal.into());
+        }
+    }
+    Ok(committed.index)
+}
+
 /// Refuses the field at `pointer` while the cluster can't use it.
 pub(crate) fn check_feature(api: &Api, feature: Feature, pointer: &str) -> Result<(), Problem> {
     let allowed = api.backend.ledger().check_feature(feature, api.backend.now());

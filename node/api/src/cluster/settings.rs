@@ -1,12 +1,12 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{check_feature, commit_all, wait_until_applied};
+use crate::commit::{check_feature, commit_each, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_protocol::document::DocumentKind;
-use relais_protocol::record::{Outcome, Record};
+use relais_protocol::record::Record;
 use relais_protocol::settings::{SettingError, Settings};
 use relais_spec::access::missing;
 use relais_spec::json;
@@ -61,15 +61,8 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
         audit::nothing_changed();
         return Response::json(&view(&settings));
     }
-    let committed = commit_all(api, records).await?;
-    let refused = committed.outcomes.each.iter().find_map(|outcome| match outcome {
-        Outcome::Refused(refusal) => Some(refusal.clone()),
-        _ => None,
-    });
-    if let Some(refusal) = refused {
-        return Err(refusal.into());
-    }
-    wait_until_applied(api, committed.index).await;
+    let index = commit_each(api, records).await?;
+    wait_until_applied(api, index).await;
     Response::json(&view(api.backend.ledger().settings()))
 }
 

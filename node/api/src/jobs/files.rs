@@ -3,7 +3,7 @@
 
 use super::foreign_files::foreign_files;
 use crate::Api;
-use crate::commit::{check_feature, commit_all};
+use crate::commit::{check_feature, commit_all, commit_each};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
 use relais_protocol::feature::Feature;
@@ -95,10 +95,5 @@ async fn store(api: &Api, files: &[NewFile], all: bool) -> Result<(), Problem> {
     if pieces.is_empty() {
         return Ok(());
     }
-    let committed = commit_all(api, pieces).await?;
-    let refusal = committed.outcomes.each.into_iter().find_map(|outcome| match outcome {
-        Outcome::Refused(refusal) => Some(refusal),
-        _ => None,
-    });
-    refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+    commit_each(api, pieces).await.map(drop)
 }
