@@ -120,15 +120,7 @@ pub(crate) struct HandoverBody {
 /// `POST /v1/cluster:handover`.
 pub(crate) async fn hand_over(api: &Api, request: &Request) -> HandlerResult {
     let body: HandoverBody = json::read_optional(&request.body)?;
-    let to = match body.to {
-        None => None,
-        Some(name) => {
-            let node = NodeNames::of(&api.backend.ledger()).id(&name);
-            let unknown =
-                || Problem::invalid_field("/to", format!("there is no node `{name}`; GET /v1/nodes lists all nodes"));
-            Some(node.ok_or_else(unknown)?)
-        }
-    };
+    let to = body.to.map(|name| NodeNames::of(&api.backend.ledger()).id_at("/to", &name)).transpose()?;
     let node = api.backend.hand_over(to).await.map_err(|why| {
         Problem::of_operation(
             &why,

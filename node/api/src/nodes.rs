@@ -9,8 +9,7 @@ use crate::commit::{check_feature, commit_and_wait};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::read::{self, NodeNames};
-use crate::{Api, schema};
+use crate::{Api, read, schema};
 use relais_core::ledger::{Ledger, NodeRow};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
@@ -267,9 +266,7 @@ pub(crate) async fn undrain(api: &Api, name: &str) -> HandlerResult {
 }
 
 async fn change(api: &Api, name: &str, record: impl FnOnce(NodeId) -> Record) -> HandlerResult {
-    let freshness = read::refresh(api, false).await;
-    let node = NodeNames::of(&api.backend.ledger()).id(name);
-    let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;
+    let node = read::find_node(api, name).await?;
     commit_and_wait(api, record(node)).await?;
     show(api, name).await
 }

@@ -131,6 +131,13 @@ pub(crate) fn current_job(api: &Api, id: JobId) -> Option<(Job, NodeNames)> {
     Some((ledger.job(id)?, NodeNames::of(&ledger)))
 }
 
+/// Finds the node that a request names in its path, after the ledger has caught up.
+pub(crate) async fn find_node(api: &Api, name: &str) -> Result<NodeId, Problem> {
+    let freshness = refresh(api, false).await;
+    let node = NodeNames::of(&api.backend.ledger()).id(name);
+    node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))
+}
+
 /// The names of all nodes, by id. Removed nodes keep theirs, but it may belong to another node now.
 pub(crate) struct NodeNames(BTreeMap<NodeId, String>, RemovedNodes);
 
@@ -162,5 +169,11 @@ impl NodeNames {
     /// The id of the node with this name.
     pub(crate) fn id(&self, name: &str) -> Option<NodeId> {
         self.0.iter().find(|(_, known)| *known == name).map(|(id, _)| *id)
+    }
+
+    /// The id of the node that a body names at `pointer`.
+    pub(crate) fn id_at(&self, pointer: &str, name: &str) -> Result<NodeId, Problem> {
+        let detail = || format!("there is no node `{name}`; GET /v1/nodes lists all nodes");
+        self.id(name).ok_or_else(|| Problem::invalid_field(pointer, detail()))
     }
 }

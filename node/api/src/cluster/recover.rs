@@ -117,16 +117,7 @@ pub(crate) async fn recover(api: &Api, request: &Request) -> HandlerResult {
 }
 
 fn lost(given: &[String], names: &NodeNames) -> Result<BTreeSet<NodeId>, Problem> {
-    let id = |(place, name): (usize, &String)| {
-        let unknown = || {
-            Problem::invalid_field(
-                format!("/lost/{place}"),
-                format!("there is no node `{name}`; GET /v1/nodes lists all nodes"),
-            )
-        };
-        names.id(name).ok_or_else(unknown)
-    };
-    given.iter().enumerate().map(id).collect()
+    given.iter().enumerate().map(|(place, name)| names.id_at(&format!("/lost/{place}"), name)).collect()
 }
 
 fn view(plan: &RecoveryPlan, lost: &BTreeSet<NodeId>, ledger: &Ledger) -> PlanView {

@@ -4,8 +4,7 @@
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::read::{self, NodeNames};
-use crate::{Api, audit, schema};
+use crate::{Api, audit, read, schema};
 use actix_web::http::StatusCode;
 use relais_protocol::message::DrillFault;
 use relais_protocol::time::parse_duration_ms;
@@ -69,9 +68,7 @@ pub(crate) async fn start(api: &Api, request: &Request, name: &str) -> HandlerRe
     if for_ms > DURATION_MS_MAX {
         return Err(Problem::invalid_field("/for", format!("must be at most {} minutes", DURATION_MS_MAX / 60_000)));
     }
-    let freshness = read::refresh(api, false).await;
-    let node = NodeNames::of(&api.backend.ledger()).id(name);
-    let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;
+    let node = read::find_node(api, name).await?;
     let (fault, fault_name) = body.fault.of();
     // The fault may begin before an entry could be committed, and would then cut off the response.
     let is_allowed = api.backend.ledger().settings().drill;

@@ -4,8 +4,7 @@ use crate::backend::RemoveOptions;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::read::{self, NodeNames};
-use crate::{Api, audit};
+use crate::{Api, audit, read};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -25,9 +24,7 @@ pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerR
         purge: request.query.boolean("purge")?,
         dry_run: request.query.boolean("dry_run")?,
     };
-    let freshness = read::refresh(api, false).await;
-    let node = NodeNames::of(&api.backend.ledger()).id(name);
-    let node = node.ok_or_else(|| freshness.not_found(Problem::no_such_node(name)))?;
+    let node = read::find_node(api, name).await?;
     if options.dry_run {
         audit::nothing_changed();
     } else if api.backend.response_metadata().node == name {
