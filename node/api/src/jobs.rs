@@ -348,10 +348,7 @@ pub(crate) async fn show(api: &Api, request: &Request, text: &str) -> HandlerRes
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (mut job, mut names) = read::find_job(api, text, freshness)?;
     if let Some(wait) = wait.filter(|_| !job.state.is_terminal()) {
-        let waiter = api.waiters.of(job.id);
-        if let Some(later) = read::await_end(api, job.id, &waiter, wait).await {
-            (job, names) = later;
-        }
+        (job, names) = read::await_end(api, job.id, wait).await.unwrap_or((job, names));
     }
     let progress = progress::of(api, &job).await;
     Ok(Response::json(&JobView::shown(api, &job, &names).progress(progress))?.with_staleness(freshness.stale_ms))

@@ -2,7 +2,6 @@
 
 use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
-use crate::waiters::Waiter;
 use relais_core::ledger::{Ledger, RemovedNodes};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
@@ -112,7 +111,8 @@ pub(crate) fn ambiguous(text: &str, found: &[JobId]) -> Problem {
 }
 
 /// Waits up to `wait` for the job to end. Returns its latest state, or `None` if this node does not know the job.
-pub(crate) async fn await_end(api: &Api, id: JobId, waiter: &Waiter, wait: Duration) -> Option<(Job, NodeNames)> {
+pub(crate) async fn await_end(api: &Api, id: JobId, wait: Duration) -> Option<(Job, NodeNames)> {
+    let waiter = api.waiters.of(id);
     let deadline = Instant::now() + wait;
     loop {
         let seen = current_job(api, id);

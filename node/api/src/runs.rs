@@ -127,7 +127,7 @@ pub(crate) async fn started(api: &Api, (outcome, index): (Outcome, Index), wait:
     let Outcome::Submitted { id, deduplicated, .. } = outcome else { return Err(unexpected_reply()) };
     let mut status = if deduplicated { StatusCode::OK } else { StatusCode::CREATED };
     if let Some(wait) = wait
-        && !read::await_end(api, id, &api.waiters.of(id), wait).await.is_some_and(|(run, _)| run.state.is_terminal())
+        && !read::await_end(api, id, wait).await.is_some_and(|(run, _)| run.state.is_terminal())
     {
         status = StatusCode::ACCEPTED;
     }
@@ -139,7 +139,7 @@ pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     let (wait, has_results) = (request.query.wait()?, !request.query.boolean("without_results")?);
     let mut run = find(api, request).await?;
     if let Some(wait) = wait.filter(|_| !run.state.is_terminal()) {
-        run = read::await_end(api, run.id, &api.waiters.of(run.id), wait).await.map_or(run, |(later, _)| later);
+        run = read::await_end(api, run.id, wait).await.map_or(run, |(later, _)| later);
     }
     respond(api, run, StatusCode::OK, has_results).await
 }

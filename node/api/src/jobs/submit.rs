@@ -132,8 +132,7 @@ async fn respond_now(api: &Api, outcome: &SubmitOutcome, minimal: bool, warnings
 
 /// Waits for the end of the job. The status is 202 if the time runs out first.
 async fn respond_at_end(api: &Api, outcome: &SubmitOutcome, wait: Duration, warnings: Vec<Warning>) -> HandlerResult {
-    let waiter = api.waiters.of(outcome.id);
-    match read::await_end(api, outcome.id, &waiter, wait).await {
+    match read::await_end(api, outcome.id, wait).await {
         Some((job, names)) => {
             let status = if job.state.is_terminal() { outcome.status() } else { StatusCode::ACCEPTED };
             let progress = progress::of(api, &job).await;
