@@ -1,6 +1,7 @@
 //! Encoding of the events of the cluster as server-sent events.
 
 use crate::events::buffer::{EncodedEvent, Entry, EventId};
+use crate::http::response::server_event;
 use crate::read::NodeNames;
 use crate::schema::{Id, Time};
 use bytes::Bytes;
@@ -9,7 +10,6 @@ use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::node::NodeState;
 use relais_protocol::queue::{QueuePattern, selects};
 use serde::Serialize;
-use std::fmt::Write;
 use utoipa::ToSchema;
 
 /// The data of an event. Fields that don't apply are omitted.
@@ -66,8 +66,8 @@ pub(crate) fn all_of(entry: &Entry, ledger: &Ledger) -> Vec<EncodedEvent> {
     let events = entry.events().iter().enumerate();
     let encode_event = events.filter_map(|(position, event)| {
         let (name, data) = encode_event(event, ledger, &names)?;
-        let mut text = String::new();
-        write(&mut text, &name, Some(entry.id(position)), &EventData { at: Some(Time(entry.at)), ..data });
+        let data = EventData { at: Some(Time(entry.at)), ..data };
+        let text = server_event(&name, Some(entry.id(position).to_string()), &data);
         Some(EncodedEvent { position, name, job: job_of(event), text })
     });
     encode_event.collect()
@@ -99,17 +99,8 @@ pub(crate) fn is_of_queues(event: &Event, ledger: &Ledger, queues: &[QueuePatter
 
 /// Encodes the event that tells a client that it has missed events.
 pub(crate) fn reset(at: Option<EventId>, reason: &str) -> Bytes {
-    let mut text = String::new();
-    write(&mut text, "reset", at, &EventData { reason: Some(reason), ..EventData::default() });
-    text.into()
-}
-
-fn write(text: &mut String, name: &str, id: Option<EventId>, data: &EventData<'_>) {
-    let data = serde_json::to_string(data).unwrap_or_else(|_| "{}".to_owned());
-    if let Some(id) = id {
-        let _ = writeln!(text, "id: {id}");
-    }
-    let _ = write!(text, "event: {name}\ndata: {data}\n\n");
+    let data = EventData { reason: Some(reason), ..EventData::default() };
+    server_event("reset", at.map(|id| id.to_string()), &data).into()
 }
 
 fn job_of(event: &Event) -> Option<JobId> {

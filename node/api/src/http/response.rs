@@ -135,3 +135,10 @@ impl Response {
         }
     }
 }
+
+/// The text of a server-sent event. JSON text has no line breaks, so the data fits on one line.
+pub(crate) fn server_event(name: &str, id: Option<String>, data: &impl Serialize) -> String {
+    let data = serde_json::to_string(data).unwrap_or_else(|_| "{}".to_owned());
+    let id = id.map_or_else(String::new, |id| format!("id: {id}\n"));
+    format!("{id}event: {name}\ndata: {data}\n\n")
+}

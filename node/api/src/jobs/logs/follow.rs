@@ -5,8 +5,8 @@
 use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
-use crate::http::response::{HandlerResult, Response};
-use crate::jobs::logs::frame::{self, JobPosition, event, whole_characters};
+use crate::http::response::{HandlerResult, Response, server_event};
+use crate::jobs::logs::frame::{self, JobPosition, whole_characters};
 use crate::jobs::logs::{AttemptOutput, OutputRequest, ReadOutput, source};
 use crate::read::current_job;
 use crate::waiters::Waiter;
@@ -122,7 +122,7 @@ impl Follow {
 
     fn end(&mut self, state: &'static str) -> Bytes {
         self.ended = true;
-        event("end", None, &StreamEnd { state }).into()
+        server_event("end", None, &StreamEnd { state }).into()
     }
 
     async fn next_step(&mut self) -> Step {

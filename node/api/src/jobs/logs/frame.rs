@@ -1,6 +1,7 @@
 //! Server-sent events with output. Text is sent as it is, other bytes as base64. The event id holds the position in
 //! both streams, so that a client can continue at any node, also at one that sends the streams in another order.
 
+use crate::http::response::server_event;
 use crate::schema;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -86,24 +87,19 @@ pub(crate) fn output(stream: Stream, offset: u64, bytes: &[u8], next: JobPositio
         text,
         base64: text.is_none().then(|| STANDARD.encode(bytes)),
     };
-    event("output", Some(next), &frame)
+    server_event("output", Some(next.text()), &frame)
 }
 
 /// An event for `bytes` dropped bytes that started at `offset`. `next` is the position after them.
 pub(crate) fn gap(stream: Stream, offset: u64, bytes: u64, next: JobPosition) -> String {
-    event("gap", Some(next), &GapEvent { stream: stream_name(stream), attempt: next.attempt, offset, bytes })
+    let frame = GapEvent { stream: stream_name(stream), attempt: next.attempt, offset, bytes };
+    server_event("gap", Some(next.text()), &frame)
 }
 
 /// An event for a stream whose output can't be read.
 pub(crate) fn missing(stream: Stream, reason: String, next: JobPosition) -> String {
-    event("missing", Some(next), &MissingOutput { stream: stream_name(stream), attempt: next.attempt, reason })
-}
-
-/// A server-sent event. JSON text has no line breaks, so the data fits on one line.
-pub(crate) fn event(name: &str, position: Option<JobPosition>, data: &impl Serialize) -> String {
-    let data = serde_json::to_string(data).unwrap_or_else(|_| "{}".to_owned());
-    let id = position.map_or_else(String::new, |position| format!("id: {}\n", position.text()));
-    format!("{id}event: {name}\ndata: {data}\n\n")
+    let frame = MissingOutput { stream: stream_name(stream), attempt: next.attempt, reason };
+    server_event("missing", Some(next.text()), &frame)
 }
 
 /// Returns how many bytes to send now. An incomplete character at the end waits for its other bytes.
