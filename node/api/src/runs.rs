@@ -59,7 +59,8 @@ async fn find(api: &Api, request: &Request) -> Result<Job, Problem> {
     }
 }
 
-fn definition(api: &Api, spec: &relais_protocol::spec::JobSpec) -> Result<Arc<Workflow>, Problem> {
+/// Returns the version of its workflow that a run, or the job of a stored workflow, has.
+pub(crate) fn definition(api: &Api, spec: &relais_protocol::spec::JobSpec) -> Result<Arc<Workflow>, Problem> {
     api.versions.of(&|| api.backend.ledger(), spec).map_err(conflict)
 }
 

@@ -4,6 +4,7 @@ use super::relatives::{self, Relative};
 use crate::Api;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::jobs::view::due_at;
 use crate::read::{self, NodeNames};
 use crate::schema::{self, Id, Time};
 use relais_protocol::ids::NodeId;
@@ -46,10 +47,7 @@ pub(crate) async fn explain(api: &Api, request: &Request, text: &str) -> Handler
         id: Id(job.id),
         state: job.state.name().as_str(),
         why,
-        due_at: match job.state {
-            JobState::Scheduled { at } | JobState::Retrying { at } => Some(Time(at)),
-            _ => None,
-        },
+        due_at: due_at(&job),
         attempts: job.attempts.len(),
         failures: job.failures,
         losses: job.losses,

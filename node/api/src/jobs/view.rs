@@ -297,7 +297,8 @@ fn attempt<'a>(attempt: &'a Attempt, names: &NodeNames) -> AttemptView<'a> {
     }
 }
 
-fn due_at(job: &Job) -> Option<Time> {
+/// When a scheduled or retrying job is due.
+pub(crate) fn due_at(job: &Job) -> Option<Time> {
     match job.state {
         JobState::Scheduled { at } | JobState::Retrying { at } => Some(Time(at)),
         _ => None,

@@ -1,13 +1,13 @@
 //! `POST /v1/hooks/{name}`: starts a run for a request with the right signature. It needs no token.
 
 use super::find_current;
-use super::start::{RunBody, definition, trigger};
-use crate::Api;
+use super::start::{RunBody, trigger};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Request, Signed};
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::hidden::ask_dispatcher;
 use crate::schema::Id;
+use crate::{Api, runs};
 use actix_web::http::StatusCode;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::record::Outcome;
@@ -61,7 +61,7 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
     let none = || Problem::new(ProblemKind::NotFound, "no workflow with this name has a webhook");
     let row =
         find_current(api, request).await.map_err(|problem| if problem.status() == 404 { none() } else { problem })?;
-    let workflow = definition(api, &row.schedule)?;
+    let workflow = runs::definition(api, &row.schedule.job)?;
     let hook = workflow.hook.as_ref().ok_or_else(none)?;
     let unusable = || Problem::new(ProblemKind::Conflict, "the secret of this webhook can't be used; set it again");
     let stored = api

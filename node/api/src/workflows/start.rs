@@ -22,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::collections::HashSet;
-use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// The most runs of one backfill. They fit into one journal entry, so a failover leaves none out.
@@ -52,11 +51,6 @@ pub(crate) struct TryBody {
     params: Values,
     #[schema(value_type = Option<schema::Time>)]
     time: Option<String>,
-}
-
-/// Returns the version that a stored workflow has now.
-pub(super) fn definition(api: &Api, schedule: &Schedule) -> Result<Arc<Workflow>, Problem> {
-    api.versions.of(&|| api.backend.ledger(), &schedule.job).map_err(|why| Problem::new(ProblemKind::Conflict, why))
 }
 
 /// Returns the fields of a run with these values, and the hash of the request.
@@ -101,7 +95,7 @@ impl RunBody {
 /// `POST /v1/workflows/{name}:run`.
 pub(crate) async fn run(api: &Api, request: &Request) -> HandlerResult {
     let (body, wait) = (json::read_optional::<RunBody>(&request.body)?, request.query.wait()?);
-    let workflow = definition(api, &find_current(api, request).await?.schedule)?;
+    let workflow = runs::definition(api, &find_current(api, request).await?.schedule.job)?;
     let started = trigger(api, request, &workflow, body, request.caller.name.clone(), request.key.clone()).await?;
     runs::started(api, started, wait).await
 }
@@ -213,7 +207,7 @@ pub(crate) async fn backfill(api: &Api, request: &Request) -> HandlerResult {
     let mut given: Map<String, Value> =
         schedule.job.fields.params().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     given.extend(body.params.unwrap_or_default());
-    let (shared, _) = fields(&*definition(api, &schedule)?, Some(given), None)?;
+    let (shared, _) = fields(&*runs::definition(api, &schedule.job)?, Some(given), None)?;
     let mut ids: Vec<_> = times.iter().map(|_| api.backend.new_job_id()).collect();
     ids.sort_unstable();
     let record = |(at, time): (usize, &UnixMs)| {
