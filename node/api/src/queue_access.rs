@@ -13,7 +13,7 @@ mod commits;
 
 pub(crate) use commits::{hide_foreign_jobs, limited_caller, scope};
 
-use crate::http::problem::{FieldError, Problem, ProblemKind};
+use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::route::QueueAccess;
 use crate::{Api, read};
@@ -101,9 +101,7 @@ pub(crate) fn check_spec(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(
     if !caller.is_limited() {
         return Ok(());
     }
-    let wrong = |pointer: String, detail: String| {
-        Err(Problem::with_field_errors(ProblemKind::Forbidden, vec![FieldError { pointer, detail }]))
-    };
+    let wrong = |pointer: String, detail: String| Err(Problem::of_field(ProblemKind::Forbidden, pointer, detail));
     let (mut next, mut path) = (Some(spec), String::new());
     while let Some(spec) = next {
         let options = spec.options();
@@ -133,7 +131,6 @@ pub(crate) fn limit_lease(caller: &Caller, ask: &mut LeaseRequest) -> Result<(),
     let foreign = ask.queues.iter().position(|queue| !caller.may_use(queue.as_str()));
     foreign.map_or(Ok(()), |index| {
         let detail = format!("is `{}`, but the token is limited to {}", ask.queues[index].as_str(), names(caller));
-        let error = FieldError { pointer: format!("/queues/{index}"), detail };
-        Err(Problem::with_field_errors(ProblemKind::Forbidden, vec![error]))
+        Err(Problem::of_field(ProblemKind::Forbidden, format!("/queues/{index}"), detail))
     })
 }

@@ -39,7 +39,6 @@ struct ProblemData {
     candidates: Vec<String>,
     retry_after_s: Option<u64>,
     allow: Option<String>,
-    authenticate: bool,
     data_dir: Option<String>,
 }
 
@@ -82,7 +81,6 @@ impl Problem {
             candidates: Vec::new(),
             retry_after_s: retry_after_s(kind),
             allow: None,
-            authenticate: kind == ProblemKind::Unauthorized,
             data_dir: None,
         }))
     }
@@ -210,11 +208,8 @@ impl Problem {
 
     /// Turns the problem of one item into the problem of a whole atomic batch.
     pub(crate) fn in_atomic_batch(mut self, index: usize) -> Self {
-        for error in &mut self.0.errors {
-            error.pointer.insert_str(0, &format!("/{index}"));
-        }
         self.0.detail = format!("item {index}: {}; no job of this atomic batch was submitted", self.0.detail);
-        self
+        self.with_pointer_prefix(&format!("/{index}"))
     }
 
     /// The HTTP status.
@@ -247,7 +242,8 @@ impl Problem {
         headers.extend(self.0.retry_after_s.map(|seconds| (RETRY_AFTER, seconds.to_string())));
         headers.extend(self.0.allow.clone().map(|methods| (ALLOW, methods)));
         headers.extend((self.0.kind == ProblemKind::HttpsRequired).then(|| (UPGRADE, "TLS/1.2, HTTP/1.1".to_owned())));
-        headers.extend(self.0.authenticate.then(|| (WWW_AUTHENTICATE, "Bearer realm=\"relais\"".to_owned())));
+        let needs_token = self.0.kind == ProblemKind::Unauthorized;
+        headers.extend(needs_token.then(|| (WWW_AUTHENTICATE, "Bearer realm=\"relais\"".to_owned())));
         headers
     }
 }

@@ -74,8 +74,8 @@ pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
     references::resolve(&mut batch);
     batch.review(api, &request.caller);
     if is_dry_run {
-        if atomic && let Some((index, problem)) = first_problem(&batch.items) {
-            return Err(batch_problem(index, problem));
+        if atomic {
+            check_items(&batch.items)?;
         }
         check_keys(&batch)?;
         return Ok(response(api, &batch.items, &batch.notes, dry_run::outcomes(api, &batch.records).await?));
@@ -233,9 +233,7 @@ impl Batch {
 /// Commits all jobs in one journal entry. Only applying the entry shows whether an idempotency key was already used
 /// with another body. In that case the new jobs are cancelled.
 async fn submit_atomic(api: &Api, batch: Batch) -> HandlerResult {
-    if let Some((index, problem)) = first_problem(&batch.items) {
-        return Err(batch_problem(index, problem));
-    }
+    check_items(&batch.items)?;
     let bytes: usize = batch.records.iter().map(codec::encoded_len).sum();
     if bytes > BATCH_BYTES_MAX {
         return Err(Problem::new(
@@ -245,28 +243,26 @@ async fn submit_atomic(api: &Api, batch: Batch) -> HandlerResult {
     }
     check_keys(&batch)?;
     let outcomes = propose(api, batch.records, &batch.files).await?;
-    let write_problem = outcomes.iter().enumerate().find_map(|(index, outcome)| match outcome {
+    let refused = outcomes.iter().enumerate().find_map(|(index, outcome)| match outcome {
         Outcome::Refused(refusal) => Some((item_of(&batch.items, index), refusal.clone())),
         _ => None,
     });
-    if let Some((index, refusal)) = write_problem {
+    if let Some((index, refusal)) = refused {
         cancel_submitted(api, &outcomes).await?;
-        return Err(batch_problem(index, &refusal.into()));
+        return Err(Problem::from(refusal).in_atomic_batch(index));
     }
     Ok(response(api, &batch.items, &batch.notes, outcomes))
 }
 
-fn first_problem(items: &[Result<usize, Problem>]) -> Option<(usize, &Problem)> {
-    items.iter().enumerate().find_map(|(index, item)| Some((index, item.as_ref().err()?)))
+/// Refuses an atomic batch with the problem of its first invalid item.
+fn check_items(items: &[Result<usize, Problem>]) -> Result<(), Problem> {
+    let first = items.iter().enumerate().find_map(|(index, item)| Some((index, item.as_ref().err()?)));
+    first.map_or(Ok(()), |(index, problem)| Err(problem.clone().in_atomic_batch(index)))
 }
 
 /// The item that the record was created from.
 fn item_of(items: &[Result<usize, Problem>], record: usize) -> usize {
     items.iter().position(|item| item.as_ref().ok() == Some(&record)).unwrap_or(record)
-}
-
-fn batch_problem(index: usize, problem: &Problem) -> Problem {
-    problem.clone().in_atomic_batch(index)
 }
 
 /// Refuses a batch that uses the same key for different bodies.
@@ -277,7 +273,7 @@ fn check_keys(batch: &Batch) -> Result<(), Problem> {
         let Some(key) = submit.spec.options().idempotency_key.as_deref() else { continue };
         let (hash, job) = *seen.entry(key).or_insert((submit.body_hash, submit.id));
         if hash != submit.body_hash {
-            return Err(batch_problem(item_of(&batch.items, index), &Refusal::KeyReused(job).into()));
+            return Err(Problem::from(Refusal::KeyReused(job)).in_atomic_batch(item_of(&batch.items, index)));
         }
     }
     Ok(())
