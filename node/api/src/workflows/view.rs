@@ -87,17 +87,7 @@ impl WorkflowView {
         let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
-        let ScheduleView {
-            description: times,
-            paused,
-            status,
-            last_success_at,
-            consecutive_failures,
-            channels,
-            next,
-            runs,
-            ..
-        } = ScheduleView::of(&snapshot, backend.now());
+        let view = ScheduleView::of(&snapshot, backend.now());
         Some(Self {
             workflow: name.to_string(),
             name: name.to_string(),
@@ -109,14 +99,14 @@ impl WorkflowView {
             steps: raw("steps"),
             version: schedule.job.fields.workflow()?.name(),
             project: schedule.fields.project().cloned(),
-            times,
-            paused,
-            status,
-            last_success_at,
-            consecutive_failures,
-            channels: channels.to_vec(),
-            next,
-            runs,
+            times: view.description,
+            paused: view.paused,
+            status: view.status,
+            last_success_at: view.last_success_at,
+            consecutive_failures: view.consecutive_failures,
+            channels: view.channels.to_vec(),
+            next: view.next,
+            runs: view.runs,
             failed_scan: backend.ledger().failed_scan(schedule).map(|scan| FailedScan {
                 job: Id(scan.id),
                 error: scan.error.map(|error| error.message).unwrap_or_default(),
