@@ -125,26 +125,17 @@ impl Nodes {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let response = self.options.client()?.send(&Request::get("/v1/nodes")).await?;
-        match printer.format {
-            Format::Json => printer.json(&response)?,
-            Format::Jsonl => printer.json_rows(&response, "nodes")?,
-            Format::Quiet => {
-                for node in response.rows::<types::Node>("nodes")? {
-                    printer.line(&node.name)?;
-                }
-            }
-            Format::Table => print_nodes(printer, &response)?,
-        }
+        let name = |node: &types::Node| node.name.clone();
+        printer.list(&response, "nodes", name, |nodes| print_nodes(printer, nodes))?;
         Ok(0)
     }
 }
 
 /// Prints the table, and below it the reason for each unusual status.
-fn print_nodes(printer: Printer, response: &Response) -> Result<(), Failure> {
-    let nodes = response.rows::<types::Node>("nodes")?;
-    table(printer, &nodes).print()?;
+fn print_nodes(printer: Printer, nodes: &[types::Node]) -> Result<(), Failure> {
+    table(printer, nodes).print()?;
     for node in nodes {
-        if let Some(reason) = node.reason.filter(|reason| !reason.is_empty()) {
+        if let Some(reason) = node.reason.as_ref().filter(|reason| !reason.is_empty()) {
             printer.line(&one_line(&format!("{}: {reason}", node.name)))?;
         }
     }

@@ -9,6 +9,7 @@ use crate::failure::{Failure, one_line};
 use crate::terminal::{escaped, write_error};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use relais_client::Response;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::io::{self, IsTerminal, Write};
 
@@ -126,6 +127,22 @@ impl Printer {
         write_error("\n");
         read?;
         Ok(answer)
+    }
+
+    /// Prints the array under `key` in the chosen format. `-o quiet` prints the `name` of each row.
+    pub(crate) fn list<T: DeserializeOwned>(
+        &self,
+        response: &Response,
+        key: &str,
+        name: impl Fn(&T) -> String,
+        print_table: impl FnOnce(&[T]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match self.format {
+            Format::Json => self.json(response),
+            Format::Jsonl => self.json_rows(response, key),
+            Format::Quiet => response.rows::<T>(key)?.iter().try_for_each(|row| self.line(&name(row))),
+            Format::Table => print_table(&response.rows::<T>(key)?),
+        }
     }
 
     /// Prints the body of a response for `-o json` or `-o jsonl`.

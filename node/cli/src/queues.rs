@@ -119,16 +119,8 @@ impl Queues {
 
 async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get(PATH)).await?;
-    match printer.format {
-        Format::Json => return printer.json(&response),
-        Format::Jsonl => return printer.json_rows(&response, "queues"),
-        Format::Quiet | Format::Table => {}
-    }
-    let queues = response.rows::<types::Queue>("queues")?;
-    if printer.format == Format::Quiet {
-        return queues.iter().try_for_each(|queue| printer.line(&one_line(&queue.name)));
-    }
-    table(printer, &queues).print()
+    let name = |queue: &types::Queue| one_line(&queue.name);
+    printer.list(&response, "queues", name, |queues| table(printer, queues).print())
 }
 
 /// Creates the table of queues.

@@ -206,22 +206,16 @@ async fn create(printer: Printer, access: &mut Access, wanted: Wanted, warned: b
 
 async fn list(printer: Printer, access: &mut Access) -> Result<(), Failure> {
     let response = access.send(&Request::get("/v1/tokens")).await?;
-    match printer.format {
-        Format::Json => printer.json(&response),
-        Format::Jsonl => printer.json_rows(&response, "tokens"),
-        Format::Quiet => response.rows::<types::Token>("tokens")?.iter().try_for_each(|token| printer.line(&token.id)),
-        Format::Table => print(printer, &response),
-    }
+    printer.list(&response, "tokens", |token: &types::Token| token.id.clone(), |rows| print(printer, &response, rows))
 }
 
-fn print(printer: Printer, response: &Response) -> Result<(), Failure> {
-    let tokens: Vec<types::Token> = response.rows("tokens")?;
+fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Result<(), Failure> {
     if tokens.is_empty() {
         printer.note("no tokens; create one: relais token create");
         return Ok(());
     }
     let mut table = Table::new(printer, &["ID", "ROLE", "NAME", "CREATED", "EXPIRES", "STATE", "QUEUES"]);
-    for token in &tokens {
+    for token in tokens {
         let expires = token.expires_at.as_deref();
         table.row([
             token.id.as_str(),

@@ -1,9 +1,9 @@
 //! `relais cluster failovers`: the duration of each phase, and the effect on running jobs.
 
 use crate::failure::Failure;
+use crate::output::Printer;
 use crate::output::humanize::{format_ms, relative_time};
 use crate::output::table::Table;
-use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
 
 const COLUMNS: [&str; 13] = [
@@ -25,19 +25,8 @@ const COLUMNS: [&str; 13] = [
 /// Lists the failovers. `-o json` also has each affected job.
 pub(super) async fn run(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get("/v1/cluster/failovers")).await?;
-    match printer.format {
-        Format::Json => return printer.json(&response),
-        Format::Jsonl => return printer.json_rows(&response, "failovers"),
-        Format::Quiet | Format::Table => {}
-    }
-    let failovers: Vec<types::Failover> = response.rows("failovers")?;
-    if printer.format == Format::Quiet {
-        for failover in failovers {
-            printer.line(&failover.epoch.to_string())?;
-        }
-        return Ok(());
-    }
-    print(printer, &response, &failovers)
+    let epoch = |failover: &types::Failover| failover.epoch.to_string();
+    printer.list(&response, "failovers", epoch, |failovers| print(printer, &response, failovers))
 }
 
 fn print(printer: Printer, response: &Response, failovers: &[types::Failover]) -> Result<(), Failure> {

@@ -3,9 +3,9 @@
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::filter::Filter;
+use crate::output::Printer;
 use crate::output::humanize::{elapsed, relative_time};
 use crate::output::table::Table;
-use crate::output::{Format, Printer};
 use relais_client::url::Query;
 use relais_client::{Request, Response, types};
 use relais_protocol::time::UnixMs;
@@ -46,16 +46,7 @@ impl Jobs {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let printer = self.options.printer();
         let response = self.fetch().await?;
-        match printer.format {
-            Format::Json => printer.json(&response)?,
-            Format::Jsonl => printer.json_rows(&response, "jobs")?,
-            Format::Quiet => {
-                for job in response.rows::<types::Job>("jobs")? {
-                    printer.line(&job.id)?;
-                }
-            }
-            Format::Table => print(printer, &response)?,
-        }
+        printer.list(&response, "jobs", |job: &types::Job| job.id.clone(), |jobs| print(printer, &response, jobs))?;
         Ok(0)
     }
 
@@ -87,13 +78,12 @@ impl Jobs {
     }
 }
 
-fn print(printer: Printer, response: &Response) -> Result<(), Failure> {
-    let jobs: Vec<types::Job> = response.rows("jobs")?;
+fn print(printer: Printer, response: &Response, jobs: &[types::Job]) -> Result<(), Failure> {
     if jobs.is_empty() {
         printer.note("no jobs; submit one: relais submit -- echo hello");
         return Ok(());
     }
-    table(printer, &jobs, response.date).print()?;
+    table(printer, jobs, response.date).print()?;
     let next_cursor = response.json::<Value>()?.get("next_cursor").and_then(Value::as_str).map(str::to_owned);
     if let Some(cursor) = next_cursor {
         printer.note(&format!("more: relais jobs --cursor {cursor}"));

@@ -11,14 +11,8 @@ use serde_json::Value;
 
 pub(super) async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
     let response = client.send(&Request::get("/v1/schedules")).await?;
-    match printer.format {
-        Format::Json => printer.json(&response),
-        Format::Jsonl => printer.json_rows(&response, "schedules"),
-        Format::Quiet => {
-            response.rows::<Schedule>("schedules")?.iter().try_for_each(|schedule| printer.line(&schedule.name))
-        }
-        Format::Table => print_schedules(printer, &response),
-    }
+    let name = |schedule: &Schedule| schedule.name.clone();
+    printer.list(&response, "schedules", name, |schedules| print_schedules(printer, &response, schedules))
 }
 
 pub(super) async fn one(printer: Printer, client: &Client, name: &str) -> Result<(), Failure> {
@@ -66,8 +60,7 @@ fn job_or_reason(run: &Firing) -> String {
     }
 }
 
-fn print_schedules(printer: Printer, response: &Response) -> Result<(), Failure> {
-    let schedules = response.rows::<Schedule>("schedules")?;
+fn print_schedules(printer: Printer, response: &Response, schedules: &[Schedule]) -> Result<(), Failure> {
     if schedules.is_empty() {
         printer.note("no schedules; create one: relais schedules set NAME --cron '0 30 2 * * *' -- COMMAND");
         return Ok(());
@@ -87,7 +80,7 @@ fn print_schedules(printer: Printer, response: &Response) -> Result<(), Failure>
     ];
     let shown = if Table::terminal_fits(printer, 130) { columns.len() } else { 7 };
     let mut table = Table::new(printer, &columns[..shown]);
-    for schedule in &schedules {
+    for schedule in schedules {
         let next =
             schedule.next.first().map(|next| relative_time(Some(next), response.date.filter(|_| printer.terminal)));
         let cells = [
