@@ -3,7 +3,6 @@
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
 use crate::nodes::removal::{Removal, drain_and_wait};
-use crate::output::Format;
 use relais_client::{Client, Request, types};
 use relais_host::data_dir::{LockedDataDir, is_data_dir};
 use relais_host::metrics::machine_id;
@@ -60,14 +59,9 @@ impl Leave {
         let removed: types::NodeRemoved = response.json()?;
         let data_dir = removed.data_dir.unwrap_or_default();
         wait_for_end(Path::new(&data_dir), self.purge).await?;
-        match printer.format {
-            Format::Json | Format::Jsonl => printer.json(&response)?,
-            Format::Quiet => printer.line(&name)?,
-            Format::Table => {
-                let data = if self.purge { "is deleted" } else { "is kept" };
-                printer.line(&one_line(&format!("{name} has left the cluster; its data in {data_dir} {data}")))?;
-            }
-        }
+        let data = if self.purge { "is deleted" } else { "is kept" };
+        let sentence = one_line(&format!("{name} has left the cluster; its data in {data_dir} {data}"));
+        printer.changed(&response, &name, &sentence)?;
         Ok(0)
     }
 }

@@ -145,6 +145,15 @@ impl Printer {
         }
     }
 
+    /// Prints the result of a change: the response as JSON, the `name` of what has changed, or a `sentence` for people.
+    pub(crate) fn changed(&self, response: &Response, name: &str, sentence: &str) -> Result<(), Failure> {
+        match self.format {
+            Format::Json | Format::Jsonl => self.json(response),
+            Format::Quiet => self.line(name),
+            Format::Table => self.line(sentence),
+        }
+    }
+
     /// Prints the body of a response for `-o json` or `-o jsonl`.
     pub(crate) fn json(&self, response: &Response) -> Result<(), Failure> {
         self.json_text(&String::from_utf8_lossy(&response.body))

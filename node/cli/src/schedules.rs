@@ -10,7 +10,7 @@ pub(crate) use show::trouble;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::{Format, Printer};
+use crate::output::Printer;
 use relais_client::types::FieldError;
 use relais_client::{Client, Request};
 
@@ -98,11 +98,7 @@ impl Schedules {
             Command::Rm(Names { names }) => {
                 for name in names {
                     let response = client.send(&Request::delete(format!("/v1/schedules/{name}"))).await?;
-                    match printer.format {
-                        Format::Json | Format::Jsonl => printer.json(&response)?,
-                        Format::Quiet => printer.line(&name)?,
-                        Format::Table => printer.line(&format!("{name} is deleted; its jobs are kept"))?,
-                    }
+                    printer.changed(&response, &name, &format!("{name} is deleted; its jobs are kept"))?;
                 }
             }
             Command::Pause(Names { names }) => for_each(printer, &client, &names, "pause", "is paused").await?,
@@ -135,11 +131,7 @@ async fn for_each(
 ) -> Result<(), Failure> {
     for name in names {
         let response = client.send(&Request::post(format!("/v1/schedules/{name}:{action}"), "{}")).await?;
-        match printer.format {
-            Format::Json | Format::Jsonl => printer.json(&response)?,
-            Format::Quiet => printer.line(name)?,
-            Format::Table => printer.line(&format!("{name} {result}"))?,
-        }
+        printer.changed(&response, name, &format!("{name} {result}"))?;
     }
     Ok(())
 }

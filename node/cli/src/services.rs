@@ -8,7 +8,7 @@ pub(crate) use show::trouble;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::{Format, Printer};
+use crate::output::Printer;
 use relais_client::types::Service;
 use relais_client::{Client, Request, Response};
 use std::time::Duration;
@@ -117,12 +117,8 @@ impl Services {
         } else if service.status == "stopped" && done == "is set" {
             done += &format!(", but stopped; start it with `relais services start {}`", service.name);
         }
-        match printer.format {
-            Format::Json | Format::Jsonl => printer.json(&response),
-            Format::Quiet => printer.line(&change.name.service),
-            Format::Table => printer.line(&format!("{} {done}", change.name.service)),
-        }
-        .map(|()| 0)
+        printer.changed(&response, &change.name.service, &format!("{} {done}", change.name.service))?;
+        Ok(0)
     }
 }
 

@@ -261,11 +261,7 @@ async fn id_of(access: &mut Access, text: &str) -> Result<String, Failure> {
 
 async fn revoke(printer: Printer, access: &mut Access, id: &str) -> Result<(), Failure> {
     let response = access.send(&Request::delete(format!("/v1/tokens/{id}"))).await?;
-    match printer.format {
-        Format::Json | Format::Jsonl => printer.json(&response),
-        Format::Quiet => printer.line(id),
-        Format::Table => printer.line(&format!("{id} is revoked")),
-    }
+    printer.changed(&response, id, &format!("{id} is revoked"))
 }
 
 fn token_id(text: &str) -> Result<String, String> {

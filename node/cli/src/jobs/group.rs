@@ -146,14 +146,11 @@ async fn until_ended(
 /// If a node refuses the request, or no node responds.
 pub(crate) async fn cancel(client: &Client, printer: Printer, id: &str, body: &Value) -> Result<(), Failure> {
     let response = client.send(&Request::post(format!("/v1/groups/{id}:cancel"), body.to_string())).await?;
-    match printer.format {
-        Format::Json | Format::Jsonl => printer.json(&response),
-        Format::Quiet => printer.line(id),
-        Format::Table if response.status == 202 => printer.line(&format!(
-            "group {id}: running jobs are being stopped; `relais wait {id}` waits until they have ended"
-        )),
-        Format::Table => printer.line(&format!("group {id} is cancelled")),
-    }
+    let sentence = match response.status {
+        202 => format!("group {id}: running jobs are being stopped; `relais wait {id}` waits until they have ended"),
+        _ => format!("group {id} is cancelled"),
+    };
+    printer.changed(&response, id, &sentence)
 }
 
 fn has_ended(group: &Group) -> bool {

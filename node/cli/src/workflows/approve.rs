@@ -3,7 +3,6 @@
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::jobs::job_ref::{JobRef, Owner};
-use crate::output::Format;
 use relais_client::Request;
 
 /// An answer to an approval step.
@@ -29,11 +28,7 @@ impl Answer {
             serde_json::json!({"step": self.step, "comment": self.comment}),
         );
         let response = client.send(&Request::post(format!("/v1/runs/{id}:{verb}"), body.to_string())).await?;
-        match printer.format {
-            Format::Json | Format::Jsonl => printer.json(&response),
-            Format::Quiet => printer.line(&id),
-            Format::Table => printer.line(&format!("{} is {}ed", self.step, verb.trim_end_matches('e'))),
-        }
-        .map(|()| 0)
+        printer.changed(&response, &id, &format!("{} is {}ed", self.step, verb.trim_end_matches('e')))?;
+        Ok(0)
     }
 }
