@@ -63,18 +63,12 @@ impl Workflows {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let path = |name: &str| format!("/v1/workflows/{name}");
-        let (name, request, done) = match self.command.unwrap_or(Command::Ls) {
+        let (request, name, done) = match self.command.unwrap_or(Command::Ls) {
             Command::Ls => return list(printer, &client.send(&Request::get("/v1/workflows")).await?).map(|()| 0),
-            Command::Show(Name { name }) => (name.clone(), Request::get(path(&name)), None),
-            Command::Rm(Name { name }) => {
-                (name.clone(), Request::delete(path(&name)), Some("is deleted; its runs are kept"))
-            }
-            Command::Pause(Name { name }) => {
-                (name.clone(), Request::post(path(&name) + ":pause", "{}"), Some("is paused"))
-            }
-            Command::Resume(Name { name }) => {
-                (name.clone(), Request::post(path(&name) + ":resume", "{}"), Some("is resumed"))
-            }
+            Command::Show(Name { name }) => (Request::get(path(&name)), name, None),
+            Command::Rm(Name { name }) => (Request::delete(path(&name)), name, Some("is deleted; its runs are kept")),
+            Command::Pause(Name { name }) => (Request::post(path(&name) + ":pause", "{}"), name, Some("is paused")),
+            Command::Resume(Name { name }) => (Request::post(path(&name) + ":resume", "{}"), name, Some("is resumed")),
         };
         let response = client.send(&request).await?;
         match (printer.format, done) {
