@@ -3,7 +3,7 @@
 use crate::args::{ClientOptions, past_time};
 use crate::failure::Failure;
 use crate::output::csv;
-use crate::output::humanize::relative_time;
+use crate::output::humanize::{or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::url::Query;
@@ -166,13 +166,12 @@ fn print(printer: Printer, entries: &[Box<RawValue>], now: Option<UnixMs>, has_m
     let mut table = Table::new(printer, &["TIME", "TOKEN", "ADDRESS", "ACTION", "TARGET", "RESULT", "COUNT"]);
     for entry in entries {
         let entry = parse(entry)?;
-        let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         table.row([
             relative_time(Some(&entry.time), now),
-            text(&entry.token),
-            text(&entry.address),
+            or_dash(entry.token),
+            or_dash(entry.address),
             entry.action,
-            text(&entry.target),
+            or_dash(entry.target),
             entry.result,
             entry.count.to_string(),
         ]);

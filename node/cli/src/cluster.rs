@@ -219,7 +219,3 @@ async fn handover(printer: Printer, client: &Client, to: Option<String>) -> Resu
         None => printer.line("no dispatcher is elected yet; see `relais cluster status`"),
     }
 }
-
-fn or_dash(number: Option<u64>) -> String {
-    number.map_or_else(|| "-".to_owned(), |number| number.to_string())
-}

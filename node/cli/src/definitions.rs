@@ -1,7 +1,7 @@
 //! The parts that `relais secrets`, `relais connections` and `relais channels` have in common.
 
 use crate::failure::Failure;
-use crate::output::humanize::relative_time;
+use crate::output::humanize::{joined_or, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Definition;
@@ -33,10 +33,6 @@ pub(crate) fn setting(text: &str) -> Result<(String, Value), String> {
     Ok((field.to_owned(), value))
 }
 
-fn or_all(items: &[String]) -> String {
-    if items.is_empty() { "all".to_owned() } else { items.join(", ") }
-}
-
 /// Prints all definitions of a kind.
 pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) -> Result<(), Failure> {
     let plural = format!("{}s", kind.as_str());
@@ -58,11 +54,11 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
         table.row([
             row.name,
             row.version.to_string(),
-            or_all(&row.queues),
-            or_all(&nodes),
+            joined_or(&row.queues, "all"),
+            joined_or(&nodes, "all"),
             relative_time(Some(&row.updated_at), response.date),
             relative_time(row.last_used_at.as_deref(), response.date),
-            row.last_used_by.unwrap_or_else(|| "-".to_owned()),
+            or_dash(row.last_used_by),
         ]);
     }
     table.print()

@@ -4,7 +4,7 @@ pub(crate) mod removal;
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::{format_bytes, format_ms};
+use crate::output::humanize::{format_bytes, format_ms, or_dash};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
@@ -156,7 +156,6 @@ pub(crate) fn table(printer: Printer, nodes: &[types::Node]) -> Table {
 }
 
 fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let rate = |bytes: Option<u64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n as f64))));
     let running = format!("{} of {}", node.running, node.slots);
     [
@@ -168,7 +167,7 @@ fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
         or_dash(node.memory_available_bytes.map(|n| format_bytes(n as f64))),
         rate(node.net_in_bytes_per_second),
         rate(node.net_out_bytes_per_second),
-        or_dash(node.journal_index.map(|n| n.to_string())),
+        or_dash(node.journal_index),
         or_dash(node.last_heard_ms.map(|ms| format!("{} ago", format_ms(ms, true)))),
         node.http.trim_start_matches("http://").to_owned(),
     ]

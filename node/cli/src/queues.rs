@@ -2,7 +2,7 @@
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::format_ms;
+use crate::output::humanize::{format_ms, or_dash};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
@@ -133,7 +133,6 @@ pub(crate) fn table(printer: Printer, queues: &[types::Queue]) -> Table {
 }
 
 fn cells(queue: &types::Queue) -> [String; COLUMNS.len()] {
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let state = match (queue.paused, queue.held_by.as_deref()) {
         (true, _) => "paused",
         (false, Some("concurrency")) => "at its limit",
@@ -147,7 +146,7 @@ fn cells(queue: &types::Queue) -> [String; COLUMNS.len()] {
         queue.running.to_string(),
         (queue.scheduled + queue.retrying).to_string(),
         or_dash(queue.oldest_age_ms.map(|ms| format_ms(ms, true))),
-        or_dash(queue.concurrency.map(|limit| limit.to_string())),
+        or_dash(queue.concurrency),
         or_dash(queue.rate.as_ref().map(|rate| format!("{}/{}", rate.count, rate.per))),
         queue.weight.to_string(),
     ]

@@ -7,7 +7,7 @@ pub(crate) mod runs;
 
 use crate::args::ClientOptions;
 use crate::failure::Failure;
-use crate::output::humanize::relative_time;
+use crate::output::humanize::{joined_or, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Workflow;
@@ -99,15 +99,7 @@ fn list(printer: Printer, response: &Response) -> Result<(), Failure> {
             {
                 let [next, last] = [next.first(), last_success_at.as_ref()]
                     .map(|time| relative_time(time.map(String::as_str), response.date));
-                table.row([
-                    name,
-                    status,
-                    next,
-                    last,
-                    consecutive_failures.to_string(),
-                    project.unwrap_or_else(|| "-".to_owned()),
-                    version,
-                ]);
+                table.row([name, status, next, last, consecutive_failures.to_string(), or_dash(project), version]);
             }
             table.print()
         }
@@ -132,10 +124,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     if let Some(scan) = &workflow.failed_scan {
         table.field("last scan", &format!("job {} has failed: {}", scan.job, scan.error));
     }
-    table.field(
-        "alerts go to",
-        &if workflow.channels.is_empty() { "nobody".to_owned() } else { workflow.channels.join(", ") },
-    );
+    table.field("alerts go to", &joined_or(&workflow.channels, "nobody"));
     for (name, param) in workflow.params.iter().flatten() {
         let mut text = format!("{name}: {}", param.r#type.as_deref().unwrap_or("string"));
         text.extend((!param.choices.is_empty()).then(|| format!(", one of {}", Value::from(param.choices.clone()))));

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::output::Printer;
-use crate::output::humanize::{format_ms, relative_time};
+use crate::output::humanize::{format_ms, or_dash, relative_time};
 use crate::output::table::Table;
 use relais_client::{Client, Request, Response, types};
 
@@ -34,14 +34,13 @@ fn print(printer: Printer, response: &Response, failovers: &[types::Failover]) -
         printer.note("no failovers yet");
         return Ok(());
     }
-    let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-    let ms = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), |ms| format_ms(ms, true));
+    let ms = |ms: Option<u64>| or_dash(ms.map(|ms| format_ms(ms, true)));
     let mut table = Table::new(printer, &COLUMNS);
     for failover in failovers {
         let (phases, jobs) = (&failover.phases_ms, &failover.jobs);
         table.row([
             failover.epoch.to_string(),
-            text(&failover.from),
+            or_dash(failover.from.as_deref()),
             failover.to.clone(),
             failover.cause.clone(),
             relative_time(Some(&failover.elected_at), response.date),

@@ -2,8 +2,8 @@
 //!
 //! Before it changes anything, it shows the state of the remaining journals and the affected jobs, and asks.
 
-use crate::cluster::or_dash;
 use crate::failure::{Failure, one_line};
+use crate::output::humanize::or_dash;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::RecoveryPlan;

@@ -51,6 +51,16 @@ pub(crate) fn plural(count: impl ToString, thing: &str) -> String {
     }
 }
 
+/// Formats a value for a table, or `-` if there is none.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Joins items with commas. Returns `if_empty` if there are none.
+pub(crate) fn joined_or(items: &[String], if_empty: &str) -> String {
+    if items.is_empty() { if_empty.to_owned() } else { items.join(", ") }
+}
+
 /// Formats a number of bytes with binary units: `512B`, `3.4GiB`.
 pub(crate) fn format_bytes(amount: f64) -> String {
     let mut amount = amount.max(0.0);

@@ -1,7 +1,7 @@
 //! `relais schedules ls` and `relais schedules show`.
 
 use crate::failure::Failure;
-use crate::output::humanize::{format_ms, relative_time};
+use crate::output::humanize::{format_ms, joined_or, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{Firing, FiringCounts, JobTemplate, Schedule};
@@ -133,10 +133,7 @@ fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing], now: O
     table.field("overlap", &schedule.overlap);
     table.field("start deadline", schedule.start_deadline.as_deref().unwrap_or_default());
     table.field("random delay", schedule.random_delay.as_deref().unwrap_or_default());
-    table.field(
-        "alerts go to",
-        &if schedule.channels.is_empty() { "nobody".to_owned() } else { schedule.channels.join(", ") },
-    );
+    table.field("alerts go to", &joined_or(&schedule.channels, "nobody"));
     table.field("late after", schedule.alert.as_ref().and_then(|rule| rule.late.as_deref()).unwrap_or_default());
     table.field("next", &if schedule.paused { "paused".to_owned() } else { schedule.next.join(", ") });
     let FiringCounts { fired, triggered, skipped, missed, .. } = &schedule.counts;

@@ -1,7 +1,7 @@
 //! Prints services and their instances.
 
 use crate::failure::{Failure, one_line};
-use crate::output::humanize::relative_time;
+use crate::output::humanize::{joined_or, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::Response;
@@ -65,10 +65,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
             other => table.field(field, &other.to_string()),
         }
     }
-    table.field(
-        "alerts go to",
-        &if service.channels.is_empty() { "nobody".to_owned() } else { service.channels.join(", ") },
-    );
+    table.field("alerts go to", &joined_or(&service.channels, "nobody"));
     for one in &service.instances {
         let mut text = one.state.clone();
         text.extend(one.node.iter().map(|node| format!(" on {node}")));
