@@ -3,10 +3,10 @@
 use crate::bench::QUEUE;
 use crate::bench::clients::LoadClients;
 use crate::failure::Failure;
+use crate::jobs::list::all_matching;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_client::types::JobPage;
-use relais_client::{Client, Request, types};
+use relais_client::{Client, types};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -79,7 +79,7 @@ impl Report {
     ) -> Result<Self, Failure> {
         let acknowledged = clients.acknowledged();
         let distinct: BTreeSet<&str> = acknowledged.iter().map(String::as_str).collect();
-        let rows = stored_jobs(client, clients.label()).await?;
+        let rows = all_matching(client, &format!("queue={QUEUE}&label=bench:{}", clients.label()), |job| job).await?;
         let stored: BTreeSet<&str> = rows.iter().map(|row| row.id.as_str()).collect();
         let lost = distinct.difference(&stored).count() as u64;
         let repeated = acknowledged.len() - distinct.len();
@@ -147,20 +147,6 @@ impl Report {
 
     fn verdict(&self) -> &'static str {
         if self.good { "good" } else { "not good" }
-    }
-}
-
-/// Returns all jobs with the label.
-async fn stored_jobs(client: &Client, label: &str) -> Result<Vec<types::Job>, Failure> {
-    let (mut jobs, mut cursor) = (Vec::new(), String::new());
-    loop {
-        let path = format!("/v1/jobs?queue={QUEUE}&label=bench:{label}&limit=500{cursor}");
-        let page: JobPage = client.send(&Request::get(path)).await?.json()?;
-        jobs.extend(page.jobs);
-        match page.next_cursor {
-            Some(next) => cursor = format!("&cursor={next}"),
-            None => return Ok(jobs),
-        }
     }
 }
 

@@ -3,11 +3,11 @@
 use crate::drill::clients::Observations;
 use crate::drill::faults::InjectedFault;
 use crate::failure::{Failure, one_line};
+use crate::jobs::list::all_matching;
 use crate::output::humanize::format_ms;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_client::types::JobPage;
-use relais_client::{Client, Request};
+use relais_client::Client;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -138,27 +138,14 @@ impl Report {
 
 /// Returns the ids of all jobs with the label, as soon as all acknowledged ones are among them or the time is over.
 async fn stored_jobs(client: &Client, label: &str, acknowledged: &BTreeSet<&str>) -> Result<BTreeSet<String>, Failure> {
+    let filter = format!("label=drill:{label}");
     let deadline = Instant::now() + VISIBILITY_TIMEOUT;
     loop {
-        let stored = jobs_with_label(client, label).await?;
+        let stored: BTreeSet<String> = all_matching(client, &filter, |job| job.id).await?.into_iter().collect();
         if acknowledged.iter().all(|id| stored.contains(*id)) || Instant::now() >= deadline {
             return Ok(stored);
         }
         sleep(Duration::from_millis(200)).await;
-    }
-}
-
-async fn jobs_with_label(client: &Client, label: &str) -> Result<BTreeSet<String>, Failure> {
-    let mut ids = BTreeSet::new();
-    let mut cursor = String::new();
-    loop {
-        let path = format!("/v1/jobs?label=drill:{label}&limit=500{cursor}");
-        let page: JobPage = client.send(&Request::get(path)).await?.json()?;
-        ids.extend(page.jobs.into_iter().map(|job| job.id));
-        match page.next_cursor {
-            Some(next) => cursor = format!("&cursor={next}"),
-            None => return Ok(ids),
-        }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::output::Printer;
 use crate::output::humanize::{elapsed, relative_time};
 use crate::output::table::Table;
 use relais_client::url::Query;
-use relais_client::{Request, Response, types};
+use relais_client::{Client, Request, Response, types};
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -75,6 +75,24 @@ impl Jobs {
             query.append_pair("cursor", cursor);
         }
         query.path("/v1/jobs")
+    }
+}
+
+/// Reads all pages of the jobs that match `filter`, a query string. Returns what `keep` takes from each job.
+pub(crate) async fn all_matching<T>(
+    client: &Client,
+    filter: &str,
+    keep: fn(types::Job) -> T,
+) -> Result<Vec<T>, Failure> {
+    let (mut kept, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let path = format!("/v1/jobs?{filter}&limit=500{cursor}");
+        let page: types::JobPage = client.send(&Request::get(path)).await?.json()?;
+        kept.extend(page.jobs.into_iter().map(keep));
+        match page.next_cursor {
+            Some(next) => cursor = format!("&cursor={next}"),
+            None => return Ok(kept),
+        }
     }
 }
 
