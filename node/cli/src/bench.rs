@@ -78,7 +78,7 @@ impl Bench {
         };
         let cancelled = cancel_remaining(&client, clients.label()).await;
         let report = match measurements {
-            Ok(measurements) => create_report(&client, &clients, measurements, before).await,
+            Ok(measurements) => Report::new(&client, &clients, measurements, before).await,
             Err(failure) => Err(failure),
         };
         set_retention(&client, QUEUE, Some(RETENTION)).await?;
@@ -112,16 +112,6 @@ impl Bench {
             job_latencies,
         })
     }
-}
-
-async fn create_report(
-    client: &Client,
-    clients: &LoadClients,
-    measurements: Measurements,
-    before: types::Cluster,
-) -> Result<Report, Failure> {
-    let after = running_cluster(client).await?;
-    Report::new(client, clients, measurements, (before, after)).await
 }
 
 /// Returns the state of the cluster.

@@ -1,7 +1,7 @@
 //! The results of a benchmark, and a comparison of the acknowledged jobs with the stored ones.
 
-use crate::bench::QUEUE;
 use crate::bench::clients::LoadClients;
+use crate::bench::{QUEUE, running_cluster};
 use crate::failure::Failure;
 use crate::jobs::list::all_matching;
 use crate::output::table::Table;
@@ -75,8 +75,9 @@ impl Report {
         client: &Client,
         clients: &LoadClients,
         measured: Measurements,
-        (before, after): (types::Cluster, types::Cluster),
+        before: types::Cluster,
     ) -> Result<Self, Failure> {
+        let after = running_cluster(client).await?;
         let acknowledged = clients.acknowledged();
         let distinct: BTreeSet<&str> = acknowledged.iter().map(String::as_str).collect();
         let rows = all_matching(client, &format!("queue={QUEUE}&label=bench:{}", clients.label()), |job| job).await?;
