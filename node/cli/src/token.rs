@@ -52,23 +52,7 @@ Examples:
   relais token create --role read --name grafana
   relais token create --role submit --name contractor --ttl 30d --queue etl --queue 'etl-*'
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
-    Create {
-        /// Create an API token with this role instead of a join token
-        #[arg(long, value_parser = ["admin", "submit", "run", "read"])]
-        role: Option<String>,
-        /// A name for the API token, such as its purpose
-        #[arg(long, requires = "role")]
-        name: Option<String>,
-        /// Limit the API token to the jobs of this queue, or of all queues that begin like `etl-*`; can be repeated
-        #[arg(long, value_name = "QUEUE", requires = "role")]
-        queue: Vec<String>,
-        /// How long the token is valid [default: 24h for a join token, without end for an API token]
-        #[arg(long, value_name = "DURATION", value_parser = args::duration)]
-        ttl: Option<Duration>,
-        /// Do not ask before the first API token is created
-        #[arg(long)]
-        yes: bool,
-    },
+    Create(Create),
     /// List the tokens without their secrets
     #[command(after_help = "Example:\n  relais token ls -o json")]
     Ls,
@@ -81,14 +65,23 @@ Examples:
     },
 }
 
-/// A token to create.
-struct Wanted {
-    /// The role of an API token. `None` means a join token.
+#[derive(clap::Args)]
+struct Create {
+    /// Create an API token with this role instead of a join token
+    #[arg(long, value_parser = ["admin", "submit", "run", "read"])]
     role: Option<String>,
+    /// A name for the API token, such as its purpose
+    #[arg(long, requires = "role")]
     name: Option<String>,
+    /// Limit the API token to the jobs of this queue, or of all queues that begin like `etl-*`; can be repeated
+    #[arg(long, value_name = "QUEUE", requires = "role")]
+    queue: Vec<String>,
+    /// How long the token is valid [default: 24h for a join token, without end for an API token]
+    #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     ttl: Option<Duration>,
-    /// The queues that it is limited to; empty for all.
-    queues: Vec<String>,
+    /// Do not ask before the first API token is created
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Token {
@@ -96,12 +89,12 @@ impl Token {
         let printer = self.options.printer();
         let access = &mut Access::new(&self.options, self.data_dir.as_deref())?;
         match self.command {
-            Command::Create { role, name, ttl, queue: queues, yes } => {
-                let warned = role.is_some() && printer.can_ask() && is_first(access).await?;
+            Command::Create(wanted) => {
+                let warned = wanted.role.is_some() && printer.can_ask() && is_first(access).await?;
                 if warned {
-                    prepare_first(printer, &mut access.client, role.as_deref(), yes).await?;
+                    prepare_first(printer, &mut access.client, wanted.role.as_deref(), wanted.yes).await?;
                 }
-                create(printer, access, Wanted { role, name, ttl, queues }, warned).await?;
+                create(printer, access, wanted, warned).await?;
             }
             Command::Ls => list(printer, access).await?,
             Command::Revoke { ids } => {
@@ -159,7 +152,7 @@ fn ttl_text(ttl: Duration) -> String {
 }
 
 /// Creates a token and prints it. `warned` means that the user knows the effect of the first API token.
-async fn create(printer: Printer, access: &mut Access, wanted: Wanted, warned: bool) -> Result<(), Failure> {
+async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: bool) -> Result<(), Failure> {
     let body = match wanted.role {
         None => join_token_body(wanted.ttl.unwrap_or(JOIN_TTL)),
         Some(role) => {
@@ -168,8 +161,8 @@ async fn create(printer: Printer, access: &mut Access, wanted: Wanted, warned: b
             for (key, value) in fields.into_iter().filter_map(|(key, value)| Some((key, value?))) {
                 body[key] = value.into();
             }
-            if !wanted.queues.is_empty() {
-                body["queues"] = wanted.queues.into();
+            if !wanted.queue.is_empty() {
+                body["queues"] = wanted.queue.into();
             }
             body.to_string()
         }
