@@ -9,7 +9,6 @@ use crate::base::election::Changes;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use relais_api::Api;
 use relais_api::backend::{ForwardedHead, ForwardedRequest, ForwardedResponse};
@@ -29,7 +28,8 @@ pub(crate) struct Forwarding {
     node: Arc<Node>,
     client: Arc<DispatcherClient>,
     replica: Arc<Replica>,
-    api: OnceLock<Box<dyn LocalApi>>,
+    /// The HTTP API of this node. The HTTP server owns it.
+    api: OnceLock<Weak<Api>>,
     permits: Arc<Semaphore>,
 }
 
@@ -54,41 +54,14 @@ const TOKEN_LIMIT: Duration = Duration::from_secs(2);
 /// Size limit of one frame of a body.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The HTTP API of this node, as the services use it.
-pub(crate) trait LocalApi: Send + Sync {
-    /// Returns the status of a token as JSON, by the hex form of its hash.
-    fn token(&self, hex: &[u8]) -> Vec<u8>;
-    /// Answers a request that another node has authorized.
-    fn answer(&self, request: ForwardedRequest) -> BoxFuture<'static, ForwardedResponse>;
-}
-
-/// A [`LocalApi`] that does not keep the API alive: the HTTP server owns it.
-pub(crate) struct WeakApi(Weak<Api>);
-
-impl WeakApi {
-    /// Wraps an API.
-    pub(crate) fn of(api: &Arc<Api>) -> Box<dyn LocalApi> {
-        Box::new(Self(Arc::downgrade(api)))
-    }
-}
-
-impl LocalApi for WeakApi {
-    fn token(&self, hex: &[u8]) -> Vec<u8> {
-        self.0.upgrade().map(|api| api.token_status_json(hex)).unwrap_or_default()
-    }
-
-    fn answer(&self, request: ForwardedRequest) -> BoxFuture<'static, ForwardedResponse> {
-        let api = self.0.upgrade();
-        async move {
-            match api {
-                Some(api) => api.answer_forwarded(request).await,
-                None => ForwardedResponse {
-                    head: ForwardedHead { status: 503, ..ForwardedHead::default() },
-                    body: stream::empty().boxed(),
-                },
-            }
-        }
-        .boxed()
+/// Answers a request that another node has authorized. `api` is `None` once the HTTP server has stopped.
+async fn answer_with(api: Option<Arc<Api>>, request: ForwardedRequest) -> ForwardedResponse {
+    match api {
+        Some(api) => api.answer_forwarded(request).await,
+        None => ForwardedResponse {
+            head: ForwardedHead { status: 503, ..ForwardedHead::default() },
+            body: stream::empty().boxed(),
+        },
     }
 }
 
@@ -152,8 +125,8 @@ fn body_of(recv: FrameReceiver, changed: Changes) -> stream::BoxStream<'static, 
 
 impl Forwarding {
     /// Sets the HTTP API, once it has started.
-    pub(crate) fn set_api(&self, api: Box<dyn LocalApi>) {
-        let _ = self.api.set(api);
+    pub(crate) fn set_api(&self, api: &Arc<Api>) {
+        let _ = self.api.set(Arc::downgrade(api));
     }
 
     /// Forwards a request to another node: the dispatcher, or any other one that can answer. A node that has just
@@ -253,7 +226,8 @@ impl Forwarding {
     pub(crate) fn token_reply(&self, hex: &[u8]) -> Reply {
         match self.api.get().filter(|_| self.replica.has_ledger()) {
             Some(api) => {
-                Reply::TokenLookup { status: 200, content_type: "application/json".to_owned(), body: api.token(hex) }
+                let body = api.upgrade().map(|api| api.token_status_json(hex)).unwrap_or_default();
+                Reply::TokenLookup { status: 200, content_type: "application/json".to_owned(), body }
             }
             None => Reply::Failed("this node has no ledger either".to_owned()),
         }
@@ -273,7 +247,7 @@ impl Forwarding {
             return send.finish();
         };
         let response = tokio::select! {
-            response = api.answer(request) => response,
+            response = answer_with(api.upgrade(), request).boxed() => response,
             // The node that asked, or its client, has disconnected.
             () = send.closed() => return,
         };

@@ -8,7 +8,6 @@ use crate::base::state_writer::StateWriter;
 use crate::base::supervisor;
 use crate::base::supervisor::Shutdown;
 use crate::cluster::certificates::http_names;
-use crate::cluster::forwarding::WeakApi;
 use crate::run::StartFailed;
 use crate::run::actors::NodeOfDispatcher;
 use crate::run::api_backend::ApiBackend;
@@ -420,7 +419,7 @@ fn start_http(
     if let Err(error) = access.write(&node.folders) {
         tracing::warn!(%error, "`relais token create --data-dir` will not work until the next start");
     }
-    services.forwarding.set_api(WeakApi::of(&api));
+    services.forwarding.set_api(&api);
     let handle = server.handle();
     actix_rt::spawn(server);
     Ok(handle)
