@@ -22,27 +22,23 @@ const SEARCH_LIMIT: Duration = Duration::from_secs(60);
 /// The pause before all nodes are asked again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Reads files of jobs.
+/// Reads and stores the files of jobs, for the executors.
+#[derive(Clone)]
 pub(crate) struct JobFiles {
-    node: Arc<Node>,
+    pub node: Arc<Node>,
+    pub client: Arc<DispatcherClient>,
+}
+
+/// Returns a piece if the ledger of this node has it.
+pub(crate) fn own_piece(node: &Node, file: FileHash, index: u32) -> Option<Bytes> {
+    node.ledger.own().file_piece(file, index)
 }
 
 impl JobFiles {
-    /// Creates the service. It does nothing until its methods are called.
-    #[must_use]
-    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
-        Arc::new(Self { node })
-    }
-
-    /// Returns a piece if the ledger of this node has it.
-    pub(crate) fn own_piece(&self, file: FileHash, index: u32) -> Option<Bytes> {
-        self.node.ledger.own().file_piece(file, index)
-    }
-
     async fn find(&self, file: FileHash, index: u32) -> Result<Bytes, String> {
         let deadline = Instant::now() + SEARCH_LIMIT;
         loop {
-            if let Some(piece) = self.own_piece(file, index) {
+            if let Some(piece) = own_piece(&self.node, file, index) {
                 return Ok(piece);
             }
             for node in self.candidates() {
@@ -66,12 +62,9 @@ impl JobFiles {
     }
 }
 
-/// [`JobFiles`] for the executors.
-pub(crate) struct WorkerFiles(pub Arc<JobFiles>, pub Arc<DispatcherClient>);
-
-impl FileStore for WorkerFiles {
+impl FileStore for JobFiles {
     fn piece(&self, file: FileHash, index: u32) -> BoxFuture<'static, Result<Bytes, String>> {
-        let files = self.0.clone();
+        let files = self.clone();
         async move { files.find(file, index).await }.boxed()
     }
 
@@ -79,7 +72,7 @@ impl FileStore for WorkerFiles {
         let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
         let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
         records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));
-        let (client, deadline) = (self.1.clone(), Instant::now() + SEARCH_LIMIT);
+        let (client, deadline) = (self.client.clone(), Instant::now() + SEARCH_LIMIT);
         async move {
             loop {
                 let why = match client.clone().propose(records.clone()).await.map(|mut done| done.outcomes.each.pop()) {

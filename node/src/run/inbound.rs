@@ -1,6 +1,7 @@
 //! Passes messages of other nodes to the services.
 
 use crate::cluster::certificate_request::JoinReply;
+use crate::jobs::files;
 use crate::run::actors::OrdersCall;
 use crate::run::services::Services;
 use bytes::Bytes;
@@ -211,7 +212,7 @@ impl Services {
             Call::Actors => self.status.actors_reply(),
             Call::ClusterMetadata { have } => self.replica.metadata_reply(have),
             Call::Known(jobs) => self.output.known_reply(&jobs).await,
-            Call::FilePiece(file, index) => Reply::FilePiece(self.files.own_piece(file, index)),
+            Call::FilePiece(file, index) => Reply::FilePiece(files::own_piece(node, file, index)),
             Call::RemoveNode { node: other, force, dry_run } => {
                 node.reply(self.removal.clone().remove_here(other, force, dry_run).await)
             }

@@ -24,7 +24,6 @@ use crate::cluster::upgrade;
 use crate::cluster::voters::Voters;
 use crate::jobs::copy_tunnels::CopyTunnels;
 use crate::jobs::external_output::ExternalOutput;
-use crate::jobs::files::JobFiles;
 use crate::jobs::inputs::JobInputs;
 use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
@@ -76,8 +75,6 @@ pub(crate) struct Services {
     pub output: Arc<JobOutput>,
     /// The output that external workers send.
     pub external_output: Arc<ExternalOutput>,
-    /// The files that travel with jobs.
-    pub files: Arc<JobFiles>,
     /// The secrets and checkpoints of jobs.
     pub inputs: Arc<JobInputs>,
     /// Connects the two nodes of a copy.
@@ -160,7 +157,6 @@ impl Services {
             admission: Admission::new(node.clone(), client.clone(), voters.clone(), removal.clone()),
             removal,
             departure,
-            files: JobFiles::new(node.clone()),
             tunnels: CopyTunnels::new(node.clone(), inputs.clone(), output.store.clone()),
             external_output: ExternalOutput::new(node.clone(), inputs.clone(), output.store.clone()),
             inputs,

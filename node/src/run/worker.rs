@@ -4,7 +4,7 @@ use crate::base::exit::give_up;
 use crate::base::supervisor;
 use crate::base::supervisor::Shutdown;
 use crate::jobs::copy_executor::CopyExecutor;
-use crate::jobs::files::WorkerFiles;
+use crate::jobs::files::JobFiles;
 use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
@@ -68,7 +68,7 @@ pub(super) fn start_worker(
     let executors = match &spawner {
         Some(spawner) => {
             let own = custom.iter().flat_map(|custom| custom.handlers.executors(&clock, custom.runtime));
-            let files = Arc::new(WorkerFiles(services.files.clone(), services.client.clone()));
+            let files = Arc::new(JobFiles { node: node.clone(), client: services.client.clone() });
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock))
                 .with_files(files)
                 .with_spare_folders(node.folders.spare());
