@@ -35,65 +35,52 @@ const FAULT_DELAY: Duration = Duration::from_millis(100);
 /// Time for another node to accept a fault.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(3);
 
-/// Injects faults for `relais drill`.
-pub(crate) struct Drills {
+/// Injects a fault into the node `at`, which may be this or another one.
+pub(crate) async fn start_at(
     node: Arc<Node>,
+    at: NodeId,
+    fault: DrillFault,
+    for_ms: u64,
+) -> Result<(), OperationFailed> {
+    if at == node.id {
+        return start(&node, fault, for_ms);
+    }
+    node.ask(at, &Call::Drill { fault, for_ms }, ACCEPT_LIMIT).await.map(drop)
 }
 
-impl Drills {
-    /// Creates the service. It does nothing until its methods are called.
-    #[must_use]
-    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
-        Arc::new(Self { node })
+/// Injects a fault into this node after a short delay, if the cluster's settings allow drills.
+pub(crate) fn start(node: &Arc<Node>, fault: DrillFault, for_ms: u64) -> Result<(), OperationFailed> {
+    if !node.ledger.read().settings().drill {
+        let why = "this cluster does not allow drills; allow them with `relais cluster set drill=on`";
+        return Err(OperationFailed::Refused(why.to_owned()));
     }
+    let duration = Duration::from_millis(for_ms.min(DRILL_MS_MAX));
+    tracing::warn!(?fault, ?duration, "injecting a fault into this node, for a drill");
+    let shared = node.clone();
+    node.runtime.spawn(async move {
+        sleep(FAULT_DELAY).await;
+        inject(&shared, fault, duration).await;
+    });
+    Ok(())
+}
 
-    /// Injects a fault into `node`, which may be this or another one.
-    pub(crate) async fn start_at(
-        self: Arc<Self>,
-        node: NodeId,
-        fault: DrillFault,
-        for_ms: u64,
-    ) -> Result<(), OperationFailed> {
-        if node == self.node.id {
-            return self.start(fault, for_ms);
-        }
-        self.node.ask(node, &Call::Drill { fault, for_ms }, ACCEPT_LIMIT).await.map(drop)
-    }
-
-    /// Injects a fault into this node after a short delay, if the cluster's settings allow drills.
-    pub(crate) fn start(self: &Arc<Self>, fault: DrillFault, for_ms: u64) -> Result<(), OperationFailed> {
-        if !self.node.ledger.read().settings().drill {
-            let why = "this cluster does not allow drills; allow them with `relais cluster set drill=on`";
-            return Err(OperationFailed::Refused(why.to_owned()));
-        }
-        let duration = Duration::from_millis(for_ms.min(DRILL_MS_MAX));
-        tracing::warn!(?fault, ?duration, "injecting a fault into this node, for a drill");
-        let drills = self.clone();
-        self.node.runtime.spawn(async move {
-            sleep(FAULT_DELAY).await;
-            drills.inject(fault, duration).await;
-        });
-        Ok(())
-    }
-
-    async fn inject(&self, fault: DrillFault, duration: Duration) {
-        let failed = match fault {
-            DrillFault::Kill => Some(kill_and_restart(duration)),
-            DrillFault::Pause => tokio::task::spawn_blocking(move || pause(duration))
-                .await
-                .map_or_else(|error| Some(error.into()), Result::err),
-            DrillFault::Restart => request_restart().err(),
-            DrillFault::Cut => {
-                if let Some(transport) = self.node.transport().filter(|transport| transport.simulate_partition(true)) {
-                    sleep(duration).await;
-                    transport.simulate_partition(false);
-                }
-                None
+async fn inject(node: &Node, fault: DrillFault, duration: Duration) {
+    let failed = match fault {
+        DrillFault::Kill => Some(kill_and_restart(duration)),
+        DrillFault::Pause => tokio::task::spawn_blocking(move || pause(duration))
+            .await
+            .map_or_else(|error| Some(error.into()), Result::err),
+        DrillFault::Restart => request_restart().err(),
+        DrillFault::Cut => {
+            if let Some(transport) = node.transport().filter(|transport| transport.simulate_partition(true)) {
+                sleep(duration).await;
+                transport.simulate_partition(false);
             }
-        };
-        if let Some(error) = failed {
-            tracing::error!(%error, ?fault, "could not inject the fault of a drill");
+            None
         }
+    };
+    if let Some(error) = failed {
+        tracing::error!(%error, ?fault, "could not inject the fault of a drill");
     }
 }
 

@@ -1,5 +1,6 @@
 //! The HTTP API's access to its node.
 
+use crate::operations::drill;
 use crate::run::services::Services;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -213,7 +214,7 @@ impl Backend for ApiBackend {
     }
 
     fn drill(&self, node: NodeId, fault: DrillFault, for_ms: u64) -> BoxFuture<'static, Result<(), OperationFailed>> {
-        self.try_on_runtime(OperationFailed::Unavailable, self.0.drills.clone().start_at(node, fault, for_ms))
+        self.try_on_runtime(OperationFailed::Unavailable, drill::start_at(self.0.node.clone(), node, fault, for_ms))
     }
 
     fn holdings(&self) -> JournalSummary {

@@ -2,6 +2,7 @@
 
 use crate::cluster::certificate_request::JoinReply;
 use crate::jobs::files;
+use crate::operations::drill;
 use crate::run::actors::OrdersCall;
 use crate::run::services::Services;
 use bytes::Bytes;
@@ -190,7 +191,7 @@ impl Services {
             },
             Call::Handover(to) => node.reply(self.handover.clone().hand_over_here(to).await.map(Reply::HandedOver)),
             Call::Drill { fault, for_ms } => {
-                node.reply(self.drills.start(fault, for_ms).map(|()| Reply::FaultAccepted))
+                node.reply(drill::start(node, fault, for_ms).map(|()| Reply::FaultAccepted))
             }
             Call::Lineage => self.replica.lineage_reply(),
             Call::RemoveVoter(voter, incarnation) => {

@@ -31,7 +31,6 @@ use crate::jobs::secrets::Secrets;
 use crate::jobs::{instances, scans, webhooks, workflows};
 use crate::operations::alerts;
 use crate::operations::backup::Backups;
-use crate::operations::drill::Drills;
 use crate::operations::status::Status;
 use parking_lot::Mutex;
 use relais_host::data_dir::{DataDir, latest_damaged_journal};
@@ -91,8 +90,6 @@ pub(crate) struct Services {
     pub backups: Arc<Backups>,
     /// Stops a node that runs on a copied data directory.
     pub duplicate_guard: Arc<DuplicateGuard>,
-    /// Injects faults for drills.
-    pub drills: Arc<Drills>,
     /// Keeps the certificates of this node valid.
     pub certificates: Arc<Certificates>,
 }
@@ -165,7 +162,6 @@ impl Services {
             replica_check: ReplicaCheck::new(node.clone()),
             backups: Backups::new(node.clone(), client.clone(), shortages.clone(), keys.clone()),
             duplicate_guard: DuplicateGuard::new(node.clone(), parts.is_moved),
-            drills: Drills::new(node.clone()),
             certificates,
             node,
             shortages,
