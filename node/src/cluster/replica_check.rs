@@ -9,19 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Compares the replicas' rows.
-pub(crate) struct ReplicaCheck {
-    node: Arc<Node>,
-}
-
-impl ReplicaCheck {
-    /// Creates the service. It does nothing until its methods are called.
-    #[must_use]
-    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
-        Arc::new(Self { node })
-    }
-}
-
 /// Time for a replica to reach the index of the hash.
 const COMPARE_LIMIT: Duration = Duration::from_secs(30);
 /// The pause between two requests.
@@ -30,48 +17,46 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Index, number of rows, and hash of the rows.
 type RowHash = (Index, u64, u128);
 
-impl ReplicaCheck {
-    /// Returns the last hash of the local rows.
-    pub(crate) fn last(&self) -> Option<RowHash> {
-        let hashed = *self.node.journal()?.hashed_checkpoint().borrow();
-        hashed.map(|at| (at.index, at.rows, at.hash))
-    }
+/// Returns the last hash of the local rows.
+pub(crate) fn last(node: &Node) -> Option<RowHash> {
+    let hashed = *node.journal()?.hashed_checkpoint().borrow();
+    hashed.map(|at| (at.index, at.rows, at.hash))
+}
 
-    /// Compares the voters after each new hash, as long as the node runs.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let Some(journal) = self.node.journal() else { return };
-        let mut hashes = journal.hashed_checkpoint();
-        while hashes.changed().await.is_ok() {
-            let view = self.node.election.view();
-            let Some(own) = self.last().filter(|_| view.is_dispatcher) else { continue };
-            for node in view.voters.iter().copied().filter(|node| *node != self.node.id) {
-                self.compare(node, own).await;
-            }
+/// Compares the voters after each new hash, as long as the node runs.
+pub(crate) async fn run(node: Arc<Node>) {
+    let Some(journal) = node.journal() else { return };
+    let mut hashes = journal.hashed_checkpoint();
+    while hashes.changed().await.is_ok() {
+        let view = node.election.view();
+        let Some(own) = last(&node).filter(|_| view.is_dispatcher) else { continue };
+        for other in view.voters.iter().copied().filter(|other| *other != node.id) {
+            compare(&node, other, own).await;
         }
     }
+}
 
-    async fn compare(&self, node: NodeId, own: RowHash) {
-        let deadline = tokio::time::Instant::now() + COMPARE_LIMIT;
-        while tokio::time::Instant::now() < deadline {
-            match self.last_of(node).await {
-                Some(theirs) if theirs.0 == own.0 => {
-                    self.node.counters.comparisons.fetch_add(1, Ordering::Relaxed);
-                    if theirs != own {
-                        self.node.counters.disagreements.fetch_add(1, Ordering::Relaxed);
-                        tracing::error!(%node, index = %own.0, "the rows of this node differ from the dispatcher's at the same index: its journal is damaged; stop it, move its journal folder aside and start it again");
-                    }
-                    return;
+async fn compare(node: &Node, other: NodeId, own: RowHash) {
+    let deadline = tokio::time::Instant::now() + COMPARE_LIMIT;
+    while tokio::time::Instant::now() < deadline {
+        match last_of(node, other).await {
+            Some(theirs) if theirs.0 == own.0 => {
+                node.counters.comparisons.fetch_add(1, Ordering::Relaxed);
+                if theirs != own {
+                    node.counters.disagreements.fetch_add(1, Ordering::Relaxed);
+                    tracing::error!(node = %other, index = %own.0, "the rows of this node differ from the dispatcher's at the same index: its journal is damaged; stop it, move its journal folder aside and start it again");
                 }
-                Some(theirs) if theirs.0 > own.0 => return,
-                _ => tokio::time::sleep(PAUSE).await,
+                return;
             }
+            Some(theirs) if theirs.0 > own.0 => return,
+            _ => tokio::time::sleep(PAUSE).await,
         }
     }
+}
 
-    async fn last_of(&self, node: NodeId) -> Option<RowHash> {
-        match self.node.control(node, &Control::RowHash, PAUSE).await {
-            Ok(ControlAnswer::RowHash(hash)) => hash,
-            _ => None,
-        }
+async fn last_of(node: &Node, other: NodeId) -> Option<RowHash> {
+    match node.control(other, &Control::RowHash, PAUSE).await {
+        Ok(ControlAnswer::RowHash(hash)) => hash,
+        _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! Passes messages of other nodes to the services.
 
 use crate::cluster::certificate_request::JoinReply;
+use crate::cluster::replica_check;
 use crate::jobs::files;
 use crate::operations::drill;
 use crate::run::actors::OrdersCall;
@@ -151,7 +152,7 @@ impl Services {
                 Err(reason) => ControlAnswer::Refused(reason),
             },
             Control::Time => ControlAnswer::Time(self.node.clock.unix()),
-            Control::RowHash => ControlAnswer::RowHash(self.replica_check.last()),
+            Control::RowHash => ControlAnswer::RowHash(replica_check::last(&self.node)),
             Control::HttpCertificate(request) => self.certificates.http_reply(from, &request),
             Control::Admit(request) => ControlAnswer::Admitted(
                 self.admission.clone().answer(SocketAddr::from(([0, 0, 0, 0], 0)), request.into()).await.to_vec(),

@@ -17,7 +17,7 @@ use crate::cluster::failover::rejoin::Rejoin;
 use crate::cluster::failover::takeover::PairTakeover;
 use crate::cluster::forwarding::Forwarding;
 use crate::cluster::removal::Removal;
-use crate::cluster::replica_check::ReplicaCheck;
+use crate::cluster::replica_check;
 use crate::cluster::secret_keys::SecretKeys;
 use crate::cluster::shortage_watch::ShortageWatch;
 use crate::cluster::upgrade;
@@ -84,8 +84,6 @@ pub(crate) struct Services {
     pub forwarding: Arc<Forwarding>,
     /// The status of the cluster.
     pub status: Arc<Status>,
-    /// Compares replicas.
-    pub replica_check: Arc<ReplicaCheck>,
     /// Writes backups.
     pub backups: Arc<Backups>,
     /// Stops a node that runs on a copied data directory.
@@ -159,7 +157,6 @@ impl Services {
             inputs,
             progress: Progress::new(node.clone()),
             forwarding: Forwarding::new(node.clone(), client.clone(), replica.clone()),
-            replica_check: ReplicaCheck::new(node.clone()),
             backups: Backups::new(node.clone(), client.clone(), shortages.clone(), keys.clone()),
             duplicate_guard: DuplicateGuard::new(node.clone(), parts.is_moved),
             certificates,
@@ -190,7 +187,7 @@ impl Services {
         runtime.spawn(self.inputs.secrets.keys.clone().run());
         runtime.spawn(self.inputs.clone().run());
         runtime.spawn(self.inputs.checkpoints.clone().run());
-        runtime.spawn(self.replica_check.clone().run());
+        runtime.spawn(replica_check::run(self.node.clone()));
         runtime.spawn(self.backups.clone().run());
         runtime.spawn(self.clocks.clone().run());
         runtime.spawn(self.certificates.clone().run());
