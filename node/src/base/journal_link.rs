@@ -6,23 +6,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_journal::{Link, LinkError};
 use relais_protocol::ids::RaftId;
-use std::sync::{Arc, Weak};
-/// [`Link`] over the transport.
-pub(crate) struct JournalLink {
-    node: Weak<Node>,
-}
+use std::sync::Weak;
 
-impl JournalLink {
-    /// Creates the link of a node.
-    #[must_use]
-    pub(crate) fn new(node: &Arc<Node>) -> Arc<Self> {
-        Arc::new(Self { node: Arc::downgrade(node) })
-    }
-}
+/// [`Link`] over the transport.
+pub(crate) struct JournalLink(pub Weak<Node>);
 
 impl Link for JournalLink {
     fn call(&self, to: RaftId, request: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        let node = self.node.upgrade();
+        let node = self.0.upgrade();
         async move {
             let node = node.ok_or_else(|| LinkError("the node is stopping".to_owned()))?;
             let transport = node.transport().ok_or_else(|| LinkError("the transport has not started".to_owned()))?;
@@ -33,7 +24,7 @@ impl Link for JournalLink {
     }
 
     fn tell(&self, to: RaftId, request: Bytes) {
-        let Some(node) = self.node.upgrade() else { return };
+        let Some(node) = self.0.upgrade() else { return };
         if let Some(transport) = node.transport() {
             // If it is lost, the journal's next message makes up for it.
             transport.notify_journal(node.raft_id(), to, &request);

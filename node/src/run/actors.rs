@@ -40,17 +40,9 @@ const REPORT_LIMIT: Duration = Duration::from_secs(2);
 
 /// The node, as the dispatcher actor sees it.
 pub(crate) struct NodeOfDispatcher {
-    node: Arc<Node>,
-    replica: Arc<Replica>,
-    handover: Arc<Handover>,
-}
-
-impl NodeOfDispatcher {
-    /// Creates the context of the dispatcher actor.
-    #[must_use]
-    pub(crate) fn new(node: Arc<Node>, replica: Arc<Replica>, handover: Arc<Handover>) -> Arc<Self> {
-        Arc::new(Self { node, replica, handover })
-    }
+    pub node: Arc<Node>,
+    pub replica: Arc<Replica>,
+    pub handover: Arc<Handover>,
 }
 
 impl DispatcherContext for NodeOfDispatcher {
@@ -120,16 +112,8 @@ fn note_answer(node: &Node, to: NodeId, answer: Option<OrdersAnswer>) {
 
 /// The node, as the worker actor sees it.
 pub(crate) struct NodeOfWorker {
-    node: Arc<Node>,
-    departure: Arc<Departure>,
-}
-
-impl NodeOfWorker {
-    /// Creates the context of the worker actor.
-    #[must_use]
-    pub(crate) fn new(node: Arc<Node>, departure: Arc<Departure>) -> Arc<Self> {
-        Arc::new(Self { node, departure })
-    }
+    pub node: Arc<Node>,
+    pub departure: Arc<Departure>,
 }
 
 impl relais_worker::actor::WorkerContext for NodeOfWorker {

@@ -324,7 +324,7 @@ async fn start_journal(
     runtime: &Handle,
 ) -> Result<Arc<RaftJournal>, StartFailed> {
     let node = &services.node;
-    let (machine, link) = (node.ledger.clone(), JournalLink::new(node));
+    let (machine, link) = (node.ledger.clone(), Arc::new(JournalLink(Arc::downgrade(node))));
     let started = runtime.spawn(async move { RaftJournal::start(store, machine, link).await });
     let journal = started.await.map_err(StartFailed::of)?.map_err(StartFailed::of)?;
     let journal = Arc::new(journal);
@@ -354,7 +354,11 @@ fn start_dispatcher(services: &Arc<Services>, arbiter: ArbiterHandle, journal: A
         incarnation: node.incarnation,
         machine: node.ledger.clone(),
         journal,
-        context: NodeOfDispatcher::new(node.clone(), services.replica.clone(), services.handover.clone()),
+        context: Arc::new(NodeOfDispatcher {
+            node: node.clone(),
+            replica: services.replica.clone(),
+            handover: services.handover.clone(),
+        }),
     };
     let dispatcher = node.dispatcher.clone();
     let start = move |signal| {

@@ -102,7 +102,7 @@ pub(super) fn start_worker(
         output: services.output.store.clone(),
         work_dir,
         runtime: node.runtime.clone(),
-        context: NodeOfWorker::new(node.clone(), services.departure.clone()),
+        context: Arc::new(NodeOfWorker { node: node.clone(), departure: services.departure.clone() }),
     };
     let arbiter = actix_rt::Arbiter::new();
     let worker = node.worker.clone();
