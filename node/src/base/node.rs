@@ -234,6 +234,11 @@ impl Node {
         self.addresses.read().get(&node).map(|(_, addr)| *addr)
     }
 
+    /// The other nodes: id, name, QUIC address.
+    pub(crate) fn peers(&self) -> Vec<(NodeId, String, String)> {
+        self.addresses.read().iter().map(|(node, (name, addr))| (*node, name.clone(), addr.to_string())).collect()
+    }
+
     /// The name of a node; its id if the name is not known.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         self.known_name_of(node).unwrap_or_else(|| node.to_string())

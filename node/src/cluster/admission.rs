@@ -212,9 +212,7 @@ impl Admission {
 
     fn known_addresses(&self) -> Vec<(NodeId, String, String)> {
         let own = (self.node.id, self.node.name.clone(), self.node.facts.read().quic.clone());
-        let others = self.node.addresses.read();
-        let others = others.iter().map(|(node, (name, addr))| (*node, name.clone(), addr.to_string()));
-        std::iter::once(own).chain(others.collect::<Vec<_>>()).collect()
+        std::iter::once(own).chain(self.node.peers()).collect()
     }
 
     /// Returns the CA keys for a voter.

@@ -157,14 +157,7 @@ impl Services {
             Control::Admit(request) => ControlAnswer::Admitted(
                 self.admission.clone().answer(SocketAddr::from(([0, 0, 0, 0], 0)), request.into()).await.to_vec(),
             ),
-            Control::Peers => ControlAnswer::Peers(
-                self.node
-                    .addresses
-                    .read()
-                    .iter()
-                    .map(|(node, (name, addr))| (*node, name.clone(), addr.to_string()))
-                    .collect(),
-            ),
+            Control::Peers => ControlAnswer::Peers(self.node.peers()),
         }
     }
 
