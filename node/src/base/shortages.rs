@@ -15,6 +15,7 @@ use tokio::sync::watch;
 const LAST_FREE: u64 = 16 << 20;
 
 /// The resources that this node lacks, as last checked.
+#[derive(Default)]
 pub(crate) struct Shortages {
     pub(crate) min_free: u64,
     pub(crate) free_bytes: AtomicU64,
@@ -36,18 +37,7 @@ impl Shortages {
     /// disables that.
     #[must_use]
     pub(crate) fn new(min_free: u64) -> Arc<Self> {
-        Arc::new(Self {
-            min_free,
-            free_bytes: AtomicU64::new(u64::MAX),
-            space_low: AtomicBool::new(false),
-            files_short: AtomicBool::new(false),
-            sync_us: AtomicU64::new(0),
-            is_handing_over: AtomicBool::new(false),
-            unfit: AtomicBool::new(false),
-            space_elsewhere: AtomicBool::new(false),
-            space: watch::channel(Space::Enough).0,
-            reason: RwLock::new(None),
-        })
+        Arc::new(Self { min_free, free_bytes: AtomicU64::new(u64::MAX), ..Self::default() })
     }
 
     /// Returns how much disk space a majority of the voters has.
