@@ -15,8 +15,10 @@ const THREADS: usize = 2;
 
 /// The core runtime, and the thread of the dispatcher actor.
 pub(super) struct CoreRuntime {
-    handle: Handle,
-    arbiter: ArbiterHandle,
+    /// The runtime for futures.
+    pub(super) handle: Handle,
+    /// The thread of the dispatcher actor.
+    pub(super) arbiter: ArbiterHandle,
     /// `None` if the runtime runs on the dispatcher's thread.
     runtime: Option<Runtime>,
 }
@@ -49,16 +51,6 @@ impl CoreRuntime {
         let arbiter = arbiter.map_err(failed)?.handle();
         let handle = receiver.recv().map_err(|error| no_threads(&error))?;
         Ok(Self { handle, arbiter, runtime: None })
-    }
-
-    /// The runtime for futures.
-    pub(super) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-
-    /// The thread of the dispatcher actor.
-    pub(super) fn arbiter(&self) -> &ArbiterHandle {
-        &self.arbiter
     }
 
     /// Stops the threads, without waiting for running tasks.

@@ -94,8 +94,8 @@ pub(super) async fn start(
     custom: Option<CustomHandlers<'_>>,
     runtime: &CoreRuntime,
 ) -> Result<(Running, StopSignals), StartFailed> {
-    let arbiter = runtime.arbiter().clone();
-    let runtime = runtime.handle();
+    let arbiter = runtime.arbiter.clone();
+    let runtime = &runtime.handle;
     let clock = Clock::from_env();
     addresses::check_ports(&config)?;
     if let HttpTls::Files { .. } = config.http_tls {
