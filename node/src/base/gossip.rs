@@ -37,9 +37,7 @@ impl Gossip {
         let membership = Mutex::new(Membership::new(identity, seed));
         Arc::new(Self { node, shortages, membership, own: Mutex::default() })
     }
-}
 
-impl Gossip {
     /// Runs the gossip, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut sampler = MetricsSampler::new();

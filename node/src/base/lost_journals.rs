@@ -30,9 +30,7 @@ impl LostJournals {
     pub(crate) fn new(node: Arc<Node>, gossip: Arc<Gossip>, damaged_journal: Option<PathBuf>) -> Arc<Self> {
         Arc::new(Self { node, gossip, damaged_journal, logged: Mutex::default() })
     }
-}
 
-impl LostJournals {
     /// Voters whose node is up with another, later journal.
     pub(crate) fn voters(&self) -> Vec<RaftId> {
         let Some(journal) = self.node.journal() else { return Vec::new() };

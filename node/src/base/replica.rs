@@ -263,9 +263,7 @@ impl Replica {
         tracing::warn!(%generation, %from, %journal, "the journal was forked and has a history of its own");
         Ok(())
     }
-}
 
-impl Replica {
     /// Keeps the cluster metadata up to date while this node is not a member, as long as it runs.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {

@@ -87,9 +87,7 @@ impl Removal {
             is_removed: watch::Sender::new(false),
         })
     }
-}
 
-impl Removal {
     /// Removes a node. If it is this one, the process ends shortly after, and the path of its data is returned.
     pub(crate) async fn remove(
         self: Arc<Self>,

@@ -61,9 +61,7 @@ impl ShortageWatch {
     ) -> Arc<Self> {
         Arc::new(Self { node, shortages, gossip, clocks, lost_journals, handover })
     }
-}
 
-impl ShortageWatch {
     /// Checks the disk space of this node now. Returns whether it is low.
     pub(crate) fn is_space_low(&self) -> bool {
         match free_bytes(self.node.folders.path()) {
