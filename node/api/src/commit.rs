@@ -65,7 +65,7 @@ pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Commit
 }
 
 /// Commits records. The first refusal becomes a problem.
-pub(crate) async fn commit_each(api: &Api, records: Vec<Record>) -> Result<Index, Problem> {
+pub(crate) async fn commit_or_fail(api: &Api, records: Vec<Record>) -> Result<Index, Problem> {
     let committed = commit_all(api, records).await?;
     for outcome in committed.outcomes.each {
         if let Outcome::Refused(refusal) = outcome {

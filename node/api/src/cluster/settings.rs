@@ -1,6 +1,6 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{check_feature, commit_each, wait_until_applied};
+use crate::commit::{check_feature, commit_or_fail, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -61,7 +61,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
         audit::nothing_changed();
         return Response::json(&view(&settings));
     }
-    let index = commit_each(api, records).await?;
+    let index = commit_or_fail(api, records).await?;
     wait_until_applied(api, index).await;
     Response::json(&view(api.backend.ledger().settings()))
 }

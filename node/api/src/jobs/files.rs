@@ -3,7 +3,7 @@
 
 use super::foreign_files::foreign_files;
 use crate::Api;
-use crate::commit::{check_feature, commit_all, commit_each};
+use crate::commit::{check_feature, commit_all, commit_or_fail};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
 use relais_protocol::feature::Feature;
@@ -95,5 +95,5 @@ async fn store(api: &Api, files: &[NewFile], all: bool) -> Result<(), Problem> {
     if pieces.is_empty() {
         return Ok(());
     }
-    commit_each(api, pieces).await.map(drop)
+    commit_or_fail(api, pieces).await.map(drop)
 }

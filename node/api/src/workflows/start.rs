@@ -1,7 +1,7 @@
 //! Starts runs on request: one of a stored workflow, one of a definition that is only tried, or those of past times.
 
 use super::{check, find_current};
-use crate::commit::{commit, commit_each, only_outcome};
+use crate::commit::{commit, commit_or_fail, only_outcome};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -218,7 +218,7 @@ pub(crate) async fn backfill(api: &Api, request: &Request) -> HandlerResult {
     if dry_run || times.is_empty() {
         audit::nothing_changed();
     } else {
-        commit_each(api, times.iter().enumerate().map(record).collect()).await?;
+        commit_or_fail(api, times.iter().enumerate().map(record).collect()).await?;
     }
     let runs =
         ids.iter().zip(&times).map(|(id, time)| BackfillRun { id: (!dry_run).then_some(Id(*id)), time: Time(*time) });
