@@ -32,9 +32,12 @@ pub(crate) const PACKED: u8 = 2;
 const COMPRESSED: u8 = 3;
 /// The bytes before the compressed data: the first byte and the length of the uncompressed block.
 const COMPRESSED_HEADER: usize = 1 + 2;
-/// The maximum size of a block before compression. Compressed, it has at most
+/// The size of a full block before compression. Compressed, a block has at most
 /// [`CHUNK_BYTES`](crate::checkpoints::key_space::CHUNK_BYTES).
 pub(crate) const BLOCK_BYTES: usize = 8_000;
+/// The same for many new rows that compress well, such as the jobs of a long queue. They then take fewer reads and writes of
+/// the store. Larger blocks would slow down the read of a single row.
+const LARGE_BLOCK_BYTES: usize = 16_000;
 /// The bytes before the key of a row: the length of the prefix that it shares with the key before, the length of the
 /// rest, and the length of the row.
 pub(crate) const ROW_HEADER: usize = 1 + 2 + 2;
@@ -138,11 +141,6 @@ impl KeySpace {
         if rows.first().is_some_and(|(first, _)| first == key) && in_order { Ok(rows) } else { Err(damaged()) }
     }
 
-    /// Reads the row of `key`.
-    pub(crate) fn read_row(self, kv: &KvStore, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.read_row_cached(&mut BlockCache::default(), kv, key)
-    }
-
     /// Reads the row of `key`, if possible from the cache.
     pub(crate) fn read_row_cached(
         self,
@@ -150,6 +148,9 @@ impl KeySpace {
         kv: &KvStore,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, StoreError> {
+        if let Some(row) = block_cache.following_row(key) {
+            return Ok(Some(row));
+        }
         if let Some(block) = block_cache.find(key) {
             return Ok(block.row(key));
         }

@@ -5,7 +5,7 @@
 //! one small write. A snapshot from a peer is written to a new database. So is a ledger that has become small: sled never
 //! returns disk space.
 
-use crate::checkpoints::blocks::WriteBatch;
+use crate::checkpoints::blocks::{BlockCache, WriteBatch};
 use crate::checkpoints::database::{Database, KEY_BYTES_MAX, NewestCheckpoint};
 use crate::checkpoints::meta::CheckpointMeta;
 use crate::checkpoints::{CheckpointStore, database, meta::META_KEY};
@@ -423,8 +423,9 @@ fn apply_batch(
     wait_for_backups(database);
     let readers_lock = database.lock_readers();
     let readers: Vec<_> = readers_lock.iter().filter_map(Weak::upgrade).collect();
+    let mut blocks = BlockCache::default();
     for key in keys.iter().filter(|_| !readers.is_empty()) {
-        let old = if batch.is_append { None } else { meta.space().read_row(&database.kv, key)? };
+        let old = if batch.is_append { None } else { meta.space().read_row_cached(&mut blocks, &database.kv, key)? };
         readers.iter().for_each(|reader| reader.preserve(key, old.as_deref()));
     }
     for (key, value) in &batch.changes {

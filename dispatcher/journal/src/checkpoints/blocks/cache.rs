@@ -64,11 +64,13 @@ impl CachedBlock {
     }
 
     pub(super) fn row(&mut self, key: &[u8]) -> Option<Vec<u8>> {
-        if self.key(self.next) != Some(key) {
-            self.next = self.rows.binary_search_by(|(other, _)| self.keys[other.clone()].cmp(key)).ok()?;
-        }
+        self.next = self.rows.binary_search_by(|(other, _)| self.keys[other.clone()].cmp(key)).ok()?;
+        Some(self.next_row())
+    }
+
+    fn next_row(&mut self) -> Vec<u8> {
         self.next += 1;
-        Some(self.stored[self.rows[self.next - 1].1.clone()].to_vec())
+        self.stored[self.rows[self.next - 1].1.clone()].to_vec()
     }
 }
 
@@ -77,6 +79,11 @@ impl CachedBlock {
 pub(crate) struct BlockCache(VecDeque<CachedBlock>);
 
 impl BlockCache {
+    /// Returns the row of `key` if it follows the one that was read last.
+    pub(super) fn following_row(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.front_mut().filter(|block| block.key(block.next) == Some(key)).map(CachedBlock::next_row)
+    }
+
     /// Returns the block that covers `key`.
     pub(super) fn find(&mut self, key: &[u8]) -> Option<&mut CachedBlock> {
         let at = self.0.iter().position(|block| block.covers(key))?;

@@ -1,9 +1,12 @@
 //! Distributes the rows of neighbouring blocks to new blocks.
 
-use crate::checkpoints::blocks::{BLOCK_BYTES, PACKED, ROW_HEADER, WriteBatch, compress};
+use crate::checkpoints::blocks::{BLOCK_BYTES, LARGE_BLOCK_BYTES, PACKED, ROW_HEADER, WriteBatch, compress};
 use crate::checkpoints::key_space::{CHUNK_BYTES, KeySpace};
 use crate::checkpoints::kv_store::Change;
 use std::borrow::Cow;
+
+/// From this size on, a rewrite consists mostly of new rows, and may make large blocks.
+const BULK_BYTES: usize = 4 * LARGE_BLOCK_BYTES;
 
 /// A key and its row. Those of a change are borrowed, and those of a replaced block are owned.
 type Row<'c> = (Cow<'c, [u8]>, Cow<'c, [u8]>);
@@ -42,7 +45,7 @@ fn is_small(key: &[u8], row: &[u8]) -> bool {
 /// Appends the blocks for `rows` to `written`. Returns whether all of them fit into one block.
 fn write_blocks(rows: &[&Row<'_>], space: KeySpace, written: &mut Vec<Change>) -> bool {
     let Some(first) = rows.first() else { return true };
-    let mut builder = BlockBuilder { last: Vec::new(), bytes: Vec::with_capacity(BLOCK_BYTES) };
+    let mut builder = BlockBuilder { last: Vec::new(), bytes: Vec::with_capacity(LARGE_BLOCK_BYTES) };
     rows.iter().for_each(|(key, row)| builder.push(key, row));
     let stored = compress(builder.bytes);
     if stored.len() <= CHUNK_BYTES || rows.len() == 1 {
@@ -53,6 +56,13 @@ fn write_blocks(rows: &[&Row<'_>], space: KeySpace, written: &mut Vec<Change>) -
     write_blocks(one, space, written);
     write_blocks(other, space, written);
     false
+}
+
+/// Returns the size of a full block for rows of which `bytes` were compressed to `blocks`. It leaves a margin, because a block
+/// that is too long must be split and compressed again.
+fn fitting_size(bytes: usize, blocks: &[Change]) -> usize {
+    let stored: usize = blocks.iter().filter_map(|(_, block)| block.as_ref()).map(Vec::len).sum();
+    (bytes * (CHUNK_BYTES * 4 / 5) / stored.max(1)).clamp(BLOCK_BYTES, LARGE_BLOCK_BYTES)
 }
 
 /// Some neighbouring blocks, and the rows that replace their content.
@@ -74,16 +84,22 @@ impl BlockRewrite<'_> {
     /// Returns the batch that replaces the blocks.
     pub(crate) fn into_batch(mut self, space: KeySpace) -> WriteBatch {
         let bytes = self.bytes();
+        let old = self.rows.iter().filter(|((key, row), _)| matches!(row, Cow::Owned(_)) && is_small(key, row));
+        let splits_old_rows = old.map(|((key, row), _)| size_of_row(key, row)).sum::<usize>() >= BLOCK_BYTES;
+        self.batch.is_append &= self.replaced.len() <= 1 && !splits_old_rows;
         // New rows at the end will probably be followed by more, so fill the blocks completely. Otherwise leave some
         // room in each block for rows in between.
-        self.batch.is_append &= self.replaced.len() <= 1;
-        let full = if self.batch.is_append { BLOCK_BYTES } else { bytes / bytes.div_ceil(BLOCK_BYTES).max(1) + 1 };
+        let mut full = if self.batch.is_append { BLOCK_BYTES } else { bytes / bytes.div_ceil(BLOCK_BYTES).max(1) + 1 };
         let mut written: Vec<Change> = Vec::new();
         let (mut block, mut filled, mut kept) = (Vec::new(), 1, Vec::new());
         for (row, has_own_key) in &self.rows {
             let (is_small, more) = (is_small(&row.0, &row.1), size_of_row(&row.0, &row.1));
-            if !is_small || filled >= full || filled + more > BLOCK_BYTES {
+            if !is_small || filled >= full || filled + more > full.max(BLOCK_BYTES) {
+                let before = written.len();
                 self.batch.is_append &= write_blocks(&block, space, &mut written);
+                if bytes >= BULK_BYTES {
+                    full = fitting_size(filled, &written[before..]);
+                }
                 block.clear();
                 filled = 1;
             }

@@ -7,6 +7,12 @@ use std::collections::BTreeMap;
 const SPACE: KeySpace = KeySpace { main: b'a', overflow: b'A' };
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
+impl KeySpace {
+    fn read_row(self, kv: &KvStore, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.read_row_cached(&mut BlockCache::default(), kv, key)
+    }
+}
+
 struct Fixture {
     _dir: tempfile::TempDir,
     kv: KvStore,
@@ -101,6 +107,30 @@ fn rows_in_order_fill_their_blocks_and_deleted_rows_free_them() {
         fixture.check();
     }
     assert_eq!(fixture.stored().1, 0);
+}
+
+#[test]
+fn many_new_rows_get_large_blocks_if_they_compress_well() {
+    for (length, keys) in [(190, 125..135), (191, 490..1_000)] {
+        let mut fixture = Fixture::new();
+        fixture.change(&(0..10_000).map(|n| row(n, length)).collect());
+        let stored = fixture.check();
+        assert!(keys.contains(&stored), "{stored} keys for 10,000 rows of {length} bytes");
+        fixture.change(&(0..10_000).step_by(7).map(|n| (row(n, 0).0, row(n, 33).1.filter(|_| n % 2 == 0))).collect());
+        fixture.check();
+    }
+}
+
+#[test]
+fn rows_after_a_large_block_are_no_append_because_its_rows_move() {
+    let mut fixture = Fixture::new();
+    fixture.change(&(0..1_000).map(|n| row(2 * n, 190)).collect());
+    let second = fixture.kv.first_after(&SPACE.key(&row(0, 0).0), &SPACE.end()).unwrap().unwrap();
+    let third = fixture.kv.first_after(&second, &SPACE.end()).unwrap().unwrap();
+    let (key, new) = row(u32::from_be_bytes(third[2..].try_into().unwrap()) - 1, 190);
+    let changes = std::iter::once((key.as_slice(), new.as_deref()));
+    let batches = SPACE.write_batches(&fixture.kv, changes, &mut fixture.meta).unwrap();
+    assert!(matches!(&batches[..], [batch] if !batch.is_append && batch.changes.len() > 1), "{batches:?}");
 }
 
 #[test]
