@@ -8,6 +8,7 @@ use crate::state::{JobState, StateName};
 use crate::time::UnixMs;
 use crate::webhook::WebhookDelivery;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The position of a job in the journal: the index of its entry, and its position in that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -26,8 +27,8 @@ impl JobPosition {
 pub struct Job {
     /// Its id.
     pub id: JobId,
-    /// Its spec.
-    pub spec: JobSpec,
+    /// Its spec. Copies of the job share it, until one calls [`Job::spec_mut`].
+    pub spec: Arc<JobSpec>,
     /// Its position in the journal. It determines the order of jobs.
     pub place: JobPosition,
     /// The name of the token that submitted it, possibly empty.
@@ -101,6 +102,11 @@ pub struct Ending {
 const PLAIN_BYTES: usize = 4 << 10;
 
 impl Job {
+    /// Returns the spec, to change it in this copy of the job.
+    pub fn spec_mut(&mut self) -> &mut JobSpec {
+        Arc::make_mut(&mut self.spec)
+    }
+
     /// Returns the relative cost of reading the job: 1 for a job of a few KB. Work on many jobs is split up by it.
     #[must_use]
     pub fn weight(&self) -> usize {

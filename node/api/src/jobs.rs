@@ -104,8 +104,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         };
         jobs.extend(found.into_iter().map(|mut job| {
             if !has_payload {
-                job.spec.payload = String::new();
-                job.spec.fields.retain(|field| !matches!(field, Field::Files(_) | Field::Sealed(_)));
+                job.spec_mut().payload = String::new();
+                job.spec_mut().fields.retain(|field| !matches!(field, Field::Files(_) | Field::Sealed(_)));
             }
             job
         }));

@@ -92,7 +92,7 @@ fn names(caller: &Caller) -> String {
 /// Returns whether this is the id of a job or a group in a queue that the caller may not use.
 fn is_foreign(api: &Api, caller: &Caller, id: JobId) -> bool {
     let ledger = api.backend.ledger();
-    let spec = ledger.job(id).map(|job| job.spec).or_else(|| Some(ledger.group_spec(GroupId::of(id))?.spec));
+    let spec = ledger.job(id).map(|job| job.spec).or_else(|| Some(ledger.group_spec(GroupId::of(id))?.spec.into()));
     spec.is_some_and(|spec| !caller.may_use(spec.queue.as_str()))
 }
 

@@ -132,7 +132,7 @@ impl Ledger {
 
     /// Removes the dependencies on deleted jobs, so that the job can run again.
     pub(super) fn forget_deleted_parents(&self, job: &mut Job) {
-        if let Some(options) = job.spec.options.as_mut() {
+        if let Some(options) = job.spec_mut().options.as_mut() {
             options.depends_on.retain(|dependency| self.state_of(dependency.job).is_some());
         }
     }

@@ -68,7 +68,7 @@ enum Typed {
 pub fn dump(rows: &dyn Rows, key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, LoadError> {
     let typed = match key.first() {
         Some(&tables::JOB) => {
-            Typed::Job(job_rows::decode(key, row, |id| rows.read(&tables::job_key(tables::JOB_STATE, id)))?.into())
+            Typed::Job(job_rows::decode(key, row, |id| rows.read(&tables::job_key(tables::JOB_STATE, id)))?)
         }
         Some(&tables::NODE) => Typed::Node(tables::decode_row(key, row)?),
         Some(&tables::REMOVED_NODE) => Typed::RemovedNode(tables::decode_row(key, row)?),

@@ -17,6 +17,7 @@ use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::WebhookDelivery;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The age from which a job gets a state row, in ms. It is a rule of the ledger: replicas write their checkpoints at
 /// different times, so their rows must not depend on what is on disk already.
@@ -28,7 +29,8 @@ const PAGE_BYTES: usize = 256 << 10;
 /// The fields of a job that no state row has.
 pub(super) struct FixedPart {
     pub(super) id: JobId,
-    spec: JobSpec,
+    /// Shared with the job. It is equal without a comparison as long as it stays so.
+    spec: Arc<JobSpec>,
     submitted_by: String,
     numbers: (JobPosition, u64, UnixMs, Stamp),
 }
@@ -36,18 +38,6 @@ pub(super) struct FixedPart {
 impl FixedPart {
     pub(super) fn of(job: &Job) -> Self {
         Self { id: job.id, spec: job.spec.clone(), submitted_by: job.submitted_by.clone(), numbers: numbers_of(job) }
-    }
-
-    /// Copies those of another job, if possible without new memory: the neighbours in a queue mostly differ only in name and
-    /// payload.
-    pub(super) fn set(&mut self, job: &Job) {
-        (self.id, self.numbers) = (job.id, numbers_of(job));
-        self.submitted_by.clone_from(&job.submitted_by);
-        self.spec.name.clone_from(&job.spec.name);
-        self.spec.payload.clone_from(&job.spec.payload);
-        if self.spec != job.spec {
-            self.spec = job.spec.clone();
-        }
     }
 }
 
@@ -110,8 +100,8 @@ pub(super) fn decode(
     key: &[u8],
     row: &[u8],
     state_of: impl FnOnce(JobId) -> Option<Vec<u8>>,
-) -> Result<Job, LoadError> {
-    let mut job: Job = tables::decode_row(key, row)?;
+) -> Result<Box<Job>, LoadError> {
+    let mut job: Box<Job> = tables::decode_row(key, row)?;
     if let Some(state) = state_of(job.id) {
         decode_state(&mut job, &state)?;
     }
@@ -132,7 +122,7 @@ pub(super) fn last_with_state(rows: &dyn Rows) -> Option<JobId> {
 pub(super) fn each_job(rows: &dyn Rows, mut visit: impl FnMut(Job)) -> Result<(), LoadError> {
     let (mut states, mut result) = (StateScan::new(rows, false), Ok(()));
     rows.scan(&[tables::JOB], &[tables::JOB + 1], false, &mut |key, row| {
-        result = decode(key, row, |id| states.take(id)).map(&mut visit);
+        result = decode(key, row, |id| states.take(id)).map(|job| visit(*job));
         result.is_ok()
     });
     result

@@ -8,6 +8,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
+use rustc_hash::FxHashMap;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -65,16 +66,16 @@ pub(super) struct JobTable {
     encoded: RowBuffer,
     /// The whole rows among them. Each replaces both stored rows of its job.
     wholes: BTreeMap<JobId, Place>,
-    /// The state rows among them. They are newer than `wholes`, and older than `hot`.
-    states: BTreeMap<JobId, Place>,
+    /// The state rows among them. They are newer than `wholes`, and older than `hot`. Each job of a long queue is looked up
+    /// here three times, and only a checkpoint needs their order.
+    states: FxHashMap<JobId, Place>,
     is_queue_long: bool,
     /// Replaces [`LONG_QUEUE`].
     pub(super) long_queue: Option<u64>,
     /// Jobs that were created up to this time have waited. `None` if the current entry may write no state rows.
     waited_until: Option<UnixMs>,
-    /// The first `taken_count` are the jobs that have waited and are taken out, as they were then. The others are spare memory.
+    /// The jobs that have waited and are taken out, as they were then.
     taken: Vec<FixedPart>,
-    taken_count: usize,
     deleted: BTreeSet<JobId>,
     changed_bytes: usize,
     /// The greatest stored id. Ids begin with a timestamp, so this usually avoids a disk read for new jobs.
@@ -95,13 +96,12 @@ impl JobTable {
     pub(super) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool, queued: u64) {
         self.is_queue_long = queued >= self.long_queue.unwrap_or(LONG_QUEUE);
         self.waited_until = now.0.checked_sub(WAITED_MS).filter(|_| has_state_rows).map(UnixMs);
-        self.taken.truncate(1);
-        self.taken_count = 0;
+        self.taken.clear();
     }
 
     /// Returns a copy of the job.
     pub(super) fn read(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        self.in_memory(id).cloned().or_else(|| self.read_cold(overlay, id))
+        self.in_memory(id).cloned().or_else(|| self.read_cold(overlay, id).map(|job| *job))
     }
 
     /// Returns the state of the job.
@@ -144,26 +144,20 @@ impl JobTable {
                 if needs_whole_row {
                     self.encode_whole(&job);
                 }
-                *job
+                job
             }
             None => self.read_cold(overlay, id)?,
         };
         if Some(job.created_at) <= self.waited_until {
-            match self.taken.get_mut(self.taken_count) {
-                Some(spare) => spare.set(&job),
-                None => self.taken.push(FixedPart::of(&job)),
-            }
-            self.taken_count += 1;
+            self.taken.push(FixedPart::of(&job));
         }
-        Some(job)
+        Some(*job)
     }
 
     /// Returns the fixed part that the job had when it was taken out, if it has waited.
-    fn remove_taken(&mut self, id: JobId) -> Option<&FixedPart> {
-        let at = self.taken[..self.taken_count].iter().rposition(|part| part.id == id)?;
-        self.taken[at..self.taken_count].rotate_left(1);
-        self.taken_count -= 1;
-        Some(&self.taken[self.taken_count])
+    fn remove_taken(&mut self, id: JobId) -> Option<FixedPart> {
+        let at = self.taken.iter().rposition(|part| part.id == id)?;
+        Some(self.taken.remove(at))
     }
 
     fn encode_whole(&mut self, job: &Job) {
@@ -224,10 +218,11 @@ impl JobTable {
         self.changed_bytes = 0;
         let (mut buffer, deleted) = (take(&mut self.encoded), take(&mut self.deleted));
         let (old_wholes, old_states) = (take(&mut self.wholes), take(&mut self.states));
+        self.states.reserve(old_states.len());
         let replaced = deleted.iter().chain(old_wholes.keys()).filter(|id| self.may_have_state_row(**id));
         let outdated: Vec<_> = replaced.map(|&id| (id, buffer.delete(&job_key(JOB_STATE, id)))).collect();
         self.last_stored = self.last_stored.max(old_wholes.keys().next_back().copied());
-        self.last_with_state = self.last_with_state.max(old_states.keys().next_back().copied());
+        self.last_with_state = self.last_with_state.max(old_states.keys().max().copied());
         let last_with_state = self.last_with_state;
         let (mut wholes, mut states) = (Vec::new(), Vec::new());
         self.hot.retain(|&id, slot| {
@@ -296,7 +291,7 @@ impl JobTable {
         let (from, after) = (job_key(JOB, *range.start()), [&job_key(JOB, *range.end())[..], &[0]].concat());
         let mut recent = self.recent_ids(range, newest_first).peekable();
         let mut states = StateScan::new(overlay, newest_first);
-        let read = |id| self.in_memory(id).map(Cow::Borrowed).or_else(|| self.read_cold(overlay, id).map(Cow::Owned));
+        let read = |id| self.in_memory(id).map(Cow::Borrowed).or_else(|| self.read(overlay, id).map(Cow::Owned));
         let mut going = true;
         overlay.scan(&from, &after, newest_first, |key, row| {
             let Some(id) = tables::job_of(key) else { return true };
@@ -313,7 +308,7 @@ impl JobTable {
         }
     }
 
-    fn read_cold(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
+    fn read_cold(&self, overlay: &Overlay, id: JobId) -> Option<Box<Job>> {
         if let Some(place) = self.wholes.get(&id) {
             return self.decode(id, self.encoded.get(*place).1?, || None);
         }
@@ -324,7 +319,7 @@ impl JobTable {
     }
 
     /// Decodes a whole row, and the newest state row of its job.
-    fn decode(&self, id: JobId, row: &[u8], stored_state: impl FnOnce() -> Option<Vec<u8>>) -> Option<Job> {
+    fn decode(&self, id: JobId, row: &[u8], stored_state: impl FnOnce() -> Option<Vec<u8>>) -> Option<Box<Job>> {
         let recent_state = self.states.get(&id).and_then(|place| self.encoded.get(*place).1).map(<[u8]>::to_vec);
         let state = recent_state.or_else(|| self.may_have_state_row(id).then(stored_state)?);
         match job_rows::decode(&job_key(JOB, id), row, |_| state) {

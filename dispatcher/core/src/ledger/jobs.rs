@@ -24,7 +24,7 @@ use relais_protocol::time::UnixMs;
 pub(super) fn blocked_job(submit: Submit, place: JobPosition, created_at: UnixMs, stamp: Stamp) -> Job {
     Job {
         id: submit.id,
-        spec: submit.spec,
+        spec: submit.spec.into(),
         place,
         submitted_by: submit.submitted_by,
         body_hash: submit.body_hash,
@@ -206,12 +206,12 @@ impl Ledger {
         job.error = None;
         job.finished_at = None;
         let now = self.head.now;
-        if let Some(options) = job.spec.options.as_mut()
+        if let Some(options) = job.spec_mut().options.as_mut()
             && options.expires_at.is_some_and(|end| end <= now)
         {
             options.expires_at = None;
         }
-        job.spec.fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
         self.acquire_unique_key(&job);
         self.forget_deleted_parents(&mut job);
         let state = if self.has_unfinished_parent(&job) { JobState::Blocked } else { JobState::Queued };
@@ -281,7 +281,7 @@ impl Ledger {
         // The deadline of a run is for its start, not for further attempts.
         if matches!(job.state, JobState::Running { .. })
             && job.spec.fields.run().is_some()
-            && let Some(options) = job.spec.options.as_mut()
+            && let Some(options) = job.spec_mut().options.as_mut()
         {
             options.expires_at = None;
         }

@@ -196,8 +196,8 @@ impl Ledger {
             return Outcome::Done;
         }
         self.alerts.remove_job(&job);
-        job.spec.fields.retain(|field| !matches!(field, Field::LateAt(_)));
-        job.spec.fields.set(Field::HealthyAt(self.head.now));
+        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        job.spec_mut().fields.set(Field::HealthyAt(self.head.now));
         job.changed = self.stamp();
         self.services.add(&job);
         self.jobs.put(job);

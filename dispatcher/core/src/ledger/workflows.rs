@@ -180,7 +180,7 @@ impl Ledger {
 
     fn abort_run(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
-        job.spec.fields.set(Field::Aborted(()));
+        job.spec_mut().fields.set(Field::Aborted(()));
         job.changed = self.stamp();
         self.note_step(&job);
         self.jobs.put(job);
@@ -190,7 +190,7 @@ impl Ledger {
         let Some(job) = self.jobs.read(&self.overlay, id).filter(|job| job.spec.fields.workflow().is_some()) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
-        let mut spec = job.spec.clone();
+        let mut spec = (*job.spec).clone();
         spec.fields.retain(|field| !matches!(field, Field::Aborted(())));
         spec.fields.extend(fields.iter().cloned());
         if job.rerun != round || !job.state.is_terminal() {
@@ -205,7 +205,7 @@ impl Ledger {
         if is_planted("continued-run-forgets") {
             spec.fields.set(Field::Rounds(Default::default()));
         }
-        self.take_job(id).into_iter().for_each(|job| self.run_again(Job { spec: spec.clone(), ..job }));
+        self.take_job(id).into_iter().for_each(|job| self.run_again(Job { spec: spec.clone().into(), ..job }));
         Outcome::Done
     }
 
@@ -236,7 +236,7 @@ impl Ledger {
             return Outcome::Refused(Refusal::FileMissing);
         }
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        job.spec.fields.set(Field::Kept(files));
+        job.spec_mut().fields.set(Field::Kept(files));
         job.changed = self.stamp();
         self.use_files(&job.spec);
         self.release_files(&before);

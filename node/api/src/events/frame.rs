@@ -83,7 +83,7 @@ pub(crate) fn is_of_queues(event: &Event, ledger: &Ledger, queues: &[QueuePatter
         | Event::AttemptLost { job, .. }
         | Event::Run { run: job, .. }
         | Event::ServiceMoved { job, .. }
-        | Event::Forgotten(job) => ledger.job(*job).map(|job| job.spec.queue),
+        | Event::Forgotten(job) => ledger.job(*job).map(|job| job.spec.queue.clone()),
         Event::Schedule(name) => ledger.schedule(name).map(|(row, _)| row.schedule.job.queue.clone()),
         Event::Group(group) => ledger.group_spec(*group).map(|spec| spec.spec.queue),
         Event::Node(_)

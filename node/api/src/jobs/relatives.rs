@@ -38,9 +38,13 @@ fn describe(ledger: &Ledger, caller: &Caller, ids: impl Iterator<Item = JobId>) 
     let relative = |id: JobId| {
         let (spec, state) = match ledger.job(id) {
             Some(job) => (job.spec, job.state.name()),
-            None => (ledger.group_spec(GroupId::of(id))?.spec, ledger.state_of_work(id)?),
+            None => (ledger.group_spec(GroupId::of(id))?.spec.into(), ledger.state_of_work(id)?),
         };
-        caller.may_use(spec.queue.as_str()).then(|| Relative { id: Id(id), name: spec.name, state: state.as_str() })
+        caller.may_use(spec.queue.as_str()).then(|| Relative {
+            id: Id(id),
+            name: spec.name.clone(),
+            state: state.as_str(),
+        })
     };
     ids.take(LISTED_MAX).filter_map(relative).collect()
 }

@@ -46,7 +46,9 @@ fn in_clear(spec: &JobSpec) -> Value {
 
 fn stored(server: &TestServer, response: &TestResponse) -> JobSpec {
     assert!(response.status == 201 && !response.text.contains("hush"), "{}", response.text);
-    server.node.ledger().job(response.json()["id"].as_str().unwrap().parse().unwrap()).unwrap().spec
+    std::sync::Arc::unwrap_or_clone(
+        server.node.ledger().job(response.json()["id"].as_str().unwrap().parse().unwrap()).unwrap().spec,
+    )
 }
 
 fn assert_has_all_values(spec: &JobSpec) {

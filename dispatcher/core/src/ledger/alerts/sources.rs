@@ -97,7 +97,7 @@ impl Ledger {
                 self.raise(subject_of(&job.spec, whole), self.channels_for(None, &job.spec), AlertEvent::Late, cause)
             }
         }
-        job.spec.fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
         job.changed = self.stamp();
         self.jobs.put(job);
     }

@@ -231,7 +231,9 @@ impl Ledger {
                 continue;
             }
             let mut job = member(&row, &spec, index, input);
-            if let (Some(options), Some(of_template)) = (job.spec.options.as_mut(), template.spec.options.as_ref()) {
+            if let (Some(options), Some(of_template)) =
+                (job.spec_mut().options.as_mut(), template.spec.options.as_ref())
+            {
                 options.depends_on.clone_from(&of_template.depends_on);
             }
             self.use_files(&job.spec);
