@@ -8,7 +8,6 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
-use rustc_hash::FxHashMap;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -16,7 +15,7 @@ use std::ops::RangeInclusive;
 
 /// The approximate size of a row without its texts, dependencies and attempts, in bytes.
 const ROW_BYTES: usize = 300;
-/// The memory that an encoded row takes in the maps, in bytes.
+/// The memory that an encoded row takes in the map, in bytes.
 const ENCODED_EXTRA: usize = 64;
 /// From this number of queued jobs on, a new one will hardly start before the next checkpoint.
 const LONG_QUEUE: u64 = 25_000;
@@ -28,13 +27,39 @@ enum Changed {
     State,
 }
 
-/// The place of a job in memory.
+/// The rows of a job that are encoded for the next checkpoint.
+#[derive(Clone, Copy, Default)]
+struct Encoded {
+    /// It replaces both stored rows.
+    whole: Option<Place>,
+    /// It is newer than `whole`.
+    state: Option<Place>,
+}
+
+/// What is in memory of a job.
 #[derive(Default)]
 struct Slot {
-    /// `None` while the job is taken out. Boxed, because a job has some hundred bytes and the map moves its entries.
+    /// `None` while the job is taken out or encoded. Boxed, because a job has some hundred bytes and the map moves its entries.
     job: Option<Box<Job>>,
-    /// `None` if the job has not changed since the last checkpoint.
+    /// `None` if `job` has not changed since it was encoded.
     changed: Option<Changed>,
+    encoded: Encoded,
+}
+
+impl Slot {
+    /// Encodes a change of `job` now, and not at the checkpoint. Returns the memory that this takes, in bytes.
+    fn encode(&mut self, buffer: &mut RowBuffer, job: &Job, changed: Changed) -> usize {
+        let place = match changed {
+            Changed::Whole => buffer.set(&job_key(JOB, job.id), |bytes| codec::append(codec::FORMAT, job, bytes)),
+            Changed::State => buffer.set(&job_key(JOB_STATE, job.id), |bytes| job_rows::encode_state(job, bytes)),
+        };
+        self.encoded = match changed {
+            Changed::Whole => Encoded { whole: Some(place), state: None },
+            Changed::State => Encoded { state: Some(place), ..self.encoded },
+        };
+        (self.job, self.changed) = (None, None);
+        place.bytes() + ENCODED_EXTRA
+    }
 }
 
 fn is_running(job: &Job) -> bool {
@@ -47,28 +72,16 @@ fn approximate_bytes(job: &Job) -> usize {
     (1 + job.attempts.len()) * ROW_BYTES + texts + size_of_val(&*options.depends_on)
 }
 
-fn whole_row(buffer: &mut RowBuffer, job: &Job) -> Place {
-    buffer.set(&job_key(JOB, job.id), |bytes| codec::append(codec::FORMAT, job, bytes))
-}
-
-fn state_row(buffer: &mut RowBuffer, job: &Job) -> Place {
-    buffer.set(&job_key(JOB_STATE, job.id), |bytes| job_rows::encode_state(job, bytes))
-}
-
 /// Reads and writes jobs. Keeps a job in memory while it runs, and after a change until the next checkpoint.
 ///
 /// A job that will not be needed soon is encoded at once, while it is still in the CPU's cache. That does not change its
 /// rows, so replicas may decide differently.
 #[derive(Default)]
 pub(super) struct JobTable {
-    hot: BTreeMap<JobId, Slot>,
+    /// The jobs that run or have changed. One map has all of them, so each read or change takes one search.
+    recent: BTreeMap<JobId, Slot>,
     /// The encoded rows for the next checkpoint.
-    encoded: RowBuffer,
-    /// The whole rows among them. Each replaces both stored rows of its job.
-    wholes: BTreeMap<JobId, Place>,
-    /// The state rows among them. They are newer than `wholes`, and older than `hot`. Each job of a long queue is looked up
-    /// here three times, and only a checkpoint needs their order.
-    states: FxHashMap<JobId, Place>,
+    buffer: RowBuffer,
     is_queue_long: bool,
     /// Replaces [`LONG_QUEUE`].
     pub(super) long_queue: Option<u64>,
@@ -101,13 +114,19 @@ impl JobTable {
 
     /// Returns a copy of the job.
     pub(super) fn read(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
-        self.in_memory(id).cloned().or_else(|| self.read_cold(overlay, id).map(|job| *job))
+        self.inspect(overlay, id, Cow::into_owned)
     }
 
     /// Returns the state of the job.
     pub(super) fn state(&self, overlay: &Overlay, id: JobId) -> Option<StateName> {
-        let hot = self.in_memory(id).map(|job| job.state.name());
-        hot.or_else(|| self.read_cold(overlay, id).map(|job| job.state.name()))
+        self.inspect(overlay, id, |job| job.state.name())
+    }
+
+    fn inspect<'a, T>(&'a self, overlay: &Overlay, id: JobId, look: impl FnOnce(Cow<'a, Job>) -> T) -> Option<T> {
+        Some(look(match self.recent.get(&id) {
+            Some(Slot { job: Some(job), .. }) => Cow::Borrowed(job),
+            slot => Cow::Owned(*self.read_cold(overlay, id, slot.map(|slot| slot.encoded).unwrap_or_default())?),
+        }))
     }
 
     /// Must be called for each stored job when the ledger is loaded.
@@ -127,28 +146,26 @@ impl JobTable {
 
     /// Returns the job if it is in memory and not encoded. Running jobs always are.
     pub(super) fn in_memory(&self, id: JobId) -> Option<&Job> {
-        self.hot.get(&id)?.job.as_deref()
+        self.recent.get(&id)?.job.as_deref()
     }
 
     /// Takes the job out to change it. Give it back with [`JobTable::put`] or [`JobTable::put_back`].
     pub(super) fn take(&mut self, overlay: &Overlay, id: JobId) -> Option<Job> {
         let has_waited = |job: &Job| Some(job.created_at) <= self.waited_until;
-        let hot = self.hot.get_mut(&id).and_then(|slot| {
-            let job = slot.job.take()?;
-            let needs_whole_row = slot.changed.take_if(|changed| *changed == Changed::Whole && has_waited(&job));
-            Some((job, needs_whole_row.is_some()))
-        });
-        let job = match hot {
-            Some((job, needs_whole_row)) => {
+        let job = match self.recent.get_mut(&id).map(|slot| (slot.job.take(), slot)) {
+            Some((Some(job), slot)) => {
                 // The next change may write only a state row.
-                if needs_whole_row {
-                    self.encode_whole(&job);
+                if slot.changed == Some(Changed::Whole) && has_waited(&job) {
+                    self.changed_bytes += slot.encode(&mut self.buffer, &job, Changed::Whole);
                 }
                 job
             }
-            None => self.read_cold(overlay, id)?,
+            other => {
+                let encoded = other.map(|(_, slot)| slot.encoded).unwrap_or_default();
+                self.read_cold(overlay, id, encoded)?
+            }
         };
-        if Some(job.created_at) <= self.waited_until {
+        if has_waited(&job) {
             self.taken.push(FixedPart::of(&job));
         }
         Some(*job)
@@ -160,28 +177,17 @@ impl JobTable {
         Some(self.taken.remove(at))
     }
 
-    fn encode_whole(&mut self, job: &Job) {
-        let place = whole_row(&mut self.encoded, job);
-        self.changed_bytes += place.bytes() + ENCODED_EXTRA;
-        self.wholes.insert(job.id, place);
-        self.states.remove(&job.id);
-    }
-
     /// Stores a new or changed job.
     pub(super) fn put(&mut self, job: Job) {
         let only_state = self.remove_taken(job.id).is_some_and(|before| before.is_part_of(&job));
         self.note_creation(&job);
         self.deleted.remove(&job.id);
+        let slot = self.recent.entry(job.id).or_default();
         if only_state && !is_running(&job) {
-            let place = state_row(&mut self.encoded, &job);
-            self.changed_bytes += place.bytes() + ENCODED_EXTRA;
-            self.states.insert(job.id, place);
-            self.hot.remove(&job.id);
+            self.changed_bytes += slot.encode(&mut self.buffer, &job, Changed::State);
         } else if self.is_queue_long && job.state == JobState::Queued {
-            self.encode_whole(&job);
-            self.hot.remove(&job.id);
+            self.changed_bytes += slot.encode(&mut self.buffer, &job, Changed::Whole);
         } else {
-            let slot = self.hot.entry(job.id).or_default();
             let earlier = slot.changed.replace(if only_state { Changed::State } else { Changed::Whole });
             if !only_state && earlier != Some(Changed::Whole) {
                 self.changed_bytes += approximate_bytes(&job);
@@ -193,8 +199,8 @@ impl JobTable {
     /// Gives back a job that did not change.
     pub(super) fn put_back(&mut self, job: Job) {
         self.remove_taken(job.id);
-        if is_running(&job) || self.hot.get(&job.id).is_some_and(|slot| slot.changed.is_some()) {
-            let slot = self.hot.entry(job.id).or_default();
+        if is_running(&job) || self.recent.get(&job.id).is_some_and(|slot| slot.changed.is_some()) {
+            let slot = self.recent.entry(job.id).or_default();
             slot.job = Some(Box::new(job));
         }
     }
@@ -202,9 +208,7 @@ impl JobTable {
     /// Deletes the job.
     pub(super) fn delete(&mut self, id: JobId) {
         self.remove_taken(id);
-        self.hot.remove(&id);
-        self.wholes.remove(&id);
-        self.states.remove(&id);
+        self.recent.remove(&id);
         self.deleted.insert(id);
     }
 
@@ -216,39 +220,28 @@ impl JobTable {
     /// Returns all changed rows, and drops the jobs that do not run from memory.
     pub(super) fn take_changes(&mut self) -> Changes {
         self.changed_bytes = 0;
-        let (mut buffer, deleted) = (take(&mut self.encoded), take(&mut self.deleted));
-        let (old_wholes, old_states) = (take(&mut self.wholes), take(&mut self.states));
-        self.states.reserve(old_states.len());
-        let replaced = deleted.iter().chain(old_wholes.keys()).filter(|id| self.may_have_state_row(**id));
-        let outdated: Vec<_> = replaced.map(|&id| (id, buffer.delete(&job_key(JOB_STATE, id)))).collect();
-        self.last_stored = self.last_stored.max(old_wholes.keys().next_back().copied());
-        self.last_with_state = self.last_with_state.max(old_states.keys().max().copied());
-        let last_with_state = self.last_with_state;
-        let (mut wholes, mut states) = (Vec::new(), Vec::new());
-        self.hot.retain(|&id, slot| {
-            let Some(job) = slot.job.as_deref() else { return false };
-            match slot.changed.take() {
-                None => return true,
-                Some(Changed::Whole) => {
-                    wholes.push((id, whole_row(&mut buffer, job)));
-                    states.extend((Some(id) <= last_with_state).then(|| (id, buffer.delete(&job_key(JOB_STATE, id)))));
-                }
-                Some(Changed::State) => {
-                    states.push((id, state_row(&mut buffer, job)));
-                    self.last_with_state = self.last_with_state.max(Some(id));
-                }
-            }
-            self.last_stored = self.last_stored.max(Some(id));
-            is_running(job)
-        });
-        states.extend(old_states.into_iter().chain(outdated));
-        wholes
-            .extend(old_wholes.into_iter().chain(deleted.into_iter().map(|id| (id, buffer.delete(&job_key(JOB, id))))));
-        for table in [&mut states, &mut wholes] {
-            // The newest change of a row comes first, and stays.
-            table.sort_by_key(|(id, _)| *id);
-            table.dedup_by_key(|(id, _)| *id);
+        let (mut buffer, mut wholes, mut states) = (take(&mut self.buffer), Vec::new(), Vec::new());
+        for id in take(&mut self.deleted) {
+            wholes.push((id, buffer.delete(&job_key(JOB, id))));
+            states.extend(self.may_have_state_row(id).then(|| (id, buffer.delete(&job_key(JOB_STATE, id)))));
         }
+        for (id, mut slot) in take(&mut self.recent) {
+            if let Some(job) = slot.job.take() {
+                if let Some(changed) = slot.changed {
+                    slot.encode(&mut buffer, &job, changed);
+                }
+                self.recent.extend(is_running(&job).then(|| (id, Slot { job: Some(job), ..Slot::default() })));
+            }
+            let Encoded { whole, state } = slot.encoded;
+            let is_outdated = whole.is_some() && self.may_have_state_row(id);
+            let row = state.or_else(|| is_outdated.then(|| buffer.delete(&job_key(JOB_STATE, id))));
+            states.extend(row.map(|place| (id, place)));
+            wholes.extend(whole.map(|place| (id, place)));
+            self.last_with_state = self.last_with_state.max(state.and(Some(id)));
+            self.last_stored = self.last_stored.max(whole.and(Some(id)));
+        }
+        states.sort_by_key(|(id, _)| *id);
+        wholes.sort_by_key(|(id, _)| *id);
         const { assert!(JOB_STATE < JOB) };
         Changes::new(buffer, states.into_iter().chain(wholes).map(|(_, place)| place).collect())
     }
@@ -267,20 +260,6 @@ impl JobTable {
         self.visit(overlay, from..=to, false, visit);
     }
 
-    /// Returns the ids of the jobs that need no stored row, in order or in reverse.
-    fn recent_ids(&self, range: RangeInclusive<JobId>, reverse: bool) -> impl Iterator<Item = JobId> {
-        let hot = self.hot.range(range.clone()).filter(|(_, slot)| slot.job.is_some()).map(|(id, _)| *id);
-        let mut hot = directed(hot, reverse).peekable();
-        let mut encoded = directed(self.wholes.range(range).map(|(id, _)| *id), reverse).peekable();
-        std::iter::from_fn(move || {
-            let heads = hot.peek().into_iter().chain(encoded.peek()).copied();
-            let id = if reverse { heads.max() } else { heads.min() }?;
-            hot.next_if_eq(&id);
-            encoded.next_if_eq(&id);
-            Some(id)
-        })
-    }
-
     fn visit(
         &self,
         overlay: &Overlay,
@@ -289,39 +268,50 @@ impl JobTable {
         mut visit: impl FnMut(&Job) -> bool,
     ) {
         let (from, after) = (job_key(JOB, *range.start()), [&job_key(JOB, *range.end())[..], &[0]].concat());
-        let mut recent = self.recent_ids(range, newest_first).peekable();
+        let mut recent = directed(self.recent.range(range), newest_first).peekable();
         let mut states = StateScan::new(overlay, newest_first);
-        let read = |id| self.in_memory(id).map(Cow::Borrowed).or_else(|| self.read(overlay, id).map(Cow::Owned));
+        let mut visit_job = |id, slot: Option<&Slot>, row: Option<&[u8]>| {
+            let encoded = slot.map(|slot| slot.encoded).unwrap_or_default();
+            match slot.and_then(|slot| slot.job.as_deref()) {
+                Some(job) => visit(job),
+                None => self.decode(id, encoded, row, || states.take(id)).is_none_or(|job| visit(&job)),
+            }
+        };
         let mut going = true;
         overlay.scan(&from, &after, newest_first, |key, row| {
             let Some(id) = tables::job_of(key) else { return true };
-            while going && let Some(id) = recent.next_if(|next| if newest_first { *next > id } else { *next < id }) {
-                going = read(id).is_none_or(|job| visit(&job));
+            let is_before = |next: &JobId| if newest_first { *next > id } else { *next < id };
+            while going && let Some((id, slot)) = recent.next_if(|(next, _)| is_before(next)) {
+                going = visit_job(*id, Some(slot), None);
             }
-            if going && !self.deleted.contains(&id) && recent.peek() != Some(&id) {
-                going = self.decode(id, row, || states.take(id)).is_none_or(|job| visit(&job));
+            if going && !self.deleted.contains(&id) {
+                going = visit_job(id, recent.next_if(|(next, _)| **next == id).map(|(_, slot)| slot), Some(row));
             }
             going
         });
-        while going && let Some(id) = recent.next() {
-            going = read(id).is_none_or(|job| visit(&job));
+        while going && let Some((id, slot)) = recent.next() {
+            going = visit_job(*id, Some(slot), None);
         }
     }
 
-    fn read_cold(&self, overlay: &Overlay, id: JobId) -> Option<Box<Job>> {
-        if let Some(place) = self.wholes.get(&id) {
-            return self.decode(id, self.encoded.get(*place).1?, || None);
-        }
-        if Some(id) > self.last_stored || self.deleted.contains(&id) {
-            return None;
-        }
-        self.decode(id, &overlay.read(&job_key(JOB, id))?, || overlay.read(&job_key(JOB_STATE, id)))
+    fn read_cold(&self, overlay: &Overlay, id: JobId, encoded: Encoded) -> Option<Box<Job>> {
+        let needs_stored = encoded.whole.is_none() && Some(id) <= self.last_stored && !self.deleted.contains(&id);
+        let stored = if needs_stored { overlay.read(&job_key(JOB, id)) } else { None };
+        self.decode(id, encoded, stored.as_deref(), || overlay.read(&job_key(JOB_STATE, id)))
     }
 
-    /// Decodes a whole row, and the newest state row of its job.
-    fn decode(&self, id: JobId, row: &[u8], stored_state: impl FnOnce() -> Option<Vec<u8>>) -> Option<Box<Job>> {
-        let recent_state = self.states.get(&id).and_then(|place| self.encoded.get(*place).1).map(<[u8]>::to_vec);
-        let state = recent_state.or_else(|| self.may_have_state_row(id).then(stored_state)?);
+    /// Decodes the newest rows of a job, if it has any.
+    fn decode(
+        &self,
+        id: JobId,
+        encoded: Encoded,
+        stored: Option<&[u8]>,
+        stored_state: impl FnOnce() -> Option<Vec<u8>>,
+    ) -> Option<Box<Job>> {
+        let row_at = |place: Option<Place>| self.buffer.get(place?).1;
+        let row = row_at(encoded.whole).or(stored)?;
+        let needs_stored = encoded.whole.is_none() && self.may_have_state_row(id);
+        let state = row_at(encoded.state).map(<[u8]>::to_vec).or_else(|| needs_stored.then(stored_state)?);
         match job_rows::decode(&job_key(JOB, id), row, |_| state) {
             Ok(job) => Some(job),
             Err(error) => {
