@@ -1,10 +1,11 @@
 //! The names of queues, and patterns that select them.
 
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 
 /// The name of a queue: `^[a-z0-9][a-z0-9._-]{0,63}$`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QueueName(String);
 
 impl QueueName {
@@ -30,6 +31,24 @@ impl QueueName {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+/// The order of `str`, without a call of `memcmp`. That of glibc can be many times slower for a text at the end of a page of
+/// memory, and each job looks up its queue some twenty times.
+impl Ord for QueueName {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (one, other) = (self.0.as_bytes(), other.0.as_bytes());
+        let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
+        let same = 8 * words.take_while(|(one, other)| one == other).count();
+        one[same..].iter().cmp(&other[same..])
+    }
+}
+
+impl PartialOrd for QueueName {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -95,4 +114,18 @@ impl From<QueueName> for QueuePattern {
 #[must_use]
 pub fn selects(patterns: &[QueuePattern], queue: &str) -> bool {
     patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(queue))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn names_have_the_order_of_their_texts(start in "a[a-z.]{0,20}", one in "[ab-]{0,18}", other in "[ab-]{0,18}") {
+            let texts = [one, other].map(|end| format!("{start}{end}"));
+            let names = texts.each_ref().map(|text| QueueName::parse(text).unwrap());
+            assert_eq!(names[0].cmp(&names[1]), texts[0].cmp(&texts[1]));
+        }
+    }
 }
