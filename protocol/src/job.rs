@@ -7,7 +7,7 @@ use crate::spec::JobSpec;
 use crate::state::{JobState, StateName};
 use crate::time::UnixMs;
 use crate::webhook::WebhookDelivery;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::sync::Arc;
 
 /// The position of a job in the journal: the index of its entry, and its position in that entry.
@@ -28,6 +28,7 @@ pub struct Job {
     /// Its id.
     pub id: JobId,
     /// Its spec. Copies of the job share it, until one calls [`Job::spec_mut`].
+    #[serde(deserialize_with = "shared")]
     pub spec: Arc<JobSpec>,
     /// Its position in the journal. It determines the order of jobs.
     pub place: JobPosition,
@@ -76,6 +77,11 @@ pub struct Job {
     pub replaced_by: Option<JobId>,
     /// The webhook delivery of the current run.
     pub notice: Option<Box<WebhookDelivery>>,
+}
+
+/// Serde's own code for an `Arc` would allocate twice.
+fn shared<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<JobSpec>, D::Error> {
+    <JobSpec as Deserialize>::deserialize(from).map(Arc::new)
 }
 
 /// An ending of a job.

@@ -31,6 +31,8 @@ pub(super) struct CachedBlock {
     end: End,
     /// The row after the one that was read last.
     next: usize,
+    /// The number of rows that were read.
+    reads: usize,
 }
 
 impl CachedBlock {
@@ -41,7 +43,7 @@ impl CachedBlock {
             rows.push((keys.len()..keys.len() + key.len(), start..start + row.len()));
             keys.extend_from_slice(key);
         })?;
-        Ok(Self { stored, keys, rows, end: End::LastRow, next: 0 })
+        Ok(Self { stored, keys, rows, end: End::LastRow, next: 0, reads: 0 })
     }
 
     /// Lets the block answer for the keys after its last row, too. `next` is the first key of the next block.
@@ -70,6 +72,7 @@ impl CachedBlock {
 
     fn next_row(&mut self) -> Vec<u8> {
         self.next += 1;
+        self.reads += 1;
         self.stored[self.rows[self.next - 1].1.clone()].to_vec()
     }
 }
@@ -94,7 +97,9 @@ impl BlockCache {
         self.0.front_mut()
     }
 
+    /// Adds a block. Those that were read completely leave: a queue does not come back to them, and each miss would check them.
     pub(super) fn put(&mut self, block: CachedBlock) {
+        self.0.retain(|other| other.reads != other.rows.len());
         self.0.truncate(CACHED_BLOCKS - 1);
         self.0.push_front(block);
     }

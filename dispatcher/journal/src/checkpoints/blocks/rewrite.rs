@@ -11,26 +11,19 @@ const BULK_BYTES: usize = 4 * LARGE_BLOCK_BYTES;
 /// A key and its row. Those of a change are borrowed, and those of a replaced block are owned.
 type Row<'c> = (Cow<'c, [u8]>, Cow<'c, [u8]>);
 
-/// A block that is being built.
-struct BlockBuilder {
-    last: Vec<u8>,
-    bytes: Vec<u8>,
-}
-
-impl BlockBuilder {
-    fn push(&mut self, key: &[u8], row: &[u8]) {
-        if self.bytes.is_empty() {
-            self.bytes.push(PACKED);
-        }
-        let shared = key.iter().zip(&self.last).take_while(|(a, b)| a == b).take(u8::MAX.into()).count();
-        self.bytes.push(shared as u8);
-        self.bytes.extend_from_slice(&((key.len() - shared) as u16).to_le_bytes());
-        self.bytes.extend_from_slice(&(row.len() as u16).to_le_bytes());
-        self.bytes.extend_from_slice(&key[shared..]);
-        self.bytes.extend_from_slice(row);
-        self.last.clear();
-        self.last.extend_from_slice(key);
+/// Returns the uncompressed block of `rows`.
+fn pack(rows: &[&Row<'_>]) -> Vec<u8> {
+    let (mut block, mut last) = (Vec::with_capacity(LARGE_BLOCK_BYTES), [].as_slice());
+    block.push(PACKED);
+    for (key, row) in rows {
+        let shared = key.iter().zip(last).take_while(|(a, b)| a == b).take(u8::MAX.into()).count();
+        let [rest, length] = [key.len() - shared, row.len()].map(|length| (length as u16).to_le_bytes());
+        block.extend_from_slice(&[shared as u8, rest[0], rest[1], length[0], length[1]]);
+        block.extend_from_slice(&key[shared..]);
+        block.extend_from_slice(row);
+        last = key;
     }
+    block
 }
 
 /// Returns the maximum space that a row takes in a block.
@@ -45,9 +38,7 @@ fn is_small(key: &[u8], row: &[u8]) -> bool {
 /// Appends the blocks for `rows` to `written`. Returns whether all of them fit into one block.
 fn write_blocks(rows: &[&Row<'_>], space: KeySpace, written: &mut Vec<Change>) -> bool {
     let Some(first) = rows.first() else { return true };
-    let mut builder = BlockBuilder { last: Vec::new(), bytes: Vec::with_capacity(LARGE_BLOCK_BYTES) };
-    rows.iter().for_each(|(key, row)| builder.push(key, row));
-    let stored = compress(builder.bytes);
+    let stored = compress(pack(rows));
     if stored.len() <= CHUNK_BYTES || rows.len() == 1 {
         written.push((space.key(&first.0), Some(stored)));
         return true;
