@@ -36,7 +36,7 @@ struct Encoded {
     state: Option<Place>,
 }
 
-/// What is in memory of a job.
+/// The parts of a job that are in memory.
 #[derive(Default)]
 struct Slot {
     /// `None` while the job is taken out or encoded. Boxed, because a job has some hundred bytes and the map moves its entries.
