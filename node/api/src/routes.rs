@@ -11,7 +11,7 @@ mod operation;
 mod parameter;
 mod queues;
 mod services;
-mod type_schema;
+pub(crate) mod type_schema;
 mod workflows;
 
 use crate::Api;

@@ -4,18 +4,15 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::query::Query;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::view::JobView;
+use crate::routes::type_schema::schema_of;
 use crate::schema;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use utoipa::openapi::{RefOr, Schema};
-use utoipa::{PartialSchema, ToSchema};
+use utoipa::ToSchema;
 
-static KNOWN: LazyLock<Vec<String>> = LazyLock::new(|| match JobView::schema() {
-    RefOr::T(Schema::Object(job)) => job.properties.into_keys().collect(),
-    _ => Vec::new(),
-});
+static KNOWN: LazyLock<Vec<String>> = LazyLock::new(|| schema_of::<JobView<'_>>().field_names());
 
 /// A page of jobs with some of their fields.
 #[derive(Serialize, ToSchema)]

@@ -1,28 +1,26 @@
 //! Jobs in responses: the spec with all defaults, and the state of the job.
 
-mod parts;
+mod spec;
 mod template;
 mod webhook;
 
-pub(crate) use parts::{ConcurrencyView, RequiresView, RetryView, UniqueView, on_disconnect, placement, retry};
 pub(crate) use template::{JobTemplateView, has_shards};
 
 use crate::Api;
 use crate::jobs::progress::Progress;
 use crate::read::NodeNames;
-use crate::schema::{self, Duration, Id, Time};
+use crate::schema::{self, Id, Time};
 use relais_core::ledger::Ledger;
-use relais_protocol::file::JobFile;
 use relais_protocol::group::GroupId;
 use relais_protocol::job::{Attempt, Ending, Job, JobError};
 use relais_protocol::message::AttemptInput;
-use relais_protocol::redaction;
-use relais_protocol::spec::{Dependency, JobSpec, Labels, Origin, StartTime};
+use relais_protocol::spec::{Dependency, Origin, StartTime};
 use relais_protocol::state::JobState;
 use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use spec::SpecView;
 use std::borrow::Cow;
 use utoipa::ToSchema;
 use webhook::NotifyView;
@@ -32,35 +30,13 @@ use webhook::NotifyView;
 #[schema(as = Job)]
 pub(crate) struct JobView<'a> {
     id: Id,
-    #[schema(value_type = schema::Kind)]
-    kind: &'a str,
-    name: Option<&'a str>,
-    #[schema(value_type = schema::QueueName)]
-    queue: &'a str,
-    #[schema(value_type = schema::Priority)]
-    priority: u8,
-    #[schema(value_type = Value)]
-    payload: Cow<'a, RawValue>,
-    files: Vec<FileView>,
+    #[schema(inline)]
+    #[serde(flatten)]
+    spec: SpecView<'a>,
     run_at: Option<Time>,
-    delay: Option<Duration>,
     expires_at: Option<Time>,
-    timeout: Option<Duration>,
-    grace: Option<Duration>,
-    retry: RetryView<'a>,
-    #[schema(value_type = schema::OnDisconnect)]
-    on_disconnect: &'static str,
     idempotency_key: Option<&'a str>,
-    unique: Option<UniqueView<'a>>,
-    concurrency: Option<ConcurrencyView<'a>>,
-    requires: RequiresView<'a>,
-    #[schema(value_type = schema::Placement)]
-    placement: &'static str,
     depends_on: Vec<DependencyView>,
-    #[schema(value_type = schema::Labels)]
-    labels: &'a Labels,
-    #[schema(value_type = schema::Anything)]
-    metadata: &'a RawValue,
     alert: Option<AlertRuleView>,
     /// The schedule that has made the job, and the time for which it runs.
     schedule: Option<&'a str>,
@@ -238,36 +214,6 @@ pub(crate) fn stored_json(text: &str) -> &RawValue {
     serde_json::from_str(text).unwrap_or(RawValue::NULL)
 }
 
-/// The payload with its secrets redacted.
-fn redacted(payload: &str) -> Cow<'_, RawValue> {
-    match redaction::redacted(payload) {
-        Cow::Borrowed(text) => Cow::Borrowed(stored_json(text)),
-        Cow::Owned(text) => RawValue::from_string(text).map_or(Cow::Borrowed(RawValue::NULL), Cow::Owned),
-    }
-}
-
-/// A file of a job, without its content.
-#[derive(Serialize, ToSchema)]
-#[schema(as = File)]
-pub(crate) struct FileView {
-    path: String,
-    mode: String,
-    size: u64,
-    sha256: String,
-}
-
-impl FileView {
-    fn of(file: &JobFile) -> Self {
-        let JobFile { path, mode, size, sha256 } = file;
-        Self { path: path.clone(), mode: format!("{mode:04o}"), size: *size, sha256: sha256.to_string() }
-    }
-}
-
-/// The payload of a job with its secrets redacted, and the files of the job.
-pub(crate) fn payload_and_files(spec: &JobSpec) -> (Cow<'_, RawValue>, Vec<FileView>) {
-    (redacted(&spec.payload), spec.files().iter().map(FileView::of).collect())
-}
-
 pub(crate) fn error(error: &JobError) -> ErrorView<'_> {
     ErrorView { kind: error.kind.as_str(), message: &error.message }
 }
@@ -329,35 +275,16 @@ impl<'a> JobView<'a> {
     pub(crate) fn of(job: &'a Job, names: &NodeNames, durability: &'static str) -> Self {
         let options = job.spec.options();
         let last = job.attempts.last();
-        let (run_at, delay) = match options.start {
-            StartTime::Now => (None, None),
-            StartTime::At(at) => (Some(Time(at)), None),
-            StartTime::After(ms) => (None, Some(Duration(ms))),
-        };
-        let (payload, files) = payload_and_files(&job.spec);
         Self {
             id: Id(job.id),
-            kind: &job.spec.kind,
-            name: non_empty(&job.spec.name),
-            queue: job.spec.queue.as_str(),
-            priority: job.spec.priority,
-            payload,
-            files,
-            run_at,
-            delay,
+            spec: SpecView::of(&job.spec),
+            run_at: match options.start {
+                StartTime::At(at) => Some(Time(at)),
+                StartTime::Now | StartTime::After(_) => None,
+            },
             expires_at: options.expires_at.map(Time),
-            timeout: options.timeout_ms.map(Duration),
-            grace: job.spec.fields.grace().copied().map(Duration),
-            retry: retry(options),
-            on_disconnect: on_disconnect(options),
             idempotency_key: options.idempotency_key.as_deref(),
-            unique: options.unique.as_ref().map(UniqueView::of),
-            concurrency: options.concurrency.as_ref().map(ConcurrencyView::of),
-            requires: RequiresView::of(&options.requires),
-            placement: placement(options),
             depends_on: options.depends_on.iter().map(dependency).collect(),
-            labels: &options.labels,
-            metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
             alert: AlertRuleView::of(&job.spec.fields),
             run: job.spec.fields.workflow().map(|_| job.id).or(job.spec.fields.step().map(|step| step.run.id)).map(Id),
             step: job.spec.fields.step().map(|step| step.name.as_str()),
@@ -427,7 +354,8 @@ impl<'a> JobView<'a> {
 
     /// Includes the whole payload and the checkpoint, for the worker that runs the job.
     pub(crate) fn unredacted(mut self, job: &'a Job, input: &'a AttemptInput) -> Self {
-        self.payload = Cow::Borrowed(stored_json(input.payload.as_ref().map_or(&job.spec.payload, |opened| &opened.0)));
+        let payload = input.payload.as_ref().map_or(&job.spec.payload, |opened| &opened.0);
+        self.spec.payload = Cow::Borrowed(stored_json(payload));
         self.checkpoint.clone_from(&input.checkpoint);
         self
     }

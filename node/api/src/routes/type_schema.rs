@@ -29,13 +29,34 @@ impl TypeSchema {
         json!({"$ref": format!("#/components/schemas/{}", (self.name)())})
     }
 
+    /// Returns the names of the type's fields.
+    pub(crate) fn field_names(&self) -> Vec<String> {
+        let mut schemas = Map::new();
+        self.add_to(&mut schemas);
+        schemas[&*(self.name)()]["properties"].as_object().into_iter().flat_map(Map::keys).cloned().collect()
+    }
+
     /// Adds the schema and all schemas that it refers to.
     pub(crate) fn add_to(&self, schemas: &mut Map<String, Value>) {
         for (name, schema) in (self.all)() {
             let schema = serde_json::to_value(schema).unwrap_or_default();
-            schemas.entry(name).or_insert_with(|| completed(schema));
+            schemas.entry(name).or_insert_with(|| completed(flattened(schema)));
         }
     }
+}
+
+/// Joins the parts of a struct with a flattened member into one object, as it is sent.
+fn flattened(mut schema: Value) -> Value {
+    let are_objects = |parts: &&Vec<Value>| parts.iter().all(|part| part["properties"].is_object());
+    let Some(parts) = schema["allOf"].as_array().filter(are_objects) else { return schema };
+    let properties = parts.iter().filter_map(|part| part["properties"].as_object()).flatten();
+    let properties: Value = properties.map(|(name, field)| (name.clone(), field.clone())).collect();
+    let required: Value = parts.iter().filter_map(|part| part["required"].as_array()).flatten().cloned().collect();
+    (schema["type"], schema["properties"], schema["required"]) = ("object".into(), properties, required);
+    if let Some(schema) = schema.as_object_mut() {
+        schema.remove("allOf");
+    }
+    schema
 }
 
 /// Completes the list of required fields.

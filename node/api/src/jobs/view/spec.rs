@@ -1,0 +1,213 @@
+//! The fields of a spec that jobs and job templates have in common, in responses.
+
+use super::{non_empty, stored_json};
+use crate::schema::{self, Duration};
+use relais_protocol::file::JobFile;
+use relais_protocol::redaction;
+use relais_protocol::size::bytes_text;
+use relais_protocol::spec::{
+    Concurrency, Jitter, JobOptions, JobSpec, Labels, OnConflict, OnDisconnect, OnLost, Placement, Requires, StartTime,
+    Unique,
+};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use utoipa::ToSchema;
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct SpecView<'a> {
+    #[schema(value_type = schema::Kind)]
+    pub(super) kind: &'a str,
+    pub(super) name: Option<&'a str>,
+    #[schema(value_type = schema::QueueName)]
+    pub(super) queue: &'a str,
+    #[schema(value_type = schema::Priority)]
+    pub(super) priority: u8,
+    #[schema(value_type = Value)]
+    pub(super) payload: Cow<'a, RawValue>,
+    pub(super) files: Vec<FileView>,
+    pub(super) delay: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
+    pub(super) grace: Option<Duration>,
+    pub(super) retry: RetryView<'a>,
+    #[schema(value_type = schema::OnDisconnect)]
+    pub(super) on_disconnect: &'static str,
+    pub(super) unique: Option<UniqueView<'a>>,
+    pub(super) concurrency: Option<ConcurrencyView<'a>>,
+    pub(super) requires: RequiresView<'a>,
+    #[schema(value_type = schema::Placement)]
+    pub(super) placement: &'static str,
+    #[schema(value_type = schema::Labels)]
+    pub(super) labels: &'a Labels,
+    #[schema(value_type = schema::Anything)]
+    pub(super) metadata: &'a RawValue,
+}
+
+impl<'a> SpecView<'a> {
+    pub(super) fn of(spec: &'a JobSpec) -> Self {
+        let options = spec.options();
+        Self {
+            kind: &spec.kind,
+            name: non_empty(&spec.name),
+            queue: spec.queue.as_str(),
+            priority: spec.priority,
+            payload: redacted(&spec.payload),
+            files: spec.files().iter().map(FileView::of).collect(),
+            delay: match options.start {
+                StartTime::After(ms) => Some(Duration(ms)),
+                StartTime::Now | StartTime::At(_) => None,
+            },
+            timeout: options.timeout_ms.map(Duration),
+            grace: spec.fields.grace().copied().map(Duration),
+            retry: retry(options),
+            on_disconnect: on_disconnect(options),
+            unique: options.unique.as_ref().map(UniqueView::of),
+            concurrency: options.concurrency.as_ref().map(ConcurrencyView::of),
+            requires: RequiresView::of(&options.requires),
+            placement: placement(options),
+            labels: &options.labels,
+            metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
+        }
+    }
+}
+
+/// The payload with its secrets redacted.
+fn redacted(payload: &str) -> Cow<'_, RawValue> {
+    match redaction::redacted(payload) {
+        Cow::Borrowed(text) => Cow::Borrowed(stored_json(text)),
+        Cow::Owned(text) => RawValue::from_string(text).map_or(Cow::Borrowed(RawValue::NULL), Cow::Owned),
+    }
+}
+
+/// A file of a job, without its content.
+#[derive(Serialize, ToSchema)]
+#[schema(as = File)]
+pub(super) struct FileView {
+    path: String,
+    mode: String,
+    size: u64,
+    sha256: String,
+}
+
+impl FileView {
+    fn of(file: &JobFile) -> Self {
+        let JobFile { path, mode, size, sha256 } = file;
+        Self { path: path.clone(), mode: format!("{mode:04o}"), size: *size, sha256: sha256.to_string() }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = Unique)]
+pub(super) struct UniqueView<'a> {
+    key: &'a str,
+    #[serde(rename = "for")]
+    window: Option<Duration>,
+    #[schema(value_type = schema::OnConflict)]
+    on_conflict: &'static str,
+}
+
+impl<'a> UniqueView<'a> {
+    fn of(unique: &'a Unique) -> Self {
+        let on_conflict = match unique.on_conflict {
+            OnConflict::Return => "return",
+            OnConflict::Reject => "reject",
+            OnConflict::Replace => "replace",
+        };
+        Self { key: &unique.key, window: unique.for_ms.map(Duration), on_conflict }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = Concurrency)]
+pub(super) struct ConcurrencyView<'a> {
+    key: &'a str,
+    limit: u32,
+}
+
+impl<'a> ConcurrencyView<'a> {
+    fn of(concurrency: &'a Concurrency) -> Self {
+        Self { key: &concurrency.key, limit: concurrency.limit }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = Retry)]
+pub(super) struct RetryView<'a> {
+    max_attempts: u16,
+    initial_interval: Duration,
+    backoff_coefficient: f64,
+    maximum_interval: Duration,
+    #[schema(value_type = schema::Jitter)]
+    jitter: &'static str,
+    #[schema(value_type = Vec<String>)]
+    non_retryable: &'a [String],
+    #[schema(value_type = schema::OnLost)]
+    on_lost: &'static str,
+    max_lost: u16,
+}
+
+/// The resources and labels that a node must have.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Requires)]
+pub(super) struct RequiresView<'a> {
+    slots: u32,
+    cpu: Option<f64>,
+    #[schema(value_type = Option<schema::Size>)]
+    memory: Option<String>,
+    #[schema(value_type = schema::Labels)]
+    labels: &'a Labels,
+    #[schema(nullable = false, value_type = Option<schema::Resources>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resources: Option<&'a relais_protocol::units::Amounts>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<&'a str>,
+}
+
+impl<'a> RequiresView<'a> {
+    fn of(requires: &'a Requires) -> Self {
+        Self {
+            slots: requires.slots,
+            cpu: (requires.cpu_millis > 0).then(|| f64::from(requires.cpu_millis) / 1_000.0),
+            memory: (requires.memory_bytes > 0).then(|| bytes_text(requires.memory_bytes)),
+            labels: &requires.labels,
+            resources: requires.fields.resources(),
+            task: requires.fields.task().map(String::as_str),
+        }
+    }
+}
+
+fn retry(options: &JobOptions) -> RetryView<'_> {
+    let policy = &options.retry;
+    RetryView {
+        max_attempts: policy.max_attempts,
+        initial_interval: Duration(policy.initial_interval_ms),
+        backoff_coefficient: f64::from(policy.backoff_permille) / 1_000.0,
+        maximum_interval: Duration(policy.maximum_interval_ms),
+        jitter: match policy.jitter {
+            Jitter::Full => "full",
+            Jitter::None => "none",
+        },
+        non_retryable: &policy.non_retryable,
+        on_lost: match policy.on_lost {
+            OnLost::Retry => "retry",
+            OnLost::Fail => "fail",
+        },
+        max_lost: policy.max_lost,
+    }
+}
+
+fn placement(options: &JobOptions) -> &'static str {
+    match options.placement {
+        _ if options.requires.node.is_some() => "every",
+        Placement::Spread => "spread",
+        Placement::Pack => "pack",
+    }
+}
+
+fn on_disconnect(options: &JobOptions) -> &'static str {
+    match options.on_disconnect {
+        OnDisconnect::Stop => "stop",
+        OnDisconnect::Continue => "continue",
+    }
+}
