@@ -1,11 +1,15 @@
 //! What the dispatcher refuses: leases without a majority, records that a node can't read, and nodes that are too old.
 
 use super::*;
-use relais_protocol::fields::{Field, Owner};
+use relais_protocol::codec;
+use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::fields::Field;
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::Report;
 use relais_protocol::node::NodeFacts;
 use relais_protocol::schedule::ScheduleName;
+use relais_protocol::token::Token;
+use serde::de::DeserializeOwned;
 
 impl Fixture {
     /// Sends a report of the first node, and returns the lease that it gets.
@@ -53,38 +57,64 @@ fn a_lease_counts_from_the_last_proof_of_a_majority() {
     assert_eq!(fixture.lease_of_version(version), Some(3_000), "a commit is a proof, too");
 }
 
-#[test]
-fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
-    let with = |field: Field| {
+/// Returns a value of each variant of an enum, from the position `first` on. All its numbers are 0, and its texts and lists are
+/// empty. The values are decoded, so a variant that is added later is among them.
+fn variants<T: DeserializeOwned>(first: u32) -> Vec<T> {
+    let decode = |tag: u32, zeros: usize| {
+        codec::decode(codec::FORMAT, &[&[codec::FORMAT][..], &tag.to_le_bytes(), &vec![0; zeros]].concat(), 1 << 10)
+    };
+    let exists = |tag: &u32| !decode(*tag, 0).is_err_and(|error| error.to_string().contains("variant index"));
+    let value = |tag| (0..1_000).find_map(|zeros| decode(tag, zeros).ok()).unwrap_or_else(|| panic!("variant {tag}"));
+    let all: Vec<T> = (first..).take_while(exists).map(value).collect();
+    assert!(!all.is_empty(), "{} has no variant {first}", std::any::type_name::<T>());
+    all
+}
+
+/// Returns each record that version 0.5.0 lacks, and a record with each field and each value that it lacks.
+fn new_records() -> Vec<Record> {
+    let with_field = |field: Field| {
         let (fence, text, fields) = (Fence(1), String::new(), [field].into_iter().collect());
         Record::JobCheckpoint(Box::new(JobCheckpoint { job: JobId(1), fence, number: 1, text, fields }))
     };
-    let fields = [
-        Field::SetAt(UnixMs(1)),
-        Field::SetStamp(Default::default()),
-        Field::CreatedAt(UnixMs(1)),
-        Field::NamesSecrets(()),
-        Field::UrlSecret("a".into()),
-        Field::SealedText("a".into()),
-        Field::Files(Vec::new()),
-        Field::Sealed("a".into()),
-        Field::SecretName("a".into()),
-        Field::Limits(Default::default()),
-        Field::Grace(1),
-        Field::Owner(Owner::Schedule("a".into())),
-        Field::Queues(Vec::new()),
-        Field::FromStart(()),
-    ];
+    let of_kind = |kind: DocumentKind| {
+        Record::DocumentChanged(Box::new(DocumentChange::put(kind.named("without an old form"), String::new(), None)))
+    };
+    // Version 0.5.0 has 45 records, 2 kinds of documents, 4 roles and 3 rules for runs that overlap.
+    let mut old = variants(0);
+    let mut records = old.split_off(45);
+    records.extend(variants(0).into_iter().map(with_field));
+    records.extend(variants(2).into_iter().map(of_kind));
+    for record in old {
+        match record {
+            Record::TokenCreated(token) => {
+                let with_role = |role| Record::TokenCreated(Box::new(Token { role, ..*token.clone() }));
+                records.extend(variants(4).into_iter().map(with_role));
+            }
+            Record::ScheduleSet(mut set) => records.extend(variants(3).into_iter().map(|overlap| {
+                set.schedule.overlap = overlap;
+                Record::ScheduleSet(set.clone())
+            })),
+            _ => {}
+        }
+    }
+    records
+}
+
+#[test]
+fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     let mut fixture = Fixture::new();
     assert!(fixture.lease_of_version("0.5.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
-    let mut records = fields.map(with).to_vec();
-    records.push(Record::put_state("without an old form", String::new()));
+    let records = new_records();
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
-    for record in records.clone() {
+    for record in &records {
         let index = fixture.index;
-        assert_eq!((fixture.rejection_of(record), fixture.index), (Some(Rejection::TooNew), index));
+        assert_eq!(
+            (fixture.rejection_of(record.clone()), fixture.index),
+            (Some(Rejection::TooNew), index),
+            "{record:?}"
+        );
     }
     assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
     assert!(fixture.lease_of_version("0.5.0").is_some(), "the cluster can still go back");
