@@ -150,7 +150,12 @@ async function keyboard(given, node) {
   await page.keyboard.type("/");
   await page.waitForURL("**/jobs");
   await until("the cursor in the filter", () => page.evaluate(() => document.activeElement?.id === "filter-search"));
-  await page.keyboard.type("film");
+  // What is typed stays when the filter is drawn again, as it is for a new queue.
+  await page.keyboard.type("fi");
+  await ask(node, "/v1/jobs", { method: "POST", body: { kind: "noop", payload: {}, queue: "meanwhile" } });
+  await until("the new queue in the filter", async () => (await page.locator('.filter select option[value="meanwhile"]').count()) === 1);
+  await page.keyboard.type("lm");
+  assert.equal(await page.inputValue("#filter-search"), "film");
   await page.keyboard.press("Enter");
   await page.waitForURL("**/jobs?search=film");
   await until("the one job", async () => (await page.locator("[data-row]").count()) === 1);

@@ -2,7 +2,8 @@
 // selected jobs or on all matching ones.
 
 import { computed } from "@preact/signals";
-import { useEffect, useMemo } from "preact/hooks";
+import type { ComponentProps } from "preact";
+import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { useSignal } from "@preact/signals";
 import { requestJson, now, errorText } from "../api/client";
 import { RETRIABLE, STATES, type JobState, type BulkResult } from "../api/types";
@@ -104,21 +105,31 @@ function Tabs() {
   );
 }
 
+/** Gets its text from the address only when that changes. With `value`, each new drawing would erase what the user is typing. */
+function FilterInput({ field, ...attributes }: { field: Field } & ComponentProps<"input">) {
+  const input = useRef<HTMLInputElement>(null);
+  const text = query.value.get(field) ?? "";
+  useLayoutEffect(() => {
+    if (input.current !== null) input.current.value = text;
+  }, [text]);
+  return <input {...attributes} ref={input} onChange={(event) => set(field, event.currentTarget.value.trim())} />;
+}
+
 function Filter() {
   const value = (field: Field) => query.value.get(field) ?? "";
-  const typed = (field: Field) => (event: Event) => set(field, (event.currentTarget as HTMLInputElement).value.trim());
+  const chosen = (field: Field) => (event: Event) => set(field, (event.currentTarget as HTMLSelectElement).value);
   const since = value("since");
   const choices = SINCE.some(([one]) => one === since) ? SINCE : [...SINCE, [since, since] as const];
   const clean = FIELDS.every((field) => field === "state" || value(field) === "");
   return (
     <form class="filter" role="search" aria-label="Filter jobs" onSubmit={(event) => event.preventDefault()}>
-      <label class="search">Search<input id="filter-search" type="search" value={value("search")} onChange={typed("search")} placeholder="id, name, command, URL or label" title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL or a label. Press / to search." /></label>
-      {value("name") !== "" && <label>Name contains<input value={value("name")} onChange={typed("name")} /></label>}
+      <label class="search">Search<FilterInput field="search" id="filter-search" type="search" placeholder="id, name, command, URL or label" title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL or a label. Press / to search." /></label>
+      {value("name") !== "" && <label>Name contains<FilterInput field="name" /></label>}
       <label>Queue
         {queueCount.value > (queues.value?.length ?? 0) ? (
-          <input value={value("queue")} onChange={typed("queue")} list="filter-queues" placeholder="all" />
+          <FilterInput field="queue" list="filter-queues" placeholder="all" />
         ) : (
-          <select value={value("queue")} onChange={typed("queue")}>
+          <select value={value("queue")} onChange={chosen("queue")}>
             <option value="">all</option>
             {names(queues.value?.map((row) => row.name), value("queue")).map((one) => <option key={one} value={one}>{one}</option>)}
           </select>
@@ -126,17 +137,17 @@ function Filter() {
       </label>
       <datalist id="filter-queues">{queues.value?.map((row) => <option key={row.name} value={row.name} />)}</datalist>
       <label>Node
-        <select value={value("node")} onChange={typed("node")}>
+        <select value={value("node")} onChange={chosen("node")}>
           <option value="">all</option>
           {names(nodes.value?.map((row) => row.name), value("node")).map((one) => <option key={one} value={one}>{one}</option>)}
         </select>
       </label>
-      <label>Label<input value={value("label")} onChange={typed("label")} placeholder="team:data" pattern="[^:]+:.*" title="KEY:VALUE" /></label>
+      <label>Label<FilterInput field="label" placeholder="team:data" pattern="[^:]+:.*" title="KEY:VALUE" /></label>
       <label>Created within
-        <select value={since} onChange={typed("since")}>{choices.map(([one, said]) => <option key={one} value={one}>{said}</option>)}</select>
+        <select value={since} onChange={chosen("since")}>{choices.map(([one, said]) => <option key={one} value={one}>{said}</option>)}</select>
       </label>
-      {value("schedule") !== "" && <label>Schedule<input value={value("schedule")} onChange={typed("schedule")} /></label>}
-      {value("group") !== "" && <label>Group<input value={value("group")} onChange={typed("group")} /></label>}
+      {value("schedule") !== "" && <label>Schedule<FilterInput field="schedule" /></label>}
+      {value("group") !== "" && <label>Group<FilterInput field="group" /></label>}
       {!clean && <a class="button" href={hrefOf("jobs", { state: value("state") })}>Clear</a>}
     </form>
   );
