@@ -153,7 +153,7 @@ async function keyboard(given, node) {
   // What is typed stays when the filter is drawn again, as it is for a new queue.
   await page.keyboard.type("fi");
   await ask(node, "/v1/jobs", { method: "POST", body: { kind: "noop", payload: {}, queue: "meanwhile" } });
-  await until("the new queue in the filter", async () => (await page.locator('.filter select option[value="meanwhile"]').count()) === 1);
+  await until("the new queue in the filter", async () => (await page.locator(".filter select option", { hasText: "meanwhile" }).count()) === 1);
   await page.keyboard.type("lm");
   assert.equal(await page.inputValue("#filter-search"), "film");
   await page.keyboard.press("Enter");
