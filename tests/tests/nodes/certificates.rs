@@ -247,6 +247,12 @@ fn the_authority_is_replaced_in_a_running_cluster_despite_failovers() {
         cluster.await_whole();
     }
 
+    // The replaced authority is only in the ledger. Until a node has read it after its start, it takes the old token for a foreign one.
+    cluster.until("the first node to know the replaced authority", |cluster| {
+        let log = cluster.nodes[0].log();
+        let (_, since_start) = log.rsplit_once("the journal is open")?;
+        since_start.contains(r#"follows the change of the certificate authority step="done""#).then_some(())
+    });
     let mut newcomer = cluster.plan(4);
     newcomer.join = newcomer.join.take().map(|(at, _)| (at, old_token));
     newcomer.start();
