@@ -49,6 +49,7 @@ mod schema;
 mod server;
 mod services;
 mod tokens;
+mod type_schema;
 mod waiters;
 mod workers;
 mod workflows;

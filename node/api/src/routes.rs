@@ -11,7 +11,6 @@ mod operation;
 mod parameter;
 mod queues;
 mod services;
-pub(crate) mod type_schema;
 mod workflows;
 
 use crate::Api;

@@ -22,9 +22,9 @@ use crate::routes::parameter::{
     AUDIT_CURSOR, AUDIT_FILTER, AUDIT_FORMAT, AUDIT_LIMIT, CONSISTENCY, FOLLOW, JOB, LAST_EVENT_ID, NODE, RANGE,
     REMOVE, TYPES, VERBOSE,
 };
-use crate::routes::type_schema::{TypeSchema, schema_of};
 use crate::schema;
 use crate::tokens::{TokenBody, TokenPage, TokenView};
+use crate::type_schema::{TypeSchema, schema_of};
 use crate::{audit, events, history, metrics, page, probes, tokens};
 use actix_web::http::header::HeaderMap;
 use futures::FutureExt;

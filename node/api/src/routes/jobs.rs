@@ -19,8 +19,8 @@ use crate::routes::parameter::{
     ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY, IDEMPOTENCY_KEY,
     LAST_EVENT_ID, LIMIT, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
 };
-use crate::routes::type_schema::schema_of;
 use crate::schema;
+use crate::type_schema::schema_of;
 use futures::FutureExt;
 use relais_spec::job::RawSpec;
 

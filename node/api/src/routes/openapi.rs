@@ -7,11 +7,11 @@
 mod docs;
 
 use super::operation::Operation;
-use super::type_schema::schema_of;
 use super::{operations, parameter};
 use crate::http::problem::{ProblemDocument, ProblemKind};
 use crate::http::response::{Body, HandlerResult, Response};
 use crate::schema;
+use crate::type_schema::schema_of;
 use actix_web::http::StatusCode;
 use actix_web::http::header::CONTENT_SECURITY_POLICY;
 use bytes::Bytes;

@@ -5,7 +5,7 @@ use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use crate::http::route::{Permission, QueueAccess, Route, Waits};
 use crate::routes::parameter::{self, Parameter};
-use crate::routes::type_schema::TypeSchema;
+use crate::type_schema::TypeSchema;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;

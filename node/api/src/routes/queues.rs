@@ -14,10 +14,10 @@ use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
 };
-use crate::routes::type_schema::{TypeSchema, schema_of};
 use crate::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 use crate::schedules::{TriggerBody, edit};
 use crate::schema::ScheduleChanges;
+use crate::type_schema::{TypeSchema, schema_of};
 use crate::workers::{self, WorkerPage};
 use crate::{leases, queues, schedules};
 use futures::FutureExt;

@@ -9,10 +9,10 @@ use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, EXPORT, IDEMPOTENCY_KEY, ONLY_CHECK, RUN_FILTER, SIGNATURE, WAIT, WITHOUT_RESULTS,
 };
-use crate::routes::type_schema::schema_of;
 use crate::runs::view::{RunPage, WorkflowRun};
 use crate::runs::{self, AnswerBody, ContinueBody};
 use crate::schema::{Anything, WorkflowSpec};
+use crate::type_schema::schema_of;
 use crate::workflows;
 use crate::workflows::hooks::{self, HookAnswer};
 use crate::workflows::start::{self, Backfill, BackfillBody, RunBody, TryBody};
