@@ -9,6 +9,7 @@ export async function manage(given) {
   await selected(given, page);
   await exact(given, page);
   await copied(given, page);
+  await grace(given, page);
   await scheduled(given, page);
   await stuck(given, page);
   await acknowledged(given, page);
@@ -85,6 +86,23 @@ async function copied(given, page) {
   const made = await until("the clone", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
   const clone = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
   assert.deepEqual([clone.state, clone.payload.command, clone.concurrency], ["succeeded", ["sh", "-e", "x.sh"], body.concurrency]);
+  await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
+}
+
+/** A job shows its grace period. Its clone can have a kind that allows none. */
+async function grace(given, page) {
+  const body = { kind: "exec", delay: "1h", grace: "45s", payload: { command: ["true"] } };
+  const { id } = await ask(given.nodes[0], "/v1/jobs", { method: "POST", body });
+  await open(given, page, `/submit?like=${id}`);
+  await until("the command in the form", async () => (await page.inputValue("#field-command")) === "true");
+  await page.getByLabel("Kind", { exact: true }).selectOption("noop");
+  await page.getByRole("button", { name: "Submit the job" }).click();
+  const made = await until("the clone", async () => /\/jobs\/(.+)$/.exec(page.url())?.[1]);
+  const clone = await ask(given.nodes[0], `/v1/jobs/${made}?wait=60s`);
+  assert.deepEqual([clone.state, clone.kind, clone.grace], ["succeeded", "noop", null]);
+  await open(given, page, `/jobs/${id}`);
+  assert.match(await page.innerText(".facts"), /Grace period\s+45s/i);
+  assert.match(await page.innerText(".events li:last-child span"), /^scheduled due in /);
   await ask(given.nodes[0], `/v1/jobs/${id}:cancel`, { method: "POST" });
 }
 

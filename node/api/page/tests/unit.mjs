@@ -27,7 +27,7 @@ const tests = {
     const { buildClone, readOriginal } = await server.ssrLoadModule("/src/views/submit/clone.ts");
     const { write } = await server.ssrLoadModule("/src/json.ts");
     const kept = {
-      kind: "exec", queue: "etl", priority: 50, labels: { note: "a, b" }, files: [{ path: "x.sh", mode: "0755", size: 2, sha256: "ab" }],
+      kind: "exec", queue: "etl", priority: 50, grace: "45s", labels: { note: "a, b" }, files: [{ path: "x.sh", mode: "0755", size: 2, sha256: "ab" }],
       payload: { command: ["./x.sh"], user: "nobody", env: { A: "(left out)" }, stdin: "two\nlines" },
       retry: { max_attempts: 3, on_lost: "fail" }, requires: { slots: 1, cpu: null, memory: null, labels: { zone: "dmz" } }, concurrency: { key: "db", limit: 1 },
     };
@@ -44,7 +44,7 @@ const tests = {
       ...same, queue: null, payload: { ...kept.payload, command: ["ls"], env: null }, retry: { max_attempts: null, on_lost: "fail" }, requires: { ...kept.requires, slots: 2 },
     });
     const other = sent(read(kept), { kind: "noop" });
-    assert.deepEqual([other.payload, other.files], [{}, null]);
+    assert.deepEqual([other.payload, other.files, other.grace], [{}, null, null]);
     const http = read({ ...kept, kind: "http", files: [], payload: { url, body: { a: 1 } } });
     assert.deepEqual(sent(http, { url: '{"secret": "other"}', body: '{"a": 2}' }).payload, { url: { secret: "other" }, body: { a: 2 } });
     assert.deepEqual(Object.keys(buildClone(http, { ...http.form, priority: "101" }).errors), ["priority"]);

@@ -235,7 +235,7 @@ function AttemptRow({ one }: { one: Attempt }) {
 function Events({ story }: { story: JobStory | null }) {
   if (story === null) return <Loading what="events" />;
   const rest = (one: JobStory["events"][number]) =>
-    [one.attempt && `attempt ${one.attempt}`, (one.node ?? one.worker) && `on ${one.node ?? one.worker}`, one.outcome, one.state, one.reason, one.error && gist(one.error.message)]
+    [one.attempt && `attempt ${one.attempt}`, (one.node ?? one.worker) && `on ${one.node ?? one.worker}`, one.outcome, one.state !== one.event && one.state, one.reason, one.error && gist(one.error.message)]
       .filter(Boolean)
       .join(", ");
   return (
@@ -243,7 +243,7 @@ function Events({ story }: { story: JobStory | null }) {
       {story.events.map((one, place) => (
         <li key={place}>
           <time dateTime={one.at} title={moment(one.at)}>{instant(one.at)}</time>
-          <span><b>{one.event.replaceAll("_", " ")}</b> <Prose text={rest(one)} />{one.due_at && <>, due <Ago at={one.due_at} /></>}</span>
+          <span><b>{one.event.replaceAll("_", " ")}</b> <Prose text={rest(one)} />{one.due_at && <>due <Ago at={one.due_at} /></>}</span>
         </li>
       ))}
     </ol>
@@ -265,6 +265,7 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Waited", job.queued_at && job.attempts.length === 1 && job.attempts[0] && span(Date.parse(job.attempts[0].started_at) - Date.parse(job.queued_at)))}
       {fact("Exit code", job.exit_code === null ? null : String(job.exit_code))}
       {fact("Time limit", job.timeout)}
+      {fact("Grace period", job.grace)}
       {fact("Attempts", `at most ${count(job.retry.max_attempts)} failed, ${count(job.retry.max_lost)} lost`)}
       {fact("Requires", needs.filter(Boolean).join(", "))}
       {fact("Placement", job.placement)}

@@ -18,9 +18,11 @@ export interface Original {
 
 /** The node keeps these fields by itself. The request has them so that it shows what will run. */
 const COPIED = [
-  "kind", "name", "queue", "priority", "payload", "files", "timeout", "retry", "on_disconnect", "unique", "concurrency",
-  "requires", "placement", "labels", "metadata", "on_complete",
+  "kind", "name", "queue", "priority", "payload", "files", "timeout", "grace", "retry", "on_disconnect", "unique",
+  "concurrency", "requires", "placement", "labels", "metadata", "on_complete",
 ];
+/** Only these kinds run a process, so only they may have `grace`. */
+const PROCESS_KINDS: unknown[] = ["exec", "copy"];
 const EMPTY = ["null", "[]", "{}"];
 
 /** Reads the response for a job. */
@@ -53,6 +55,7 @@ export function buildClone(original: Original, form: Form): Built {
     spec[name] = changed(members(original.fields.get(name) ?? "{}"), (before[name] ?? {}) as Fields, (now[name] ?? {}) as Fields);
   }
   if (!isSameKind && original.fields.has("files")) spec["files"] = null;
+  if (!PROCESS_KINDS.includes(now["kind"]) && original.fields.has("grace")) spec["grace"] = null;
   const isNew = (name: keyof Form) => form[name] !== original.form[name] || build(original.form).errors[name] === undefined;
   return { spec, errors: Object.fromEntries(Object.entries(errors).filter(([name]) => isNew(name as keyof Form))) as Errors };
 }
