@@ -5,7 +5,9 @@
 mod bundle;
 mod cluster;
 mod connections;
+mod credentials;
 mod machine;
+mod nodes;
 mod schedules;
 
 use crate::args::ClientOptions;
@@ -15,6 +17,11 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// Healthy nodes respond faster.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Check this machine and the cluster for problems
 #[derive(clap::Args)]
@@ -126,4 +133,9 @@ fn print(printer: Printer, findings: &[Finding]) -> Result<(), Failure> {
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
     let summary = format!("{}, {}", plural(count(Level::Bad), "problem"), plural(count(Level::Warning), "warning"));
     if printer.format == Format::Table { printer.line(&one_line(&summary)) } else { Ok(()) }
+}
+
+#[cfg(test)]
+fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).expect("a view")
 }

@@ -1,0 +1,210 @@
+//! Checks of the nodes: their health, versions, clocks and limits for jobs.
+
+use crate::args::ClientOptions;
+use crate::doctor::{Finding, PROBE_TIMEOUT};
+use crate::failure::Failure;
+use crate::output::humanize::format_ms;
+use futures::{StreamExt, stream};
+use relais_client::{Client, Request, types};
+use relais_host::clock::Clock;
+use relais_protocol::limits::LABEL;
+use relais_protocol::time::UnixMs;
+use std::collections::BTreeMap;
+
+const CONCURRENT_PROBES: usize = 16;
+/// `Date` headers have whole seconds, so smaller differences between clocks can't be measured.
+const MAX_CLOCK_DIFFERENCE_MS: u64 = 3_000;
+
+/// Checks each node. `known` are the warnings of the node that `client` reaches.
+pub(super) async fn check_nodes(
+    options: &ClientOptions,
+    client: &Client,
+    known: &[String],
+) -> Result<Vec<Finding>, Failure> {
+    let nodes = match client.send(&Request::get("/v1/nodes")).await {
+        Ok(response) => response.rows::<types::Node>("nodes")?,
+        Err(failure) => return Ok(vec![Finding::bad("nodes", failure.to_string(), "try again")]),
+    };
+    let mut findings = vec![check_versions(&nodes), check_limits(&nodes)];
+    let reachable = nodes.iter().filter(|node| node.status != "offline" && node.status != "left");
+    let probes = stream::iter(reachable)
+        .map(|node| check_node(options, client, node))
+        .buffered(CONCURRENT_PROBES)
+        .collect::<Vec<_>>()
+        .await;
+    findings.extend(nodes.iter().filter_map(check_node_status));
+    let now = Clock::new().unix();
+    let dates = probes.iter().filter_map(|(name, _, date)| Some((name.clone(), (*date)?))).collect::<Vec<_>>();
+    let is_new = |finding: &Finding| !known.contains(&finding.detail);
+    findings.extend(probes.into_iter().flat_map(|(_, findings, _)| findings).filter(is_new));
+    findings.push(check_clocks(now, &dates));
+    Ok(findings)
+}
+
+fn check_node_status(node: &types::Node) -> Option<Finding> {
+    let subject = format!("node {}", node.name);
+    let reason = node.reason.clone().unwrap_or_default();
+    let detail = format!("{} {reason}", node.status);
+    match node.status.as_str() {
+        "online" | "joining" | "left" => None,
+        "draining" => {
+            Some(Finding::warning(subject, detail, format!("end it with `relais node undrain {}`", node.name)))
+        }
+        "limited" | "suspect" => Some(Finding::warning(subject, detail, "check the node's log, disk and network")),
+        _ => {
+            let next = format!("start it again; if it is gone for good, run `relais node remove {}`", node.name);
+            Some(Finding::bad(subject, detail, next))
+        }
+    }
+}
+
+/// Checks the health of a node. Returns its name, the findings, and the time of its clock.
+async fn check_node(
+    options: &ClientOptions,
+    client: &Client,
+    node: &types::Node,
+) -> (String, Vec<Finding>, Option<UnixMs>) {
+    let subject = format!("node {}", node.name);
+    let Some(address) = client.address_of(node) else {
+        let finding = match &node.http {
+            url if !url.is_empty() => Finding::warning(subject, "serves no HTTPS", "upgrade it"),
+            _ => Finding::warning(
+                subject,
+                "has joined, but never connected to the cluster",
+                "if it has just started, try again soon; otherwise its log names the address that does not answer",
+            ),
+        };
+        return (node.name.clone(), vec![finding], None);
+    };
+    let response = match options.client_of(address.clone()) {
+        Ok(client) => client.send(&Request::probe("/readyz?verbose", PROBE_TIMEOUT)).await.map_err(Failure::from),
+        Err(failure) => Err(failure),
+    };
+    let findings = match &response {
+        Ok(response) => check_readiness(&subject, response.json().unwrap_or_default()),
+        Err(failure) => {
+            let why = match failure {
+                Failure::Unreachable(errors) => errors.join(", "),
+                other => other.to_string(),
+            };
+            vec![Finding::warning(
+                &subject,
+                format!("does not respond to requests from this machine: {why}"),
+                "clients need it to fail over; check --advertise-http and the firewall",
+            )]
+        }
+    };
+    (node.name.clone(), findings, response.ok().and_then(|response| response.date))
+}
+
+fn check_readiness(subject: &str, readiness: types::Fitness) -> Vec<Finding> {
+    let warnings = readiness.warnings.into_iter().map(|warning| Finding::warning(subject, warning, ""));
+    let unhealthy = readiness.parts.iter().filter(|part| !part.healthy);
+    let unhealthy: Vec<String> = unhealthy.map(|part| format!("{}: {}", part.name, part.detail)).collect();
+    let health = if readiness.ready && unhealthy.is_empty() {
+        Finding::good(subject, format!("ready, all {} parts are healthy", readiness.parts.len()))
+    } else {
+        Finding::bad(subject, format!("not ready: {}", unhealthy.join("; ")), "see the cause in its log")
+    };
+    std::iter::once(health).chain(warnings).collect()
+}
+
+fn check_versions(nodes: &[types::Node]) -> Finding {
+    let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    // A node that never connected to this one has no known version.
+    let present = nodes.iter().filter(|node| node.status != "left");
+    for (version, node) in present.map(|node| (node.version.as_str(), node)).filter(|(v, _)| !v.is_empty()) {
+        versions.entry(version).or_default().push(&node.name);
+    }
+    let detail: Vec<String> =
+        versions.iter().map(|(version, names)| format!("{version} on {}", names.join(", "))).collect();
+    if versions.len() > 1 {
+        return Finding::warning(
+            "versions",
+            detail.join("; "),
+            "finish the upgrade: all nodes should run the same version",
+        );
+    }
+    Finding::good("versions", detail.join("; "))
+}
+
+/// Says which nodes let jobs use more than they have reserved.
+fn check_limits(nodes: &[types::Node]) -> Finding {
+    let workers = nodes.iter().filter(|node| node.role != "witness" && !["offline", "left"].contains(&&*node.status));
+    let lax = |resource: &str| {
+        let is_limited = |node: &types::Node| {
+            node.labels.get(LABEL).is_some_and(|limited| limited.split(',').any(|r| r == resource))
+        };
+        workers.clone().filter(|node| !is_limited(node)).map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let lacking = [("memory", lax("memory")), ("cores", lax("cpu"))];
+    let lacking = lacking.iter().filter(|(_, names)| !names.is_empty());
+    let detail: Vec<String> = lacking.map(|(what, names)| format!("{what} on {names}")).collect();
+    if detail.is_empty() {
+        return Finding::good("job limits", "no job can use more memory or cores than it has reserved");
+    }
+    Finding::warning(
+        "job limits",
+        format!("not enforced: jobs can use more than they have reserved: {}", detail.join("; ")),
+        "run these nodes as systemd services with `Delegate=yes`; their logs say why they can't limit jobs",
+    )
+}
+
+fn check_clocks(now: UnixMs, dates: &[(String, UnixMs)]) -> Finding {
+    let apart = |date: UnixMs| now.since(date).max(date.since(now));
+    let wrong = dates.iter().filter(|(_, date)| apart(*date) > MAX_CLOCK_DIFFERENCE_MS);
+    let wrong: Vec<String> =
+        wrong.map(|(name, date)| format!("{name} by {}", format_ms(apart(*date), false))).collect();
+    if wrong.is_empty() {
+        return Finding::good("clocks", format!("the clocks of {} nodes agree with this machine's", dates.len()));
+    }
+    if wrong.len() > 1 && wrong.len() == dates.len() {
+        return Finding::warning(
+            "clocks",
+            format!("this machine's clock differs from that of every node: {}", wrong.join(", ")),
+            "the clock of this machine is probably wrong; run NTP here",
+        );
+    }
+    Finding::warning(
+        "clocks",
+        format!("different from this machine's clock: {}", wrong.join(", ")),
+        "run NTP on all machines; if the dispatcher's clock is 2 s off, schedules do not run",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::{Level, parse};
+    use serde_json::{Value, json};
+
+    #[test]
+    fn different_versions_clocks_and_unhealthy_parts_are_reported() {
+        let nodes =
+            |b: &str| parse::<Vec<types::Node>>(json!([{"name": "a", "version": "1"}, {"name": "b", "version": b}]));
+        assert_eq!(check_versions(&nodes("1")).level, Level::Good);
+        assert_eq!(check_versions(&nodes("2")).level, Level::Warning);
+        let now = UnixMs::parse_rfc3339("2026-11-22T10:00:00Z").expect("a time");
+        assert_eq!(check_clocks(now, &[("a".to_owned(), now.plus(2_000))]).level, Level::Good);
+        assert_eq!(check_clocks(now, &[("a".to_owned(), now.plus(60_000))]).level, Level::Warning);
+        assert_eq!(check_clocks(now.plus(60_000), &[("a".to_owned(), now)]).level, Level::Warning);
+        let unhealthy = json!({"ready": false, "parts": [{"name": "journal", "healthy": false, "detail": "full"}]});
+        let finding = &check_readiness("node a", parse(unhealthy))[0];
+        assert_eq!((finding.level, finding.detail.as_str()), (Level::Bad, "not ready: journal: full"));
+        let warned = check_readiness("node a", parse(json!({"ready": true, "warnings": ["plain"]})));
+        assert_eq!([warned[0].level, warned[1].level], [Level::Good, Level::Warning]);
+    }
+
+    #[test]
+    fn nodes_that_do_not_limit_jobs_are_named() {
+        let nodes = |b: Value| {
+            let a = json!({"name": "a", "labels": {LABEL: "cpu,memory"}});
+            parse::<Vec<types::Node>>(json!([a, b, {"name": "w", "role": "witness"}]))
+        };
+        assert_eq!(check_limits(&nodes(json!({"name": "b", "labels": {LABEL: "cpu,memory"}}))).level, Level::Good);
+        let cores = check_limits(&nodes(json!({"name": "b", "labels": {LABEL: "memory"}})));
+        assert!(cores.level == Level::Warning && cores.detail.ends_with("reserved: cores on b"), "{cores:?}");
+        let both = check_limits(&nodes(json!({"name": "b", "labels": null})));
+        assert!(both.detail.ends_with("reserved: memory on b; cores on b"), "{both:?}");
+    }
+}
