@@ -63,15 +63,15 @@ fn still_fails_over(mut scenario: Scenario, run: &mut Run) {
 }
 
 fn second(run: &mut Run) {
-    let scenario = Scenario::start(run, 3, Options::default());
+    let mut scenario = Scenario::start(run, 3, Options::default());
     let (dispatcher, epoch) = scenario.cluster.dispatcher();
     let node = scenario.cluster.others(dispatcher)[run.number % 2];
     let twin =
         |scenario: &Scenario| copy_command(&scenario.cluster.nodes[node], &scenario.cluster.nodes[node].data_dir);
     let said = refused(twin(&scenario), "is in use by process");
     assert!(said.contains(&scenario.cluster.nodes[node].pid().to_string()), "it names the holder: {said}");
-    // A paused process still holds its lock.
-    scenario.cluster.nodes[node].signal(Signal::SIGSTOP);
+    // A paused process still holds its lock. The pause lasts until the refusal, which can take longer than a lease.
+    let pause = scenario.inject(node, |node| node.signal(Signal::SIGSTOP));
     let command = twin(&scenario);
     let again = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| refused(command, "is in use by process")));
     scenario.cluster.nodes[node].signal(Signal::SIGCONT);
@@ -80,6 +80,7 @@ fn second(run: &mut Run) {
     }
     run.note(format!("refused: {said}"));
     scenario.cluster.await_whole();
+    scenario.declare_outage(&pause);
     assert_eq!(scenario.cluster.dispatcher(), (dispatcher, epoch), "there was no other election");
     still_fails_over(scenario, run);
 }
