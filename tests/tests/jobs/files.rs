@@ -1,6 +1,7 @@
 //! Files that travel with jobs: every node has them, also one without a replica of the journal, and after a failover.
 //! They are stored once, and deleted with the last job that needs them.
 
+use relais_tests::cluster::http::Answer;
 use relais_tests::cluster::{Cluster, Node, Options};
 use relais_tests::tier;
 use serde_json::{Value, json};
@@ -69,25 +70,47 @@ fn files_survive_the_dispatcher() {
     assert_runs(&cluster, other, &id);
 }
 
+/// Sends a request until the node knows its outcome. Returns the answer, and whether an earlier try may have worked: a node
+/// answers with 503 when it can't store a request within three seconds.
+fn send_until_decided(cluster: &Cluster, method: &str, target: &str, body: &str) -> (Answer, bool) {
+    let mut tries = 0;
+    let answer = cluster.until(&format!("{method} {target}"), |cluster| {
+        tries += 1;
+        cluster.nodes[0].ask(method, target, body).filter(|answer| answer.status != 503)
+    });
+    (answer, tries > 1)
+}
+
 #[test]
 fn jobs_share_a_file_until_the_last_one_is_deleted() {
     let mut cluster = Cluster::start(1, Options::default());
     let spec = json!({"kind": "exec", "payload": {"command": ["sh", "run.sh"]},
         "files": [{"path": "run.sh", "content": "grep -c x data"}, {"path": "data", "content": "x\n".repeat(9_000)}]});
+    // A second job from a repeated request would keep the files, so each job has a key.
+    let with_key = |spec: &Value, key: usize| {
+        let mut spec = spec.clone();
+        spec["idempotency_key"] = json!(key.to_string());
+        spec
+    };
+    let id_of = |job: &Value| job["id"].as_str().unwrap_or_else(|| panic!("no id: {job}")).to_owned();
     let batch = tier::size(10, 100);
-    let mut ids = cluster.submit_all(&vec![spec.clone(); batch]);
-    ids.extend(cluster.submit_all(&vec![spec.clone(); batch - 1]));
-    ids.push(cluster.nodes[0].submit(&spec));
+    let mut ids = Vec::new();
+    for keys in [0..batch, batch..2 * batch - 1] {
+        let specs = keys.map(|key| with_key(&spec, key)).collect();
+        let answer = cluster.retry_until_accepted("POST", "/v1/jobs:batch", &specs);
+        ids.extend(answer["results"].as_array().expect("results").iter().map(id_of));
+    }
+    ids.push(id_of(&cluster.retry_until_accepted("POST", "/v1/jobs", &with_key(&spec, ids.len()))));
     // While the files are stored, their hashes are enough.
     let shown = cluster.row(&ids[0])["files"].clone();
     let again = json!({"kind": "exec", "payload": {"command": ["sh", "run.sh"]}, "files": shown});
-    ids.push(cluster.nodes[0].submit(&again));
+    ids.push(id_of(&cluster.retry_until_accepted("POST", "/v1/jobs", &with_key(&again, ids.len()))));
     for id in &ids {
         cluster.await_state(id, "succeeded");
-        let answer = cluster.nodes[0].ask("DELETE", &format!("/v1/jobs/{id}"), "").expect("an answer");
-        assert_eq!(answer.status, 204, "{}", answer.text());
+        let (answer, is_repeated) = send_until_decided(&cluster, "DELETE", &format!("/v1/jobs/{id}"), "");
+        assert!(answer.status == 204 || (is_repeated && answer.status == 404), "{}", answer.text());
     }
-    let refused = cluster.nodes[0].ask("POST", "/v1/jobs", &again.to_string()).expect("an answer");
+    let (refused, _) = send_until_decided(&cluster, "POST", "/v1/jobs", &again.to_string());
     assert_eq!(
         (refused.status, &refused.json()["errors"][0]["pointer"]),
         (409, &json!("/files")),
