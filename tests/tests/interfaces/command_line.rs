@@ -9,6 +9,7 @@ use relais_tests::cluster::{Cluster, Options, TestPermit, free_address, program}
 use relais_tests::tier;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
@@ -192,6 +193,28 @@ fn doctor_finds_the_node_that_is_down_and_the_queue_that_is_paused() {
     assert_eq!(level(&sick, "queue default"), Some("warning"), "{sick:#?}");
     let mut wrong = sick.iter().filter(|finding| finding["level"] != "ok");
     assert!(wrong.all(|finding| finding["next_step"].as_str().is_some_and(|next| !next.is_empty())), "{sick:#?}");
+}
+
+#[test]
+fn doctor_does_not_blame_the_clocks_for_a_node_that_does_not_respond() {
+    // It accepts connections and sends nothing, so the doctor waits for it as long as it ever does.
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let advertised = format!("https://{}", silent.local_addr().expect("an address"));
+    let env = |node: usize| vec![(node, "RELAIS_ADVERTISE_HTTP", advertised.clone())];
+
+    let cluster = Cluster::start(3, Options { env: env(2), ..Options::default() });
+    let found = until("an answer of the other nodes", LIMIT, || {
+        let (_, found) = findings(&cluster.nodes[0].http.to_string());
+        let mut unheard = found.iter().filter(|finding| finding.to_string().contains("does not respond"));
+        (unheard.next().is_some_and(|finding| finding["what"] == "node n3") && unheard.next().is_none())
+            .then_some(found)
+    });
+    assert_eq!(level(&found, "clocks"), Some("ok"), "{found:#?}");
+    drop(cluster);
+
+    let alone = Cluster::start(1, Options { env: env(0), ..Options::default() });
+    let (_, found) = findings(&alone.nodes[0].http.to_string());
+    assert_eq!(level(&found, "clocks"), Some("warning"), "no clock was compared: {found:#?}");
 }
 
 #[test]

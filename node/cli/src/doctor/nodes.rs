@@ -3,7 +3,7 @@
 use crate::args::ClientOptions;
 use crate::doctor::{Finding, PROBE_TIMEOUT};
 use crate::failure::Failure;
-use crate::output::humanize::format_ms;
+use crate::output::humanize::{format_ms, plural};
 use futures::{StreamExt, stream};
 use relais_client::{Client, Request, types};
 use relais_host::clock::Clock;
@@ -33,11 +33,10 @@ pub(super) async fn check_nodes(
         .collect::<Vec<_>>()
         .await;
     findings.extend(nodes.iter().filter_map(check_node_status));
-    let now = Clock::new().unix();
-    let dates = probes.iter().filter_map(|(name, _, date)| Some((name.clone(), (*date)?))).collect::<Vec<_>>();
+    let differences: Vec<_> = probes.iter().filter_map(|(name, _, ms)| Some((name.clone(), (*ms)?))).collect();
     let is_new = |finding: &Finding| !known.contains(&finding.detail);
     findings.extend(probes.into_iter().flat_map(|(_, findings, _)| findings).filter(is_new));
-    findings.push(check_clocks(now, &dates));
+    findings.push(check_clocks(&differences));
     Ok(findings)
 }
 
@@ -58,12 +57,12 @@ fn check_node_status(node: &types::Node) -> Option<Finding> {
     }
 }
 
-/// Checks the health of a node. Returns its name, the findings, and the time of its clock.
+/// Checks the health of a node. Returns its name, the findings, and by how many milliseconds its clock differs.
 async fn check_node(
     options: &ClientOptions,
     client: &Client,
     node: &types::Node,
-) -> (String, Vec<Finding>, Option<UnixMs>) {
+) -> (String, Vec<Finding>, Option<u64>) {
     let subject = format!("node {}", node.name);
     let Some(address) = client.address_of(node) else {
         let finding = match &node.http {
@@ -76,6 +75,8 @@ async fn check_node(
         };
         return (node.name.clone(), vec![finding], None);
     };
+    let clock = Clock::new();
+    let sent = clock.unix();
     let response = match options.client_of(address.clone()) {
         Ok(client) => client.send(&Request::probe("/readyz?verbose", PROBE_TIMEOUT)).await.map_err(Failure::from),
         Err(failure) => Err(failure),
@@ -94,7 +95,13 @@ async fn check_node(
             )]
         }
     };
-    (node.name.clone(), findings, response.ok().and_then(|response| response.date))
+    let date = response.ok().and_then(|response| response.date);
+    (node.name.clone(), findings, date.map(|date| clock_difference_ms(date, sent, clock.unix())))
+}
+
+/// Returns by how much a node's clock differs at least. The node has read `date` at some time between `sent` and `received`.
+fn clock_difference_ms(date: UnixMs, sent: UnixMs, received: UnixMs) -> u64 {
+    sent.since(date).max(date.since(received))
 }
 
 fn check_readiness(subject: &str, readiness: types::Fitness) -> Vec<Finding> {
@@ -150,15 +157,21 @@ fn check_limits(nodes: &[types::Node]) -> Finding {
     )
 }
 
-fn check_clocks(now: UnixMs, dates: &[(String, UnixMs)]) -> Finding {
-    let apart = |date: UnixMs| now.since(date).max(date.since(now));
-    let wrong = dates.iter().filter(|(_, date)| apart(*date) > MAX_CLOCK_DIFFERENCE_MS);
-    let wrong: Vec<String> =
-        wrong.map(|(name, date)| format!("{name} by {}", format_ms(apart(*date), false))).collect();
-    if wrong.is_empty() {
-        return Finding::good("clocks", format!("the clocks of {} nodes agree with this machine's", dates.len()));
+fn check_clocks(differences: &[(String, u64)]) -> Finding {
+    if differences.is_empty() {
+        return Finding::warning(
+            "clocks",
+            "not checked, because no node has responded at the address that it advertises",
+            "follow the steps for the nodes, then run `relais doctor` again",
+        );
     }
-    if wrong.len() > 1 && wrong.len() == dates.len() {
+    let wrong = differences.iter().filter(|(_, ms)| *ms > MAX_CLOCK_DIFFERENCE_MS);
+    let wrong: Vec<String> = wrong.map(|(name, ms)| format!("{name} by {}", format_ms(*ms, false))).collect();
+    if wrong.is_empty() {
+        let nodes = plural(differences.len(), "node");
+        return Finding::good("clocks", format!("this machine's clock agrees with that of {nodes}"));
+    }
+    if wrong.len() > 1 && wrong.len() == differences.len() {
         return Finding::warning(
             "clocks",
             format!("this machine's clock differs from that of every node: {}", wrong.join(", ")),
@@ -185,9 +198,13 @@ mod tests {
         assert_eq!(check_versions(&nodes("1")).level, Level::Good);
         assert_eq!(check_versions(&nodes("2")).level, Level::Warning);
         let now = UnixMs::parse_rfc3339("2026-11-22T10:00:00Z").expect("a time");
-        assert_eq!(check_clocks(now, &[("a".to_owned(), now.plus(2_000))]).level, Level::Good);
-        assert_eq!(check_clocks(now, &[("a".to_owned(), now.plus(60_000))]).level, Level::Warning);
-        assert_eq!(check_clocks(now.plus(60_000), &[("a".to_owned(), now)]).level, Level::Warning);
+        let clocks = |date: UnixMs, sent: UnixMs, received: UnixMs| {
+            check_clocks(&[("a".to_owned(), clock_difference_ms(date, sent, received))]).level
+        };
+        assert_eq!(clocks(now.plus(2_000), now, now), Level::Good);
+        assert_eq!(clocks(now, now, now.plus(60_000)), Level::Good, "a slow answer");
+        assert_eq!(clocks(now.plus(60_000), now, now), Level::Warning);
+        assert_eq!(clocks(now, now.plus(60_000), now.plus(60_000)), Level::Warning);
         let unhealthy = json!({"ready": false, "parts": [{"name": "journal", "healthy": false, "detail": "full"}]});
         let finding = &check_readiness("node a", parse(unhealthy))[0];
         assert_eq!((finding.level, finding.detail.as_str()), (Level::Bad, "not ready: journal: full"));
