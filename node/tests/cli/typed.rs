@@ -11,9 +11,10 @@ fn accepting() -> FakeNode {
 
 /// Runs the program with `data` on a pipe that stays open.
 fn with_pipe(node: &FakeNode, words: &[&str], data: &[u8]) -> Run {
-    let mut child = relais(&[node]).args(words).stdin(Stdio::piped()).spawn().unwrap();
-    let mut pipe = child.stdin.take().unwrap();
+    let (input, mut pipe) = std::io::pipe().unwrap();
+    // The program does not wait for data, so it must be there before the start.
     pipe.write_all(data).unwrap();
+    let mut child = relais(&[node]).args(words).stdin(input).spawn().unwrap();
     // It must end although the pipe is still open.
     child.wait().unwrap();
     drop(pipe);
