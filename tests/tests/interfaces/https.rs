@@ -64,11 +64,11 @@ impl User {
 
     /// Runs a command that reads `input`.
     fn types(&self, args: &[&str], input: &str) -> Output {
-        let mut command = self.command(args);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("the binary runs");
-        child.stdin.take().expect("its input").write_all(input.as_bytes()).expect("a pipe with space");
-        child.wait_with_output().expect("its end")
+        let (stdin, mut pipe) = std::io::pipe().expect("a pipe");
+        // The input is written before the start, because a command that fails may end without reading it.
+        pipe.write_all(input.as_bytes()).expect("a pipe with space");
+        drop(pipe);
+        self.command(args).stdin(stdin).output().expect("the binary runs")
     }
 }
 
