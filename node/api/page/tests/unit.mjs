@@ -23,6 +23,27 @@ const tests = {
       assert.deepEqual(build(like({ ...rest, kind, payload, exact: { payload: JSON.stringify(payload) } })), { spec: { kind, payload }, errors: {} });
     }
   },
+  async theListOfJobsGoesOnBehindAnArray() {
+    const { JobRows } = await server.ssrLoadModule("/src/live/rows.ts");
+    const first = { jobs: [{ id: "member", name: "thumbnails", group: "array" }], next_cursor: "next" };
+    const second = { jobs: [{ id: "older", name: "count-mails", group: null }], next_cursor: null };
+    const { fetch } = globalThis;
+    const asked = [];
+    globalThis.fetch = async (url) => {
+      asked.push(new URL(url).searchParams.get("cursor"));
+      return Response.json(asked.at(-1) === null ? first : second);
+    };
+    try {
+      // No view asks for more here, as when the first page is read again and has as many rows as before.
+      const list = new JobRows("");
+      await list.begin();
+      assert.deepEqual(asked, [null, "carray"]);
+      await new Promise((done) => list.state.subscribe((state) => state !== "more" && done()));
+      assert.deepEqual(list.rows.map((row) => row.id), ["array", "older"]);
+    } finally {
+      globalThis.fetch = fetch;
+    }
+  },
   async aCopyHasWhatTheFormDoesNotShow() {
     const { buildClone, readOriginal } = await server.ssrLoadModule("/src/views/submit/clone.ts");
     const { write } = await server.ssrLoadModule("/src/json.ts");

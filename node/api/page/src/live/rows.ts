@@ -83,6 +83,8 @@ export class JobRows {
       this.byId.clear();
       this.news.value = false;
       this.take(page);
+      // An array is one row, so a page may not fill the screen. The view asks for more only when the number of rows changes.
+      goesOn = this.rows.length < AHEAD;
     } catch (error) {
       this.fail(error, own);
     } finally {
