@@ -1,9 +1,9 @@
 // A list of 100,000 jobs: it is scrolled by the wheel and by leaps, and no task of the page may take longer than
 // 100 ms, or more on a slow machine. That is counted in the time of the page's own thread, since others want the machine;
 // what a clock on the wall says is told, too. Before that the first page of the API's list is timed, under the usual
-// filters and at each node.
+// filters and at each node. At last, a job that is older than all of them fails, and the page must show it.
 import assert from "node:assert/strict";
-import { ask, isLive, quiet, until } from "./common.mjs";
+import { ask, isLive, quiet, text, until } from "./common.mjs";
 
 const JOBS = 100_000;
 const BATCH = 5_000;
@@ -68,6 +68,9 @@ async function timed(given) {
 
 export async function list(given) {
   const node = given.nodes[0];
+  await ask(node, "/v1/queues/held:pause", { method: "POST" });
+  const oldest = { kind: "exec", name: "oldest", queue: "held", payload: { command: ["false"] }, retry: { max_attempts: 1 } };
+  await ask(node, "/v1/jobs", { method: "POST", body: oldest });
   await seed(node);
   assert.equal((await ask(node, "/v1/jobs:count")).groups.scheduled, JOBS);
   await timed(given);
@@ -90,6 +93,12 @@ export async function list(given) {
   }
   assert.ok(best <= limit, `a task took ${best} ms in the best pass`);
   assert.ok(rows > 2_500, `${rows} rows were loaded`);
+
+  await ask(node, "/v1/queues/held:resume", { method: "POST" });
+  await page.goto(node.url);
+  await until("the failure in the overview", async () => (await text(page, ".attention .failure")).includes("oldest"));
+  await page.goto(new URL("/jobs?search=oldest", node.url).href);
+  await until("the match of the search", async () => (await page.locator("[data-row]").count()) === 1);
   quiet(seen);
   await context.close();
 }

@@ -44,6 +44,31 @@ const tests = {
       globalThis.fetch = fetch;
     }
   },
+  async aSearchGoesOnBehindEmptyPagesAndKeepsItsRows() {
+    const { JobRows } = await server.ssrLoadModule("/src/live/rows.ts");
+    const pages = {
+      null: { jobs: [], next_cursor: "second" },
+      second: { jobs: [], next_cursor: "third" },
+      third: { jobs: [{ id: "old", name: "invoice", group: null }], next_cursor: null },
+    };
+    const { fetch } = globalThis;
+    const list = new JobRows("search=invoice");
+    const shownAtRequests = [];
+    globalThis.fetch = async (url) => {
+      shownAtRequests.push(list.rows.length);
+      return Response.json(pages[new URL(url).searchParams.get("cursor")]);
+    };
+    try {
+      await list.begin();
+      await new Promise((done) => list.state.subscribe(() => setTimeout(() => list.state.peek() !== "more" && done())));
+      assert.deepEqual(list.rows.map((row) => row.id), ["old"]);
+      await list.begin();
+      assert.deepEqual(shownAtRequests, [0, 0, 0, 1, 1, 1], "the match stays while the list is read again");
+      assert.deepEqual([list.rows.length, list.complete.value], [1, true]);
+    } finally {
+      globalThis.fetch = fetch;
+    }
+  },
   async aCopyHasWhatTheFormDoesNotShow() {
     const { buildClone, readOriginal } = await server.ssrLoadModule("/src/views/submit/clone.ts");
     const { write } = await server.ssrLoadModule("/src/json.ts");

@@ -44,6 +44,8 @@ export class JobRows {
   private loading: AbortController | null = null;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isOver = false;
+  /** The number of pages that the rows came from. */
+  private pages = 0;
   /** Grows with each change of the rows. */
   readonly turn = signal(0);
   readonly state = signal<"first" | "more" | "ready" | "failed">("first");
@@ -54,7 +56,13 @@ export class JobRows {
   /** Whether the reader is at the top. */
   atTop = true;
 
-  constructor(readonly filter: string) {}
+  /** Whether each job of an array has a row of its own. */
+  private readonly showsMembers: boolean;
+
+  constructor(readonly filter: string) {
+    const query = new URLSearchParams(filter);
+    this.showsMembers = query.has("group") || query.has("search");
+  }
 
   private path(cursor: string | null): string {
     const query = new URLSearchParams(this.filter);
@@ -64,14 +72,14 @@ export class JobRows {
     return `v1/jobs?${query}`;
   }
 
-  /** Reads the first page again. */
+  /** Reads the top of the list again. */
   async begin(): Promise<void> {
     this.loading?.abort();
     const own = new AbortController();
     this.loading = own;
     let goesOn = false;
     try {
-      const page = await requestJson<JobPage>(this.path(null), { signal: own.signal, limit: 10_000 });
+      const pages = await this.readTop(own.signal);
       // The scroll position may not have been reported yet.
       if (this.rows.length > 0 && (!this.atTop || (globalThis.scrollY ?? 0) > SCROLLED_PX)) {
         // The user has scrolled down meanwhile, so the rows must not move.
@@ -81,9 +89,10 @@ export class JobRows {
       }
       this.rows.length = 0;
       this.byId.clear();
+      this.pages = 0;
       this.news.value = false;
-      this.take(page);
-      // An array is one row, so a page may not fill the screen. The view asks for more only when the number of rows changes.
+      for (const page of pages) this.take(page);
+      // A page may not fill the screen: an array is one row, and a search ends a page early.
       goesOn = this.rows.length < AHEAD;
     } catch (error) {
       this.fail(error, own);
@@ -94,14 +103,32 @@ export class JobRows {
     }
   }
 
-  /** Reads the next page, unless that is being done or there is none. */
+  /** Reads enough pages to replace the rows at the top, so that none of them vanishes until a later page brings it back. */
+  private async readTop(signal: AbortSignal): Promise<JobPage[]> {
+    const pages: JobPage[] = [];
+    const ids = new Set<string>();
+    let cursor: string | null = null;
+    do {
+      const page: JobPage = await requestJson<JobPage>(this.path(cursor), { signal, limit: 10_000 });
+      pages.push(page);
+      for (const job of page.jobs) ids.add(this.arrayOf(job) ?? job.id);
+      cursor = this.cursorAfter(page);
+    } while (cursor !== null && ids.size < Math.min(this.rows.length, AHEAD));
+    return pages;
+  }
+
+  /** Reads on until there is a new row, unless that is being done or the list is complete. */
   async more(): Promise<void> {
     if (this.loading !== null || this.complete.peek() || this.cursor === null || this.isOver) return;
     const own = new AbortController();
     this.loading = own;
-    this.state.value = "more";
     try {
-      this.take(await requestJson<JobPage>(this.path(this.cursor), { signal: own.signal, limit: 20_000 }));
+      // The view asks for more only when the number of rows changes.
+      const known = this.rows.length;
+      while (this.cursor !== null && this.rows.length === known) {
+        this.state.value = "more";
+        this.take(await requestJson<JobPage>(this.path(this.cursor), { signal: own.signal, limit: 20_000 }));
+      }
     } catch (error) {
       this.fail(error, own);
     } finally {
@@ -109,18 +136,27 @@ export class JobRows {
     }
   }
 
+  /** The id of the array whose row stands for this job, if there is one. */
+  private arrayOf(job: Job | undefined): string | null {
+    return this.showsMembers ? null : (job?.group ?? null);
+  }
+
+  private cursorAfter(page: JobPage): string | null {
+    // The other members of an array need not be read. Their ids come after that of its group.
+    const array = this.arrayOf(page.jobs.at(-1));
+    return array && page.next_cursor ? `c${array.replaceAll("-", "")}` : page.next_cursor;
+  }
+
   private take(page: JobPage): void {
-    const query = new URLSearchParams(this.filter);
-    const showsMembers = query.has("group") || query.has("search");
     for (const job of page.jobs) {
-      const row = job.group === null || showsMembers ? slim(job) : { ...slim(job), id: job.group, index: null, isArray: true };
+      const array = this.arrayOf(job);
+      const row = array === null ? slim(job) : { ...slim(job), id: array, index: null, isArray: true };
       if (this.byId.has(row.id)) continue;
       this.byId.set(row.id, row);
       this.rows.push(row);
     }
-    // The other members of an array need not be read. Their ids come after that of its group.
-    const array = showsMembers ? null : page.jobs.at(-1)?.group;
-    this.cursor = array && page.next_cursor ? `c${array.replaceAll("-", "")}` : page.next_cursor;
+    this.pages += 1;
+    this.cursor = this.cursorAfter(page);
     this.complete.value = page.next_cursor === null;
     this.state.value = "ready";
     this.turn.value += 1;
@@ -166,13 +202,14 @@ export class JobRows {
       this.news.value = true;
       return;
     }
+    // A list that needs many pages is read less often, so that a long search does not keep the node busy.
     this.timer ??= setTimeout(() => {
       this.timer = undefined;
       if (this.isOver || document.hidden) return;
       // An answer that is on its way may be older than the event.
       if (this.atTop && this.loading === null) void this.begin();
       else this.soonRead();
-    }, DEBOUNCE_MS);
+    }, DEBOUNCE_MS * Math.max(1, this.pages));
   }
 }
 

@@ -236,7 +236,7 @@ function List({ list }: { list: JobRows }) {
   void list.turn.value;
   const state = list.state.value;
   if (state === "failed" && list.rows.length === 0) return <ErrorMessage what={list.error.value} onAgain={() => void list.begin()} />;
-  if (state === "first") return <Loading what="jobs" />;
+  if (list.rows.length === 0 && !list.complete.value) return <Loading what="jobs" />;
   if (list.rows.length === 0) {
     return (
       <Empty title={query.value.size > 0 ? "No matching jobs" : "No jobs yet"}>

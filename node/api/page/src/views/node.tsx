@@ -135,7 +135,7 @@ function RunningJobs({ name }: { name: string }) {
   return (
     <Panel title="Running jobs" id="running" side={page !== null && page.next_cursor !== null && <a href={hrefOf("jobs", { node: name, state: "running" })}>All running jobs</a>}>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
-      {page === null ? error.value === null && <Loading what="jobs" /> : page.jobs.length === 0 ? <Empty title="No running jobs" /> : (
+      {page === null ? error.value === null && <Loading what="jobs" /> : page.jobs.length === 0 ? <Empty title={page.next_cursor === null ? "No running jobs" : "None among the newest jobs"} /> : (
         <DataTable label="Running jobs">
           <table>
             <thead><tr><th scope="col">Job</th><th scope="col">Queue</th><th scope="col">Progress</th><th scope="col" class="num">Running for</th></tr></thead>

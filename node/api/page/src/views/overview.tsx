@@ -1,6 +1,7 @@
 // The status of the cluster, in the words of the API, what needs attention, and the history of its jobs.
 
 import { useSignal } from "@preact/signals";
+import { readFullPage } from "../api/job_pages";
 import type { Job, JobPage, SchedulePage, ServicePage, WorkflowPage } from "../api/types";
 import { acknowledge, acknowledgeAll, isOpen } from "../live/acknowledged";
 import { cluster, counts, dataError, nodes, queueCount, queues, refresh } from "../live/data";
@@ -70,28 +71,29 @@ function Attention() {
   const services = useResource<ServicePage>("v1/services?consistency=local", ["reset"], SCHEDULES_POLL_MS).value.value?.services ?? [];
   const all = attention(cluster.value, nodes.value ?? [], queues.value ?? [], troubled?.schedules ?? [], workflows.filter(needsAttention), services.filter(isTroubled));
   const failed = counts.value?.groups["failed"] ?? 0;
-  const failures = useFailures();
-  const open = failed === 0 ? [] : failures.jobs.filter(isOpen);
+  const failures = useFailures(failed);
+  const open = failures?.filter(isOpen) ?? [];
+  const nothing = failures === null ? <Loading what="failed jobs" /> : <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>;
   return (
     <Panel title="Needs attention" id="attention">
-      {all.length === 0 && open.length === 0 ? <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p> : (
+      {all.length === 0 && open.length === 0 ? nothing : (
         <ul class="attention">
           {all.map((one) => (
             <li key={one.text}><Badge word={one.word} tone={one.tone} /><span><Prose text={one.text} /></span>{one.href && <a href={one.href}>{one.link}</a>}</li>
           ))}
-          {open.length > 0 && <Failures open={open} more={failures.more} />}
+          {open.length > 0 && <Failures open={open} more={failed > FAILURES_MAX} />}
         </ul>
       )}
-      {failed > 0 && failures.jobs.length > 0 && open.length === 0 && <p class="note">{plural(failed, "failed job")}, acknowledged in this browser. <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a></p>}
+      {failures !== null && failures.length > 0 && open.length === 0 && <p class="note">{plural(failed, "failed job")}, acknowledged in this browser. <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a></p>}
     </Panel>
   );
 }
 
-/** The newest failed jobs, and whether there are more. */
-function useFailures(): { jobs: Job[]; more: boolean } {
-  const path = `v1/jobs?state=failed&limit=${FAILURES_MAX}&consistency=local`;
-  const { value } = useResource<JobPage>(path, ["job.failed", "job.forgotten", "reset"], 30_000, { debounceMs: 2_000 });
-  return { jobs: value.value?.jobs ?? [], more: value.value !== null && value.value.next_cursor !== null };
+/** The newest of the cluster's `failed` jobs. Null until they are read. */
+function useFailures(failed: number): Job[] | null {
+  const path = `v1/jobs?state=failed&limit=${Math.min(Math.max(failed, 1), FAILURES_MAX)}&consistency=local`;
+  const { value } = useResource<JobPage>(path, ["job.failed", "reset"], 30_000, { read: readFullPage, debounceMs: 2_000 });
+  return failed === 0 ? [] : (value.value?.jobs ?? null);
 }
 
 function Failures({ open, more }: { open: Job[]; more: boolean }) {
