@@ -134,14 +134,13 @@ fn read_inputs() -> mpsc::Receiver<Input> {
 
 /// Fetches and formats the view: cluster, nodes, queues, running jobs.
 async fn fetch(client: &Client, printer: Printer) -> Result<Vec<String>, Failure> {
-    let local = |path: &str| {
-        let separator = if path.contains('?') { '&' } else { '?' };
-        Request::get(format!("{path}{separator}consistency=local"))
-    };
+    let local = |path: &str| Request::get(format!("{path}?consistency=local"));
     let cluster: types::Cluster = client.send(&local("/v1/cluster")).await?.json()?;
     let nodes = client.send(&local("/v1/nodes")).await?.rows::<types::Node>("nodes")?;
     let queues = client.send(&local("/v1/queues")).await?.rows::<types::Queue>("queues")?;
-    let response = client.send(&local(&format!("/v1/jobs?state=running&limit={MAX_JOBS}"))).await?;
+    // The search goes back only until it has found as many jobs as the queues count.
+    let expected = queues.iter().map(|queue| queue.running as usize).sum::<usize>().min(MAX_JOBS);
+    let response = jobs::list::newest(client, "state=running&consistency=local", expected..=MAX_JOBS).await?;
     let running = response.rows::<types::Job>("jobs")?;
     let mut lines = vec![heading(&cluster, &queues), String::new()];
     lines.extend(nodes::table(printer, &nodes).lines());

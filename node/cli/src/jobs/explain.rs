@@ -2,8 +2,8 @@
 
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
-use crate::jobs::group;
 use crate::jobs::job_ref::JobRef;
+use crate::jobs::{group, list};
 use crate::output::humanize::relative_time;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
@@ -54,15 +54,9 @@ impl Explain {
 async fn telling_member(client: &Client, group: &types::Group) -> Result<String, Failure> {
     for states in ["failed,expired", "running,retrying", "blocked,scheduled,queued", "cancelled"] {
         if states.split(',').any(|state| group.counts.get(state).is_some_and(|count| *count > 0)) {
-            let mut cursor = String::new();
-            loop {
-                let path = format!("/v1/jobs?limit=1&group={}&state={states}{cursor}", group.id);
-                let page: types::JobPage = client.send(&Request::get(path)).await?.json()?;
-                match (page.jobs.into_iter().next(), page.next_cursor) {
-                    (Some(job), _) => return Ok(job.id),
-                    (None, Some(next)) => cursor = format!("&cursor={next}"),
-                    (None, None) => break,
-                }
+            let page = list::newest(client, &format!("group={}&state={states}", group.id), 1..=1).await?;
+            if let Some(job) = page.rows::<types::Job>("jobs")?.pop() {
+                return Ok(job.id);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::failure::{Failure, one_line};
 use crate::jobs::last_submit::LastSubmit;
+use crate::jobs::list;
 use relais_client::{Client, Request, types};
 use relais_protocol::ids::JobId;
 use relais_protocol::short_id::ShortId;
@@ -74,7 +75,7 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
             Err(error) => return Err(error.into()),
         }
     }
-    let own = match newest(client, "&submitted_by=@me").await {
+    let own = match newest(client, "submitted_by=@me").await {
         // Old nodes can't select the jobs of a user.
         Err(Failure::Refused(problem)) if problem.status == 400 => None,
         result => result?,
@@ -101,8 +102,7 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
 }
 
 async fn newest(client: &Client, filter: &str) -> Result<Option<types::Job>, Failure> {
-    let jobs: Vec<types::Job> = client.send(&Request::get(format!("/v1/jobs?limit=1{filter}"))).await?.rows("jobs")?;
-    Ok(jobs.into_iter().next())
+    Ok(list::newest(client, filter, 1..=1).await?.rows::<types::Job>("jobs")?.pop())
 }
 
 fn announce(job: &types::Job, group: Option<&str>) {

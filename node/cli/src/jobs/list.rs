@@ -12,6 +12,7 @@ use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use std::ops::RangeInclusive;
 
 /// Longer titles are cut off.
 const MAX_TITLE_LENGTH: usize = 40;
@@ -50,21 +51,10 @@ impl Jobs {
         Ok(0)
     }
 
-    /// Returns one page, or several joined: a node ends a page early when it has searched for long.
     async fn fetch(&self) -> Result<Response, Failure> {
         let (client, limit) = (self.options.client()?, usize::from(self.limit));
-        let mut response = client.send(&Request::get(self.path(limit, self.cursor.as_deref()))).await?;
-        let Ok(mut all) = response.json::<Page>() else { return Ok(response) };
-        while all.jobs.len() < limit
-            && let Some(cursor) = &all.next_cursor
-        {
-            let next: Page =
-                client.send(&Request::get(self.path(limit - all.jobs.len(), Some(cursor)))).await?.json()?;
-            all.jobs.extend(next.jobs);
-            all.next_cursor = next.next_cursor;
-            response.body = serde_json::to_vec(&all).map_err(relais_client::Error::from)?.into();
-        }
-        Ok(response)
+        let first = client.send(&Request::get(self.path(limit, self.cursor.as_deref()))).await?;
+        read_on(&client, first, limit, |missing, cursor| self.path(missing, Some(cursor))).await
     }
 
     fn path(&self, limit: usize, cursor: Option<&str>) -> String {
@@ -76,6 +66,34 @@ impl Jobs {
         }
         query.path("/v1/jobs")
     }
+}
+
+/// Adds further pages to `response` until it has `wanted` jobs or the list is complete: a node ends a page early when it
+/// has searched for long. `path` gets the number of missing jobs and the cursor.
+async fn read_on(
+    client: &Client,
+    mut response: Response,
+    wanted: usize,
+    path: impl Fn(usize, &str) -> String,
+) -> Result<Response, Failure> {
+    let Ok(mut all) = response.json::<Page>() else { return Ok(response) };
+    while all.jobs.len() < wanted
+        && let Some(cursor) = &all.next_cursor
+    {
+        let next: Page = client.send(&Request::get(path(wanted - all.jobs.len(), cursor))).await?.json()?;
+        all.jobs.extend(next.jobs);
+        all.next_cursor = next.next_cursor;
+        response.body = serde_json::to_vec(&all).map_err(relais_client::Error::from)?.into();
+    }
+    Ok(response)
+}
+
+/// Returns a page with the newest jobs that match `filter`, a query string. `count` is the least and the most that it
+/// has. It has fewer only if no more jobs match.
+pub(crate) async fn newest(client: &Client, filter: &str, count: RangeInclusive<usize>) -> Result<Response, Failure> {
+    let path = |limit: usize| format!("/v1/jobs?limit={limit}&{filter}").trim_end_matches('&').to_owned();
+    let first = client.send(&Request::get(path(*count.end()))).await?;
+    read_on(client, first, *count.start(), |missing, cursor| format!("{}&cursor={cursor}", path(missing))).await
 }
 
 /// Reads all pages of the jobs that match `filter`, a query string. Returns what `keep` takes from each job.

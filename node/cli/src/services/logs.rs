@@ -3,9 +3,10 @@
 use super::{Name, POLL_INTERVAL};
 use crate::args::ClientOptions;
 use crate::failure::Failure;
+use crate::jobs::list;
 use crate::logs::{self, Selection};
+use relais_client::Client;
 use relais_client::types::{Job, Service};
-use relais_client::{Client, Request};
 
 #[derive(clap::Args)]
 #[command(mut_arg("attempt", |option| option.hide(true)))]
@@ -62,8 +63,8 @@ impl Logs {
             }
             _ => {}
         }
-        let path = format!("/v1/jobs?submitted_by=service/{}&state=succeeded,failed,cancelled&limit=100", service.name);
-        let ended: Vec<Job> = client.send(&Request::get(path)).await?.rows("jobs")?;
+        let filter = format!("submitted_by=service/{}&state=succeeded,failed,cancelled", service.name);
+        let ended: Vec<Job> = list::newest(client, &filter, 1..=100).await?.rows("jobs")?;
         Ok(ended.into_iter().find(|job| job.attempt > 0).map(|job| job.id))
     }
 }

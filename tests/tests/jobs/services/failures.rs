@@ -28,6 +28,28 @@ fn a_program_that_keeps_ending_is_restarted_and_reported_until_it_stays() {
 }
 
 #[test]
+#[ignore = "long: needs more jobs than one request searches"]
+fn commands_find_instances_behind_many_newer_jobs() {
+    let cluster = one_node();
+    set(&cluster, "old", "echo last words; exec sleep 3600", &json!({}));
+    set(&cluster, "web", "exec sleep 3600", &json!({}));
+    let running = healthy(&cluster, "web")["job"].as_str().expect("a job").to_owned();
+    healthy(&cluster, "old");
+    cluster.until("its output", |cluster| {
+        relais(cluster, 0, &["services", "logs", "old"]).contains("last words").then_some(())
+    });
+    relais(&cluster, 0, &["services", "stop", "old", "--wait"]);
+    let newer = write(&cluster, "newer.jsonl", &"{\"kind\": \"noop\", \"delay\": \"24h\"}\n".repeat(10_000));
+    for _ in 0..6 {
+        relais(&cluster, 0, &["submit", "-f", &newer]);
+    }
+    assert_eq!(get(&cluster, "jobs?state=running")["jobs"], json!([]), "one request does not search so far");
+    assert!(relais(&cluster, 0, &["top"]).contains(&running));
+    assert!(relais(&cluster, 0, &["jobs", "--state", "running"]).contains(&running));
+    assert!(relais(&cluster, 0, &["services", "logs", "old"]).contains("last words"));
+}
+
+#[test]
 fn an_unhealthy_instance_is_restarted_then_moved_and_does_not_move_back() {
     let cluster = Cluster::start(3, Options::default());
     let check = ["sh", "-c", &format!("! test -e '{}'/$RELAIS_NODE.broken", cluster.folder().display())];
