@@ -39,7 +39,8 @@ fn commands_find_instances_behind_many_newer_jobs() {
         relais(cluster, 0, &["services", "logs", "old"]).contains("last words").then_some(())
     });
     relais(&cluster, 0, &["services", "stop", "old", "--wait"]);
-    let newer = write(&cluster, "newer.jsonl", &"{\"kind\": \"noop\", \"delay\": \"24h\"}\n".repeat(10_000));
+    let job = json!({"kind": "noop", "payload": {}, "delay": "24h"});
+    let newer = write(&cluster, "newer.jsonl", format!("{job}\n").repeat(10_000));
     for _ in 0..6 {
         relais(&cluster, 0, &["submit", "-f", &newer]);
     }
