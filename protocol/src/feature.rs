@@ -5,9 +5,9 @@
 //! it is applied, so replicas of different versions stay equal.
 
 /// The rules of this version.
-pub const RULES: u16 = 6;
+pub const RULES: u16 = 7;
 /// The rules of the oldest version that works in one cluster with this one. The data of all versions opens.
-pub const OLDEST_PEER_RULES: u16 = 5;
+pub const OLDEST_PEER_RULES: u16 = 6;
 
 /// Something that an earlier version can't read, or does in another way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
