@@ -10,6 +10,7 @@ pub(crate) mod journal_link;
 pub(crate) mod logging;
 pub(crate) mod lost_journals;
 pub mod membership;
+pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod replica;
 pub(crate) mod restart;

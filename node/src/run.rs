@@ -14,6 +14,7 @@ mod identity;
 mod inbound;
 mod join_request;
 mod low_memory;
+mod own_address;
 mod runtime;
 mod service_manager;
 mod services;

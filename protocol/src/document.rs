@@ -22,6 +22,8 @@ pub const CA_ROTATION: &str = "ca_rotation";
 pub const BACKUP_STATE: &str = "backup_state";
 /// The one with the ids of the voters, for placement.
 pub const VOTER_IDS: &str = "voter_ids";
+/// The one with the time by which leases are longer because the nodes are far apart, in ms.
+pub const LEASE_EXTENSION: &str = "lease_extension";
 
 /// The kinds of documents. Each has its own names. New ones go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -68,6 +68,10 @@ pub enum Feature {
     EpochsKeepTheirSide,
     /// The reply to a join request says whether asking again can help.
     JoinRetries,
+    /// A node can be worker-only: it never votes, and gets neither the journal nor the cluster's keys.
+    WorkerOnlyNodes,
+    /// Nodes tell each other their addresses and their links, and leases grow with the round trips.
+    NetworkReports,
 }
 
 impl Feature {
@@ -103,6 +107,7 @@ impl Feature {
             | Self::DeletedQueues
             | Self::EpochsKeepTheirSide
             | Self::JoinRetries => 6,
+            Self::WorkerOnlyNodes | Self::NetworkReports => 7,
         }
     }
 

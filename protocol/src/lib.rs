@@ -25,6 +25,7 @@ pub mod lease;
 pub mod limits;
 pub mod merge;
 pub mod message;
+pub mod network;
 pub mod node;
 pub mod old_form;
 pub mod queue;

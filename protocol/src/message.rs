@@ -8,6 +8,7 @@ use crate::history::Lineage;
 use crate::ids::{DispatcherTerm, Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
 use crate::job_checkpoint::JobCheckpoint;
 use crate::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
+use crate::network::{Link, NodeAddress};
 use crate::node::NodeFacts;
 use crate::record::{Finish, Outcomes, Record};
 use crate::secret::{Plaintext, SealedFor};
@@ -68,6 +69,8 @@ pub enum Datagram {
         /// The gossip message.
         bytes: Vec<u8>,
     },
+    /// The links of the sender. Version 0.6.0 drops this datagram.
+    Links(Vec<Link>),
 }
 
 /// A heartbeat. The dispatcher sends it to every node, a voter sends it to every voter.
@@ -164,6 +167,8 @@ pub enum Control {
     HttpCertificate(Vec<u8>),
     /// Gives the private keys of the cluster's CAs to a node that is about to become a voter.
     StoreCaKeys(Plaintext),
+    /// Tells the addresses of the sender and of the journal's members.
+    Addresses(Vec<NodeAddress>),
 }
 
 /// The reply to a [`Control`] request.
@@ -189,6 +194,8 @@ pub enum ControlAnswer {
     HttpCertificate(Vec<u8>),
     /// To `StoreCaKeys`: the keys are on the disk.
     CaKeysStored,
+    /// To `Addresses`.
+    AddressesNoted,
 }
 
 /// Orders from the dispatcher to one worker.

@@ -1,5 +1,6 @@
 //! Nodes as stored in the ledger: what each reported at its start, and what an operator has overridden since.
 
+use crate::feature::{Feature, rules_of};
 use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::ids::{Incarnation, NodeId};
@@ -171,6 +172,18 @@ impl NodeRow {
         let allows =
             |pattern: &String| pattern.strip_suffix('*').map_or(pattern == image, |start| image.starts_with(start));
         self.facts.fields.images().is_some_and(|patterns| patterns.iter().any(allows))
+    }
+
+    /// Returns whether the node has joined as worker-only. It then never becomes a member of the journal.
+    #[must_use]
+    pub fn is_worker_only(&self) -> bool {
+        self.fields.worker_only().is_some()
+    }
+
+    /// Returns whether the node tells the others its addresses and its links. Version 0.6.0 does not.
+    #[must_use]
+    pub fn reports_links(&self) -> bool {
+        Feature::NetworkReports.is_in(rules_of(&self.facts.version))
     }
 
     /// Returns whether the node gets new jobs.

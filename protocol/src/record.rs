@@ -268,6 +268,8 @@ pub enum Record {
     LeaseOutputAt(JobId, Fence, NodeId),
     /// Like `LeaseEnd`, with output or a delay.
     LeaseEndWith(Box<LeaseEnd>, Box<crate::lease::EndDetails>),
+    /// Like `Join`, for a worker-only node.
+    JoinWorkerOnly(Box<Join>),
 }
 
 /// The value of a secret under two keys.
@@ -350,6 +352,7 @@ impl Record {
             Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
+            Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),
             Self::NodeRemoved(_) => Some(Feature::NodeRemoval),
@@ -568,6 +571,8 @@ pub enum Refusal {
     RunChanged,
     /// The job is an instance of the service with this name, which starts its jobs itself.
     PartOfService(String),
+    /// The join token admits only worker-only nodes, and the node is not one.
+    WorkerOnlyToken,
 }
 
 /// A batch that was committed and applied.

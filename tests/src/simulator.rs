@@ -16,8 +16,9 @@
 //!
 //! The log is purged and sends snapshots, voters change through joint sets, and a journal that lost synced entries is
 //! put aside. There are other [profiles](Profile): a pair that forks its journal and merges it again, one with faults
-//! that aim at leases, one with external workers, two with workflows, two with services, one that removes nodes, one with journals alone, and one with the
-//! replacement of the certificate authority alone.
+//! that aim at leases, one with external workers, two with workflows, two with services, one that removes nodes,
+//! one with the networks that people have, one with journals alone, and one with the replacement of the certificate authority
+//! alone.
 //!
 //! Not modelled: the output of jobs, gossip, and the encoding of messages.
 
@@ -30,10 +31,12 @@ mod network;
 mod node;
 mod pair;
 mod plan;
+mod promises;
 mod raft;
 mod report;
 mod rotations;
 mod sweep;
+mod topology;
 mod trace;
 mod workload;
 
@@ -103,6 +106,8 @@ pub(crate) struct Simulation {
     snapshots: u64,
     voter_changes: u64,
     removals: node::removal::Removals,
+    /// The loss that the status has promised to survive, once it has happened.
+    promised_loss: Option<promises::PromisedLoss>,
     violations: Vec<Violation>,
     /// The state that exists only in a pair.
     pair: Option<Box<Pair>>,
@@ -156,6 +161,7 @@ impl Simulation {
             snapshots: 0,
             voter_changes: 0,
             removals: node::removal::Removals::default(),
+            promised_loss: None,
             violations: Vec::new(),
             planned_submits: planned_load.planned_submits,
             schedules: planned_load.schedules,
@@ -199,6 +205,7 @@ impl Simulation {
             }
         }
         self.schedule(self.plan.heal_at, Event::Heal);
+        self.lay_network();
         self.begin_outside();
         let has_load = !self.schedules.is_empty() || !self.planned_submits.is_empty() || !self.runs.is_empty();
         if has_load || !self.services.is_empty() || !self.operator.is_away() {
@@ -257,6 +264,7 @@ impl Simulation {
                 *self.faults.entry(FaultKind::Join).or_default() += 1;
                 self.start_node(node);
             }
+            Event::Network(event) => self.on_network_event(event),
             Event::WorkloadTick => self.on_schedules(),
             Event::Heal => {
                 self.trace.line(self.now, 0, || "HEAL".to_owned());
@@ -304,6 +312,8 @@ impl Simulation {
             Message::PreVoteReply(answer) => self.step_election(id, Input::Answered(answer)),
             Message::Raft(from, to, message) => self.on_raft(id, from, to, *message),
             Message::StartElection => self.step_election(id, Input::StartElection),
+            Message::Links(links) => self.on_links(id, from, links),
+            Message::Addresses(addresses) => self.on_addresses(id, from, addresses),
             Message::Retire => self.retire(id),
             Message::Orders(call, orders) => self.on_orders(id, from, call, orders),
             Message::OrdersAnswer(call, answer) => self.on_orders_answer(id, call, answer == OrdersAnswer::Accepted),

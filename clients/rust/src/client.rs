@@ -58,7 +58,8 @@ trait Answer: Sized {
 impl Answer for Response {
     async fn read(response: reqwest::Response) -> Result<Self, reqwest::Error> {
         let date = response.headers().get(DATE).and_then(|value| value.to_str().ok()).and_then(parse_http_date);
-        Ok(Self { status: response.status().as_u16(), body: response.bytes().await?, date })
+        let node = response.headers().get("relais-node").and_then(|value| value.to_str().ok()).map(str::to_owned);
+        Ok(Self { status: response.status().as_u16(), body: response.bytes().await?, date, node })
     }
 }
 

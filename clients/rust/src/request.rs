@@ -50,6 +50,8 @@ pub struct Response {
     pub body: Bytes,
     /// The time at which the node responded, by its own clock. Relative times are shown relative to it.
     pub date: Option<UnixMs>,
+    /// The name of the node that responded.
+    pub node: Option<String>,
 }
 
 impl Request {
@@ -165,7 +167,8 @@ mod tests {
     fn a_deeply_nested_result_does_not_spoil_a_list() {
         let deep = "[".repeat(30_000) + r#""]""# + &"]".repeat(30_000);
         let body = format!(r#"{{"jobs":[{{"id":1,"result":{deep}}},{{"id":2,"result":[[]]}}]}}"#);
-        let jobs: Vec<Value> = Response { status: 200, body: body.into(), date: None }.rows("jobs").unwrap();
+        let jobs: Vec<Value> =
+            Response { status: 200, body: body.into(), date: None, node: None }.rows("jobs").unwrap();
         assert_eq!((&jobs[0]["id"], &jobs[1]), (&1.into(), &serde_json::json!({"id": 2, "result": [[]]})));
         assert!(jobs[0]["result"].to_string().contains(r#"[\"]\"]"#));
     }

@@ -46,7 +46,8 @@ use workers::Workers;
 /// The configuration of the dispatcher.
 #[derive(Clone, Copy, Debug)]
 pub struct DispatcherConfig {
-    /// How long a worker may run jobs after it sent a heartbeat, in ms. Follows the cluster setting.
+    /// How long a worker may run jobs after it sent a heartbeat, in ms. Follows the cluster setting, and the
+    /// [distance](crate::network::LeaseExtension) between the nodes.
     pub lease_ms: u64,
     /// How long after the end of a lease its attempts are given up, in ms.
     pub lost_after_ms: u64,
@@ -191,6 +192,8 @@ pub struct DispatcherCore {
     proof: MajorityProof,
     voters: usize,
     longer_lease: LongerLease,
+    /// The extension of leases, as last read from the ledger, in ms.
+    lease_extension_ms: u64,
     batches: Batches,
     workers: Workers,
     external_workers: ExternalWorkers,
@@ -229,6 +232,7 @@ impl DispatcherCore {
             proof: MajorityProof::default(),
             voters: 0,
             longer_lease: LongerLease::default(),
+            lease_extension_ms: 0,
             batches: Batches::default(),
             workers: Workers::default(),
             external_workers: ExternalWorkers::default(),
@@ -276,10 +280,11 @@ impl DispatcherCore {
     /// Handles one input.
     pub fn handle(&mut self, now: Now, ledger: &Ledger, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.config.lease_ms = ledger.settings().lease_of_ms(self.voters);
-        self.longer_lease.follow(now.mono, self.config.lease_ms);
-        // Workers report six times per lease, so this is three missed reports.
-        self.config.suspect_after_ms = self.config.lease_ms / 2;
+        // Only an entry changes the extension, and to look it up for each submit would cost time.
+        if matches!(input, Input::Applied(_) | Input::Tick) {
+            self.lease_extension_ms = ledger.lease_extension_ms();
+        }
+        self.follow_lease(now.mono, ledger);
         match input {
             Input::Tick => self.tick(now, ledger, &mut effects),
             Input::Paused => self.pause.begin(self.dispatcher_term.is_some()),

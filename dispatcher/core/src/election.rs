@@ -72,6 +72,9 @@ struct Voter {
 
 /// The election logic of one node.
 pub struct Election {
+    /// The timing on a local network.
+    local_config: ElectionConfig,
+    /// The timing at the present distance between the voters.
     config: ElectionConfig,
     me: NodeId,
     seed: u64,
@@ -110,6 +113,7 @@ impl Election {
     #[must_use]
     pub fn new(config: ElectionConfig, me: NodeId, seed: u64, now: Mono) -> Self {
         Self {
+            local_config: config,
             config,
             me,
             seed,
@@ -149,6 +153,7 @@ impl Election {
             Input::Gone(node) => self.on_gone(now, node),
             Input::Journal(view) => self.on_journal(now, view, &mut effects),
             Input::Ready(ready) => self.ready = ready,
+            Input::RoundTrip(round_trip) => self.config = self.local_config.at_distance(round_trip),
             Input::Promoted { dispatcher_term, node, ours } => {
                 self.on_promoted(now, dispatcher_term, node, ours, &mut effects)
             }
@@ -180,6 +185,12 @@ impl Election {
     #[must_use]
     pub fn leads(&self) -> bool {
         self.phase == Phase::Leading
+    }
+
+    /// Returns the timing at the present distance between the voters.
+    #[must_use]
+    pub fn config(&self) -> &ElectionConfig {
+        &self.config
     }
 
     /// Returns the highest known dispatcher term.
@@ -218,10 +229,12 @@ impl Election {
     fn on_heartbeat(&mut self, now: Mono, heartbeat: &Heartbeat, effects: &mut Vec<Effect>) {
         if heartbeat.voter {
             let known = self.voters.get(&heartbeat.from);
-            let steady_since = known.filter(|known| self.is_live(now, known)).map_or(now, |known| known.steady_since);
-            // The first heartbeats after a gap may have waited while this process stood still, so they prove nothing.
-            let follows =
-                heartbeat.hears.is_none_or(|heard| heard == self.me) && now.since(steady_since) >= self.config.lease_ms;
+            // The first heartbeats after a gap may have waited while this process stood still, so they prove nothing. The
+            // safety of leases rests on the length of this gap, so it does not grow with the distance.
+            let gap_ms = self.local_config.lease_ms;
+            let steady = known.filter(|known| now.since(known.heard_at) < gap_ms);
+            let steady_since = steady.map_or(now, |known| known.steady_since);
+            let follows = heartbeat.hears.is_none_or(|heard| heard == self.me) && now.since(steady_since) >= gap_ms;
             let voter = Voter {
                 heard_at: now,
                 last_log: heartbeat.last_log.beside(self.journal.last_log),
@@ -306,7 +319,7 @@ impl Election {
     fn on_journal(&mut self, now: Mono, view: JournalView, effects: &mut Vec<Effect>) {
         let led = self.journal.leads;
         self.journal = view;
-        self.patience.saw_term(now, self.journal.term);
+        self.patience.saw_term(now, self.journal.term, self.config.election_ms);
         let begins = !matches!(self.phase, Phase::Promoting | Phase::Leading) && !self.overtaken;
         if self.journal.leads && !led && begins {
             self.majority_at = now;
@@ -395,7 +408,7 @@ impl Election {
 
     fn stand(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         self.phase = Phase::Candidate { until: now.plus(self.config.round_ms) };
-        self.patience.stood(now, self.journal.term);
+        self.patience.stood(now, self.journal.term, self.config.election_ms);
         effects.push(Effect::Stand);
     }
 

@@ -10,6 +10,7 @@ pub mod cron;
 pub mod dispatcher;
 pub mod election;
 pub mod ledger;
+pub mod network;
 pub mod planted;
 pub mod removal;
 pub mod rotation;

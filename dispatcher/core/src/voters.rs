@@ -3,9 +3,11 @@
 //! The dispatcher calls [`Reconciler::next`] several times a second, and makes the one change that it returns. Nothing
 //! here is stored: the next dispatcher starts from the membership and the ledger.
 
+mod fitness;
 mod selection;
 
 use crate::ledger::{Ledger, NodeRow};
+use crate::network::Links;
 use crate::planted::is_planted;
 use relais_protocol::ids::{Incarnation, NodeId, RaftId};
 use relais_protocol::node::NodeState;
@@ -45,7 +47,7 @@ impl Membership {
     }
 }
 
-/// A node that has a journal.
+/// A node that has a journal, and is not worker-only.
 #[derive(Clone, Debug)]
 pub struct NodeView {
     /// Its present journal.
@@ -58,6 +60,8 @@ pub struct NodeView {
     pub witness: bool,
     /// Whether the ledger says that it is online.
     pub is_online: bool,
+    /// Whether it reports its links.
+    pub reports_links: bool,
 }
 
 /// What the dispatcher knows of its cluster at one moment.
@@ -71,6 +75,8 @@ pub struct Facts {
     pub nodes: Vec<NodeView>,
     /// The other nodes to which the dispatcher has a connection.
     pub connected: BTreeSet<NodeId>,
+    /// The nodes that must not become voters, because they and the voters have not reached each other.
+    pub unfit: BTreeSet<NodeId>,
     /// The settings.
     pub rules: Rules,
 }
@@ -82,6 +88,7 @@ impl Facts {
         now: Mono,
         members: Membership,
         connected: BTreeSet<NodeId>,
+        links: &Links,
         ledger: &Ledger,
         domain_of: fn(&NodeRow) -> &str,
     ) -> Self {
@@ -91,10 +98,13 @@ impl Facts {
             domain: domain_of(row).to_owned(),
             witness: row.facts.witness,
             is_online: row.node_state == NodeState::Online,
+            reports_links: row.reports_links(),
         };
-        let nodes = ledger.nodes().filter(|row| row.facts.journal > 0).map(view).collect();
+        let nodes = ledger.nodes().filter(|row| row.facts.journal > 0 && !row.is_worker_only()).map(view).collect();
         let rules = Rules { voters: ledger.settings().voters, replace_after_ms: ledger.settings().replace_after_ms };
-        Self { now, members, nodes, connected, rules }
+
+        let facts = Self { now, members, nodes, connected, unfit: BTreeSet::new(), rules };
+        Self { unfit: fitness::unfit(&facts, links), ..facts }
     }
 
     /// Returns whether `node` is the dispatcher itself, or connected to it.
@@ -212,7 +222,8 @@ impl Reconciler {
         let stays = |raft: &RaftId| !released.contains(&raft.node());
         let candidate = |view: &NodeView| {
             let node = view.raft.node();
-            let up = view.is_online && facts.reaches(node) && self.stopping.get(&node) != Some(&view.incarnation);
+            let is_stopping = self.stopping.get(&node) == Some(&view.incarnation);
+            let up = view.is_online && facts.reaches(node) && !is_stopping && !facts.unfit.contains(&node);
             let gone_ms = self.absences.record(facts.now, node, up);
             Candidate { raft: view.raft, domain: view.domain.clone(), witness: view.witness, up, gone_ms }
         };

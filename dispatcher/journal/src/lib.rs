@@ -315,6 +315,11 @@ pub trait Link: Send + Sync + 'static {
     fn tell(&self, to: RaftId, request: Bytes) {
         drop(tokio::spawn(self.call(to, request)));
     }
+
+    /// Returns how much longer than on a local network a call with this many bytes may take.
+    fn allowance(&self, _to: RaftId, _bytes: usize) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
 }
 
 #[cfg(test)]

@@ -60,6 +60,8 @@ pub struct NodeStatus {
     pub limited: Option<String>,
     /// The problem with the wall clock of the node, if any.
     pub clock: Option<String>,
+    /// The round trip to each voter that the node is known to reach, in µs.
+    pub round_trips_us: Vec<(NodeId, u32)>,
     /// CPU usage of the machine, in percent of all cores.
     pub cpu_percent: Option<f32>,
     /// Available memory of the machine.
@@ -312,6 +314,10 @@ pub trait Backend: Send + Sync + 'static {
     fn heartbeat(&self, heartbeat: LeaseHeartbeat) -> BoxFuture<'static, Result<HeartbeatAnswer, ProposeFailed>>;
     /// How many disks hold an acknowledged change now: `majority` (of the voters) or `single`.
     fn durability(&self) -> &'static str;
+    /// Returns the time limit for something that involves the voters, and takes `local` at most on a local network.
+    fn limit(&self, local: Duration) -> Duration {
+        local
+    }
     /// Waits until the ledger of this node has everything that was committed before the call.
     fn wait_until_current(&self) -> BoxFuture<'static, Result<(), DispatcherUnavailable>>;
     /// Waits until the ledger of this node has applied `index`.

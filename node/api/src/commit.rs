@@ -34,7 +34,9 @@ pub(crate) async fn changes_despite_refusal(api: &Api, committed: &Committed) ->
     // The ledger may have answered with the other queue's job, which the trail counts as a change.
     let taken = Outcome::Refused(Refusal::UniqueHeld(FOREIGN_JOB));
     committed.outcomes.each.iter().find(|outcome| matches!(outcome, Outcome::Refused(_)) && **outcome != taken)?;
-    drop(tokio::time::timeout(TRAIL_TIME_MAX, api.backend.wait_until_applied(committed.index)).await);
+    drop(
+        tokio::time::timeout(api.backend.limit(TRAIL_TIME_MAX), api.backend.wait_until_applied(committed.index)).await,
+    );
     audit::changes_made(api)
 }
 
@@ -93,7 +95,7 @@ fn own_id(record: &Record) -> Option<JobId> {
 /// Waits a moment until this node has applied `index`, so that the response shows the change.
 pub(crate) async fn wait_until_applied(api: &Api, index: Index) {
     if api.backend.ledger().applied() < index {
-        drop(tokio::time::timeout(APPLY_TIME_MAX, api.backend.wait_until_current()).await);
+        drop(tokio::time::timeout(api.backend.limit(APPLY_TIME_MAX), api.backend.wait_until_current()).await);
     }
 }
 

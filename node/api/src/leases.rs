@@ -85,7 +85,7 @@ async fn release(api: &Api, granted: &LeaseGrant) {
 
 /// Waits until this node has applied the new leases.
 async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
-    let deadline = Instant::now() + APPLY_TIME_MAX;
+    let deadline = Instant::now() + api.backend.limit(APPLY_TIME_MAX);
     while api.backend.ledger().applied() < index {
         let current = timeout_at(deadline, api.backend.wait_until_current()).await;
         if current.is_err() {

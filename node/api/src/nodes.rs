@@ -68,6 +68,10 @@ pub(crate) struct NodeView {
     /// Values that were set with PATCH; they override `started_with`.
     set: Option<SetView>,
     voter: bool,
+    /// Whether it has joined with `--worker-only`, and so never votes.
+    worker_only: bool,
+    /// The round trip to each voter that it is known to reach, in ms, by the name of the voter.
+    round_trips_ms: BTreeMap<String, f64>,
     draining: bool,
     /// When the attempts that still run on a node that drains are stopped.
     drain_deadline: Option<schema::Time>,
@@ -141,6 +145,7 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus]) -> NodeView {
     let resource = |(name, units): (&String, &Vec<String>)| {
         (name.clone(), ResourceView { units: units.clone(), used: ledger.units_in_use(row.id, name) })
     };
+    let round_trip = |(voter, us): &(NodeId, u32)| Some((ledger.node(*voter)?.name.clone(), f64::from(*us) / 1_000.0));
     NodeView {
         name: row.name.clone(),
         id: row.id.0,
@@ -181,6 +186,8 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus]) -> NodeView {
         started_with: StartedWith { slots: row.facts.slots, labels: row.facts.labels.clone() },
         set: (!row.set.is_void()).then(|| SetView { slots: row.set.slots, labels: row.set.labels.clone() }),
         voter: live.voter,
+        worker_only: row.is_worker_only(),
+        round_trips_ms: live.round_trips_us.iter().filter_map(round_trip).collect(),
         draining: row.draining,
         drain_deadline: row.fields.deadline().copied().map(schema::Time),
         actors: None,

@@ -33,7 +33,8 @@ pub(crate) struct Freshness {
 
 /// Waits until the ledger of this node is current, unless `local` is set.
 pub(crate) async fn refresh(api: &Api, local: bool) -> Freshness {
-    if !local && matches!(timeout(REFRESH_TIME_MAX, api.backend.wait_until_current()).await, Ok(Ok(()))) {
+    let limit = api.backend.limit(REFRESH_TIME_MAX);
+    if !local && matches!(timeout(limit, api.backend.wait_until_current()).await, Ok(Ok(()))) {
         return Freshness { stale_ms: None, may_miss_objects: false };
     }
     Freshness { stale_ms: Some(api.backend.response_metadata().staleness_ms), may_miss_objects: !local }

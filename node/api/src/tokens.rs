@@ -3,7 +3,7 @@
 
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::commit::{commit, commit_and_wait};
+use crate::commit::{check_feature, commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -11,6 +11,7 @@ use crate::schema::{self, Time};
 use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
@@ -49,6 +50,8 @@ pub(crate) struct TokenBody {
     /// Limits a token with the role `submit` or `read` to the jobs of these queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, min_items = 1, max_items = 64)]
     queues: Option<Vec<String>>,
+    /// Limits a join token to nodes that start with `--worker-only`.
+    worker_only: Option<bool>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -63,6 +66,8 @@ pub(crate) struct TokenView<'a> {
     /// The queues that the token is limited to; null for all.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<&'a str>>,
+    /// Whether it is a join token that admits only worker-only nodes.
+    worker_only: bool,
     created_at: Time,
     expires_at: Option<Time>,
     #[schema(nullable = false)]
@@ -91,6 +96,7 @@ fn view(token: &Token) -> TokenView<'_> {
         role: (!join).then(|| token.role.as_str()),
         name: (!token.name.is_empty()).then_some(token.name.as_str()),
         queues: (!queues.is_empty()).then(|| queues.iter().map(QueuePattern::as_str).collect()),
+        worker_only: token.fields.worker_only().is_some(),
         created_at: Time(token.created_at),
         expires_at: token.expires_at.map(Time),
         token: None,
@@ -133,8 +139,10 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
         return Err(Problem::invalid_field("/ttl", "must be longer than 0"));
     }
     let queues = body.queues.map(|queues| check_queues(role, &queues)).transpose()?.unwrap_or_default();
+    let worker_only = body.worker_only.unwrap_or(false);
     match role {
-        TokenRole::Join => create_join_token(api, name, ttl_ms.unwrap_or(JOIN_TTL_MS)).await,
+        TokenRole::Join => create_join_token(api, name, ttl_ms.unwrap_or(JOIN_TTL_MS), worker_only).await,
+        _ if worker_only => Err(Problem::invalid_field("/worker_only", "is only valid for a join token; remove it")),
         role => create_api_token(api, role, name, ttl_ms, queues).await,
     }
 }
@@ -195,7 +203,10 @@ async fn create_api_token(
     created(&TokenView { token: Some(&secret), warning: warning.as_deref(), ..view(&token) })
 }
 
-async fn create_join_token(api: &Api, name: String, ttl_ms: u64) -> HandlerResult {
+async fn create_join_token(api: &Api, name: String, ttl_ms: u64, worker_only: bool) -> HandlerResult {
+    if worker_only {
+        check_feature(api, Feature::WorkerOnlyNodes, "/worker_only")?;
+    }
     if ttl_ms > JOIN_TTL_MS_MAX {
         return Err(Problem::invalid_field("/ttl", "is longer than 30d, the maximum for a join token"));
     }
@@ -205,6 +216,7 @@ async fn create_join_token(api: &Api, name: String, ttl_ms: u64) -> HandlerResul
     })?;
     let mut token = token(api, TokenRole::Join, name, hash, Some(ttl_ms));
     token.expires_at = Some(ends_at);
+    token.fields.extend(worker_only.then_some(Field::WorkerOnly(())));
     commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token) })
 }

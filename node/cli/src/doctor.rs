@@ -16,6 +16,7 @@ use crate::output::humanize::plural;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use serde_json::{Value, json};
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -28,8 +29,9 @@ const DAY_MS: u64 = 24 * 3_600_000;
 #[command(after_help = "\
 Checks the settings and limits of this machine, the disk of the data directory, each address in
 RELAIS_ADDR, the API token, the status of the cluster, the health, version and clock of each node,
-the queues, the schedules, and the failovers of the last day. It changes nothing. The exit code is 1
-if something does not work, and 0 otherwise.
+the network between the nodes, the queues, the schedules, and the failovers of the last day. It lists
+each check that it could not make as `skipped`. It changes nothing. The exit code is 1 if something
+does not work, and 0 otherwise.
 
 Examples:
   relais doctor
@@ -52,6 +54,8 @@ pub(crate) struct Doctor {
 enum Level {
     /// No problem.
     Good,
+    /// The check could not be made.
+    Skipped,
     /// It works, but needs attention.
     Warning,
     /// It does not work.
@@ -73,6 +77,7 @@ impl Level {
     fn name(self) -> &'static str {
         match self {
             Self::Good => "ok",
+            Self::Skipped => "skipped",
             Self::Warning => "warning",
             Self::Bad => "wrong",
         }
@@ -86,6 +91,20 @@ impl Finding {
 
     fn warning(subject: impl Into<String>, detail: impl Into<String>, next: impl Into<String>) -> Self {
         Self { level: Level::Warning, subject: subject.into(), detail: detail.into(), next: next.into() }
+    }
+
+    fn skipped(subject: impl Into<String>, why: impl Display, next: impl Into<String>) -> Self {
+        Self { level: Level::Skipped, ..Self::warning(subject, format!("not checked: {why}"), next) }
+    }
+
+    /// The finding for a check whose request has failed.
+    fn unanswered(subject: impl Into<String>, failure: impl Into<Failure>) -> Self {
+        match failure.into() {
+            failure @ Failure::Refused(_) => {
+                Self::skipped(subject, failure, "use an admin token, and a node of the same version as this program")
+            }
+            failure => Self::skipped(subject, failure, "try again when the cluster runs"),
+        }
     }
 
     fn bad(subject: impl Into<String>, detail: impl Into<String>, next: impl Into<String>) -> Self {
@@ -121,7 +140,7 @@ fn print(printer: Printer, findings: &[Finding]) -> Result<(), Failure> {
         Format::Jsonl => return findings.iter().try_for_each(|finding| printer.line(&to_json(finding).to_string())),
         Format::Quiet | Format::Table => {}
     }
-    let is_shown = |finding: &&Finding| printer.format == Format::Table || finding.level > Level::Good;
+    let is_shown = |finding: &&Finding| printer.format == Format::Table || finding.level > Level::Skipped;
     let mut table = Table::new(printer, &["", "", ""]).without_header();
     for finding in findings.iter().filter(is_shown) {
         table.wrapped_row([finding.level.name(), &finding.subject, &finding.detail]);
@@ -131,7 +150,10 @@ fn print(printer: Printer, findings: &[Finding]) -> Result<(), Failure> {
     }
     table.print()?;
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-    let summary = format!("{}, {}", plural(count(Level::Bad), "problem"), plural(count(Level::Warning), "warning"));
+    let mut summary = format!("{}, {}", plural(count(Level::Bad), "problem"), plural(count(Level::Warning), "warning"));
+    if count(Level::Skipped) > 0 {
+        summary.push_str(&format!(", {} skipped", plural(count(Level::Skipped), "check")));
+    }
     if printer.format == Format::Table { printer.line(&one_line(&summary)) } else { Ok(()) }
 }
 

@@ -11,16 +11,30 @@ use relais_client::{Client, Request, Response, types};
 use relais_host::config::NodeName;
 use serde_json::{Map, Value, json};
 
-const COLUMNS: [&str; 11] =
-    ["NAME", "ROLE", "STATUS", "RUNNING", "CPU", "MEM FREE", "NET IN", "NET OUT", "JOURNAL", "LAST SEEN", "HTTP"];
+const COLUMNS: [&str; 12] = [
+    "NAME",
+    "ROLE",
+    "STATUS",
+    "RUNNING",
+    "CPU",
+    "MEM FREE",
+    "NET IN",
+    "NET OUT",
+    "JOURNAL",
+    "RTT",
+    "LAST SEEN",
+    "HTTP",
+];
 /// The indices of the columns that narrow terminals don't show.
 const OPTIONAL_COLUMNS: [usize; 3] = [6, 7, 8];
 /// Terminals with at least this many columns have space for the whole table.
-const WIDE_TERMINAL: u16 = 120;
+const WIDE_TERMINAL: u16 = 130;
 
 /// List the nodes with their role, status and load
 #[derive(clap::Args)]
 #[command(after_help = "\
+RTT is the longest round trip from the node to a voter. `relais node show` lists each of them.
+
 Examples:
   relais nodes
   relais nodes -o json
@@ -158,9 +172,10 @@ pub(crate) fn table(printer: Printer, nodes: &[types::Node]) -> Table {
 fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
     let rate = |bytes: Option<u64>| or_dash(bytes.map(|n| format!("{}/s", format_bytes(n as f64))));
     let running = format!("{} of {}", node.running, node.slots);
+    let longest_round_trip = node.round_trips_ms.values().copied().reduce(f64::max);
     [
         node.name.clone(),
-        node.role.clone(),
+        if node.worker_only { "worker-only".to_owned() } else { node.role.clone() },
         node.status.clone(),
         running,
         or_dash(node.cpu_percent.map(|n| format!("{n:.0}%"))),
@@ -168,9 +183,14 @@ fn cells(node: &types::Node) -> [String; COLUMNS.len()] {
         rate(node.net_in_bytes_per_second),
         rate(node.net_out_bytes_per_second),
         or_dash(node.journal_index),
+        or_dash(longest_round_trip.map(format_round_trip)),
         or_dash(node.last_heard_ms.map(|ms| format!("{} ago", format_ms(ms, true)))),
         node.http.trim_start_matches("http://").to_owned(),
     ]
+}
+
+fn format_round_trip(ms: f64) -> String {
+    if ms < 10.0 { format!("{ms:.1}ms") } else { format!("{ms:.0}ms") }
 }
 
 impl Node {
@@ -252,6 +272,13 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     for name in ["name", "role", "status", "reason", "version", "http", "machine"] {
         table.field(name, text(name));
     }
+    if node["worker_only"] == true {
+        table.field("worker-only", "it never votes");
+    }
+    let round_trips = node["round_trips_ms"].as_object().into_iter().flatten();
+    let round_trip =
+        |(voter, ms): (&String, &Value)| format!("{voter} {}", format_round_trip(ms.as_f64().unwrap_or_default()));
+    table.field("round trips", &round_trips.map(round_trip).collect::<Vec<_>>().join(", "));
     table.field("slots", &format!("{} of {} in use ({})", node["slots_used"], node["slots"], slots_origin(&node)));
     table.field("cores", &format!("{} of {} reserved", number("cpu_used"), number("cpu")));
     let (used, total) = (format_bytes(number("memory_used_bytes")), format_bytes(number("memory_bytes")));

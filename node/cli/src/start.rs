@@ -32,6 +32,7 @@ Examples:
   relais start
   relais start --name n2 --join 10.0.0.5:7800 --token rl1.…
   relais start --name w1 --witness --join 10.0.0.5:7800 --token rl1.…
+  relais start --name office --worker-only --join relais.example.com:7800 --token rl1.…
   relais start --config /etc/relais.toml --label zone=eu --slots 8
   relais start --data-dir /srv/relais --print-unit | sudo tee /etc/systemd/system/relais.service")]
 pub(crate) struct Start {
@@ -91,7 +92,12 @@ pub(crate) struct Start {
     /// Only vote and store the journal, but run no jobs and never dispatch: a small third node for a cluster of two
     #[arg(long)]
     witness: bool,
-    /// Join the cluster of the node at this address (its --listen or --advertise address)
+    /// Only run jobs: never vote, and never get the journal or the cluster's keys. For machines that can't be dialled,
+    /// such as those behind NAT
+    #[arg(long)]
+    worker_only: bool,
+    /// Join the cluster of the node at this address (its --listen or --advertise address). A node that has joined dials
+    /// it again whenever it finds no dispatcher
     #[arg(long, value_name = "HOST:PORT")]
     join: Option<String>,
     /// The join token, from `relais token create`
@@ -168,6 +174,7 @@ impl Start {
             health_command: given("--health-command", self.health_command),
             labels: Default::default(),
             witness: switch("--witness", self.witness),
+            worker_only: switch("--worker-only", self.worker_only),
             join: given("--join", self.join),
             token: given("--token", self.token),
             min_free: given("--min-free", self.min_free),

@@ -49,6 +49,7 @@ creates the first one. If that is no admin token, it creates an admin token as w
 
 Examples:
   relais token create --ttl 1h
+  relais token create --worker-only
   relais token create --role read --name grafana
   relais token create --role submit --name contractor --ttl 30d --queue etl --queue 'etl-*'
   relais token create --role admin --data-dir ./relais-data   # if all admin tokens are lost")]
@@ -76,6 +77,9 @@ struct Create {
     /// Limit the API token to the jobs of this queue, or of all queues that begin like `etl-*`; can be repeated
     #[arg(long, value_name = "QUEUE", requires = "role")]
     queue: Vec<String>,
+    /// Let the join token admit only nodes that start with --worker-only
+    #[arg(long, conflicts_with = "role")]
+    worker_only: bool,
     /// How long the token is valid [default: 24h for a join token, without end for an API token]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     ttl: Option<Duration>,
@@ -154,6 +158,9 @@ fn ttl_text(ttl: Duration) -> String {
 /// Creates a token and prints it. `warned` means that the user knows the effect of the first API token.
 async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: bool) -> Result<(), Failure> {
     let body = match wanted.role {
+        None if wanted.worker_only => {
+            json!({ "kind": "join", "ttl": ttl_text(wanted.ttl.unwrap_or(JOIN_TTL)), "worker_only": true }).to_string()
+        }
         None => join_token_body(wanted.ttl.unwrap_or(JOIN_TTL)),
         Some(role) => {
             let mut body = json!({ "role": role });
@@ -179,7 +186,8 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
     let secret = token.token.unwrap_or_default();
     match token.join {
         Some(join) if printer.format == Format::Table => {
-            printer.line(&format!("relais start --join {join} --token {secret}"))?;
+            let role = if token.worker_only { "--worker-only " } else { "" };
+            printer.line(&format!("relais start {role}--join {join} --token {secret}"))?;
             printer.note(&format!(
                 "run this on the new machine; the token is valid until {}; revoke it with `relais token revoke {}`",
                 token.expires_at.as_deref().unwrap_or("it is revoked"),
@@ -212,7 +220,7 @@ fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Resu
         let expires = token.expires_at.as_deref();
         table.row([
             token.id.as_str(),
-            token.role.as_deref().unwrap_or(&token.kind),
+            if token.worker_only { "join (worker-only)" } else { token.role.as_deref().unwrap_or(&token.kind) },
             token.name.as_deref().unwrap_or("-"),
             &relative_time(Some(&token.created_at), response.date),
             &expires.map_or_else(|| "never".to_owned(), |time| relative_time(Some(time), response.date)),

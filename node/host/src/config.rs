@@ -83,7 +83,10 @@ pub struct StartConfig {
     pub labels: BTreeMap<String, String>,
     /// The node votes and stores the journal, but runs no jobs and never becomes the dispatcher.
     pub witness: bool,
-    /// The cluster to join if the data directory has no state yet.
+    /// The node only runs jobs: it never votes, and gets neither the journal nor the cluster's keys.
+    pub worker_only: bool,
+    /// The cluster to join if the data directory has no state yet. Later, the node dials this address whenever it finds no
+    /// dispatcher.
     pub join: Option<JoinTarget>,
     /// If less disk space than this is free, in bytes, the journal accepts no more entries. 0 turns this off.
     pub min_free: u64,
@@ -105,8 +108,14 @@ pub struct StartConfig {
 pub struct JoinTarget {
     /// The QUIC address of any node of the cluster.
     pub addr: HostPort,
-    /// The join token from a node of the cluster.
-    pub token: JoinToken,
+    /// The join token from a node of the cluster. A node that has joined needs none.
+    pub token: Option<JoinToken>,
+}
+
+impl JoinTarget {
+    /// The error for a new node without a token.
+    pub const NEEDS_TOKEN: &str = "--join needs the cluster's join token; create one there with `relais token create`, \
+                                   and give it with --token";
 }
 
 /// A join token, `rl1.…`. `Debug` does not show it.

@@ -26,7 +26,7 @@ pub use folders::Folders;
 pub use local_access::LocalAccess;
 pub use marker::Location;
 pub use new::NewDataDir;
-pub use node_file::{KnownPeer, NodeFile};
+pub use node_file::NodeFile;
 
 use crate::new_file::NewFile;
 use marker::Marker;

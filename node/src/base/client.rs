@@ -58,8 +58,8 @@ impl DispatcherClient {
     }
 }
 
-/// How long a request is held while there is no dispatcher.
-pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(3);
+/// How long a request is held while there is no dispatcher, on a local network.
+const HOLD_LIMIT: Duration = Duration::from_secs(3);
 /// The pause before it is tried again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 /// Time for a read to learn the commit index, and to apply the entries up to it.
@@ -88,6 +88,20 @@ fn is_stale(outcomes: &Outcomes) -> bool {
 }
 
 impl DispatcherClient {
+    /// Returns until when a request is held that comes now, while there is no dispatcher.
+    pub(crate) fn hold_until(&self) -> Instant {
+        Instant::now() + self.node.network.limit(HOLD_LIMIT)
+    }
+
+    /// Returns the time that records need to get to the dispatcher, and from there to the voters.
+    fn transfer_time(&self, records: &[Record]) -> Duration {
+        let round_trip = self.node.network.round_trip();
+        if round_trip.ms() == 0 {
+            return Duration::ZERO;
+        }
+        Duration::from_millis(2 * round_trip.transfer_ms(codec::encoded_len(records)))
+    }
+
     /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
     pub(crate) async fn propose(self: Arc<Self>, mut records: Vec<Record>) -> Result<Committed, ProposeFailed> {
         if !self.node.all_read_fields() {
@@ -102,7 +116,8 @@ impl DispatcherClient {
         }
         let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
         for part in parts {
-            append(&mut all, self.propose_entry(part, Instant::now() + HOLD_LIMIT).await?);
+            let deadline = self.hold_until() + self.transfer_time(&part);
+            append(&mut all, self.propose_entry(part, deadline).await?);
         }
         Ok(all)
     }
@@ -154,7 +169,7 @@ impl DispatcherClient {
         }
         self.node.counters.forwarded.fetch_add(1, Ordering::Relaxed);
         let call = codec::encode_packed(codec::FORMAT, &ProposeCall::Propose(records));
-        self.node.request(dispatcher, Purpose::Records, call.into(), HOLD_LIMIT).await
+        self.node.request(dispatcher, Purpose::Records, call.into(), HOLD_LIMIT + self.transfer_time(records)).await
     }
 
     /// Commits the records of one entry, if this node is the dispatcher.
@@ -212,7 +227,7 @@ impl DispatcherClient {
     }
 
     async fn catch_up(&self) -> Result<(), DispatcherUnavailable> {
-        let deadline = Instant::now() + READ_LIMIT;
+        let deadline = Instant::now() + self.node.network.limit(READ_LIMIT);
         let failed = || DispatcherUnavailable(self.why_no_dispatcher());
         loop {
             let dispatcher = self.node.election.view().dispatcher.ok_or_else(failed)?;

@@ -34,8 +34,10 @@ const FIRST_ROUNDS: u64 = 50;
 const NON_VOTERS_AT_ONCE: usize = 4;
 /// A non-voter compares less often by this factor, because it checks only its own clock.
 const NON_VOTER_FACTOR: u64 = 5;
-/// Time for an answer. A slower one would not be exact.
+/// Time for an answer.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
+/// A slower answer than this is not used, in ms: it could be off by half of that time.
+const EXACT_ANSWER_MS: u64 = 1_500;
 /// A clock that is off by more than this is wrong.
 const SKEW_MAX_MS: u64 = 2_000;
 /// How long an answer is used, in addition to the time until the node's next turn.
@@ -244,8 +246,10 @@ impl Clocks {
     async fn ask_time(&self, node: NodeId) {
         let asked = self.now();
         if let Ok(ControlAnswer::Time(theirs)) = self.node.control(node, &Control::Time, ASK_LIMIT).await {
-            let now = self.node.clock.mono();
-            self.offsets.record(node, ahead(asked.unix, now.since(asked.mono), theirs), asked);
+            let took_ms = self.node.clock.mono().since(asked.mono);
+            if took_ms <= EXACT_ANSWER_MS {
+                self.offsets.record(node, ahead(asked.unix, took_ms, theirs), asked);
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use crate::base::node::Node;
 use crate::base::shortages::Shortages;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use relais_core::network::RoundTrip;
 use relais_host::metrics::MetricsSampler;
 use relais_journal::Journal;
 use relais_protocol::codec;
@@ -43,12 +44,14 @@ impl Gossip {
         let mut sampler = MetricsSampler::new();
         let mut sampled = tokio::time::Instant::now() - SAMPLE_INTERVAL;
         loop {
-            let has_peers = self.own.lock().is_none() || !self.node.addresses.read().is_empty();
+            let has_peers = self.own.lock().is_none() || self.node.addresses.read().has_others();
             self.node.next_check_if(TICK_INTERVAL, |view| has_peers && !view.is_non_voter()).await;
             if sampled.elapsed() + TICK_INTERVAL / 2 >= SAMPLE_INTERVAL {
                 sampled = tokio::time::Instant::now();
                 let connected = self.node.transport().map(|net| net.connected()).unwrap_or_default();
                 self.input(Input::Announce(connected));
+                let longest = self.node.network.links.read().all().map(|(_, link)| RoundTrip::of(&link)).max();
+                self.input(Input::RoundTrip(longest.unwrap_or_default()));
                 match sampler.sample(self.node.clock.mono()) {
                     Ok(metrics) => {
                         let status = self.sample(&metrics);

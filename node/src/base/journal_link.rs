@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use relais_journal::{Link, LinkError};
 use relais_protocol::ids::RaftId;
 use std::sync::Weak;
+use std::time::Duration;
 
 /// [`Link`] over the transport.
 pub(crate) struct JournalLink(pub Weak<Node>);
@@ -17,10 +18,20 @@ impl Link for JournalLink {
         async move {
             let node = node.ok_or_else(|| LinkError("the node is stopping".to_owned()))?;
             let transport = node.transport().ok_or_else(|| LinkError("the transport has not started".to_owned()))?;
+
+            let transfer_ms = node.network.round_trip().transfer_ms(request.len());
+            if transfer_ms > 0 && node.election.view().voters.contains(&to.node()) {
+                node.network.expect_transfer_until(node.clock.mono().plus(transfer_ms));
+            }
+
             let answer = transport.call_journal(node.raft_id(), to, &request).await;
             answer.map_err(|error| LinkError(error.to_string()))
         }
         .boxed()
+    }
+
+    fn allowance(&self, to: RaftId, bytes: usize) -> Duration {
+        self.0.upgrade().map_or(Duration::ZERO, |node| node.limit_to(to.node(), Duration::ZERO, bytes))
     }
 
     fn tell(&self, to: RaftId, request: Bytes) {

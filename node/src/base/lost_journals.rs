@@ -76,25 +76,31 @@ impl LostJournals {
 
     /// Explains why the journal here is empty, and how it gets its entries.
     pub(crate) fn why_no_journal(&self) -> String {
-        let others: Vec<String> = self.node.addresses.read().values().map(|(name, _)| name.clone()).collect();
+        let others: Vec<String> = self.node.addresses.read().others().map(|other| other.name.clone()).collect();
         match &self.damaged_journal {
             Some(damaged) if self.node.election.view().dispatcher.is_none() => {
                 damaged_journal_message(damaged, self.node.folders.path(), &others)
             }
-            _ => self
-                .why_unconnected()
-                .unwrap_or_else(|| "this node has no journal yet; it waits until the dispatcher adds it".to_owned()),
+            _ => self.why_unconnected().unwrap_or_else(|| self.why_it_waits().to_owned()),
         }
+    }
+
+    fn why_it_waits(&self) -> &'static str {
+        if self.node.is_worker_only {
+            return "this worker-only node has not heard from a dispatcher yet; run `relais cluster status` at a voter";
+        }
+        "this node has no journal yet; it waits until the dispatcher adds it"
     }
 
     /// Explains that no other node answers, if that has lasted for a while.
     fn why_unconnected(&self) -> Option<String> {
         let is_connected = self.node.transport().is_none_or(|net| !net.connected().is_empty());
         let addresses = self.node.addresses.read();
-        if is_connected || addresses.is_empty() || self.node.clock.mono() < Mono(CONNECT_MS) {
+        if is_connected || !addresses.has_others() || self.node.clock.mono() < Mono(CONNECT_MS) {
             return None;
         }
-        let others: Vec<String> = addresses.values().map(|(name, addr)| format!("`{name}` at {addr}")).collect();
+        let others: Vec<String> =
+            addresses.others().map(|other| format!("`{}` at {}", other.name, other.text())).collect();
         Some(format!(
             "this node can't connect to the cluster: no answer from {}; check that they run, that they advertise \
              addresses which this machine can reach, and that no firewall blocks UDP",
@@ -106,7 +112,7 @@ impl LostJournals {
     fn why_alone(&self) -> Option<String> {
         let is_alone = self.damaged_journal.is_some()
             && self.node.election.view().voters.is_empty()
-            && self.node.addresses.read().is_empty();
+            && !self.node.addresses.read().has_others();
         is_alone.then(|| self.why_no_journal())
     }
 

@@ -36,6 +36,7 @@ use foca::{Foca, Message};
 use node_status::{StatusTable, StatusUpdate, UpdateFilter};
 use peer::Peer;
 use random::SplitMix;
+use relais_core::network::RoundTrip;
 use relais_protocol::ids::{Incarnation, NodeId};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,8 @@ pub enum Input {
     Forget(Vec<NodeId>),
     /// The status of this node. The other nodes get it within about a second.
     Status(NodeStatus),
+    /// The longest round trip between two nodes. Probes get more time if it is long.
+    RoundTrip(RoundTrip),
     /// Leave the cluster. No later input has any effect.
     Leave,
 }
@@ -105,6 +108,9 @@ pub struct Membership {
     heard_at: Option<Mono>,
     rejoined_at: Option<Mono>,
     is_large: bool,
+    is_far: bool,
+    /// Whether the longer intervals are in use.
+    is_slow: bool,
     left: bool,
     refused: u64,
 }
@@ -130,6 +136,8 @@ impl Membership {
             heard_at: None,
             rejoined_at: None,
             is_large: false,
+            is_far: false,
+            is_slow: false,
             left: false,
             refused: 0,
         }
@@ -155,6 +163,7 @@ impl Membership {
                 self.next_status_at.get_or_insert(now);
                 self.tick(now, &mut effects);
             }
+            Input::RoundTrip(round_trip) => self.is_far = config::is_far(round_trip, self.is_far),
             Input::Leave => self.leave(now, &mut effects),
         }
         self.report_changes(&mut effects);
@@ -243,13 +252,14 @@ impl Membership {
         self.next_status_at = Some(now.plus(STATUS_INTERVAL_MS.max(members * STATUS_INTERVAL_PER_MEMBER_MS)));
     }
 
-    /// Uses longer intervals with many members, and shorter ones with few.
+    /// Uses longer intervals with many members or long round trips, and shorter ones otherwise.
     fn adjust_intervals(&mut self, members: u64) {
-        let is_large = config::is_large(members, self.is_large);
-        if std::mem::replace(&mut self.is_large, is_large) != is_large
-            && let Err(error) = self.foca.set_config(config::foca_config(is_large))
+        self.is_large = config::is_large(members, self.is_large);
+        let is_slow = self.is_large || self.is_far;
+        if std::mem::replace(&mut self.is_slow, is_slow) != is_slow
+            && let Err(error) = self.foca.set_config(config::foca_config(is_slow))
         {
-            tracing::warn!(%error, is_large, "cannot change the intervals of the gossip");
+            tracing::warn!(%error, is_slow, "cannot change the intervals of the gossip");
         }
     }
 

@@ -8,6 +8,7 @@
 //! ```
 
 use crate::base::election::{ElectionHandle, ElectionView};
+use crate::base::network::Network;
 use crate::base::state_writer::StateWriter;
 use crate::base::supervisor::Health;
 use ::relais_journal;
@@ -15,6 +16,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::RwLock;
 use prometheus::{Histogram, HistogramOpts};
 use relais_core::ledger::Event;
+use relais_core::network::{AddressBook, RoundTrip};
 use relais_dispatcher::DispatcherHandle;
 use relais_host::clock::Clock;
 use relais_host::config::FAILURE_DOMAIN_LABEL;
@@ -32,7 +34,6 @@ use relais_transport::identity::Identity;
 use relais_transport::{CallError, Net, Purpose};
 use relais_worker::actor::WorkerHandle;
 use relais_worker::executor::HealthyInstances;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -74,8 +75,12 @@ pub(crate) struct Node {
     pub healthy_instances: HealthyInstances,
     /// The election thread.
     pub election: ElectionHandle,
-    /// Names and addresses of the other nodes.
-    pub addresses: RwLock<BTreeMap<NodeId, (String, SocketAddr)>>,
+    /// Names and addresses of all nodes.
+    pub addresses: RwLock<AddressBook>,
+    /// The links between the nodes, and the time limits that follow from them.
+    pub network: Network,
+    /// Whether this node has joined as worker-only.
+    pub is_worker_only: bool,
     /// The facts that this node reports about itself: slots, labels, addresses.
     pub facts: RwLock<NodeFacts>,
     /// Certificates and keys.
@@ -111,8 +116,10 @@ pub(crate) struct NodeParts {
     pub clock: Clock,
     /// The runtime for the services' tasks.
     pub runtime: Handle,
-    /// Names and addresses of the other nodes, as of the last run.
-    pub addresses: BTreeMap<NodeId, (String, SocketAddr)>,
+    /// The address of this node, and those of the others as of the last run.
+    pub addresses: AddressBook,
+    /// Whether this node has joined as worker-only.
+    pub is_worker_only: bool,
     /// The facts that this node reports about itself.
     pub facts: NodeFacts,
     /// Certificates and keys.
@@ -182,6 +189,8 @@ impl Node {
             healthy_instances: HealthyInstances::default(),
             election,
             addresses: RwLock::new(parts.addresses),
+            network: Network::default(),
+            is_worker_only: parts.is_worker_only,
             facts: RwLock::new(parts.facts),
             identity: RwLock::new(parts.identity),
             folders: parts.folders,
@@ -229,14 +238,29 @@ impl Node {
         self.journal.get().map(|journal| journal.status().borrow().id).unwrap_or_default()
     }
 
-    /// The address of another node.
+    /// The address of another node: the one at which this node has dialled it, or else the one that it advertises.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
-        self.addresses.read().get(&node).map(|(_, addr)| *addr)
+        let dialled = self.transport().and_then(|net| net.dialled_address(node));
+        dialled.or_else(|| self.addresses.read().of(node).map(|address| address.addr))
     }
 
     /// The other nodes: id, name, QUIC address.
     pub(crate) fn peers(&self) -> Vec<(NodeId, String, String)> {
-        self.addresses.read().iter().map(|(node, (name, addr))| (*node, name.clone(), addr.to_string())).collect()
+        self.addresses.read().others().map(|other| (other.node, other.name.clone(), other.addr.to_string())).collect()
+    }
+
+    /// Returns the round trip that counts for a request to a node: that to the node, or to a voter that it may have to ask.
+    pub(crate) fn round_trip_to(&self, node: NodeId) -> RoundTrip {
+        let links = self.network.links.read();
+        let relayed = links.of(node).unwrap_or_default().iter().map(RoundTrip::of);
+        relayed.chain([links.longest_to([&node]), self.network.round_trip()]).max().unwrap_or_default()
+    }
+
+    /// Returns the time limit for a request to a node that moves this many bytes, and takes `local` at most on a local
+    /// network.
+    pub(crate) fn limit_to(&self, node: NodeId, local: Duration, bytes: usize) -> Duration {
+        let round_trip = self.round_trip_to(node);
+        local + Duration::from_millis(round_trip.allowance_ms() + round_trip.transfer_ms(bytes))
     }
 
     /// The name of a node; its id if the name is not known.
@@ -250,7 +274,7 @@ impl Node {
             return Some(self.name.clone());
         }
         let row = self.ledger.read().node(node).map(|row| row.name.clone());
-        row.or_else(|| self.addresses.read().get(&node).map(|(name, _)| name.clone()))
+        row.or_else(|| self.addresses.read().of(node).map(|address| address.name.clone()))
     }
 
     /// Lets the dispatcher know that this node serves. Only then does it count as online.
@@ -359,6 +383,8 @@ impl Node {
     /// Sends a request to another node, through a voter if there is no connection to it. Nodes without a vote are not
     /// connected to each other: in a cluster of many workers such connections would cost more than the jobs.
     ///
+    /// `limit` is the time on a local network. It grows with the distance.
+    ///
     /// # Errors
     /// There is no answer.
     pub(crate) async fn send(
@@ -369,6 +395,9 @@ impl Node {
         limit: Duration,
     ) -> Result<Bytes, CallError> {
         let transport = self.transport().ok_or(CallError::NotConnected(to))?;
+        let answer_bytes = if purpose == Purpose::Output { purpose.frame_bytes_max() } else { 0 };
+        let limit = self.limit_to(to, limit, request.len() + answer_bytes);
+
         let Some(relay) = self.relay_to(to).filter(|_| can_be_relayed(purpose)) else {
             return transport.call(to, purpose, request, limit).await;
         };

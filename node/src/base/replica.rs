@@ -17,10 +17,11 @@ use relais_host::data_dir::DataDir;
 use relais_journal::{Fork, Journal, JournalStatus, Role};
 use relais_protocol::cluster::ClusterMetadata;
 use relais_protocol::history::{RECOVERY_LEAP, Side, Takeover, TakeoverCause};
-use relais_protocol::ids::{Generation, Index};
+use relais_protocol::ids::{Generation, Index, NodeId};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::node::NodeState;
 use relais_protocol::time::Mono;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -128,11 +129,13 @@ impl Replica {
     pub(crate) fn is_pair(&self) -> bool {
         let voters = self.node.election.view().voters.clone();
         let ledger = self.node.ledger.read();
-        let members = || ledger.nodes().filter(|row| !matches!(row.node_state, NodeState::Left | NodeState::Joining));
+        let possible_voters = || ledger.nodes().filter(|row| !row.is_worker_only());
+        let members =
+            || possible_voters().filter(|row| !matches!(row.node_state, NodeState::Left | NodeState::Joining));
         let witness = ledger.nodes().any(|row| row.facts.witness && voters.contains(&row.id));
         // If there was no takeover yet, a second node that is up has just joined and will become a voter.
         let is_joining = |row: &NodeRow| !voters.contains(&row.id) && row.node_state == NodeState::Online;
-        let had_takeover = ledger.dispatcher_term().generation > Generation(0) || !ledger.nodes().any(is_joining);
+        let had_takeover = ledger.dispatcher_term().generation > Generation(0) || !possible_voters().any(is_joining);
         let reduced = voters.len() == 1
             && had_takeover
             && ledger.settings().voters > 1
@@ -185,6 +188,13 @@ impl Replica {
             is_joint: false,
             ..own.clone()
         }
+    }
+
+    /// Returns the nodes whose journals vote, or follow without a vote. It is empty until this node has learned them.
+    pub(crate) fn members(&self) -> BTreeSet<NodeId> {
+        let Some(journal) = self.node.journal() else { return BTreeSet::new() };
+        let status = self.effective_status(&journal.status().borrow());
+        status.voters.iter().chain(&status.learners).map(|raft| raft.node()).collect()
     }
 
     /// Returns the record with which the next dispatcher term must begin, if the journal was forked and the ledger does
@@ -290,6 +300,7 @@ impl Replica {
                         self.node.ledger.use_cluster_metadata(false);
                     }
                     self.node.election.journal_changed();
+                    self.node.network.changed.send_replace(());
                     self.journal_changed(&now);
                     known = Some(now.clone());
                 }
@@ -350,6 +361,9 @@ impl Replica {
             tracing::info!(member = !uses_metadata, "this node has started or stopped replicating the journal");
             self.node.ledger.use_cluster_metadata(uses_metadata);
         }
+        if is_news {
+            self.node.network.changed.send_replace(());
+        }
         if is_news || uses_metadata || used_metadata {
             self.node.election.journal_changed();
         }
@@ -381,7 +395,7 @@ impl Replica {
     pub(crate) fn why_stale(&self) -> Option<String> {
         let at = self.metadata.last.lock().at.unwrap_or_default();
         let ago = self.node.clock.mono().0.saturating_sub(at);
-        (ago > METADATA_AGE_MAX_MS)
+        (ago > METADATA_AGE_MAX_MS + self.node.network.round_trip().allowance_ms())
             .then(|| format!("it has no journal, and the dispatcher has not answered it for {ago} ms"))
     }
 }

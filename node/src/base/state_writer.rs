@@ -10,8 +10,9 @@
 //! The process ends if the highest dispatcher term can't be written: a worker that forgot it could obey an older one.
 
 use parking_lot::{Condvar, Mutex};
-use relais_host::data_dir::{DataDir, Folders, KnownPeer, NodeFile, write_atomically};
+use relais_host::data_dir::{DataDir, Folders, NodeFile, write_atomically};
 use relais_protocol::ids::DispatcherTerm;
+use relais_protocol::network::NodeAddress;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,7 @@ struct Pending {
     /// The number of changes so far.
     version: u64,
     dispatcher_term: Option<DispatcherTerm>,
-    peers: Option<Vec<KnownPeer>>,
+    peers: Option<Vec<NodeAddress>>,
     unsettled: Option<Vec<u8>>,
     closes_to_old_versions: bool,
     closed: bool,
@@ -80,7 +81,7 @@ impl StateWriter {
     }
 
     /// Stores the addresses of the other nodes.
-    pub(crate) fn peers(&self, peers: Vec<KnownPeer>) {
+    pub(crate) fn peers(&self, peers: Vec<NodeAddress>) {
         self.put(|pending| pending.peers = Some(peers));
     }
 
@@ -192,7 +193,7 @@ impl Writer {
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use relais_protocol::ids::{Epoch, Generation, NodeId};
+    use relais_protocol::ids::{Epoch, Generation, Incarnation, NodeId};
 
     fn dispatcher_term(epoch: u64) -> DispatcherTerm {
         DispatcherTerm { generation: Generation(0), epoch: Epoch(epoch) }
@@ -209,7 +210,8 @@ mod tests {
     async fn a_stalled_disk_delays_only_callers_that_wait() {
         let temp = tempfile::tempdir().unwrap();
         let (dir, writer) = open(temp.path());
-        let peer = |n| KnownPeer { node: NodeId(n), name: n.to_string(), addr: ([127, 0, 0, 1], 7800).into() };
+        let peer =
+            |n| NodeAddress::without_host(NodeId(n), n.to_string(), ([127, 0, 0, 1], 7800).into(), Incarnation(1));
         let (mut first, mut second) = {
             // The thread waits for this lock as it would for a disk.
             let _stalled = dir.lock();

@@ -11,7 +11,7 @@ use relais_host::failure::OperationFailed::{self, Refused, Unavailable};
 use relais_host::failure::ProposeFailed;
 use relais_journal::Journal;
 use relais_protocol::codec;
-use relais_protocol::feature::too_old;
+use relais_protocol::feature::{Feature, too_old};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Control, ControlAnswer};
 use relais_protocol::record::{Join, Outcome, Record, Refusal};
@@ -69,6 +69,11 @@ fn join_refused(outcome: Option<&Outcome>, name: &str) -> OperationFailed {
             "the name `{name}` is taken by another node of this cluster; use another --name, or, if this is that \
              node, with its old data directory"
         ),
+        Some(Outcome::Refused(Refusal::WorkerOnlyToken)) => {
+            "this join token admits only worker-only nodes; add --worker-only, or create another token with `relais \
+             token create`"
+                .to_owned()
+        }
         Some(Outcome::Refused(Refusal::KeyRemoved)) => {
             "this machine uses the key of a node that was removed from the cluster; start it with an empty --data-dir"
                 .to_owned()
@@ -146,11 +151,8 @@ impl Admission {
         if let Some(why) = too_old(&join.version, self.node.ledger.read().rules()) {
             return Err(Refused(format!("this node {why}")));
         }
-        let record = Record::Join(Box::new(Join {
-            name: join.name.clone(),
-            secret_hash: SecretHash::of(&join.secret).0,
-            key_hash: sha256(&public_key(&join.signing_request)),
-        }));
+
+        let record = self.record_of(join)?;
         let mut outcome = self.commit(record.clone()).await?;
         if outcome == Some(Outcome::Refused(Refusal::NameTaken)) {
             self.removal.clone().free_name(&join.name).await?;
@@ -160,6 +162,21 @@ impl Admission {
         // The new node must get the CAs that the cluster trusts now.
         self.catch_up().await?;
         self.sign(node, join)
+    }
+
+    fn record_of(&self, request: &JoinRequest) -> Result<Record, OperationFailed> {
+        let join = Box::new(Join {
+            name: request.name.clone(),
+            secret_hash: SecretHash::of(&request.secret).0,
+            key_hash: sha256(&public_key(&request.signing_request)),
+        });
+        if request.fields.worker_only().is_none() {
+            return Ok(Record::Join(join));
+        }
+
+        let allowed = self.node.ledger.read().check_feature(Feature::WorkerOnlyNodes, self.node.clock.unix());
+        allowed.map_err(|why| Refused(format!("it can't have worker-only nodes yet: {why}")))?;
+        Ok(Record::JoinWorkerOnly(join))
     }
 
     async fn commit(&self, join: Record) -> Result<Option<Outcome>, OperationFailed> {
@@ -211,8 +228,20 @@ impl Admission {
     }
 
     fn known_addresses(&self) -> Vec<(NodeId, String, String)> {
-        let own = (self.node.id, self.node.name.clone(), self.node.facts.read().quic.clone());
-        std::iter::once(own).chain(self.node.peers()).collect()
+        let worker_only: Vec<NodeId> =
+            self.node.ledger.read().nodes().filter(|row| row.is_worker_only()).map(|row| row.id).collect();
+        let book = self.node.addresses.read();
+
+        let mut known = Vec::new();
+        for address in std::iter::once(book.own()).chain(book.others()) {
+            // The new node could not find the cluster through a worker-only node.
+            if worker_only.contains(&address.node) {
+                continue;
+            }
+            let texts = std::iter::once(address.addr.to_string()).chain(address.host.clone());
+            known.extend(texts.map(|text| (address.node, address.name.clone(), text)));
+        }
+        known
     }
 
     /// Returns the CA keys for a voter.
@@ -233,7 +262,17 @@ impl Admission {
         // The CA of this node's certificate: the new node checks it when it connects.
         let ca = self.node.identity.read().issuer().sha256();
         let token = JoinToken::create(ca, ends_at).map_err(|error| error.to_string())?;
-        Ok((token.text(), token.secret_hash().0, self.node.facts.read().quic.clone()))
+        Ok((token.text(), token.secret_hash().0, self.address_to_join()))
+    }
+
+    /// Returns the address of this node. A worker-only node may be behind NAT, so it names that of the dispatcher.
+    fn address_to_join(&self) -> String {
+        let dispatcher = self.node.election.view().dispatcher;
+        let book = self.node.addresses.read();
+        match dispatcher.and_then(|node| book.of(node)) {
+            Some(address) if self.node.is_worker_only => address.text(),
+            _ => book.own().text(),
+        }
     }
 
     /// Creates the first join token of a new cluster. Returns its text, and the address to join.
@@ -274,6 +313,7 @@ mod tests {
         let table = [
             (refused(Refusal::TokenUnknown), "`relais token create`", false),
             (refused(Refusal::NameTaken), "another --name", false),
+            (refused(Refusal::WorkerOnlyToken), "add --worker-only", false),
             (refused(Refusal::KeyRemoved), "empty --data-dir", false),
             (refused(Refusal::NotBootstrapped), "try again in a moment", true),
             (join_not_committed(&ProposeFailed::DiskFull), "free some space", false),

@@ -2,6 +2,7 @@
 
 use relais_host::failure::OperationFailed;
 use relais_protocol::feature::{Feature, rules_of};
+use relais_protocol::fields::Fields;
 use relais_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,9 @@ pub struct JoinRequest {
     pub signing_request: Vec<u8>,
     /// The version of its software.
     pub version: String,
+    /// Its optional fields.
+    #[serde(default, skip_serializing_if = "Fields::is_left_out")]
+    pub fields: Fields,
 }
 
 /// The reply to a join request.
@@ -35,7 +39,7 @@ pub enum JoinReply {
         certificate: String,
         /// The certificates of the CAs to trust, PEM. The first one issues certificates.
         ca: String,
-        /// The nodes: id, name, QUIC address.
+        /// The nodes: id, name, QUIC address. A node with a host name follows again with that, which version 0.6.0 skips.
         peers: Vec<(NodeId, String, String)>,
     },
     /// The request was refused, with the reason.
@@ -64,7 +68,14 @@ mod tests {
     fn only_a_node_that_can_read_it_is_told_to_ask_again() {
         let reply = |version: &str, failed| {
             let (secret, signing_request) = (Vec::new(), Vec::new());
-            JoinRequest { secret, name: "n2".into(), signing_request, version: version.into() }.reply_for(failed)
+            JoinRequest {
+                secret,
+                name: "n2".into(),
+                signing_request,
+                version: version.into(),
+                fields: Fields::default(),
+            }
+            .reply_for(failed)
         };
         let passing = || OperationFailed::Unavailable("an election".into());
         assert!(matches!(reply("0.6.0", passing()), JoinReply::Unavailable(why) if why == "an election"));

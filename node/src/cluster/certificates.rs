@@ -17,6 +17,7 @@ use crate::base::client::DispatcherClient;
 use crate::base::clocks::Clocks;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
+use crate::cluster::addresses::resolve_all;
 use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinReply, JoinRequest};
 use parking_lot::Mutex;
 use relais_api::exposition::Page;
@@ -189,6 +190,7 @@ impl Certificates {
             name: self.node.name.clone(),
             signing_request: identity.key.signing_request().map_err(text)?,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            fields: Default::default(),
         };
         let request = codec::encode(codec::FORMAT, &request);
         let mut refused = NO_VOTER.to_owned();
@@ -205,8 +207,11 @@ impl Certificates {
         if self.is_accepted() {
             return Err(refused);
         }
-        let addresses: Vec<_> = self.node.addresses.read().values().map(|(_, addr)| *addr).collect();
-        for addr in addresses {
+        let addresses: Vec<_> = self.node.addresses.read().others().cloned().collect();
+        let join = self.node.addresses.read().join().map(str::to_owned);
+        let hosts = join.into_iter().chain(addresses.iter().filter_map(|address| address.host.clone())).collect();
+        let resolved = resolve_all(hosts).await;
+        for addr in resolved.into_iter().chain(addresses.iter().map(|address| address.addr)) {
             for ca in identity.trusted() {
                 match relais_transport::join(addr, ca.sha256(), request.clone().into(), &self.node.clock).await {
                     Ok(answer) => match certificate_of(&answer.answer) {

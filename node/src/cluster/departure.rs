@@ -92,7 +92,7 @@ impl Departure {
         if !self.is_one_of_two() {
             return Ok(());
         }
-        let deadline = Instant::now() + REMOVE_LIMIT;
+        let deadline = Instant::now() + self.node.network.limit(REMOVE_LIMIT);
         let mut why = "there is no other dispatcher".to_owned();
         while Instant::now() < deadline {
             if let Some(dispatcher) = self.node.election.view().dispatcher.filter(|node| *node != self.node.id) {

@@ -4,7 +4,7 @@
 //! next one, then the body. If the
 //! client disconnects, the stream ends, and the work for it stops.
 
-use crate::base::client::{DispatcherClient, HOLD_LIMIT, PAUSE};
+use crate::base::client::{DispatcherClient, PAUSE};
 use crate::base::election::Changes;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
@@ -141,7 +141,7 @@ impl Forwarding {
             )));
         };
         let message = [codec::encode(codec::FORMAT, &request).into(), Bytes::from(request.caller_details.clone())];
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let deadline = self.client.hold_until();
         loop {
             for node in self.candidates() {
                 match self.forward_to(node, message.clone()).await {
@@ -185,12 +185,14 @@ impl Forwarding {
         };
         let Ok(Some(head)) = answered else { return ForwardResult::NotAnswered };
         match codec::decode::<Option<ForwardedHead>>(codec::FORMAT, &head, CALL_BYTES_MAX) {
-            Ok(Some(head)) if head.whole => match timeout(BODY_LIMIT, read_all(recv)).await {
-                Ok(Some(body)) => {
-                    ForwardResult::Answered(ForwardedResponse { head, body: stream::iter([Ok(body)]).boxed() })
+            Ok(Some(head)) if head.whole => {
+                match timeout(self.node.limit_to(node, BODY_LIMIT, CALL_BYTES_MAX), read_all(recv)).await {
+                    Ok(Some(body)) => {
+                        ForwardResult::Answered(ForwardedResponse { head, body: stream::iter([Ok(body)]).boxed() })
+                    }
+                    _ => ForwardResult::NotAnswered,
                 }
-                _ => ForwardResult::NotAnswered,
-            },
+            }
             Ok(Some(head)) => ForwardResult::Answered(ForwardedResponse { head, body: body_of(recv, changed) }),
             Ok(None) => ForwardResult::NotAccepted,
             Err(_) => ForwardResult::NotAnswered,
@@ -200,7 +202,7 @@ impl Forwarding {
     /// Returns the status of a token, by the hex form of its hash, as another node knows it.
     pub(crate) async fn token_status(self: Arc<Self>, hex: String) -> Result<Vec<u8>, DispatcherUnavailable> {
         let call = Call::TokenLookup { method: String::new(), target: String::new(), body: hex.into_bytes() };
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let deadline = self.client.hold_until();
         loop {
             for node in self.candidates() {
                 if let Some(Reply::TokenLookup { body, .. }) = self.node.call(node, &call, TOKEN_LIMIT).await {
@@ -217,7 +219,7 @@ impl Forwarding {
     /// Returns all other known nodes, the dispatcher first.
     fn candidates(&self) -> Vec<NodeId> {
         let dispatcher = self.node.election.view().dispatcher;
-        let known: Vec<NodeId> = self.node.addresses.read().keys().copied().collect();
+        let known: Vec<NodeId> = self.node.addresses.read().others().map(|other| other.node).collect();
         let rest = known.into_iter().filter(|node| Some(*node) != dispatcher);
         dispatcher.into_iter().chain(rest).filter(|node| *node != self.node.id).collect()
     }

@@ -129,7 +129,7 @@ impl Removal {
     /// Asks the dispatcher to remove a node, and the next one if the role moves meanwhile.
     async fn ask(self: &Arc<Self>, node: NodeId, options: RemoveOptions) -> Result<(), OperationFailed> {
         let RemoveOptions { force, dry_run, .. } = options;
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let deadline = Instant::now() + self.node.network.limit(HOLD_LIMIT);
         loop {
             let reply = match self.node.election.view().dispatcher {
                 Some(id) if id == self.node.id => self.clone().remove_here(node, force, dry_run).await,
@@ -159,7 +159,8 @@ impl Removal {
         // The removal continues if the requesting node disconnects, which may be the one that is removed.
         let work = self.node.runtime.spawn(async move {
             let _turn = removal.turn.lock().await;
-            timeout(REMOVE_LIMIT, removal.try_remove(Request { node, force, dry_run })).await
+            timeout(removal.node.network.limit(REMOVE_LIMIT), removal.try_remove(Request { node, force, dry_run }))
+                .await
         });
         let late =
             || format!("node `{}` was not removed in time; see `relais cluster status`", self.node.name_of(node));
@@ -223,7 +224,7 @@ impl Removal {
         tracing::warn!(node = %gone, name, "a new machine takes the name of a node that is gone");
         let removal = self.clone();
         let work = self.node.runtime.spawn(async move { removal.ask(gone, RemoveOptions::default()).await });
-        match timeout(NAME_LIMIT, work).await {
+        match timeout(self.node.network.limit(NAME_LIMIT), work).await {
             Ok(Ok(result)) => result,
             _ => Err(format!("the old node `{name}` is being removed; try again in a moment").into()),
         }
@@ -290,7 +291,7 @@ impl Removal {
     /// Ends the work of this node, because it is being removed.
     pub(crate) async fn retire_here(self: Arc<Self>) -> Reply {
         tracing::warn!("this node is being removed from the cluster; killing the jobs that run here");
-        if timeout(RETIRE_LIMIT, self.departure.clone().leave()).await.is_err() {
+        if timeout(self.node.network.limit(RETIRE_LIMIT), self.departure.clone().leave()).await.is_err() {
             tracing::warn!("the dispatcher did not confirm that this node has stopped its work");
         }
         let departure = self.departure.clone();

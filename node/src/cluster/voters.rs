@@ -1,6 +1,4 @@
-//! Keeps the right number of voters, and the list of peers up to date. [`relais_core::voters`] decides the changes.
-
-mod peers;
+//! Keeps the right number of voters. [`relais_core::voters`] decides the changes.
 
 use crate::base::node::{Node, failure_domain};
 use crate::cluster::certificates::Certificates;
@@ -8,12 +6,10 @@ use crate::cluster::secret_keys::SecretKeys;
 use parking_lot::Mutex;
 use relais_core::ledger::Ledger;
 use relais_core::voters::{Change, Facts, Membership, Reconciler};
-use relais_host::data_dir::KnownPeer;
 use relais_journal::{Journal, JournalStatus, Role};
 use relais_protocol::ids::{Incarnation, NodeId, RaftId};
 use relais_protocol::record::Record;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -66,11 +62,9 @@ fn log_failure<E: std::fmt::Display>(result: Result<(), E>, what: &str) {
 }
 
 impl Voters {
-    /// Keeps the voters and the peers up to date, as long as the node runs.
+    /// Keeps the voters up to date, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
-        let started = self.node.clock.mono();
         loop {
-            self.update_peers(self.node.clock.mono().since(started));
             if self.node.election.view().is_dispatcher {
                 self.clone().bootstrap().await;
                 self.reconcile().await;
@@ -85,7 +79,8 @@ impl Voters {
     async fn tell_placement(&self) {
         let voters = self.node.election.view().voters.clone();
         let Some(record) = self.node.ledger.read().note_voters(&voters) else { return };
-        if let Ok(committed) = timeout(REMOVE_LIMIT, self.node.commit_here(vec![record])).await {
+        if let Ok(committed) = timeout(self.node.network.limit(REMOVE_LIMIT), self.node.commit_here(vec![record])).await
+        {
             log_failure(committed, "could not store the list of voters");
         }
     }
@@ -100,28 +95,6 @@ impl Voters {
         if let Err(error) = self.node.dispatcher.propose(vec![record]).await {
             tracing::debug!(?error, "the cluster is not bootstrapped yet");
         }
-    }
-
-    /// Updates the addresses of the other nodes from the ledger, and saves them for the next start.
-    fn update_peers(&self, age_ms: u64) {
-        let mut addresses = self.node.addresses.read().clone();
-        for row in self.node.ledger.read().nodes() {
-            if let Ok(addr) = row.facts.quic.parse::<SocketAddr>() {
-                addresses.insert(row.id, (row.name.clone(), addr));
-            }
-        }
-        addresses
-            .retain(|node, _| *node != self.node.id && !self.node.transport().is_some_and(|net| net.is_removed(*node)));
-        let known: Vec<KnownPeer> = addresses
-            .iter()
-            .map(|(node, (name, addr))| KnownPeer { node: *node, name: name.clone(), addr: *addr })
-            .collect();
-        self.node.state_file.peers(known);
-        if let Some(net) = self.node.transport() {
-            let known = addresses.iter().map(|(node, (_, addr))| (*node, *addr));
-            net.set_peers(peers::to_connect(&self.node.election.view(), known, age_ms));
-        }
-        *self.node.addresses.write() = addresses;
     }
 
     /// Makes the next change of the journal's members.
@@ -147,7 +120,7 @@ impl Voters {
                 // If a new voter does not catch up in time, the next run tries it again, or another node.
                 tokio::select! {
                     changed = journal.change_voters(voters) => log_failure(changed, "could not change the voters"),
-                    _ = timeout(CHANGE_LIMIT, self.await_replaced_journal(&added)) => {}
+                    _ = timeout(self.node.network.limit(CHANGE_LIMIT), self.await_replaced_journal(&added)) => {}
                 }
             }
             Some(Change::RemoveLearner(gone)) => {
@@ -167,8 +140,9 @@ impl Voters {
         let (voters, learners) = (status.voters.clone(), status.learners.clone());
         let members = Membership { leader: status.id, voters, learners, is_joint: status.is_joint };
         let connected = self.node.transport().into_iter().flat_map(|net| net.connected()).collect();
+        let links = self.node.network.links.read().clone();
         let ledger = self.node.ledger.read();
-        let facts = Facts::new(self.node.clock.mono(), members, connected, &ledger, failure_domain);
+        let facts = Facts::new(self.node.clock.mono(), members, connected, &links, &ledger, failure_domain);
         decision(&mut reconciler, &facts, &ledger)
     }
 
@@ -201,7 +175,7 @@ impl Voters {
         let Some(rest) = self.reconciler.lock().stop_voter(node, incarnation, &voters) else { return Ok(()) };
         tracing::info!(%node, "removing the other voter, because it is being stopped");
         self.is_removing_voter.store(true, Ordering::Release);
-        let changed = tokio::time::timeout(REMOVE_LIMIT, journal.change_voters(rest)).await;
+        let changed = timeout(self.node.network.limit(REMOVE_LIMIT), journal.change_voters(rest)).await;
         self.is_removing_voter.store(false, Ordering::Release);
         match changed {
             Ok(changed) => changed.map_err(|error| error.to_string()),

@@ -6,7 +6,7 @@ use crate::base::node::Node;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_protocol::file::{FileHash, cut};
+use relais_protocol::file::{FileHash, PIECE_BYTES, cut};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{Outcome, Record, Refusal};
@@ -42,7 +42,9 @@ impl JobFiles {
                 return Ok(piece);
             }
             for node in self.candidates() {
-                let answer = self.node.call(node, &Call::FilePiece(file, index), ANSWER_LIMIT).await;
+                // Other jobs may be fetching their pieces over the same link.
+                let transfer = Duration::from_millis(self.node.round_trip_to(node).transfer_ms(8 * PIECE_BYTES));
+                let answer = self.node.call(node, &Call::FilePiece(file, index), ANSWER_LIMIT + transfer).await;
                 if let Some(Reply::FilePiece(Some(piece))) = answer {
                     return Ok(piece);
                 }

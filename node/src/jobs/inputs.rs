@@ -4,7 +4,7 @@
 //! of its attempt. So values in clear travel only to the node on which the attempt runs at that moment. Those of
 //! the far end of a copy travel only to the node that serves it.
 
-use crate::base::client::{DispatcherClient, HOLD_LIMIT};
+use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::jobs::checkpoints::JobCheckpoints;
 use crate::jobs::copy_tasks::{self, Side};
@@ -68,7 +68,7 @@ impl JobInputs {
         {
             return Ok(Reply::Sealed(sealed));
         }
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let deadline = self.client.hold_until();
         loop {
             let mut changed = self.node.election.changed();
             let reply = tokio::select! {
@@ -89,7 +89,7 @@ impl JobInputs {
     async fn ask_once(&self, call: &Call) -> Option<Reply> {
         let dispatcher = self.node.election.view().dispatcher?;
         match dispatcher == self.node.id {
-            true => timeout(ANSWER_LIMIT, self.answer(dispatcher, call.clone())).await.ok(),
+            true => timeout(self.node.network.limit(ANSWER_LIMIT), self.answer(dispatcher, call.clone())).await.ok(),
             false => self.node.call(dispatcher, call, ANSWER_LIMIT).await,
         }
     }

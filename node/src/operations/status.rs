@@ -3,7 +3,6 @@
 mod actors;
 mod metrics;
 mod samples;
-mod survival;
 
 use crate::base::client::DispatcherClient;
 use crate::base::clocks::Clocks;
@@ -22,13 +21,13 @@ use relais_api::samples::Samples;
 use relais_core::dispatcher::Space;
 use relais_core::election::{Candidate, CandidateStatus};
 use relais_core::ledger::NodeRow;
+use relais_core::network::{Links, SurvivalNode, survival};
 use relais_host::config::FAILURE_DOMAIN_LABEL;
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::node::NodeState;
 use relais_protocol::time::{Mono, UnixMs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use survival::{SurvivalNode, survival};
 
 /// The status of the cluster, as this node sees it.
 pub(crate) struct Status {
@@ -60,6 +59,8 @@ impl Status {
 
 /// A node that was silent for longer than this can't be reached, in ms.
 const SILENCE_MAX_MS: u64 = 1_500;
+/// The most problems of the network that the status describes.
+const NETWORK_WARNINGS_MAX: usize = 10;
 
 /// The reachability of another node, as far as it is known.
 struct Reachability {
@@ -86,6 +87,7 @@ fn is_awaited(row: &NodeRow) -> bool {
 
 fn survival_node(row: &NodeRow, voters: &BTreeSet<NodeId>, up: &BTreeSet<NodeId>) -> SurvivalNode {
     SurvivalNode {
+        id: row.id,
         name: row.name.clone(),
         domain: failure_domain(row).to_owned(),
         labelled: row.label(FAILURE_DOMAIN_LABEL).is_some(),
@@ -146,7 +148,11 @@ impl Status {
             overdue: backup::is_overdue(&settings, &backups, now),
         };
         let survival_nodes: Vec<SurvivalNode> = rows.iter().map(|row| survival_node(row, &view.voters, &up)).collect();
-        let survival = survival(&survival_nodes, &settings);
+        let links = self.node.network.links.read().clone();
+        let survival = survival(&survival_nodes, &links, &settings);
+        let mut warnings: Vec<String> = self.clocks.cluster_time_warning().into_iter().chain(backup_warning).collect();
+        warnings.extend(of_alerts);
+        warnings.extend(self.network_warnings(&links));
         let voters_up = view.voters.intersection(&up).count();
         let (status, reason) = self.headline(&nodes, voters_up, &missing, &up);
         // Read before the struct expression. In it, the read lock would be held while `name_of` takes another one, and
@@ -157,7 +163,7 @@ impl Status {
             name: settings.name,
             status,
             reason,
-            warnings: self.clocks.cluster_time_warning().into_iter().chain(backup_warning).chain(of_alerts).collect(),
+            warnings,
             backups,
             mode: if self.replica.is_pair() { "pair" } else { mode(&view.voters, &rows) }.to_owned(),
             dispatcher_term: view.dispatcher_term,
@@ -170,6 +176,26 @@ impl Status {
             succession: self.successors(&view.candidates, &rows),
             nodes,
         }
+    }
+
+    /// Describes the first problems of the network, and counts the others.
+    fn network_warnings(&self, links: &Links) -> Vec<String> {
+        let problems = self.node.network.problems.lock().clone();
+        let name = |node| self.node.name_of(node);
+        let address = |node| {
+            let book = self.node.addresses.read();
+            let address = if node == self.node.id { Some(book.own()) } else { book.of(node) };
+            address.map_or_else(|| "an unknown address".to_owned(), |address| address.text())
+        };
+
+        let shown = problems.iter().take(NETWORK_WARNINGS_MAX);
+        let mut warnings: Vec<String> = shown.map(|problem| problem.describe(links, name, address)).collect();
+        if problems.len() > warnings.len() {
+            let more = problems.len() - warnings.len();
+            warnings
+                .push(format!("the network has more such problems ({more}); `relais node show` lists a node's links"));
+        }
+        warnings
     }
 
     /// Returns the nodes that are up. Heartbeats decide it, and a node must have begun to serve. But non-voters
@@ -202,6 +228,11 @@ impl Status {
         let members: BTreeMap<NodeId, Member> =
             self.gossip.members().into_iter().map(|member| (member.node, member)).collect();
         let clocks = self.clocks.wrong_clocks();
+        let links = self.node.network.links.read().clone();
+        let round_trips_us = |node: NodeId| {
+            let link = |voter: NodeId| links.link(node, voter).or_else(|| links.link(voter, node));
+            view.voters.iter().filter_map(|voter| Some((*voter, link(*voter)?.round_trip_us))).collect()
+        };
         let row_of = |row: &NodeRow| {
             let own = row.id == self.node.id;
             let member = members.get(&row.id);
@@ -227,6 +258,7 @@ impl Status {
                         .or_else(|| row.facts.fields.unhealthy().cloned())
                 },
                 clock: clocks.get(&row.id).cloned(),
+                round_trips_us: round_trips_us(row.id),
                 cpu_percent: status.as_ref().map(|v| v.cpu_percent),
                 memory_available_bytes: status.as_ref().map(|v| v.memory_available_bytes),
                 net_in_bytes_per_second: status.as_ref().map(|v| v.net_in_bytes_per_second),
@@ -258,8 +290,8 @@ impl Status {
             return ("running (limited)".to_owned(), format!("{full}node {node}: {reason}"));
         }
         if voters == 1 && self.replica.is_pair() {
-            let other =
-                self.node.ledger.read().nodes().find(|row| !voter_ids.contains(&row.id)).map(|row| row.name.clone());
+            let is_other = |row: &&NodeRow| !voter_ids.contains(&row.id) && !row.is_worker_only();
+            let other = self.node.ledger.read().nodes().find(is_other).map(|row| row.name.clone());
             let other = other.unwrap_or_else(|| "the other".to_owned());
             let why = format!(
                 "one node of the pair works alone, and acknowledged jobs are on one disk only, until `{other}` is back"
@@ -304,7 +336,8 @@ impl Status {
         let view = self.node.election.view();
         let now = self.node.clock.mono();
         let progress = self.node.dispatcher.state().progress_ms.load(std::sync::atomic::Ordering::Acquire);
-        let is_active = now.since(Mono(progress)) < 2_000 || self.shortages.space() == Space::Out;
+        let is_active = now.since(self.node.network.progress_expected_at(Mono(progress))) < 2_000
+            || self.shortages.space() == Space::Out;
         let dispatcher = self.node.health.problem_of("dispatcher");
         let limited = self.shortages.reason();
         let gossip = self.gossip.members().len();

@@ -92,7 +92,8 @@ async fn send_orders(node: Arc<Node>, to: NodeId, orders: Orders) -> Option<Orde
         return node.worker.order(orders).await;
     }
     let request = Bytes::from(codec::encode_packed(codec::FORMAT, &OrdersCall::Orders(orders)));
-    let answer = node.transport()?.call(to, Purpose::Orders, request, ORDERS_LIMIT).await.ok()?;
+    let limit = node.limit_to(to, ORDERS_LIMIT, request.len());
+    let answer = node.transport()?.call(to, Purpose::Orders, request, limit).await.ok()?;
     codec::decode(codec::FORMAT, &answer, CONTROL_BYTES_MAX).ok()
 }
 
@@ -123,7 +124,7 @@ impl relais_worker::actor::WorkerContext for NodeOfWorker {
 
     fn report(&self, to: NodeId, report: Report) -> BoxFuture<'static, Option<ReportAnswer>> {
         let node = self.node.clone();
-        async move { tokio::time::timeout(REPORT_LIMIT, send_report(&node, to, report)).await.ok().flatten() }.boxed()
+        async move { send_report(&node, to, report).await }.boxed()
     }
 
     fn remember(&self, dispatcher_term: DispatcherTerm) -> BoxFuture<'static, ()> {
@@ -151,10 +152,12 @@ impl relais_worker::actor::WorkerContext for NodeOfWorker {
 
 async fn send_report(node: &Node, to: NodeId, report: Report) -> Option<ReportAnswer> {
     if to == node.id {
-        return Some(node.dispatcher.report(report).await);
+        return tokio::time::timeout(node.network.limit(REPORT_LIMIT), node.dispatcher.report(report)).await.ok();
     }
     let request = Bytes::from(codec::encode_packed(codec::FORMAT, &OrdersCall::Report(Box::new(report))));
-    let answer = node.transport()?.call(to, Purpose::Orders, request, REPORT_LIMIT).await.ok()?;
+    // Its results travel twice: to the dispatcher, and from there to the voters.
+    let limit = node.limit_to(to, REPORT_LIMIT, 2 * request.len());
+    let answer = node.transport()?.call(to, Purpose::Orders, request, limit).await.ok()?;
     codec::decode(codec::FORMAT, &answer, CALL_BYTES_MAX).ok()
 }
 

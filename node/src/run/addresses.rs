@@ -3,7 +3,7 @@
 
 use crate::run::StartFailed;
 use relais_host::config::{HostPort, StartConfig};
-use relais_host::data_dir::KnownPeer;
+use relais_protocol::network::NodeAddress;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
@@ -83,22 +83,53 @@ fn route(listen: IpAddr, target: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip().to_canonical())
 }
 
-/// Returns the QUIC address for other nodes: the one of --advertise, or the listen address, or the local address on the
-/// route to the cluster. `peers` are the other nodes that are known from the last run.
-pub(super) fn advertised(config: &StartConfig, peers: &[SocketAddr]) -> Result<SocketAddr, StartFailed> {
-    let listen = config.listen;
-    if let Some(given) = &config.advertise {
-        let resolved = given.resolve().unwrap_or_default();
-        let served = resolved.iter().find(|addr| can_reach_family(listen.ip(), addr.ip()));
-        let unresolved = || StartFailed(format!("the address `{given}` of --advertise can't be resolved; check it"));
-        let advertised = *served.or(resolved.first()).ok_or_else(unresolved)?;
-        if served.is_none() {
-            tracing::warn!(%advertised, %listen, "--advertise and --listen are addresses of different IP versions; other nodes can only connect if something forwards the packets");
+/// Checks the name in --advertise, for a new node. Later a node starts without it, since its name server may be down.
+pub(super) fn check_advertise(config: &StartConfig) -> Result<(), StartFailed> {
+    match &config.advertise {
+        Some(given) if given.resolve().unwrap_or_default().is_empty() => {
+            Err(StartFailed(format!("the address `{given}` of --advertise can't be resolved; check it")))
         }
-        return Ok(advertised);
+        _ => Ok(()),
     }
+}
+
+/// Returns the IP address for other nodes: the one of --advertise, or the listen address, or the local address on the
+/// route to the cluster. `peers` are the other nodes that are known from the last run.
+pub(super) fn advertised(config: &StartConfig, peers: &[SocketAddr]) -> SocketAddr {
+    let listen = config.listen;
+    let Some(given) = &config.advertise else { return derived(config, peers) };
+
+    let resolved = given.resolve().unwrap_or_default();
+    if let Some(served) = resolved.iter().find(|addr| can_reach_family(listen.ip(), addr.ip())) {
+        return *served;
+    }
+    if let Some(advertised) = resolved.first() {
+        tracing::warn!(%advertised, %listen, "--advertise and --listen are addresses of different IP versions; other nodes can only connect if something forwards the packets");
+        return *advertised;
+    }
+    tracing::warn!(%given, "the address of --advertise can't be resolved now; advertising this machine's own address beside it");
+    derived(config, peers)
+}
+
+/// Returns the address to advertise in place of `current`, if that does not lead to this node any more.
+pub(super) fn replacement(config: &StartConfig, current: SocketAddr, peers: &[SocketAddr]) -> Option<SocketAddr> {
+    let new = match &config.advertise {
+        Some(given) => {
+            let resolved = given.resolve().ok().filter(|resolved| !resolved.contains(&current))?;
+            resolved.into_iter().find(|addr| can_reach_family(config.listen.ip(), addr.ip()))?
+        }
+        // Loopback is also what a node gets that starts before its network.
+        None if is_on_this_machine(current) && !current.ip().is_loopback() => return None,
+        None => Some(derived(config, peers)).filter(|addr| !addr.ip().is_loopback())?,
+    };
+    (new != current).then_some(new)
+}
+
+/// Returns the listen address, or the local address on the route to the cluster.
+fn derived(config: &StartConfig, peers: &[SocketAddr]) -> SocketAddr {
+    let listen = config.listen;
     if !listen.ip().is_unspecified() {
-        return Ok(listen);
+        return listen;
     }
     let mut targets = config.join.as_ref().and_then(|join| join.addr.resolve().ok()).unwrap_or_default();
     targets.extend(peers);
@@ -107,7 +138,7 @@ pub(super) fn advertised(config: &StartConfig, peers: &[SocketAddr]) -> Result<S
     targets.extend(OTHER_NETWORKS.map(|ip| SocketAddr::new(ip, listen.port())));
     let ip = targets.iter().find_map(|target| route(listen.ip(), *target).ok());
     let loopback = if listen.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-    Ok(SocketAddr::new(ip.unwrap_or(loopback), listen.port()))
+    SocketAddr::new(ip.unwrap_or(loopback), listen.port())
 }
 
 /// Checks the addresses that the nodes of the cluster advertise. A new node dials them: the cluster does not know its
@@ -115,7 +146,7 @@ pub(super) fn advertised(config: &StartConfig, peers: &[SocketAddr]) -> Result<S
 ///
 /// # Errors
 /// If this node can connect to none of them.
-pub(super) fn check_peers(listen: SocketAddr, joined_at: SocketAddr, peers: &[KnownPeer]) -> Result<(), StartFailed> {
+pub(super) fn check_peers(listen: SocketAddr, joined_at: SocketAddr, peers: &[NodeAddress]) -> Result<(), StartFailed> {
     let problems: Vec<String> = peers.iter().filter_map(|peer| problem_of(listen, joined_at, peer)).collect();
     if !peers.is_empty() && problems.len() == peers.len() {
         return Err(StartFailed(format!("this node could not connect to the cluster: {}", problems.join("; "))));
@@ -125,8 +156,12 @@ pub(super) fn check_peers(listen: SocketAddr, joined_at: SocketAddr, peers: &[Kn
 }
 
 /// Explains why a new node can't connect to this one, and what to do.
-fn problem_of(listen: SocketAddr, joined_at: SocketAddr, peer: &KnownPeer) -> Option<String> {
-    let KnownPeer { name, addr, .. } = peer;
+fn problem_of(listen: SocketAddr, joined_at: SocketAddr, peer: &NodeAddress) -> Option<String> {
+    let NodeAddress { name, addr, host, .. } = peer;
+    // Its name may stand for another address here than on its own machine.
+    if host.is_some() {
+        return None;
+    }
     if let Err(error) = route(listen.ip(), *addr) {
         return Some(match can_reach_family(listen.ip(), addr.ip()) {
             true => format!("node `{name}` advertises {addr}, which can't be reached from --listen {listen} ({error})"),
@@ -206,10 +241,8 @@ mod tests {
 
     #[test]
     fn a_cluster_that_advertises_unusable_addresses_is_refused() {
-        let peer = |name: &str, addr: &str| KnownPeer {
-            node: relais_protocol::ids::NodeId(1),
-            name: name.to_owned(),
-            addr: addr.parse().unwrap(),
+        let peer = |name: &str, addr: &str| {
+            NodeAddress::without_host(Default::default(), name.to_owned(), addr.parse().unwrap(), Default::default())
         };
         let (listen, here) = ("0.0.0.0:7800".parse().unwrap(), "127.0.0.1:7800".parse().unwrap());
         let (local, v6) = (peer("n1", "127.0.0.1:7800"), peer("n2", "[::1]:7800"));

@@ -164,6 +164,10 @@ impl Backend for ApiBackend {
         self.0.replica.durability()
     }
 
+    fn limit(&self, local: Duration) -> Duration {
+        self.0.node.network.limit(local)
+    }
+
     fn wait_until_current(&self) -> BoxFuture<'static, Result<(), DispatcherUnavailable>> {
         self.try_on_runtime(DispatcherUnavailable, self.0.client.clone().wait_until_fresh())
     }

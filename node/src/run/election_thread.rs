@@ -49,10 +49,8 @@ const FIRST_HEARTBEATS: u64 = 3;
 const REPORT_SPREAD_MS_PER_NODE: u64 = 2;
 /// If the dispatcher actor makes no progress for this time, although work is waiting, it is stuck.
 const PROGRESS_MS: u64 = 1_000;
-/// Time to probe the port of a silent node.
+/// Time to probe the port of a silent node, beside two round trips.
 const PROBE_LIMIT: Duration = Duration::from_millis(30);
-/// Time for a voter to answer a pre-vote request.
-const PRE_VOTE_LIMIT: Duration = Duration::from_millis(150);
 
 /// Starts the election thread of a node.
 ///
@@ -333,8 +331,9 @@ impl ElectionThread {
     fn request_pre_votes(&self, services: &Arc<Services>, others: &[NodeId], pre_vote: &PreVoteRequest) {
         let Some(net) = services.node.transport() else { return };
         let request = services.node.encode_for_all(&Control::PreVoteRequest(pre_vote.clone()));
+        let limit = Duration::from_millis(self.election.config().round_ms);
         for other in others {
-            let call = net.call(*other, Purpose::Election, request.clone(), PRE_VOTE_LIMIT);
+            let call = net.call(*other, Purpose::Election, request.clone(), limit);
             let handle = self.handle.clone();
             services.node.runtime.spawn(async move {
                 let Ok(answer) = call.await else { return };
@@ -350,8 +349,10 @@ impl ElectionThread {
     /// Whether the dispatcher actor and the journal make progress.
     fn makes_progress(&self, services: &Services, now: Mono) -> bool {
         let progress = services.node.dispatcher.state().progress_ms.load(Ordering::Acquire);
+        let expected_at = services.node.network.progress_expected_at(Mono(progress));
+
         // A dispatcher that waits for free disk space is not stuck.
-        now.since(Mono(progress)) < PROGRESS_MS || services.shortages.space() == Space::Out
+        now.since(expected_at) < PROGRESS_MS || services.shortages.space() == Space::Out
     }
 
     fn heartbeat(&mut self, services: &Arc<Services>, now: Mono) {
@@ -412,7 +413,7 @@ impl ElectionThread {
     fn publish_view(&mut self, services: &Arc<Services>, now: Mono) {
         let dispatcher = self.election.heard_dispatcher(now);
         let dispatcher_term = self.election.dispatcher_term();
-        let lease = ElectionConfig::default().lease_ms;
+        let lease = self.election.config().lease_ms;
         let heard = |node: &&NodeId| self.heard_at.get(node).is_some_and(|at| now.since(*at) < lease);
         let candidates = self.election.ranking(now);
         let mut has_other_roles = false;
@@ -462,10 +463,11 @@ fn report_delay(services: &Services) -> Option<Duration> {
 
 fn probe(services: &Arc<Services>, node: NodeId) {
     let Some(addr) = services.node.address_of(node) else { return };
+    let limit = PROBE_LIMIT + Duration::from_millis(2 * services.node.network.round_trip().ms());
     let services = services.clone();
     let runtime = services.node.runtime.clone();
     runtime.spawn(async move {
-        if ClosedPortProbe::new(PROBE_LIMIT).probe(addr).await == Probe::Refused {
+        if ClosedPortProbe::new(limit).probe(addr).await == Probe::Refused {
             services.node.election.gone(node);
             services.node.dispatcher.input(DispatcherInput::Gone(node));
         }

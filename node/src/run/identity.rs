@@ -3,13 +3,15 @@
 
 use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinRequest};
 use crate::run::StartFailed;
-use crate::run::addresses::{check_peers, join_addresses};
+use crate::run::addresses::{check_advertise, check_peers, join_addresses};
 use crate::run::join_request::{self, Admitted};
 use relais_host::clock::Clock;
 use relais_host::config::{JoinTarget, StartConfig};
-use relais_host::data_dir::{DataDir, KnownPeer, write_atomically};
+use relais_host::data_dir::{DataDir, write_atomically};
 use relais_host::entropy;
-use relais_protocol::ids::{ClusterId, NodeId};
+use relais_protocol::fields::Field;
+use relais_protocol::ids::{ClusterId, Incarnation, NodeId};
+use relais_protocol::network::NodeAddress;
 use relais_transport::identity::{ClusterCa, Identity, JoinToken, NodeCert, NodeKey};
 
 /// The file of a key that has no certificate yet.
@@ -39,9 +41,20 @@ pub(super) async fn load_or_create(
                 config.name
             )));
         }
+        check_role(config, dir)?;
+        if let Some(join) = &config.join {
+            dir.update(|node| node.join = Some(join.addr.to_string())).map_err(StartFailed::of)?;
+        }
         return Ok(LoadedIdentity { identity, is_new_cluster: false });
     }
+
+    check_advertise(config)?;
     if config.join.is_none() {
+        if config.worker_only {
+            let reason = "a worker-only node can't start a new cluster, because it never votes; start it with --join \
+                          ADDR --token T";
+            return Err(StartFailed(reason.to_owned()));
+        }
         if config.witness {
             let reason =
                 "a witness can't start a new cluster, because it never dispatches; start it with --join ADDR --token T";
@@ -54,6 +67,21 @@ pub(super) async fn load_or_create(
         Some(target) => Ok(LoadedIdentity { identity: join(config, target, dir, clock).await?, is_new_cluster: false }),
         None => Ok(LoadedIdentity { identity: create_cluster(config, dir, clock)?, is_new_cluster: true }),
     }
+}
+
+/// Checks that the flags agree with what the node has joined as.
+fn check_role(config: &StartConfig, dir: &DataDir) -> Result<(), StartFailed> {
+    let (has_joined_as, flag) = match dir.node().worker_only {
+        false if config.worker_only => {
+            ("a node that can vote, so it may have the journal and the keys", "--worker-only")
+        }
+        true if config.witness => ("worker-only", "--witness"),
+        _ => return Ok(()),
+    };
+    Err(StartFailed(format!(
+        "this node has joined as {has_joined_as}; omit {flag}. To change its role, start it without that flag, run \
+         `relais leave --purge`, and join again"
+    )))
 }
 
 fn create_cluster(config: &StartConfig, dir: &mut DataDir, clock: &Clock) -> Result<Identity, StartFailed> {
@@ -72,7 +100,8 @@ async fn join(
     dir: &mut DataDir,
     clock: &Clock,
 ) -> Result<Identity, StartFailed> {
-    let token = JoinToken::parse(target.token.reveal(), clock.unix()).map_err(StartFailed::of)?;
+    let token = target.token.as_ref().ok_or_else(|| StartFailed::of(JoinTarget::NEEDS_TOKEN))?;
+    let token = JoinToken::parse(token.reveal(), clock.unix()).map_err(StartFailed::of)?;
     let addrs = join_addresses(config, &target.addr)?;
     let (key, is_new_key) = key_for_joining(dir)?;
     let request = JoinRequest {
@@ -80,6 +109,7 @@ async fn join(
         name: config.name.to_string(),
         signing_request: key.signing_request().map_err(StartFailed::of)?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        fields: config.worker_only.then_some(Field::WorkerOnly(())).into_iter().collect(),
     };
     let admitted = join_request::ask(addrs, token.ca_sha256, &request, clock).await;
     let Admitted { addr, server, node, certificate, ca, peers } = admitted.map_err(|failed| {
@@ -97,22 +127,33 @@ async fn join(
                       `relais token create`";
         return Err(StartFailed(reason.to_owned()));
     }
-    let mut known: Vec<KnownPeer> = peers
-        .into_iter()
-        .filter_map(|(node, name, addr)| Some(KnownPeer { node, name, addr: addr.parse().ok()? }))
-        .collect();
+
+    let mut known = addresses_of(peers);
     if !known.iter().any(|peer| peer.node == server) {
-        known.push(KnownPeer { node: server, name: server.to_string(), addr });
+        known.push(NodeAddress::without_host(server, server.to_string(), addr, Incarnation(0)));
     }
     known.retain(|peer| peer.node != node);
     // Nothing is saved if this fails. The next start joins as the same node, because it uses the same key.
     check_peers(config.listen, addr, &known)?;
     println!("joined the cluster as node {node} `{}`; its nodes:", config.name);
     for peer in &known {
-        println!("  {:<4} {:<20} {}", peer.node, peer.name, peer.addr);
+        println!("  {:<4} {:<20} {}", peer.node, peer.name, peer.text());
     }
     save(&identity, config, dir, known)?;
     Ok(identity)
+}
+
+/// Reads the nodes in the cluster's answer. A host name follows the IP address of its node.
+fn addresses_of(peers: Vec<(NodeId, String, String)>) -> Vec<NodeAddress> {
+    let mut known: Vec<NodeAddress> = Vec::new();
+    for (node, name, text) in peers {
+        match (text.parse(), known.last_mut()) {
+            (Ok(addr), _) => known.push(NodeAddress::without_host(node, name, addr, Incarnation(0))),
+            (Err(_), Some(last)) if last.node == node => last.host = Some(text),
+            (Err(_), _) => {}
+        }
+    }
+    known
 }
 
 /// Returns the key to join with, and whether it is new. If the answer to a join request was lost, the request can be
@@ -136,13 +177,15 @@ fn save(
     identity: &Identity,
     config: &StartConfig,
     dir: &mut DataDir,
-    peers: Vec<KnownPeer>,
+    peers: Vec<NodeAddress>,
 ) -> Result<(), StartFailed> {
     dir.update(|node| {
         node.cluster = Some(identity.cluster);
         node.node = Some(identity.node);
         node.name = config.name.to_string();
         node.peers = peers;
+        node.join = config.join.as_ref().map(|join| join.addr.to_string());
+        node.worker_only = config.worker_only;
     })
     .map_err(StartFailed::of)?;
     identity.save(&dir.folders().identity()).map_err(StartFailed::of)?;

@@ -16,6 +16,7 @@ use relais_protocol::ids::NodeId;
 use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, Reply,
 };
+use relais_protocol::network::NodeAddress;
 use relais_transport::{
     DisconnectReason, FrameReceiver, FrameSender, Inbound, JoinOutcome, JournalRequest, PeerInfo, Purpose, Refusal,
     Tunnel,
@@ -24,6 +25,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+
+/// The answer of a worker-only node to a node that offers it the journal or keys. No dispatcher should.
+const WORKER_ONLY: &str = "this node is worker-only, and takes neither the journal nor keys";
 
 /// [`Inbound`] of a node.
 pub(crate) struct NodeInbound(pub Weak<Services>);
@@ -46,6 +50,9 @@ impl Inbound for NodeInbound {
         let Some(services) = self.0.upgrade() else { return };
         match decode::<Datagram>(&bytes, DATAGRAM_BYTES_MAX) {
             Ok(Datagram::Heartbeat(heartbeat)) if heartbeat.from == from => services.node.election.heartbeat(heartbeat),
+            Ok(Datagram::Links(links)) => {
+                services.node.network.links.write().reported(services.node.clock.mono(), from, links)
+            }
             Ok(Datagram::Gossip(gossip)) => services.gossip.receive(from, gossip),
             Ok(Datagram::Relayed { from: origin, to, bytes }) if to == services.node.id => {
                 services.gossip.receive(origin, bytes)
@@ -62,6 +69,7 @@ impl Inbound for NodeInbound {
         async move {
             let services = services.ok_or_else(|| "the node is stopping".to_owned())?;
             match purpose {
+                Purpose::Journal | Purpose::Snapshot if services.node.is_worker_only => Err(WORKER_ONLY.to_owned()),
                 Purpose::Journal | Purpose::Snapshot => services.on_journal_call(from, request).await,
                 Purpose::Orders => services.on_orders_call(decode_packed(&request)?).await,
                 Purpose::Election | Purpose::Control => {
@@ -122,6 +130,7 @@ impl Inbound for NodeInbound {
             services.node.election.gone(node);
             services.node.dispatcher.input(DispatcherInput::Gone(node));
         }
+        services.node.network.changed.send_replace(());
     }
 }
 
@@ -147,6 +156,7 @@ impl Services {
                 ControlAnswer::ElectionStarted(true)
             }
             Control::CaKey => self.admission.ca_key_reply(from),
+            Control::StoreCaKeys(_) if self.node.is_worker_only => ControlAnswer::Refused(WORKER_ONLY.to_owned()),
             Control::StoreCaKeys(keys) => match self.certificates.store_ca_keys(&keys.0).await {
                 Ok(()) => ControlAnswer::CaKeysStored,
                 Err(reason) => ControlAnswer::Refused(reason),
@@ -158,6 +168,11 @@ impl Services {
                 self.admission.clone().answer(SocketAddr::from(([0, 0, 0, 0], 0)), request.into()).await.to_vec(),
             ),
             Control::Peers => ControlAnswer::Peers(self.node.peers()),
+            Control::Addresses(addresses) => {
+                self.node.addresses.write().told(from, addresses);
+                self.node.network.changed.send_replace(());
+                ControlAnswer::AddressesNoted
+            }
         }
     }
 
@@ -170,7 +185,8 @@ impl Services {
 
     fn note_address(&self, node: NodeId, detail: &PeerInfo) {
         if let Some(addr) = detail.advertise.first() {
-            self.node.addresses.write().insert(node, (detail.name.clone(), *addr));
+            let address = NodeAddress::without_host(node, detail.name.clone(), *addr, detail.incarnation);
+            self.node.addresses.write().learn(address);
         }
     }
 
@@ -211,6 +227,7 @@ impl Services {
             Call::RemoveNode { node: other, force, dry_run } => {
                 node.reply(self.removal.clone().remove_here(other, force, dry_run).await)
             }
+            Call::ExchangeKeys(_) if node.is_worker_only => Reply::Refused(WORKER_ONLY.to_owned()),
             call @ (Call::ExchangeKeys(_)
             | Call::Seal(..)
             | Call::RotateKey

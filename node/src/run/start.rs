@@ -1,6 +1,6 @@
 //! Starts a node: creates its parts in the order in which they need each other.
 
-use super::{addresses, identity};
+use super::{addresses, identity, own_address};
 use crate::base::exit::storage_failed;
 use crate::base::journal_link::JournalLink;
 use crate::base::node::{Node, NodeParts};
@@ -38,7 +38,6 @@ use relais_worker::control_groups::ControlGroups;
 use relais_worker::executor::{JobUsers, clear_work_folder};
 use relais_worker::output::{Output, Quota};
 use relais_worker::spawner::Spawner;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -135,7 +134,9 @@ pub(super) async fn start(
         facts.kinds = custom.iter().flat_map(|custom| custom.handlers.kinds()).map(str::to_owned).collect();
     }
     let (folders, dispatcher_term, is_moved) = (dir.folders().clone(), dir.node().dispatcher_term, dir.is_moved());
-    let addresses = dir.node().peers.iter().map(|peer| (peer.node, (peer.name.clone(), peer.addr))).collect();
+    let addresses = own_address::address_book(&config, id, dir.node());
+    own_address::update_facts(&mut facts, &config, addresses.own().addr);
+    let is_worker_only = dir.node().worker_only;
     let dir = Arc::new(Mutex::new(dir));
     let state_file = StateWriter::open(dir.clone(), folders.clone(), dispatcher_term)
         .map_err(|e| StartFailed(format!("cannot start the thread that writes the node's state: {e}")))?;
@@ -146,6 +147,7 @@ pub(super) async fn start(
         clock,
         runtime: runtime.clone(),
         addresses,
+        is_worker_only,
         facts,
         identity,
         folders: folders.clone(),
@@ -172,6 +174,7 @@ pub(super) async fn start(
         crate::cluster::health_command::start(node.clone(), command).await;
     }
     services.run();
+    runtime.spawn(own_address::follow(node.clone(), Arc::new(config.clone())));
     election_thread::start(&services, seed)
         .map_err(|e| StartFailed(format!("cannot start the election thread: {e}")))?;
     let join_line = if is_new_cluster { Some(first_join_line(&services).await?) } else { None };
@@ -289,13 +292,7 @@ fn sync_mode() -> SyncMode {
 
 fn start_transport(config: &StartConfig, services: &Arc<Services>) -> Result<Net, StartFailed> {
     let node = &services.node;
-    let peers: Vec<SocketAddr> = node.addresses.read().values().map(|(_, addr)| *addr).collect();
-    let advertise = addresses::advertised(config, &peers)?;
-    addresses::warn_of_loopback(advertise, &peers);
-    if config.advertise_http.is_none() && config.http.ip().is_unspecified() {
-        // No client can connect to the unspecified address, but the API is also served at the one for nodes.
-        node.facts.write().http = format!("http://{}", SocketAddr::new(advertise.ip(), config.http.port()));
-    }
+    let advertise = node.addresses.read().own().addr;
     let net = Net::start(
         NetConfig {
             listen: config.listen,
@@ -313,7 +310,6 @@ fn start_transport(config: &StartConfig, services: &Arc<Services>) -> Result<Net
         Arc::new(NodeInbound(Arc::downgrade(services))),
     )
     .map_err(StartFailed::of)?;
-    node.facts.write().quic = advertise.to_string();
     node.set_transport(net.clone());
     Ok(net)
 }
@@ -457,7 +453,7 @@ fn origin_of(url: &str) -> Option<String> {
 
 /// Prints the node's addresses and, for a new cluster, the command with which other machines join.
 fn print_addresses(config: &StartConfig, node: &Node, join_line: Option<&str>) {
-    println!("node {} `{}`: http://{}  QUIC {}", node.id, node.name, config.http, node.facts.read().quic);
+    println!("node {} `{}`: http://{}  QUIC {}", node.id, node.name, config.http, node.addresses.read().own().text());
     if let Some(line) = join_line {
         match config.listen.ip().is_loopback() && config.advertise.is_none() {
             true => println!(

@@ -71,8 +71,9 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
         () = out_of_time => {}
     }
     // What is left is copied after the next start.
-    let _ = timeout(COPY_LIMIT, node.services.external_output.sweep()).await;
-    let _ = timeout(COPY_LIMIT, node.services.output.wait_until_copied()).await;
+    let copy_limit = node.services.node.network.limit(COPY_LIMIT);
+    let _ = timeout(copy_limit, node.services.external_output.sweep()).await;
+    let _ = timeout(copy_limit, node.services.output.wait_until_copied()).await;
     stop(node).await;
     Ending::Stopped
 }
@@ -125,7 +126,7 @@ async fn stop(node: Running) {
     let Running { services, journal, net, server, shutdown, .. } = node;
     shutdown.begin();
     let left = services.departure.clone().leave();
-    if timeout(LEAVE_LIMIT, left).await.is_err() {
+    if timeout(services.node.network.limit(LEAVE_LIMIT), left).await.is_err() {
         tracing::warn!("the dispatcher did not confirm that this node leaves; its leases will expire");
     }
     services.node.election.goodbye();

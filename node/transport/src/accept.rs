@@ -8,13 +8,15 @@ use crate::quic::CLOSE_REFUSED;
 use crate::refusal::Refusal;
 use crate::rpc::FrameSender;
 use crate::shared::Shared;
-use crate::{tls, tunnel};
+use crate::{dial_check, tls, tunnel};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Endpoint, Incoming, VarInt};
 use relais_protocol::ids::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 /// The highest number of concurrent handshakes. Further connections are refused.
 const HANDSHAKES_MAX: usize = 256;
@@ -38,7 +40,7 @@ pub(super) async fn accept_connections(shared: Arc<Shared>, endpoint: Endpoint) 
         }
         let (shared, join_limiter) = (shared.clone(), join_limiter.clone());
         tokio::spawn(async move {
-            let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handle_incoming(&shared, incoming, &join_limiter)).await;
+            let done = handle_incoming(&shared, incoming, &join_limiter).await;
             if done.is_err() {
                 shared.refusals.note(remote.ip(), Refusal::NoAnswer, "the handshake timed out");
             }
@@ -47,24 +49,28 @@ pub(super) async fn accept_connections(shared: Arc<Shared>, endpoint: Endpoint) 
     }
 }
 
-async fn handle_incoming(shared: &Arc<Shared>, incoming: Incoming, join_limiter: &join::JoinLimiter) {
+async fn handle_incoming(shared: &Arc<Shared>, incoming: Incoming, joins: &join::JoinLimiter) -> Result<(), Elapsed> {
     let remote = incoming.remote_address();
-    let connection = match incoming.await {
+    let connection = match timeout(HANDSHAKE_TIMEOUT, incoming.into_future()).await? {
         Ok(connection) => connection,
         Err(e) => {
-            return shared.refusals.note(remote.ip(), Refusal::of(&e), format!("{remote}: {e}"));
+            shared.refusals.note(remote.ip(), Refusal::of(&e), format!("{remote}: {e}"));
+            return Ok(());
         }
     };
+
     let protocol = connection
         .handshake_data()
         .and_then(|data| data.downcast::<HandshakeData>().ok())
         .and_then(|data| data.protocol);
     match protocol.as_deref() {
-        Some(tls::ALPN_PEER) => accept_peer(shared, connection).await,
-        Some(tls::ALPN_JOIN) => join::serve(shared, connection, join_limiter).await,
-        Some(tls::ALPN_TUNNEL) => tunnel::accept(shared, connection).await,
+        Some(tls::ALPN_PEER) => timeout(HANDSHAKE_TIMEOUT, accept_peer(shared, connection)).await?,
+        Some(tls::ALPN_JOIN) => timeout(join::ANSWER_TIMEOUT, join::serve(shared, connection, joins)).await?,
+        Some(tls::ALPN_TUNNEL) => timeout(HANDSHAKE_TIMEOUT, tunnel::accept(shared, connection)).await?,
+        Some(tls::ALPN_CHECK) => dial_check::accept(shared, &connection),
         _ => connection.close(VarInt::from_u32(CLOSE_REFUSED), b"unknown protocol"),
     }
+    Ok(())
 }
 
 async fn accept_peer(shared: &Arc<Shared>, connection: Connection) {
@@ -110,6 +116,6 @@ async fn exchange_hellos(
 /// Sends the reason to the peer, so that the logs of both sides name both nodes.
 async fn refuse(send: FrameSender, error: HandshakeError) -> Result<(), HandshakeError> {
     let reply = HelloReply::Refused { refusal: error.refusal, reason: error.reason.clone() };
-    let _ = tokio::time::timeout(Duration::from_secs(1), handshake::reply(send, &reply)).await;
+    let _ = timeout(Duration::from_secs(1), handshake::reply(send, &reply)).await;
     Err(error)
 }

@@ -12,7 +12,7 @@
 //!
 //! If a data directory was copied, two processes have the same identity. The first one stays connected as long as it
 //! answers. So a newer incarnation replaces an older one only from the same address, which two running processes can't
-//! share. From another address it has to wait until the older one reaches the idle time-out.
+//! share. From another address it has to wait until the older one has left a packet unanswered.
 
 use crate::counters::count;
 use crate::handshake::HandshakeError;
@@ -22,6 +22,7 @@ use crate::quic::{self, CLOSE_DUPLICATE, CLOSE_GOODBYE, CLOSE_REMOVED};
 use crate::refusal::Refusal;
 use crate::serve;
 use crate::shared::Shared;
+use bytes::Bytes;
 use quinn::{ConnectionError, VarInt};
 use relais_protocol::feature::too_old;
 use relais_protocol::ids::NodeId;
@@ -32,6 +33,8 @@ use std::time::Duration;
 
 /// How long a retired connection may finish its calls.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a process has to answer when another one claims its identity, beside three round trips.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Puts `link` to use, unless the current link to this peer must stay; then the caller closes `link`. Call this only on
 /// the transport's thread: that keeps the reports to the node in order.
@@ -51,6 +54,9 @@ pub(super) fn activate(shared: &Arc<Shared>, link: &Arc<Link>) -> Result<(), Han
             && !old.is_closed()
             && let Err(refusal) = link.supersedes(old)
         {
+            if refusal == Refusal::Copied {
+                tokio::spawn(close_if_silent(old.clone()));
+            }
             return Err(refusal_error(refusal, link, old));
         }
         links.insert(link.peer, link.clone())
@@ -59,6 +65,11 @@ pub(super) fn activate(shared: &Arc<Shared>, link: &Arc<Link>) -> Result<(), Han
     count(&shared.counters.connects, 1);
     let same_process =
         old.as_ref().is_some_and(|old| old.detail.incarnation == link.detail.incarnation && !old.is_closed());
+    if link.dialled_by == shared.node {
+        shared.note_dialled(link.peer, link.detail.remote);
+    } else if !same_process {
+        shared.dialled_at.write().remove(&link.peer);
+    }
     if let Some(old) = old {
         if !same_process {
             let loss = old.connection.close_reason().map_or(DisconnectReason::Restarted, |e| loss_of(&e));
@@ -75,6 +86,25 @@ pub(super) fn activate(shared: &Arc<Shared>, link: &Arc<Link>) -> Result<(), Han
     tokio::spawn(serve::accept_streams(shared.clone(), link.clone()));
     tokio::spawn(watch(shared.clone(), link.clone()));
     Ok(())
+}
+
+/// Closes a link whose peer does not answer. That peer has probably started again at another address, and would otherwise
+/// have to wait for the idle time-out.
+async fn close_if_silent(link: Arc<Link>) {
+    if link.is_in_doubt.swap(true, Ordering::Relaxed) {
+        return;
+    }
+    let received = || link.connection.stats().udp_rx.datagrams;
+    let before = received();
+
+    // The peer drops an empty datagram, but its transport acknowledges it.
+    let _ = link.connection.send_datagram(Bytes::new());
+    tokio::time::sleep(ANSWER_TIMEOUT + 3 * link.connection.rtt()).await;
+
+    if received() == before {
+        link.connection.close(VarInt::from_u32(CLOSE_DUPLICATE), b"this process did not answer, and another one does");
+    }
+    link.is_in_doubt.store(false, Ordering::Relaxed);
 }
 
 fn refusal_error(refusal: Refusal, new: &Link, old: &Link) -> HandshakeError {

@@ -28,6 +28,8 @@ pub(super) struct Credentials {
     /// Client configuration for the other peers.
     pub(super) far: ClientConfig,
     pub(super) tunnel: ClientConfig,
+    pub(super) seed: ClientConfig,
+    pub(super) check: ClientConfig,
     identity: Identity,
 }
 
@@ -39,6 +41,8 @@ impl Credentials {
             far: quic::far_client(&near),
             near,
             tunnel: quic::tunnel_client(tls::client(identity, clock, tls::ALPN_TUNNEL)?),
+            seed: quic::client(tls::seed_client(identity, clock)?),
+            check: quic::client(tls::client(identity, clock, tls::ALPN_CHECK)?),
             identity: identity.clone(),
         })
     }

@@ -6,6 +6,7 @@
 
 use crate::connections::activate;
 use crate::credentials::Credentials;
+use crate::dial_check;
 use crate::handshake::{self, HandshakeError};
 use crate::inbound::Peer;
 use crate::link::Link;
@@ -13,9 +14,10 @@ use crate::quic::CLOSE_REFUSED;
 use crate::refusal::Refusal;
 use crate::shared::Shared;
 use crate::tls;
-use futures::StreamExt;
+use futures::future::join;
 use futures::stream::FuturesUnordered;
-use quinn::{ConnectError, Connection, Endpoint, VarInt};
+use futures::{FutureExt, StreamExt};
+use quinn::{ClientConfig, ConnectError, Connection, Endpoint, VarInt};
 use relais_protocol::ids::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -66,7 +68,7 @@ pub(super) async fn dial_peers(dialler: Dialler, mut peers: watch::Receiver<Vec<
             .borrow_and_update()
             .iter()
             .filter(|peer| peer.node != dialler.shared.node)
-            .map(|peer| (peer.node, *peer))
+            .map(|peer| (peer.node, peer.clone()))
             .collect();
         let is_unknown = dialler.has_just_joined && tasks.is_empty();
         tasks.retain(|node, _| {
@@ -78,18 +80,13 @@ pub(super) async fn dial_peers(dialler: Dialler, mut peers: watch::Receiver<Vec<
         });
         for (node, peer) in listed {
             let dialling = tasks.entry(node).or_insert_with(|| {
-                let (sender, receiver) = watch::channel(peer);
-                PeerTask {
-                    peer: sender,
-                    task: tokio::spawn(keep_connected(
-                        dialler.clone(),
-                        node,
-                        receiver,
-                        is_unknown && is_hurried(&peer),
-                    )),
-                }
+                let (sender, settings) = watch::channel(peer.clone());
+                let at_once = is_unknown && is_hurried(&peer);
+                let connecting = keep_connected(dialler.clone(), node, settings.clone(), at_once);
+                let checking = dial_check::keep_checked(dialler.clone(), node, settings);
+                PeerTask { peer: sender, task: tokio::spawn(join(connecting, checking).map(drop)) }
             });
-            dialling.peer.send_if_modified(|now| std::mem::replace(now, peer) != peer);
+            dialling.peer.send_if_modified(|now| std::mem::replace(now, peer) != *now);
         }
         if peers.changed().await.is_err() {
             return;
@@ -119,22 +116,15 @@ async fn keep_connected(dialler: Dialler, peer: NodeId, mut settings: watch::Rec
             // Once the hello is sent, the attempt must be completed: the peer may already use the connection.
             let connection = tokio::select! {
                 () = shared.wait_until(peer, true), if !replaces => break,
-                connection = first_connected(&dialler, peer, &settings, &mut pause) => connection,
+                connection = first_connected(&dialler, peer, &mut settings, &mut pause) => connection,
             };
-            let result = tokio::time::timeout(HELLO_TIMEOUT, complete_handshake(shared, peer, &connection)).await;
-            let Err(error) =
-                result.unwrap_or_else(|_| Err(HandshakeError::other("the peer did not answer the hello in time")))
-            else {
+            let Err(refusal) = use_or_close(shared, peer, &connection).await else {
                 is_far = !near;
                 break;
             };
-            shared.refusals.note(format!("node {peer}"), error.refusal, &error);
-            // A node that is too old has accepted this connection, so only its end can tell it why it is refused.
-            let reason = if error.refusal == Refusal::Version { &error.reason } else { "refused" };
-            connection.close(VarInt::from_u32(CLOSE_REFUSED), reason.as_bytes());
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(pause_range(&settings.borrow()).1);
-            if replaces && error.refusal == Refusal::Duplicate {
+            if replaces && refusal == Refusal::Duplicate {
                 // The peer keeps a connection that it prefers.
                 is_far = false;
                 break;
@@ -152,38 +142,46 @@ fn pause_range(settings: &Peer) -> (Duration, Duration) {
     if is_hurried(settings) { (FIRST_PAUSE, LONGEST_PAUSE) } else { (FAR_FIRST_PAUSE, FAR_LONGEST_PAUSE) }
 }
 
-/// Starts a new attempt after each pause, until one completes its TLS handshake.
+/// Starts new attempts after each pause, and at once if the settings change, until one completes its TLS handshake.
 async fn first_connected(
     dialler: &Dialler,
     peer: NodeId,
-    settings: &watch::Receiver<Peer>,
+    settings: &mut watch::Receiver<Peer>,
     pause: &mut Duration,
 ) -> Connection {
     let mut attempts = FuturesUnordered::new();
     loop {
-        let Peer { addr: to, near, .. } = *settings.borrow();
-        attempts.push(connect(dialler, peer, to, near));
+        let Peer { addrs, near, .. } = settings.borrow_and_update().clone();
+        for addr in addrs {
+            let credentials = dialler.credentials.borrow();
+            let tls = if near { credentials.near.clone() } else { credentials.far.clone() };
+            attempts.push(connect(dialler, peer, addr, tls).map(move |result| (addr, result)));
+        }
+
         let next = tokio::time::sleep(*pause);
         tokio::pin!(next);
         loop {
             tokio::select! {
-                Some(done) = attempts.next() => match done {
+                Some((addr, result)) = attempts.next() => match result {
                     Ok(connection) => return connection,
-                    Err(error) => dialler.shared.refusals.note(format!("node {peer} at {to}"), error.refusal, &error),
+                    Err(error) => dialler.shared.refusals.note(format!("node {peer} at {addr}"), error.refusal, &error),
                 },
                 () = &mut next => break,
+                Ok(()) = settings.changed() => break,
             }
         }
         *pause = (*pause * 2).min(pause_range(&settings.borrow()).1);
     }
 }
 
-async fn connect(dialler: &Dialler, peer: NodeId, addr: SocketAddr, near: bool) -> Result<Connection, HandshakeError> {
+/// Dials `addr`, and makes the TLS handshake.
+pub(super) async fn connect(
+    dialler: &Dialler,
+    peer: NodeId,
+    addr: SocketAddr,
+    tls: ClientConfig,
+) -> Result<Connection, HandshakeError> {
     let name = tls::name_of(dialler.cluster, peer);
-    let tls = {
-        let credentials = dialler.credentials.borrow();
-        if near { credentials.near.clone() } else { credentials.far.clone() }
-    };
     let connecting = dialler.endpoint.connect_with(tls, addr, &name).map_err(|error| match error {
         ConnectError::InvalidRemoteAddress(_) if addr.is_ipv6() => HandshakeError::other(
             "--listen is an IPv4 address, and the peer has an IPv6 one; --listen [::]:PORT serves both",
@@ -197,6 +195,22 @@ async fn connect(dialler: &Dialler, peer: NodeId, addr: SocketAddr, near: bool) 
             Err(HandshakeError { refusal: Refusal::NoAnswer, reason: "the peer did not answer in time".to_owned() })
         }
     }
+}
+
+/// Puts a new connection to use. If that fails, notes why and closes it.
+pub(super) async fn use_or_close(shared: &Arc<Shared>, peer: NodeId, connection: &Connection) -> Result<(), Refusal> {
+    let limit = HELLO_TIMEOUT + 4 * connection.rtt();
+    let error = match tokio::time::timeout(limit, complete_handshake(shared, peer, connection)).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => error,
+        Err(_) => HandshakeError::other("the peer did not answer the hello in time"),
+    };
+
+    shared.refusals.note(format!("node {peer}"), error.refusal, &error);
+    // A node that is too old has accepted this connection, so only its end can tell it why it is refused.
+    let reason = if error.refusal == Refusal::Version { &error.reason } else { "refused" };
+    connection.close(VarInt::from_u32(CLOSE_REFUSED), reason.as_bytes());
+    Err(error.refusal)
 }
 
 /// Exchanges hellos on a new connection and puts the connection to use.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The time limit for TLS and the exchange of hellos on the accepting side, and for each step of joining.
+/// The time limit for TLS, and for the first message after it.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest hello, in bytes.
 const HELLO_BYTES_MAX: usize = 8 * 1024;

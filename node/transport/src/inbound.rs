@@ -6,21 +6,39 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use relais_protocol::ids::{Incarnation, NodeId};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// A byte stream to another node. The node that opens it must write first. Dropping it discards unsent data.
 pub type Tunnel = tokio::io::Join<quinn::RecvStream, quinn::SendStream>;
 
 /// A node to stay connected to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// The node's id. Its certificate must be issued for this id.
     pub node: NodeId,
-    /// The address to dial.
-    pub addr: SocketAddr,
+    /// The addresses to dial, all at once. Without one, this node waits until the peer dials.
+    pub addrs: Vec<SocketAddr>,
     /// Whether the loss of this peer must be detected quickly. It needs frequent keep-alive packets.
     pub near: bool,
     /// Whether to dial again after short pauses, although the peer is not `near`.
     pub urgent: bool,
+    /// Whether to check that the peer can be dialled, if it has dialled first.
+    pub is_checked: bool,
+}
+
+/// The figures of the connection to a peer.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkStats {
+    /// The peer.
+    pub node: NodeId,
+    /// The present estimate of a round trip.
+    pub round_trip: Duration,
+    /// The packets that this connection has sent.
+    pub sent_packets: u64,
+    /// Those of them that were lost.
+    pub lost_packets: u64,
+    /// Whether the peer has dialled this node: for this connection, or in a check since then.
+    pub has_dialled_in: bool,
 }
 
 /// The result of a join request.
@@ -107,7 +125,7 @@ pub trait Inbound: Send + Sync + 'static {
     fn tunnel(&self, from: NodeId, tunnel: Tunnel);
 
     /// Handles a join request from a client without a certificate. The request has up to 16 KiB, the answer up to 64
-    /// KiB, and both must be done within 5 s.
+    /// KiB, and the answer must be there within 20 s.
     fn join(&self, remote: SocketAddr, request: Bytes) -> BoxFuture<'static, JoinOutcome>;
 
     /// The peer `by` refused this process for good: another process with this node's identity is connected to it

@@ -30,6 +30,9 @@ pub const JOIN_REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// The longest answer to a join request, in bytes.
 pub const JOIN_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
+/// The time for an answer. To admit a node takes the cluster several round trips between its voters.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The highest number of join requests that are served at the same time.
 const CONCURRENT_MAX: usize = 16;
 /// The highest number of requests in each window of ten seconds, without those that were admitted. The limits protect
@@ -135,7 +138,7 @@ pub async fn join(
     }
     let any = if addr.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let endpoint = Endpoint::client(any)?;
-    let config = quic::client(tls::join_client(ca_sha256, clock)?);
+    let config = quic::join_client(tls::join_client(ca_sha256, clock)?);
     let unreachable = |reason: String| JoinError::Unreachable { addr, reason };
     let connecting = endpoint.connect_with(config, addr, "join.relais").map_err(|e| unreachable(e.to_string()))?;
     let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting).await {
@@ -146,7 +149,7 @@ pub async fn join(
     let chain = tls::chain_of(&connection).unwrap_or_default();
     let ca = chain.iter().find(|certificate| sha256(certificate) == ca_sha256).ok_or(JoinError::WrongCa(addr))?;
     let (cluster, server) = chain.first().and_then(|leaf| node_of_certificate(leaf)).ok_or(JoinError::WrongCa(addr))?;
-    let answer = match tokio::time::timeout(HANDSHAKE_TIMEOUT, send_request(&connection, request)).await {
+    let answer = match tokio::time::timeout(ANSWER_TIMEOUT, send_request(&connection, request)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(_)) if is_busy(&connection) => return Err(JoinError::Busy(addr)),
         Ok(Err(reason)) => return Err(JoinError::Interrupted { addr, reason }),
@@ -242,7 +245,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, connection: Connection, limiter:
                 limiter.forget(now, remote.ip());
             }
             // The joining node closes the connection after it has read the answer.
-            connection.closed().await;
+            let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, connection.closed()).await;
         }
         Err(reason) => {
             shared.refusals.note(remote.ip(), Refusal::Other, format!("join request: {reason}"));
@@ -253,8 +256,14 @@ pub(super) async fn serve(shared: &Arc<Shared>, connection: Connection, limiter:
 
 /// Returns whether the client was admitted.
 async fn serve_request(shared: &Arc<Shared>, connection: &Connection) -> Result<bool, String> {
-    let (mut send, mut recv) = connection.accept_bi().await.map_err(|e| e.to_string())?;
-    let request = recv.read_to_end(JOIN_REQUEST_BYTES_MAX).await.map_err(|e| e.to_string())?;
+    let receive = async {
+        let (send, mut recv) = connection.accept_bi().await.map_err(|e| e.to_string())?;
+        let request = recv.read_to_end(JOIN_REQUEST_BYTES_MAX).await.map_err(|e| e.to_string())?;
+        Ok::<_, String>((send, request))
+    };
+    let received = tokio::time::timeout(HANDSHAKE_TIMEOUT, receive).await;
+    let (mut send, request) = received.map_err(|_| "it did not arrive in time".to_owned())??;
+
     count(&shared.counters.joins, 1);
     let (inbound, remote) = (shared.inbound.clone(), connection.remote_address());
     let work = shared.main_runtime.spawn(async move { inbound.join(remote, request.into()).await });

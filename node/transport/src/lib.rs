@@ -25,6 +25,7 @@ mod connections;
 mod counters;
 mod credentials;
 mod dial;
+mod dial_check;
 mod handshake;
 mod inbound;
 mod join;
@@ -33,13 +34,14 @@ mod probe;
 mod quic;
 mod refusal;
 mod rpc;
+mod seeds;
 mod serve;
 mod shared;
 mod tls;
 mod tunnel;
 
 pub use counters::NetCounters;
-pub use inbound::{DisconnectReason, Inbound, JoinOutcome, Peer, PeerInfo, Tunnel, VersionRange};
+pub use inbound::{DisconnectReason, Inbound, JoinOutcome, LinkStats, Peer, PeerInfo, Tunnel, VersionRange};
 pub use join::{JOIN_ANSWER_BYTES_MAX, JOIN_REQUEST_BYTES_MAX, JoinAnswer, JoinError, join};
 pub use probe::{ClosedPortProbe, Probe};
 pub use refusal::Refusal;
@@ -65,6 +67,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -137,6 +140,7 @@ struct Inner {
     local_addr: SocketAddr,
     partition: Partition,
     peers: watch::Sender<Vec<Peer>>,
+    seeds: watch::Sender<Vec<SocketAddr>>,
     credentials: watch::Sender<Credentials>,
     tunnels: mpsc::UnboundedSender<tunnel::Request>,
     clock: Clock,
@@ -202,6 +206,8 @@ impl Net {
         };
         let (tunnels, tunnel_requests) = mpsc::unbounded_channel();
         runtime.spawn(tunnel::dial_tunnels(dialler.clone(), tunnel_requests));
+        let (seeds, seed_updates) = watch::channel(Vec::new());
+        runtime.spawn(seeds::dial_seeds(dialler.clone(), seed_updates));
         let (peers, peer_updates) = watch::channel(Vec::new());
         let (closing, close) = watch::channel(Shutdown::None);
         let (running, ended) = watch::channel(());
@@ -212,7 +218,7 @@ impl Net {
                 drop(running);
             })
             .map_err(NetError::Thread)?;
-        let inner = Inner { shared, local_addr, partition, peers, credentials, tunnels, clock, closing, ended };
+        let inner = Inner { shared, local_addr, partition, peers, seeds, credentials, tunnels, clock, closing, ended };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -230,6 +236,12 @@ impl Net {
             *now = peers;
             changed
         });
+    }
+
+    /// Sets the addresses at which to look for any node of the cluster. The connections that this makes stay when the list
+    /// is empty again.
+    pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
+        self.inner.seeds.send_if_modified(|now| std::mem::replace(now, seeds) != *now);
     }
 
     /// Refuses nodes that were removed from the cluster, from now on, and closes their connections.
@@ -361,6 +373,29 @@ impl Net {
     #[must_use]
     pub fn rtt(&self, node: NodeId) -> Option<Duration> {
         self.inner.shared.link(node).map(|link| link.connection.rtt())
+    }
+
+    /// Returns the figures of all connections, in the order of their peers.
+    #[must_use]
+    pub fn link_stats(&self) -> Vec<LinkStats> {
+        let links: Vec<_> = self.inner.shared.links.read().values().cloned().collect();
+        let stats_of = |link: &Arc<link::Link>| {
+            let path = link.connection.stats().path;
+            LinkStats {
+                node: link.peer,
+                round_trip: path.rtt,
+                sent_packets: path.sent_packets,
+                lost_packets: path.lost_packets,
+                has_dialled_in: link.has_dialled_in.load(Ordering::Relaxed),
+            }
+        };
+        links.iter().filter(|link| !link.is_closed()).map(stats_of).collect()
+    }
+
+    /// Returns the address at which this node has dialled the last known process of a peer with success.
+    #[must_use]
+    pub fn dialled_address(&self, node: NodeId) -> Option<SocketAddr> {
+        self.inner.shared.dialled_at.read().get(&node).copied()
     }
 
     /// Returns the transport's counters.

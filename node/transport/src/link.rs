@@ -27,6 +27,10 @@ pub(super) struct Link {
     pub(super) dial: u64,
     /// Whether another connection has to replace this one.
     pub(super) is_outdated: AtomicBool,
+    /// Whether the peer has dialled this node: for this connection, or in a [check](crate::dial_check).
+    pub(super) has_dialled_in: AtomicBool,
+    /// Whether this node is waiting for a sign of life, because another process claims to be the peer.
+    pub(super) is_in_doubt: AtomicBool,
     muxes: Mutex<BTreeMap<Purpose, Arc<Mux>>>,
 }
 
@@ -47,6 +51,8 @@ impl Link {
             run: theirs.run,
             dial,
             is_outdated: AtomicBool::new(false),
+            has_dialled_in: AtomicBool::new(dialled_by == theirs.node),
+            is_in_doubt: AtomicBool::new(false),
             muxes: Mutex::default(),
         })
     }

@@ -21,6 +21,8 @@ pub(super) const CLOSE_REMOVED: u32 = 6;
 
 /// The idle time-out for `near` peers. It is well below a worker's lease (3 s).
 const NEAR_IDLE_MS: u32 = 1_500;
+/// The idle time-out for joining. A wrong address fails after it, so it must outlast some lost packets on a long link.
+const JOIN_IDLE_MS: u32 = 3_000;
 /// The keep-alive interval for `near` peers.
 const NEAR_KEEP_ALIVE: Duration = Duration::from_millis(400);
 /// A packet that only acknowledges others is sent after this many, or after 25 ms. QUIC's default is every second packet.
@@ -105,6 +107,13 @@ pub(super) fn far_client(near: &quinn::ClientConfig) -> quinn::ClientConfig {
     let mut settings = settings(FAR_IDLE_MS, Some(FAR_KEEP_ALIVE));
     settings.ack_frequency_config(Some(acks));
     config.transport_config(Arc::new(settings));
+    config
+}
+
+/// Returns the client configuration for joining.
+pub(super) fn join_client(tls: QuicClientConfig) -> quinn::ClientConfig {
+    let mut config = quinn::ClientConfig::new(Arc::new(tls));
+    config.transport_config(transport(JOIN_IDLE_MS, Some(NEAR_KEEP_ALIVE)));
     config
 }
 

@@ -8,6 +8,7 @@ use crate::refusal::RefusalLog;
 use parking_lot::RwLock;
 use relais_protocol::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
@@ -21,6 +22,8 @@ pub(super) struct Shared {
     pub(super) inbound: Arc<dyn Inbound>,
     /// The link in use for each peer. Only the transport's thread changes it.
     pub(super) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
+    /// The address at which this node has last dialled the present process of each peer with success.
+    pub(super) dialled_at: RwLock<BTreeMap<NodeId, SocketAddr>>,
     /// Nodes that were removed from the cluster.
     pub(super) removed: RwLock<BTreeSet<NodeId>>,
     /// The rules that a peer must know.
@@ -49,6 +52,7 @@ impl Shared {
             dials: AtomicU64::new(0),
             inbound,
             links: RwLock::default(),
+            dialled_at: RwLock::default(),
             removed: RwLock::default(),
             required_rules: AtomicU16::new(0),
             changes: watch::Sender::new(()),
@@ -102,6 +106,23 @@ impl Shared {
             if changes.changed().await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// Notes that this node has dialled a peer at this address.
+    pub(super) fn note_dialled(&self, node: NodeId, addr: SocketAddr) {
+        self.dialled_at.write().insert(node, SocketAddr::new(addr.ip().to_canonical(), addr.port()));
+    }
+
+    /// Waits until the link to the peer is one that `is_wanted`, and returns it.
+    pub(super) async fn wait_for_link(&self, node: NodeId, is_wanted: impl Fn(&Arc<Link>) -> bool) -> Arc<Link> {
+        let mut changes = self.changes.subscribe();
+        loop {
+            if let Some(link) = self.link(node).filter(&is_wanted) {
+                return link;
+            }
+            // The sender is a part of `self`.
+            let _ = changes.changed().await;
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the transport over real QUIC on loopback. Each runs several nodes in one process.
 
+mod addresses;
 mod calls;
 mod joining;
 mod peers;

@@ -22,6 +22,8 @@ use std::time::Duration;
 pub(super) const ALPN_PEER: &[u8] = b"relais/1";
 /// ALPN protocol of tunnels.
 pub(super) const ALPN_TUNNEL: &[u8] = b"relais-tunnel/1";
+/// ALPN protocol of [checks](crate::dial_check).
+pub(super) const ALPN_CHECK: &[u8] = b"relais-check/1";
 /// ALPN protocol for joining, without a client certificate.
 pub(super) const ALPN_JOIN: &[u8] = b"relais-join/1";
 
@@ -51,7 +53,7 @@ pub(super) fn server(identity: &Identity, clock: &Clock) -> Result<QuicServerCon
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain(identity), identity.key.to_der())?;
-    config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec(), ALPN_TUNNEL.to_vec()];
+    config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec(), ALPN_TUNNEL.to_vec(), ALPN_CHECK.to_vec()];
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     QuicServerConfig::try_from(config).map_err(|_| TlsError::Suite)
@@ -67,9 +69,23 @@ pub(super) fn client(identity: &Identity, clock: &Clock, protocol: &[u8]) -> Res
     QuicClientConfig::try_from(config).map_err(|_| TlsError::Suite)
 }
 
+/// Like [`client`] for peers, but the server may be any node.
+pub(super) fn seed_client(identity: &Identity, clock: &Clock) -> Result<QuicClientConfig, TlsError> {
+    let provider = provider();
+    let authority = Authority::Trusted(roots(identity.trusted().map(|ca| ca.certificate()))?);
+    let mut config = rustls::ClientConfig::builder_with_details(provider.clone(), time(clock))
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyNode { authority, provider }))
+        .with_client_auth_cert(chain(identity), identity.key.to_der())?;
+    config.alpn_protocols = vec![ALPN_PEER.to_vec()];
+    config.resumption = rustls::client::Resumption::disabled();
+    QuicClientConfig::try_from(config).map_err(|_| TlsError::Suite)
+}
+
 pub(super) fn join_client(ca_sha256: [u8; 32], clock: &Clock) -> Result<QuicClientConfig, TlsError> {
     let provider = provider();
-    let verifier = Arc::new(PinnedCa { ca_sha256, provider: provider.clone() });
+    let verifier = Arc::new(AnyNode { authority: Authority::Pinned(ca_sha256), provider: provider.clone() });
     let mut config = rustls::ClientConfig::builder_with_details(provider, time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
@@ -127,15 +143,39 @@ fn time(clock: &Clock) -> Arc<TlsClock> {
     Arc::new(TlsClock(clock.clone()))
 }
 
-/// Verifies servers for a joining node: the chain must hold the CA certificate with the given hash, and that CA must
-/// have issued the server's certificate to a node.
+/// Verifies a server whose node id is not known yet: the authority must have issued its certificate to a node.
 #[derive(Debug)]
-struct PinnedCa {
-    ca_sha256: [u8; 32],
+struct AnyNode {
+    authority: Authority,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for PinnedCa {
+/// The CAs that a client trusts.
+#[derive(Debug)]
+enum Authority {
+    /// For a joining node: the CA certificate with this hash, which the server must send.
+    Pinned([u8; 32]),
+    /// For a node of the cluster: the CAs of its identity.
+    Trusted(RootCertStore),
+}
+
+impl Authority {
+    fn roots(&self, server: &CertificateDer<'_>, sent: &[CertificateDer<'_>]) -> Result<RootCertStore, rustls::Error> {
+        let hash = match self {
+            Self::Trusted(roots) => return Ok(roots.clone()),
+            Self::Pinned(hash) => hash,
+        };
+
+        let ca = sent.iter().find(|certificate| sha256(certificate) == *hash).ok_or(CertificateError::UnknownIssuer)?;
+        if !has_issued(ca, server) {
+            // The server knows the CA, but it uses another one by now.
+            return Err(CertificateError::Revoked.into());
+        }
+        roots([&ca.clone().into_owned()])
+    }
+}
+
+impl ServerCertVerifier for AnyNode {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -144,19 +184,11 @@ impl ServerCertVerifier for PinnedCa {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let ca = intermediates
-            .iter()
-            .find(|certificate| sha256(certificate) == self.ca_sha256)
-            .ok_or(CertificateError::UnknownIssuer)?;
-        if !has_issued(ca, end_entity) {
-            // The server knows the CA, but it uses another one by now.
-            return Err(CertificateError::Revoked.into());
-        }
-        let roots = roots([&ca.clone().into_owned()])?;
+        let roots = self.authority.roots(end_entity, intermediates)?;
         let leaf = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         rustls::client::verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], now, algorithms)?;
-        // The server's node id is not known yet, but the certificate must belong to a node.
+        // The same authority also signs the certificates of the HTTP API.
         node_of_certificate(end_entity).ok_or(CertificateError::NotValidForName)?;
         Ok(ServerCertVerified::assertion())
     }

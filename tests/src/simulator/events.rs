@@ -6,6 +6,7 @@ use relais_protocol::history::Lineage;
 use relais_protocol::ids::{Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use relais_protocol::message::{Heartbeat, Orders, OrdersAnswer, PreVoteReply, PreVoteRequest, Report, ReportAnswer};
+use relais_protocol::network::{Link, NodeAddress};
 use relais_protocol::record::{Committed, Record};
 use relais_protocol::time::Mono;
 
@@ -34,6 +35,8 @@ pub(crate) enum Event {
     Start(NodeId),
     /// The machine of a node is lost for good.
     Gone(NodeId),
+    /// Something happens to the network of a plan that has one.
+    Network(NetworkEvent),
     /// All faults end.
     Heal,
     /// The schedules, the groups and the operator take their next step.
@@ -60,8 +63,24 @@ impl Event {
             Self::Join(node) => (10, u64::from(node.0)),
             Self::WorkloadTick => (11, 0),
             Self::ExternalWorker(worker, ..) => (12, *worker as u64),
+            Self::Network(_) => (13, 0),
         }
     }
+}
+
+/// An event of a planned network.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NetworkEvent {
+    /// The handshake ends with which the first node has dialled the second one.
+    Dialled(NodeId, NodeId),
+    /// The way from the first node to the second one breaks.
+    Breaks(NodeId, NodeId),
+    /// A node starts again at another address.
+    Moves(NodeId),
+    /// The status is read, and a node is lost.
+    Loss,
+    /// The next look at the cluster after that loss.
+    AfterLoss,
 }
 
 /// An event inside one run of a node's process. A paused process gets it when it resumes.
@@ -147,6 +166,8 @@ pub(crate) enum Message {
     /// A message between two journals. A node that lost its journal has a new one, with another raft id.
     Raft(RaftId, RaftId, Box<RaftMessage>),
     StartElection,
+    Links(Vec<Link>),
+    Addresses(Vec<NodeAddress>),
     /// The receiver is being removed, and must end its work.
     Retire,
     Orders(u64, Orders),
@@ -166,7 +187,7 @@ impl Message {
     /// Returns whether the message is a datagram, which can be lost. Other messages travel in streams and can only be
     /// late.
     pub(crate) fn is_datagram(&self) -> bool {
-        matches!(self, Self::Heartbeat(_))
+        matches!(self, Self::Heartbeat(_) | Self::Links(_))
     }
 
     fn kind(&self) -> u64 {
@@ -187,6 +208,8 @@ impl Message {
             Self::Pair(_) => 14,
             Self::ExternalWorker(..) => 15,
             Self::Retire => 16,
+            Self::Links(_) => 17,
+            Self::Addresses(_) => 18,
         }
     }
 }

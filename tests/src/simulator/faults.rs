@@ -156,7 +156,7 @@ impl Simulation {
         }
     }
 
-    fn all_links(&self) -> Vec<(NodeId, NodeId)> {
+    pub(crate) fn all_links(&self) -> Vec<(NodeId, NodeId)> {
         let all = &self.ids;
         all.iter().flat_map(|a| all.iter().map(|b| (*a, *b))).filter(|(a, b)| a != b).collect()
     }

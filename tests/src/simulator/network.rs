@@ -20,10 +20,12 @@ pub(crate) struct Link {
     pub(crate) duplicate: u64,
     /// The shortest and the longest delay, in ms.
     pub(crate) delay: (u64, u64),
+    /// True until one of the two nodes has dialled the other. On a local network they need not.
+    pub(crate) awaits_dial: bool,
 }
 
 /// A link without faults.
-pub(crate) const HEALTHY: Link = Link { cuts: 0, holds: 0, loss: 0, duplicate: 0, delay: (1, 3) };
+pub(crate) const HEALTHY: Link = Link { cuts: 0, holds: 0, loss: 0, duplicate: 0, delay: (1, 3), awaits_dial: false };
 
 /// How a message is delivered.
 pub(crate) enum Delivery {
@@ -57,6 +59,26 @@ impl Network {
         cuts(a, b) + cuts(b, a) == 0
     }
 
+    /// Returns whether messages pass between two nodes.
+    pub(crate) fn is_connected(&self, a: NodeId, b: NodeId) -> bool {
+        self.is_open(a, b) && !self.links[a.0 as usize][b.0 as usize].awaits_dial
+    }
+
+    /// Sets whether two nodes have a connection.
+    pub(crate) fn set_connected(&mut self, a: NodeId, b: NodeId, is_connected: bool) {
+        self.link(a, b).awaits_dial = !is_connected;
+        self.link(b, a).awaits_dial = !is_connected;
+    }
+
+    /// Returns the mean time of a round trip between two nodes, in ms.
+    pub(crate) fn round_trip_ms(&self, a: NodeId, b: NodeId) -> u64 {
+        let one_way = |from: NodeId, to: NodeId| {
+            let (shortest, longest) = self.links[from.0 as usize][to.0 as usize].delay;
+            shortest.midpoint(longest)
+        };
+        one_way(a, b) + one_way(b, a)
+    }
+
     /// Repairs all links. Held messages stay until they are released.
     pub(crate) fn heal(&mut self) {
         self.links = [[HEALTHY; IDS]; IDS];
@@ -76,7 +98,7 @@ impl Network {
             return Delivery::Arrives(0, None);
         }
         let link = *self.link(from, to);
-        if link.cuts > 0 {
+        if link.cuts > 0 || link.awaits_dial {
             return Delivery::Lost;
         }
         if link.holds > 0 && !datagram {
@@ -87,7 +109,8 @@ impl Network {
             if datagram {
                 return Delivery::Lost;
             }
-            delay += rng.range(30, 250);
+            // The sender notices the loss after a round trip.
+            delay += 2 * link.delay.0 + rng.range(30, 250);
         }
         let duplicate = rng.chance(link.duplicate).then(|| delay + rng.range(0, 200));
         Delivery::Arrives(delay, duplicate)

@@ -7,6 +7,7 @@ pub(crate) mod dispatcher;
 pub(crate) mod election;
 pub(crate) mod http;
 pub(crate) mod journal;
+pub(crate) mod links;
 pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod shutdown;
@@ -22,6 +23,7 @@ use super::raft::log::{Membership, PersistentState};
 use crate::rng::Rng;
 use dispatcher::DispatcherState;
 use http::HeldRequests;
+use links::NetworkState;
 use reads::Reads;
 use relais_core::dispatcher::{DispatcherConfig, DispatcherCore, Now};
 use relais_core::election::{Election, ElectionConfig, Input as ElectionInput, JournalView};
@@ -31,12 +33,14 @@ use relais_core::rows::MemoryRows;
 use relais_core::voters::Reconciler;
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{DispatcherTerm, Generation, Incarnation, Index, NodeId, RaftId};
+use relais_protocol::network::NodeAddress;
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::Finish;
 use relais_protocol::time::{Mono, UnixMs};
 use relais_worker::core::{Input as WorkerInput, Worker, WorkerConfig};
 use removal::RemovalTry;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use worker::WorkerState;
 
@@ -63,6 +67,7 @@ pub(crate) struct Disk {
     pub(crate) incarnation: u64,
     pub(crate) dispatcher_term: DispatcherTerm,
     pub(crate) unsettled: Vec<Finish>,
+    pub(crate) addresses: Vec<NodeAddress>,
 }
 
 /// A machine.
@@ -70,6 +75,9 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) slots: u32,
     pub(crate) disk: Disk,
+    pub(crate) addr: SocketAddr,
+    /// The host name that it advertises.
+    pub(crate) host: Option<String>,
     /// The error of its wall clock, in ms.
     pub(crate) skew: i64,
     /// The shortest and the longest duration of a sync, in ms.
@@ -112,6 +120,7 @@ pub(crate) struct NodeProcess {
     pub(crate) requests: HeldRequests,
     pub(crate) reads: Reads,
     pub(crate) reconciler: Reconciler,
+    pub(crate) network: NetworkState,
     pub(crate) workflows: workflows::DriverState,
     pub(crate) removal: Option<RemovalTry>,
     /// True if it has ended its work, because it is being removed.
@@ -137,6 +146,8 @@ impl Node {
             id,
             slots,
             disk: Disk::default(),
+            addr: SocketAddr::from(([127, 0, 0, id.0 as u8], 1)),
+            host: None,
             skew,
             sync_ms: (1, 4),
             sync_free_at: 0,
@@ -206,6 +217,7 @@ impl Node {
             requests: HeldRequests::default(),
             reads: Reads::default(),
             reconciler: Reconciler::default(),
+            network: NetworkState::new(self),
             workflows: workflows::DriverState::default(),
             removal: None,
             is_retired: false,
@@ -294,6 +306,7 @@ pub(crate) fn facts(node: &Node) -> NodeFacts {
         slots: node.slots,
         cpu_millis: parts * 1_000,
         memory_bytes: u64::from(parts) * SLOT_BYTES,
+        quic: node.addr.to_string(),
         journal: node.disk.journal,
         labels: [(ZONE.to_owned(), zone(node.id).to_owned())].into(),
         fields: [Field::Units([("gpu".to_owned(), vec!["0".to_owned(), "1".to_owned()])].into())].into_iter().collect(),
@@ -336,6 +349,7 @@ impl Simulation {
         self.kill_all_jobs(id);
         let mut rng = self.rng.split();
         self.node(id).crash(&mut rng);
+        self.end_connections(id);
         for (client, call) in waiting {
             self.answer_client(client, call, None);
         }

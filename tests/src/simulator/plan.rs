@@ -1,12 +1,14 @@
 //! Derives a plan from a seed: the size of the cluster, the load of its clients, and which faults happen when.
 
 pub(crate) mod leases;
+pub(crate) mod networks;
 pub(crate) mod pair;
 pub(crate) mod removals;
 
 use super::raft::log::{Entry, Membership, Payload};
 use crate::rng::{Rng, mix};
 use FaultKind::*;
+use networks::Topology;
 use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, Epoch, Generation, NodeId, RaftId};
 use relais_protocol::record::{Batch, Join, Record};
@@ -64,6 +66,8 @@ pub(crate) struct Plan {
     pub(crate) checkpoint_every: u64,
     /// The number of entries that a purge keeps.
     pub(crate) entries_kept: u64,
+    /// The network, unless it is a local one.
+    pub(crate) topology: Option<Topology>,
 }
 
 impl Plan {
@@ -102,6 +106,7 @@ impl Plan {
             entries_kept: rng.range(1, 40),
             replace_after_ms: if rng.chance(50) { rng.range(1_000, 4_000) } else { 60_000 },
             removals: Vec::new(),
+            topology: None,
         }
     }
 }
@@ -330,11 +335,13 @@ pub enum Profile {
     Services,
     /// The faults of `Pair`, with services and counted resources.
     PairServices,
+    /// Long round trips, loss, NAT and new addresses, and then the loss of a node that the status has promised to survive.
+    Networks,
 }
 
 impl Profile {
     /// All of them.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Any,
         Self::Pair,
         Self::Leases,
@@ -346,6 +353,7 @@ impl Profile {
         Self::PairWorkflows,
         Self::Services,
         Self::PairServices,
+        Self::Networks,
     ];
 
     /// Returns the name for commands and reports.
@@ -363,6 +371,7 @@ impl Profile {
             Self::PairWorkflows => "pair-workflows",
             Self::Services => "services",
             Self::PairServices => "pair-services",
+            Self::Networks => "networks",
         }
     }
 
@@ -394,6 +403,7 @@ impl Profile {
             }
             Self::Pair | Self::PairWorkflows | Self::PairServices => pair::plan(rng),
             Self::Leases => leases::plan(rng),
+            Self::Networks => networks::plan(rng),
             Self::Outside => {
                 let any = Plan::new(rng);
                 Plan { external_workers: rng.range(2, 4) as usize, ..any }

@@ -29,7 +29,12 @@ impl PlannedLoad {
     /// Returns the load of a seed. Pairs have no schedules, since the tests of the ledger cover their merge. Profiles
     /// that aim at leases or removals have no operator, and no groups with a member on each node.
     pub(crate) fn of_seed(profile: Profile, seed: u64, nodes: u32) -> Self {
-        let schedules = if profile.is_pair() { Vec::new() } else { schedules::of_seed(seed, nodes) };
+        // Most of a run on a planned network is waiting, and a schedule would fill that time with thousands of jobs.
+        let schedules = if profile.is_pair() || profile == Profile::Networks {
+            Vec::new()
+        } else {
+            schedules::of_seed(seed, nodes)
+        };
         let mut planned_submits = groups::of_seed(seed);
         let is_any = matches!(profile, Profile::Any | Profile::Outside);
         let every = if is_any { groups::each_node_groups(seed) } else { Vec::new() };

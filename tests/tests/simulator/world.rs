@@ -37,6 +37,12 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("resignation-skipped", "election", Profile::Leases, 2),
     // This bug has no effect with a single pending batch, so that rule is disabled with it.
     ("rank-without-term", "election, and model of the journal's vote", Profile::Any, 54),
+    // The network.
+    ("round-of-fixed-length", "election: 150 ms at any distance", Profile::Networks, 1),
+    ("promise-ignores-links", "survival", Profile::Networks, 1),
+    ("any-node-votes", "voters' core", Profile::Networks, 1),
+    ("stored-address-wins", "address book", Profile::Networks, 1),
+    ("lease-of-fixed-length", "extension of leases", Profile::Networks, 1),
     // The dispatcher.
     ("early-acknowledgement", "dispatcher's core", Profile::Any, 1),
     ("epoch-ignored", "ledger and dispatcher's core", Profile::Any, 8),
@@ -175,6 +181,11 @@ fn services_in_pairs_have_no_violation() {
 #[test]
 fn leases_have_no_violation() {
     has_no_violation(Profile::Leases, 15, 120);
+}
+
+#[test]
+fn networks_have_no_violation() {
+    has_no_violation(Profile::Networks, 30, 600);
 }
 
 #[test]

@@ -260,13 +260,14 @@ impl DispatcherCore {
                 orders.push(Order::Stop { job: *job, fence: *fence, report: true });
             }
         }
+        let reorder_ms = self.reorder_ms();
         let Some(worker) = self.workers.workers.get_mut(&row.id) else { return Vec::new() };
         worker.ordered.retain(|job, (fence, _)| should.contains(&(*job, *fence)));
         for (job, fence) in
             should.difference(&has).filter(|a| !ended.contains(a) && !self.workers.finishing.contains(a))
         {
             let sent = worker.ordered.get(job).filter(|(sent, _)| sent == fence).map(|(_, at)| *at);
-            let due = sent.is_none_or(|at| now.mono.since(at) >= self.config.reorder_ms);
+            let due = sent.is_none_or(|at| now.mono.since(at) >= reorder_ms);
             if due && let Some(start) = ledger.start_order(*job, *fence) {
                 self.counts.orders_again += 1;
                 worker.ordered.insert(*job, (*fence, now.mono));
@@ -298,13 +299,14 @@ impl DispatcherCore {
         if self.batches.is_stopped() {
             return;
         }
+        let lost_after_ms = self.lost_after_ms();
         for row in ledger.nodes() {
             if matches!(row.node_state, NodeState::Left | NodeState::Joining | NodeState::Offline) {
                 continue;
             }
             let lease_ms = self.config.lease_ms;
             let worker = self.workers.workers.entry(row.id).or_insert_with(|| Worker::leased(now.mono, lease_ms));
-            let expired = now.mono >= worker.lease_until.plus(self.config.lost_after_ms);
+            let expired = now.mono >= worker.lease_until.plus(lost_after_ms);
             let silent = now.mono.since(worker.heard_at) >= self.config.suspect_after_ms;
             let node_state = match row.node_state {
                 _ if expired => NodeState::Offline,
@@ -333,7 +335,7 @@ impl DispatcherCore {
             (NodeState::Left | NodeState::Joining | NodeState::Offline, _) => None,
             (_, None) => Some(Mono(0)),
             (NodeState::Online, Some(worker)) => Some(worker.heard_at.plus(self.config.suspect_after_ms)),
-            (_, Some(worker)) => Some(worker.lease_until.plus(self.config.lost_after_ms)),
+            (_, Some(worker)) => Some(worker.lease_until.plus(self.lost_after_ms())),
         };
         ledger.nodes().filter_map(deadline).min()
     }

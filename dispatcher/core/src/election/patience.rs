@@ -3,6 +3,9 @@
 //! An election takes a few syncs, one after the other. If disks are so slow that the next election starts before those
 //! are done, none is ever won. So each voter counts the elections, its own and those of others, and waits twice as long
 //! after each one.
+//!
+//! Between voters that are far apart, even the first election needs time. Its winner is heard only some round trips after
+//! the vote.
 
 use relais_protocol::time::Mono;
 
@@ -28,20 +31,21 @@ impl Patience {
     }
 
     /// Counts an election of this node, whose journal shows the raft term `term`. A slow journal shows the new one late.
-    pub(super) fn stood(&mut self, now: Mono, term: u64) {
-        self.saw_term(now, self.term.max(term) + 1);
+    pub(super) fn stood(&mut self, now: Mono, term: u64, election_ms: u64) {
+        self.saw_term(now, self.term.max(term) + 1, election_ms);
     }
 
-    /// Counts an election if the raft term is new.
-    pub(super) fn saw_term(&mut self, now: Mono, term: u64) {
+    /// Counts an election if the raft term is new. It gets `election_ms` at least.
+    pub(super) fn saw_term(&mut self, now: Mono, term: u64, election_ms: u64) {
         if term <= self.term {
             return;
         }
         self.term = term;
         self.elections = self.elections.saturating_add(1);
-        if let Some(doublings) = self.elections.checked_sub(FREE_ELECTIONS + 1) {
-            self.until = now.plus((FIRST_WAIT_MS << doublings.min(10)).min(LONGEST_WAIT_MS));
-        }
+
+        let doublings = self.elections.checked_sub(FREE_ELECTIONS + 1);
+        let more_ms = doublings.map_or(0, |doublings| (FIRST_WAIT_MS << doublings.min(10)).min(LONGEST_WAIT_MS));
+        self.until = now.plus(election_ms + more_ms);
     }
 
     /// Returns whether the last election has had its time.

@@ -78,7 +78,7 @@ impl Election {
     /// Stores the end of the candidate's log, which is newer in this request than in its last heartbeat.
     fn update_log(&mut self, now: Mono, request: &PreVoteRequest) {
         if let Some(voter) = self.voters.get_mut(&request.candidate) {
-            if now.since(voter.heard_at) >= self.config.lease_ms {
+            if now.since(voter.heard_at) >= self.local_config.lease_ms {
                 // The request ends a gap, so the heartbeats behind it may be old.
                 voter.steady_since = now;
             }

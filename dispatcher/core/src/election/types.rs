@@ -1,11 +1,13 @@
 //! The inputs, effects and configuration of elections.
 
+use crate::network::RoundTrip;
+use crate::planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Generation, NodeId, RaftId};
 use relais_protocol::message::{Heartbeat, LogPosition, PreVoteReply, PreVoteRequest};
 use relais_protocol::time::Mono;
 use std::collections::BTreeSet;
 
-/// The timing of elections.
+/// The timing of elections. The defaults are for a local network.
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionConfig {
     /// How long a dispatcher must be silent before it counts as dead, in ms.
@@ -26,6 +28,8 @@ pub struct ElectionConfig {
     pub confirm_hold_ms: u64,
     /// The time limit for a pre-vote and for an election, in ms.
     pub round_ms: u64,
+    /// How long a voter that sees an election waits for its winner before it starts another one, in ms.
+    pub election_ms: u64,
     /// The first back-off, in ms. It doubles up to `backoff_max_ms`, and is randomized.
     pub backoff_ms: u64,
     /// The longest back-off, in ms.
@@ -45,9 +49,37 @@ impl Default for ElectionConfig {
             rank_step_ms: 100,
             confirm_hold_ms: 200,
             round_ms: 150,
+            election_ms: 0,
             backoff_ms: 15,
             backoff_max_ms: 2_000,
             witness: false,
+        }
+    }
+}
+
+impl ElectionConfig {
+    /// Returns the timing for voters that are this far apart.
+    #[must_use]
+    pub fn at_distance(self, round_trip: RoundTrip) -> Self {
+        let trip_ms = round_trip.ms();
+        // A lost request is sent again after a little more than a round trip.
+        let round_ms = if is_planted("round-of-fixed-length") { self.round_ms } else { self.round_ms + 3 * trip_ms };
+
+        Self {
+            // Delay alone leaves no gap between heartbeats. But a full connection sends nothing until its next
+            // acknowledgement arrives.
+            lease_ms: self.lease_ms.max(2 * trip_ms),
+            non_voter_lease_ms: self.non_voter_lease_ms + 2 * trip_ms,
+            // The better candidate may learn of the death a round trip later, and its request takes half of one.
+            rank_step_ms: self.rank_step_ms + 3 * trip_ms / 2,
+            // From a voter's yes until the candidate's request for its vote arrives.
+            confirm_hold_ms: self.confirm_hold_ms + 2 * trip_ms,
+            round_ms,
+            // The vote, the winner's first entry, its promotion, and its first heartbeat.
+            election_ms: self.election_ms + 5 * trip_ms,
+            backoff_ms: self.backoff_ms + trip_ms / 4,
+            backoff_max_ms: self.backoff_max_ms + 2 * trip_ms,
+            ..self
         }
     }
 }
@@ -95,6 +127,8 @@ pub enum Input {
     Journal(JournalView),
     /// Whether this node can become the dispatcher.
     Ready(bool),
+    /// The longest round trip from this node to a voter has changed.
+    RoundTrip(RoundTrip),
     /// A `Promote` record was applied.
     Promoted {
         /// The new dispatcher term.

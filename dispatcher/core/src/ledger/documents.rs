@@ -2,7 +2,9 @@
 
 use super::{Ledger, tables};
 use relais_protocol::codec;
-use relais_protocol::document::{Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, SECRET_KEY};
+use relais_protocol::document::{
+    Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, LEASE_EXTENSION, SECRET_KEY,
+};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Field, Fields, Owner};
 use relais_protocol::history::Stamp;
@@ -53,6 +55,12 @@ impl Ledger {
     #[must_use]
     pub fn current_key(&self) -> Option<CurrentKey> {
         CurrentKey::parse(self.state(SECRET_KEY)?)
+    }
+
+    /// Returns the time by which [leases are longer](crate::network::LeaseExtension), in ms.
+    #[must_use]
+    pub fn lease_extension_ms(&self) -> u64 {
+        self.state(LEASE_EXTENSION).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
     pub(super) fn store_document(&mut self, row: DocumentRow) {

@@ -16,7 +16,7 @@ use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
 use relais_protocol::record::{Join, Outcome, Refusal};
 use relais_protocol::spec::{OnDisconnect, Placement, Requires};
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::TokenRole;
+use relais_protocol::token::{Token, TokenRole};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -264,12 +264,34 @@ impl Ledger {
     }
 
     pub(super) fn join(&mut self, join: Join) -> Outcome {
+        if self.valid_join_token(&join).is_some_and(|token| token.fields.worker_only().is_some()) {
+            return Outcome::Refused(Refusal::WorkerOnlyToken);
+        }
+        self.admit_with_token(join)
+    }
+
+    pub(super) fn join_worker_only(&mut self, join: Join) -> Outcome {
+        let outcome = self.admit_with_token(join);
+
+        let stamp = self.stamp();
+        if let Outcome::Joined { node } = outcome
+            && let Some(row) = self.nodes.change(node, stamp)
+        {
+            row.fields.set(Field::WorkerOnly(()));
+        }
+        outcome
+    }
+
+    fn valid_join_token(&self, join: &Join) -> Option<&Token> {
+        let token = self.tokens().find(|token| token.role == TokenRole::Join && token.hash == join.secret_hash);
+        token.filter(|token| token.expires_at.is_none_or(|end| end > self.head.now))
+    }
+
+    fn admit_with_token(&mut self, join: Join) -> Outcome {
         if self.head.cluster.is_none() {
             return Outcome::Refused(Refusal::NotBootstrapped);
         }
-        let now = self.head.now;
-        let token = self.tokens().find(|t| t.role == TokenRole::Join && t.hash == join.secret_hash);
-        if token.is_none_or(|token| token.expires_at.is_some_and(|end| end <= now)) {
+        if self.valid_join_token(&join).is_none() {
             return Outcome::Refused(Refusal::TokenUnknown);
         }
         if self.removed_nodes().values().any(|row| row.key_hash == join.key_hash) {

@@ -18,12 +18,14 @@ pub(crate) fn cluster(nodes: u32, voters: &[u32], learners: &[u32]) -> Facts {
         domain: format!("m{node}"),
         witness: false,
         is_online: true,
+        reports_links: true,
     };
     Facts {
         now: Mono(0),
         members: Membership { leader: raft(1), voters: rafts(voters), learners: rafts(learners), is_joint: false },
         nodes: (1..=nodes).map(view).collect(),
         connected: (2..=nodes).map(NodeId).collect(),
+        unfit: BTreeSet::new(),
         rules: Rules { voters: 3, replace_after_ms: 60_000 },
     }
 }

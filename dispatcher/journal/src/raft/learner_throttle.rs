@@ -22,11 +22,11 @@ const COLLECT_MAX: Duration = Duration::from_millis(150);
 /// After each request, the learner gets a pause of this many times its response time. It may share its machine with
 /// voters, or be short of CPU time. Replication to it must not slow down jobs.
 const PAUSE_FACTOR: u32 = 3;
-/// The maximum of response time and pause together. It must be well below the timeout of a call.
+/// The maximum of response time and pause together.
 const CYCLE_MAX: Duration = Duration::from_millis(1_500);
 /// A learner that lacks more entries than this gets them without the collecting delay.
 const BEHIND: u64 = 64;
-/// How long a heartbeat without new information is delayed. It must be well below the timeout of a call.
+/// How long a heartbeat without new information is delayed.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(1);
 
 /// Decides when to send to one peer.

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 const BACKOFF: Duration = Duration::from_millis(15);
 /// The delay before the next attempt while the disk of the peer is full. Each attempt sends entries in vain.
 const FULL_BACKOFF: Duration = Duration::from_millis(500);
+/// The timeout for entries and votes. Like the two below, it grows with the distance to the peer.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeouts for one part of a snapshot, and for the start or the installation of a whole one. The start may have to
 /// delete an incomplete snapshot first.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,17 +111,16 @@ impl Peer {
         rpc.entries.is_empty() && is_known && rpc.leader_commit > self.sent_commit
     }
 
-    async fn call(&self, request: Request) -> Result<Response, CallError> {
-        let answer = self.link.call(self.to, self.envelope(request)).await?;
-        match rpc::decode(&answer)? {
+    async fn call_within(&self, limit: Duration, request: Request) -> Result<Response, CallError> {
+        let request = self.envelope(request);
+        let limit = limit + self.link.allowance(self.to, request.len());
+        let answer = tokio::time::timeout(limit, self.link.call(self.to, request)).await;
+
+        match rpc::decode(&answer.map_err(|_| CallError::Late(limit))??)? {
             Response::Failed(reason) => Err(CallError::Peer(reason)),
             Response::Full => Err(CallError::Full),
             response => Ok(response),
         }
-    }
-
-    async fn call_within(&self, limit: Duration, request: Request) -> Result<Response, CallError> {
-        tokio::time::timeout(limit, self.call(request)).await.map_err(|_| CallError::Late(limit))?
     }
 
     async fn send(&self, vote: Vote, snapshot: Snapshot<TypeConfig>) -> Result<Vote, CallError> {
@@ -172,7 +173,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         let asked = (rpc.vote, last.or(rpc.prev_log_id));
         self.confirmed = None;
         let began = Instant::now();
-        let answer = self.call(Request::Append(rpc)).await;
+        let answer = self.call_within(CALL_TIMEOUT, Request::Append(rpc)).await;
         self.is_full = matches!(answer, Err(CallError::Full));
         self.confirmed = matches!(answer, Ok(Response::Append(AppendEntriesResponse::Success))).then_some(asked);
         match answer {
@@ -188,7 +189,7 @@ impl RaftNetwork<TypeConfig> for Peer {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, RpcError> {
-        match self.call(Request::Vote(rpc)).await {
+        match self.call_within(CALL_TIMEOUT, Request::Vote(rpc)).await {
             Ok(Response::Vote(response)) => Ok(response),
             Ok(_) => Err(unreachable(&CallError::Answer)),
             Err(e) => Err(unreachable(&e)),

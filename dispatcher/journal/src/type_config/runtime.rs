@@ -2,7 +2,8 @@
 //!
 //! Openraft uses `heartbeat_interval` as the timeout of appends and read barriers, and `election_timeout_min` as the
 //! timeout of vote requests. Both settings are short here, because they also control how long followers refuse votes.
-//! As timeouts they would be too short: with a slow disk or a slow network, nothing would ever be committed.
+//! As timeouts they would be too short: with a slow disk or a slow network, nothing would ever be committed. So
+//! they never end here, and [`crate::raft::network`] gives each request a timeout that suits its size and its peer.
 //!
 //! Openraft also wakes up every one and a half heartbeat intervals for a tick, even if ticks are disabled, as they are
 //! here. In an idle cluster of sixty nodes that would be a thousand wake-ups per second. The tick is the only thing
@@ -12,11 +13,11 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use std::future::Future;
 use std::time::Duration;
 
-/// The minimum of all timeouts that openraft sets.
-const TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// Openraft's timeouts of requests are shorter than this, and its other ones are not.
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_millis(100);
 
-/// Added to the wait for a tick.
-const TICK_NEVER: Duration = Duration::from_secs(365 * 24 * 3_600);
+/// Added to a wait that must not end.
+const NEVER: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// Tokio with longer timeouts.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -47,15 +48,16 @@ impl AsyncRuntime for PatientRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline + TICK_NEVER)
+        TokioRuntime::sleep_until(deadline + NEVER)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(TIMEOUT_MIN), future)
+        let is_of_request = duration < REQUEST_TIMEOUT_MAX;
+        TokioRuntime::timeout(if is_of_request { NEVER } else { duration }, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline + TIMEOUT_MIN, future)
+        TokioRuntime::timeout_at(deadline, future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -119,7 +119,10 @@ async fn respond_now(api: &Api, outcome: &SubmitOutcome, minimal: bool, warnings
     }
     if api.backend.ledger().applied() < outcome.index {
         // If the time runs out, the response has the short form.
-        drop(tokio::time::timeout(APPLY_TIME_MAX, api.backend.wait_until_applied(outcome.index)).await);
+        drop(
+            tokio::time::timeout(api.backend.limit(APPLY_TIME_MAX), api.backend.wait_until_applied(outcome.index))
+                .await,
+        );
     }
     match current_job(api, outcome.id) {
         Some((job, names)) => Response::json_with_status(

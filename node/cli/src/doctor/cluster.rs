@@ -12,6 +12,8 @@ use relais_protocol::time::UnixMs;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
+/// The subject of all checks that need a cluster that responds.
+const ALL_OF_THE_CLUSTER: &str = "nodes, clocks, queues, schedules, certificates and tokens";
 /// The causes of planned changes of the dispatcher.
 const PLANNED_CAUSES: [&str; 2] = ["start", "handover"];
 /// This many unplanned failovers a day are a warning.
@@ -33,6 +35,7 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
         findings.push(check_address(address, version.map_err(Failure::from)));
     }
     if responding == 0 {
+        findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "no node responds", ""));
         return Ok(findings);
     }
     let client = options.client()?;
@@ -44,6 +47,7 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
         }
         Err(failure) => {
             findings.push(Finding::bad("cluster", failure.to_string(), "fix this first: the other checks need it"));
+            findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "the status of the cluster can't be read", ""));
             return Ok(findings);
         }
     };
@@ -53,18 +57,19 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
     findings.extend(check_rows(&client, "/v1/cluster/failovers", "failovers", check_failovers).await);
     match read::<types::Certificates>(&client, "/v1/cluster/certificates").await {
         Ok((certificates, now)) => findings.extend(check_certificates(&certificates, now)),
-        // Nodes of earlier versions don't have this.
-        Err(Failure::Refused(_)) => {}
+        Err(failure @ Failure::Refused(_)) => findings.push(Finding::unanswered("certificates", failure)),
         Err(failure) => findings.push(Finding::bad("certificates", failure.to_string(), "try again")),
     }
     findings.extend(connections::check(&client, data_dir).await);
-    // Only admins may list the tokens.
-    if let Ok(response) = client.send(&Request::get("/v1/tokens")).await {
-        let tokens: Vec<types::Token> = response.rows("tokens")?;
-        findings.push(check_tokens(&tokens, response.date));
-        if tokens.iter().all(|token| token.kind == "join") {
-            findings.extend(check_rows(&client, "/v1/nodes", "nodes", check_open_nodes).await);
+    match client.send(&Request::get("/v1/tokens")).await {
+        Ok(response) => {
+            let tokens: Vec<types::Token> = response.rows("tokens")?;
+            findings.push(check_tokens(&tokens, response.date));
+            if tokens.iter().all(|token| token.kind == "join") {
+                findings.extend(check_rows(&client, "/v1/nodes", "nodes", check_open_nodes).await);
+            }
         }
+        Err(failure) => findings.push(Finding::unanswered("tokens", failure)),
     }
     Ok(findings)
 }
@@ -126,7 +131,7 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
     let availability = if cluster.high_availability && !cluster.on_one_machine {
         Finding::good("high availability", survives)
     } else {
-        Finding::warning("high availability", survives, "run three nodes on three machines")
+        Finding::warning("high availability", survives, "run three nodes on three machines that can dial each other")
     };
     let dispatcher = match &cluster.dispatcher {
         Some(name) => Finding::good("dispatcher", format!("{name}, epoch {}", cluster.epoch)),

@@ -6,11 +6,15 @@ use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Returns a warning for each. It finds none if this machine has no node, or the caller may not list connections.
+/// Returns a warning for each. It finds none if this machine has no node.
 pub(super) async fn check(client: &Client, data_dir: &Path) -> Vec<Finding> {
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
     let Some(journal) = device(&data_dir.join("journal")) else { return Vec::new() };
-    let Ok(response) = client.send(&Request::get("/v1/connections")).await else { return Vec::new() };
+    let response = match client.send(&Request::get("/v1/connections")).await {
+        Ok(response) => response,
+        Err(failure) => return vec![Finding::unanswered("connections", failure)],
+    };
+
     let warning = |connection: Value| {
         let (name, path) = (connection["name"].as_str()?, connection["path"].as_str()?);
         let is_local = matches!(connection["type"].as_str()?, "file" | "sqlite");

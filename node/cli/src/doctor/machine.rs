@@ -67,7 +67,8 @@ fn check_open_files(limits: Option<&str>) -> Finding {
 
 fn check_disk(data_dir: &Path) -> Option<Finding> {
     if !data_dir.exists() {
-        return None;
+        let why = format!("there is no data directory at {}", data_dir.display());
+        return Some(Finding::skipped("disk and journal", why, "if a node runs on this machine, give its --data-dir"));
     }
     let subject = format!("disk of {}", data_dir.display());
     let stat = match statvfs(data_dir) {

@@ -5,8 +5,10 @@ use crate::doctor::{Finding, PROBE_TIMEOUT};
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, plural};
 use futures::{StreamExt, stream};
-use relais_client::{Client, Request, types};
+use relais_client::url::Address;
+use relais_client::{Client, Request, Response, types};
 use relais_host::clock::Clock;
+use relais_host::metrics::machine_id;
 use relais_protocol::limits::LABEL;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
@@ -34,9 +36,16 @@ pub(super) async fn check_nodes(
         .await;
     findings.extend(nodes.iter().filter_map(check_node_status));
     let differences: Vec<_> = probes.iter().filter_map(|(name, _, ms)| Some((name.clone(), (*ms)?))).collect();
+    let uncompared: Vec<&str> = probes.iter().filter(|(.., ms)| ms.is_none()).map(|(name, ..)| name.as_str()).collect();
+    let skipped_clocks = (!uncompared.is_empty() && !differences.is_empty()).then(|| {
+        let why = format!("this machine can't ask {} for the time", uncompared.join(", "));
+        Finding::skipped("clocks", why, "the nodes compare their clocks, too: `relais nodes` names a wrong one")
+    });
+
     let is_new = |finding: &Finding| !known.contains(&finding.detail);
     findings.extend(probes.into_iter().flat_map(|(_, findings, _)| findings).filter(is_new));
     findings.push(check_clocks(&differences));
+    findings.extend(skipped_clocks);
     Ok(findings)
 }
 
@@ -45,6 +54,8 @@ fn check_node_status(node: &types::Node) -> Option<Finding> {
     let reason = node.reason.clone().unwrap_or_default();
     let detail = format!("{} {reason}", node.status);
     match node.status.as_str() {
+        // The cluster has found that its clock is wrong.
+        "online" if !reason.is_empty() => Some(Finding::warning(subject, reason, "")),
         "online" | "joining" | "left" => None,
         "draining" => {
             Some(Finding::warning(subject, detail, format!("end it with `relais node undrain {}`", node.name)))
@@ -81,6 +92,10 @@ async fn check_node(
         Ok(client) => client.send(&Request::probe("/readyz?verbose", PROBE_TIMEOUT)).await.map_err(Failure::from),
         Err(failure) => Err(failure),
     };
+    if let Some(finding) = why_not_asked(node, &address, &response) {
+        return (node.name.clone(), vec![finding], None);
+    }
+
     let findings = match &response {
         Ok(response) => check_readiness(&subject, response.json().unwrap_or_default()),
         Err(failure) => {
@@ -97,6 +112,22 @@ async fn check_node(
     };
     let date = response.ok().and_then(|response| response.date);
     (node.name.clone(), findings, date.map(|date| clock_difference_ms(date, sent, clock.unix())))
+}
+
+/// Returns a finding if the request was not one to this node. By default, every node serves its API at the same loopback
+/// address, and so the node on this machine would answer for all.
+fn why_not_asked(node: &types::Node, address: &Address, response: &Result<Response, Failure>) -> Option<Finding> {
+    let responder = response.as_ref().ok().and_then(|response| response.node.as_deref());
+    let is_elsewhere = address.is_loopback() && node.machine != machine_id();
+
+    let why = match responder {
+        Some(name) if name == node.name => return None,
+        _ if is_elsewhere => format!("its API listens only on its own machine, at {address}"),
+        Some(name) => format!("node {name} responds at the address that it advertises, {address}"),
+        None => return None,
+    };
+    let next = "run `relais doctor` on its machine, or give it an address of its own with --http or --advertise-http";
+    Some(Finding::skipped(format!("node {}", node.name), why, next))
 }
 
 /// Returns by how much a node's clock differs at least. The node has read `date` at some time between `sent` and `received`.
@@ -210,6 +241,23 @@ mod tests {
         assert_eq!((finding.level, finding.detail.as_str()), (Level::Bad, "not ready: journal: full"));
         let warned = check_readiness("node a", parse(json!({"ready": true, "warnings": ["plain"]})));
         assert_eq!([warned[0].level, warned[1].level], [Level::Good, Level::Warning]);
+    }
+
+    #[test]
+    fn no_node_answers_for_another_one() {
+        let why = |machine: String, address: &str, responder: Option<&str>| {
+            let node = parse(json!({"name": "b", "machine": machine}));
+            let answer =
+                |name: &str| Response { status: 200, body: Default::default(), date: None, node: Some(name.into()) };
+            let response = responder.map(answer).ok_or(Failure::Unreachable(Vec::new()));
+            why_not_asked(&node, &address.parse().unwrap(), &response).map(|finding| (finding.level, finding.detail))
+        };
+        let (level, detail) = why("other".into(), "127.0.0.1:7700", Some("a")).unwrap();
+        assert!(level == Level::Skipped && detail.contains("only on its own machine"), "{detail}");
+        assert!(why("other".into(), "127.0.0.1:7700", None).is_some(), "nothing is wrong with that node");
+        assert!(why("other".into(), "balancer.test:7700", Some("a")).unwrap().1.contains("node a responds"));
+        assert_eq!(why("other".into(), "127.0.0.1:7700", Some("b")), None, "a tunnel leads to it");
+        assert_eq!(why(machine_id(), "127.0.0.1:7700", None), None, "it should respond, which is a warning");
     }
 
     #[test]

@@ -39,6 +39,12 @@ impl HostPort {
         self.port
     }
 
+    /// Returns whether the host is a name, and not an IP address.
+    #[must_use]
+    pub fn is_name(&self) -> bool {
+        self.host.parse::<IpAddr>().is_err()
+    }
+
     /// Returns all socket addresses of this host. Blocks on the system's resolver, unless the host is an IP address.
     ///
     /// # Errors

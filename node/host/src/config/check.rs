@@ -5,6 +5,7 @@ use super::file::FileError;
 use super::layer::{Layer, Origin, RawSetting};
 use super::names::{LABELS_MAX, NodeName, check_label};
 use super::{JoinTarget, JoinToken, LogFormat, SLOTS_MAX, StartConfig};
+use crate::data_dir::Folders;
 use relais_protocol::size;
 use relais_protocol::time::parse_duration_ms;
 use std::collections::BTreeMap;
@@ -59,6 +60,11 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
     let name_given = all.name.is_some();
     let name = parsed("name", all.name, |text| text.parse::<NodeName>().map_err(|e| e.to_string()))?;
     let witness = switch("witness", all.witness)?;
+    let worker_only = switch("worker_only", all.worker_only)?;
+    if witness && worker_only {
+        let why = "a witness only votes, and a worker-only node never does; give --witness or --worker-only, not both";
+        return Err(ConfigError::Conflict(why.to_owned()));
+    }
     let listen_address = |text: &str| address::parse_listen(text).map_err(|e| e.to_string());
     let http = parsed("http", all.http, listen_address)?.unwrap_or(HTTP_DEFAULT);
     let listen = parsed("listen", all.listen, listen_address)?.unwrap_or(LISTEN_DEFAULT);
@@ -82,10 +88,12 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
         "" => Err("is empty; give the path of a folder".to_owned()),
         _ => Ok(PathBuf::from(text)),
     })?;
+    let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT));
+    let was_used = Folders::of(data_dir.clone()).identity().exists();
     Ok(StartConfig {
         name: name.unwrap_or_else(|| NodeName::from_host_name(host_name)),
         name_given,
-        data_dir: data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT)),
+        data_dir,
         http,
         http_tls,
         listen,
@@ -107,7 +115,8 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
         health_command: parsed("health_command", all.health_command, not_blank)?,
         labels: labels(all.labels)?,
         witness,
-        join: join(all.join, all.token)?,
+        worker_only,
+        join: join(all.join, all.token, was_used)?,
         min_free: parsed("min_free", all.min_free, size::parse_bytes)?.unwrap_or(MIN_FREE_DEFAULT),
         stop_timeout_ms: parsed("stop_timeout", all.stop_timeout, duration)?.unwrap_or(STOP_TIMEOUT_DEFAULT_MS),
         max_output: parsed("max_output", all.max_output, max_output)?,
@@ -224,20 +233,24 @@ fn labels(given: BTreeMap<String, RawSetting>) -> Result<BTreeMap<String, String
     checked.collect()
 }
 
-fn join(address: Option<RawSetting>, token: Option<RawSetting>) -> Result<Option<JoinTarget>, ConfigError> {
+fn join(
+    address: Option<RawSetting>,
+    token: Option<RawSetting>,
+    was_used: bool,
+) -> Result<Option<JoinTarget>, ConfigError> {
     let conflict = |text: &str| Err(ConfigError::Conflict(text.to_owned()));
     match (address, token) {
         (None, None) => Ok(None),
-        (Some(_), None) => conflict(
-            "--join needs the cluster's join token; create one there with `relais token create`, and give it with \
-             --token",
-        ),
+        (Some(address), None) if was_used => {
+            Ok(parsed("join", Some(address), advertised)?.map(|addr| JoinTarget { addr, token: None }))
+        }
+        (Some(_), None) => conflict(JoinTarget::NEEDS_TOKEN),
         (None, Some(_)) => conflict("a join token needs --join ADDR: the QUIC address of a node of the cluster"),
         (Some(address), Some(token)) => {
             let addr = parsed("join", Some(address), advertised)?;
             let secret = JoinToken::parse(&token.text)
                 .map_err(|reason| ConfigError::invalid("token", "…", token.origin, reason))?;
-            Ok(addr.map(|addr| JoinTarget { addr, token: secret }))
+            Ok(addr.map(|addr| JoinTarget { addr, token: Some(secret) }))
         }
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         ("container_options", &all.container_options, or_derived(given(&all.container_options), "none")),
         ("health_command", &all.health_command, or_derived(given(&all.health_command), "none")),
         ("witness", &all.witness, config.witness.to_string()),
+        ("worker_only", &all.worker_only, config.worker_only.to_string()),
         ("join", &all.join, or_derived(given(&all.join), "none: starts a cluster")),
         ("token", &all.token, derived(if all.token.is_some() { "a secret" } else { "none" })),
         ("min_free", &all.min_free, given(&all.min_free).unwrap_or_else(|| format!("{}MiB", config.min_free >> 20))),

@@ -56,6 +56,7 @@ struct Keys {
     #[serde(default)]
     labels: BTreeMap<String, Spanned<Value>>,
     witness: Option<Spanned<bool>>,
+    worker_only: Option<Spanned<bool>>,
     join: Option<Spanned<String>>,
     token: Option<Spanned<String>>,
     min_free: Option<Spanned<String>>,
@@ -145,6 +146,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Layer, FileError> {
         health_command: string(keys.health_command),
         labels: labels.collect::<Result<_, FileError>>()?,
         witness: switch(keys.witness),
+        worker_only: switch(keys.worker_only),
         join: string(keys.join),
         token: string(keys.token),
         min_free: string(keys.min_free),

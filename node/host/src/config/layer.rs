@@ -46,6 +46,7 @@ pub struct Layer {
     pub health_command: Option<RawSetting>,
     pub labels: BTreeMap<String, RawSetting>,
     pub witness: Option<RawSetting>,
+    pub worker_only: Option<RawSetting>,
     pub join: Option<RawSetting>,
     pub token: Option<RawSetting>,
     pub min_free: Option<RawSetting>,
@@ -90,6 +91,7 @@ impl Layer {
         replace(&mut self.health_command, upper.health_command);
         self.labels.extend(upper.labels);
         replace(&mut self.witness, upper.witness);
+        replace(&mut self.worker_only, upper.worker_only);
         replace(&mut self.join, upper.join);
         replace(&mut self.token, upper.token);
         replace(&mut self.min_free, upper.min_free);

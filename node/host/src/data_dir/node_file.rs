@@ -2,9 +2,9 @@
 
 use super::DataDirError;
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Incarnation, NodeId};
+use relais_protocol::network::NodeAddress;
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 
 /// The format of a directory that versions before 0.6.0 can use, too.
@@ -28,21 +28,16 @@ pub struct NodeFile {
     /// The number of the current journal, from 1. It increases when a damaged journal is moved aside.
     pub journal: u32,
     /// The last known nodes, to connect to after a restart.
-    pub peers: Vec<KnownPeer>,
+    pub peers: Vec<NodeAddress>,
+    /// The `HOST:PORT` of the last `--join`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<String>,
+    /// Whether the node has joined as worker-only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub worker_only: bool,
     /// The highest dispatcher term that this node has seen. Lower ones are refused.
     #[serde(rename = "reign")]
     pub dispatcher_term: DispatcherTerm,
-}
-
-/// The last known address of another node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KnownPeer {
-    /// The id of the node.
-    pub node: NodeId,
-    /// The name of that node.
-    pub name: String,
-    /// The address that it advertised.
-    pub addr: SocketAddr,
 }
 
 impl Default for NodeFile {
@@ -55,6 +50,8 @@ impl Default for NodeFile {
             incarnation: Incarnation(0),
             journal: 1,
             peers: Vec::new(),
+            join: None,
+            worker_only: false,
             dispatcher_term: DispatcherTerm::default(),
         }
     }

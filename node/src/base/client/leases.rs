@@ -49,7 +49,7 @@ impl DispatcherClient {
     ) -> Result<LeaseGrant, ProposeFailed> {
         let mut open_request = OpenRequest { client: self.clone(), id: request.id, answered: false };
         let deadline = Instant::now() + wait;
-        let held_until = deadline.max(Instant::now() + HOLD_LIMIT);
+        let held_until = deadline.max(self.hold_until());
         let mut again = false;
         loop {
             if self.shortages.space() == Space::Out {
@@ -98,7 +98,7 @@ impl DispatcherClient {
     }
 
     async fn withdraw(self: Arc<Self>, request: LeaseRequestId) {
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let deadline = self.hold_until();
         while Instant::now() < deadline {
             match self.node.election.view().dispatcher {
                 Some(dispatcher) if dispatcher == self.node.id => return self.node.dispatcher.withdraw(request),
@@ -117,7 +117,7 @@ impl DispatcherClient {
         self: Arc<Self>,
         heartbeat: LeaseHeartbeat,
     ) -> Result<HeartbeatAnswer, ProposeFailed> {
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let deadline = self.hold_until();
         loop {
             let mut changed = self.node.election.changed();
             let result = tokio::select! {

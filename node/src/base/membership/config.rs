@@ -3,6 +3,7 @@
 
 use super::wire::PACKET_BYTES_MAX;
 use foca::{Config, PeriodicParams};
+use relais_core::network::RoundTrip;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
@@ -33,10 +34,19 @@ pub(super) fn is_large(members: u64, was: bool) -> bool {
     members >= if was { SMALL_BELOW } else { LARGE_FROM }
 }
 
-/// Returns the settings of the gossip library, for many members or for few.
-pub(super) fn foca_config(is_large: bool) -> Config {
+/// The same for the round trip, in ms. A relayed probe takes two, and the short intervals give it 200 ms.
+const FAR_FROM_MS: u64 = 100;
+const NEAR_BELOW_MS: u64 = 70;
+
+/// Whether the members are far apart. `was` is the result before.
+pub(super) fn is_far(round_trip: RoundTrip, was: bool) -> bool {
+    round_trip.ms() >= if was { NEAR_BELOW_MS } else { FAR_FROM_MS }
+}
+
+/// Returns the settings of the gossip library, with the long intervals or the short ones.
+pub(super) fn foca_config(is_slow: bool) -> Config {
     // A suspicion, and its refutation, need a few rounds to reach all members.
-    let (probe_ms, gossip_ms, down_after_ms) = if is_large { (6_000, 4_000, 20_000) } else { (600, 300, 2_500) };
+    let (probe_ms, gossip_ms, down_after_ms) = if is_slow { (6_000, 4_000, 20_000) } else { (600, 300, 2_500) };
     let every =
         |ms, members| Some(PeriodicParams { frequency: Duration::from_millis(ms), num_members: count(members) });
     Config {

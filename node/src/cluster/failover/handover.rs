@@ -34,7 +34,7 @@ impl Handover {
 }
 
 /// The number of elections that the target may start, and the time for the first one. Each further one has twice as
-/// long.
+/// long. All times here are for a local network, and grow with the distance.
 const ELECTIONS_MAX: u32 = 4;
 const ELECTION_LIMIT: Duration = Duration::from_millis(100);
 /// Time for each other step.
@@ -56,12 +56,16 @@ async fn wait_until_caught_up(journal: &dyn Journal, target: RaftId) {
 }
 
 impl Handover {
+    fn step_limit(&self) -> Duration {
+        self.node.network.limit(STEP_LIMIT)
+    }
+
     /// Hands the role over, from this node or from another one.
     pub(crate) async fn hand_over(self: Arc<Self>, to: Option<NodeId>) -> Result<NodeId, OperationFailed> {
         let view = self.node.election.view();
         match view.dispatcher {
             Some(node) if node == self.node.id => self.hand_over_here(to).await,
-            Some(node) => match self.node.ask(node, &Call::Handover(to), STEP_LIMIT * 4).await? {
+            Some(node) => match self.node.ask(node, &Call::Handover(to), self.step_limit() * 4).await? {
                 Reply::HandedOver(next) => Ok(next),
                 _ => Err(self.node.no_answer(node)),
             },
@@ -120,19 +124,22 @@ impl Handover {
         target: RaftId,
         drained: impl Future<Output = ()>,
     ) -> Result<(), String> {
-        timeout(STEP_LIMIT, drained).await.map_err(|_| "proposals in flight did not end in time".to_owned())?;
+        timeout(self.step_limit(), drained).await.map_err(|_| "proposals in flight did not end in time".to_owned())?;
         self.elect(target).await
     }
 
     /// Waits until the target has the whole log, and lets it start elections until it has the role.
     async fn elect(self: Arc<Self>, target: RaftId) -> Result<(), String> {
         let journal = self.node.journal().ok_or("the journal has not started")?;
-        timeout(STEP_LIMIT, wait_until_caught_up(&*journal, target))
+        timeout(self.step_limit(), wait_until_caught_up(&*journal, target))
             .await
             .map_err(|_| "the target did not catch up in time".to_owned())?;
+
+        let timing = ElectionConfig::default().at_distance(self.node.network.round_trip());
+        let first_limit = ELECTION_LIMIT + Duration::from_millis(timing.election_ms);
         for attempt in 0..ELECTIONS_MAX {
             // A refusal comes at once, so it costs only the first, short limit. The longer ones are for slow disks.
-            if self.clone().start_election_at(target, ELECTION_LIMIT * (1 << attempt)).await? {
+            if self.clone().start_election_at(target, first_limit * (1 << attempt)).await? {
                 return Ok(());
             }
         }
@@ -146,7 +153,7 @@ impl Handover {
         let request = Control::StartElection { dispatcher_term: self.node.election.view().dispatcher_term };
         let request = Bytes::from(codec::encode(codec::FORMAT, &request));
         let net = self.node.transport().ok_or("the transport has not started")?;
-        let answer = net.call(target.node(), Purpose::Election, request, STEP_LIMIT).await;
+        let answer = net.call(target.node(), Purpose::Election, request, self.step_limit()).await;
         answer.map_err(|error| format!("the target did not answer: {error}"))?;
         Ok(timeout(limit, changed.until_dispatcher(target.node())).await.is_ok())
     }

@@ -21,7 +21,7 @@ pub(super) struct Holder {
 }
 
 /// Returns the nodes that can keep copies of the output of `source`. Nodes that have been gone for longer than the
-/// setting `replace_after` are left out.
+/// setting `replace_after` are left out. So are worker-only nodes, which get no data but that of their own jobs.
 pub(super) fn holders(ledger: &Ledger, source: NodeId, now: UnixMs) -> Vec<Holder> {
     let domain = ledger.node(source).map(failure_domain);
     let patience_ms = ledger.settings().replace_after_ms;
@@ -30,7 +30,7 @@ pub(super) fn holders(ledger: &Ledger, source: NodeId, now: UnixMs) -> Vec<Holde
         NodeState::Offline | NodeState::Left => now.0.saturating_sub(row.since.0) <= patience_ms,
         NodeState::Joining => false,
     };
-    let can_hold = |row: &&NodeRow| row.id != source && !row.facts.witness && stays(row);
+    let can_hold = |row: &&NodeRow| row.id != source && !row.facts.witness && !row.is_worker_only() && stays(row);
     let holder = |row: &NodeRow| Holder {
         node: row.id,
         shares_fate: domain == Some(failure_domain(row)),

@@ -90,7 +90,7 @@ async fn a_slow_and_lossy_path_causes_no_disconnect() {
     let cluster = Cluster::new(1);
     let (low, high) = (cluster.node(1), cluster.node(2));
     let way = relay(high.net.local_addr(), Duration::from_millis(100), 5).await;
-    low.net.set_peers(vec![Peer { node: high.id, addr: way, near: true, urgent: false }]);
+    low.net.set_peers(vec![Peer { addrs: vec![way], ..high.peer() }]);
     eventually("connected", || low.net.connected() == [high.id] && high.net.connected() == [low.id]).await;
     let began = tokio::time::Instant::now();
     for n in 1..=3 {
@@ -124,7 +124,7 @@ async fn a_far_connection_is_replaced_after_a_failed_attempt() {
         }
     });
     let refused = || low.net.counters().refused.values().sum::<u64>();
-    low.net.set_peers(vec![Peer { addr, ..high.peer() }]);
+    low.net.set_peers(vec![Peer { addrs: vec![addr], ..high.peer() }]);
     eventually("an attempt has failed", || refused() > 0).await;
     assert_eq!(dial(), far_client, "the far connection is still in use");
     low.net.set_peers(vec![high.peer()]);

@@ -35,7 +35,7 @@ async fn expired_certificates_are_refused_on_both_sides() {
 async fn a_server_with_the_wrong_node_id_is_refused() {
     let cluster = Cluster::new(1);
     let (low, high) = (cluster.node(1), cluster.node(2));
-    low.net.set_peers(vec![Peer { node: NodeId(3), addr: high.net.local_addr(), near: true, urgent: false }]);
+    low.net.set_peers(vec![Peer { node: NodeId(3), ..high.peer() }]);
     eventually("the dialling node notices the wrong name", || low.refused(Refusal::OtherNode) > 0).await;
     assert!(low.net.connected().is_empty() && high.net.connected().is_empty());
 }

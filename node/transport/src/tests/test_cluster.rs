@@ -172,7 +172,7 @@ impl Node {
     }
 
     pub(super) fn peer(&self) -> Peer {
-        Peer { node: self.id, addr: self.net.local_addr(), near: true, urgent: false }
+        Peer { node: self.id, addrs: vec![self.net.local_addr()], near: true, urgent: false, is_checked: false }
     }
 
     pub(super) async fn echo(&self, to: &Self, purpose: Purpose, text: &'static str) -> Result<Bytes, CallError> {

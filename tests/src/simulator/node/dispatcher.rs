@@ -180,7 +180,11 @@ impl Simulation {
                 if let Some(process) = self.node(id).process.as_deref_mut() {
                     process.dispatcher.unanswered_orders.insert(call, to);
                 }
-                self.schedule_in_process(id, ORDERS_ANSWERED_MS, ProcessEvent::CallTimedOut(call));
+                self.schedule_in_process(
+                    id,
+                    ORDERS_ANSWERED_MS + self.allowance_ms(id),
+                    ProcessEvent::CallTimedOut(call),
+                );
                 self.send(id, to, Message::Orders(call, Orders { dispatcher_term, incarnation, orders }));
             }
             Effect::Drained => self.finish_handover(id),

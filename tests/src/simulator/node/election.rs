@@ -12,9 +12,9 @@ use relais_worker::core::Input as WorkerInput;
 
 /// The silence after which a dispatcher counts as dead, in ms.
 const LEASE_MS: u64 = 400;
-/// The longest time from a voter's yes to the election that follows, in ms: a confirm round, and the wait for the vote
-/// lease.
-const CANDIDACY_DELAY_MS: u64 = 300;
+/// The longest time from a voter's yes to the election that follows is a confirm round, and this wait for the vote lease,
+/// in ms.
+const CANDIDACY_DELAY_MS: u64 = 150;
 /// A dispatcher without progress for this long stops its heartbeats, in ms.
 const NO_PROGRESS_MS: u64 = 1_000;
 /// A node that is not the dispatcher sends only every fourth heartbeat.
@@ -80,8 +80,8 @@ impl Simulation {
 
     fn probe(&mut self, id: NodeId, of: NodeId) {
         let is_cut = self.network.link(id, of).cuts > 0 || self.network.link(of, id).cuts > 0;
-        if self.node(of).process.is_none() && !is_cut {
-            let delay = self.network_rng.range(1, 5);
+        if self.node(of).process.is_none() && !is_cut && self.can_dial(id, of) {
+            let delay = self.network_rng.range(1, 5) + self.network.link(id, of).delay.0 * 2;
             self.schedule_in_process(id, delay, ProcessEvent::PortClosed(of));
         }
     }
@@ -108,9 +108,11 @@ impl Simulation {
     fn record_candidacy(&mut self, id: NodeId) {
         let now = self.now;
         let Some(against) = self.dispatcher().filter(|against| *against != id) else { return };
+        let round_ms = self.process(id).map_or(0, |process| process.election.config().round_ms);
+        let steady_ms = LEASE_MS + round_ms + CANDIDACY_DELAY_MS;
         let steady = |contact: &DispatcherContact| {
             let fresh = now - contact.last < LEASE_MS;
-            contact.dispatcher == against && fresh && now - contact.since >= LEASE_MS + CANDIDACY_DELAY_MS
+            contact.dispatcher == against && fresh && now - contact.since >= steady_ms
         };
         let voters = self.node(id).members().voters();
         let votes = |node: NodeId| voters.iter().any(|raft| raft.node() == node);
@@ -127,7 +129,7 @@ impl Simulation {
         let Some(process) = self.node(id).process.as_deref_mut() else { return };
         process.heartbeats += 1;
         let mono = process.mono(now);
-        let turning = now - process.dispatcher.progress_at < NO_PROGRESS_MS;
+        let turning = now - process.dispatcher.progress_at < NO_PROGRESS_MS + process.network.round_trip.allowance_ms();
         let leads = process.election.leads();
         let quiet = process.leaving || !process.heartbeats.is_multiple_of(FOLLOWER_HEARTBEAT_DIVISOR);
         if leads && !turning || !leads && quiet {
@@ -221,6 +223,7 @@ impl Simulation {
             Timer::DispatcherCore => self.on_core_tick(id),
             Timer::Worker => self.on_worker_tick(id),
             Timer::Voters => {
+                self.on_network_tick(id);
                 self.continue_removal(id);
                 self.reconcile_voters(id);
             }

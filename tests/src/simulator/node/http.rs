@@ -51,7 +51,7 @@ impl Simulation {
                 ids.push(submit.id);
             }
         }
-        let until = now + HELD_MS;
+        let until = now + HELD_MS + self.allowance_ms(id);
         if let Some(process) = self.node(id).process.as_deref_mut() {
             process.requests.held.insert(call, Request { client, records, until });
         }
@@ -77,7 +77,7 @@ impl Simulation {
         };
         let records = request.records.clone();
         process.requests.tries.insert(number, call);
-        self.schedule_in_process(id, TRY_LIMIT_MS, ProcessEvent::CallTimedOut(number));
+        self.schedule_in_process(id, TRY_LIMIT_MS + self.allowance_ms(id), ProcessEvent::CallTimedOut(number));
         self.send(id, dispatcher, Message::Propose(number, records));
     }
 

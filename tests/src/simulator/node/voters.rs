@@ -47,8 +47,9 @@ impl Simulation {
         let log = process.raft.log().members();
         let (voters, learners) = (log.voters(), log.learners.clone());
         let members = Membership { leader: process.raft.id, voters, learners, is_joint: log.is_joint() };
-        let connected = self.ids.iter().copied().filter(|other| *other != id && self.is_connected(id, *other));
-        Some(Facts::new(process.mono(self.now), members, connected.collect(), &process.ledger, |row| &row.name))
+        let connected = self.ids.iter().copied().filter(|other| self.is_connected(id, *other)).collect();
+        let links = &process.network.links;
+        Some(Facts::new(process.mono(self.now), members, connected, links, &process.ledger, |row| &row.name))
     }
 
     /// Returns the journals on which the dispatcher `id` can count: its own, and those of the nodes that it reaches and
@@ -76,8 +77,9 @@ impl Simulation {
         }
     }
 
-    fn is_connected(&self, id: NodeId, other: NodeId) -> bool {
-        self.process(other).is_some() && self.network.is_open(id, other)
+    /// Returns whether a node has a connection to another one that runs.
+    pub(crate) fn is_connected(&self, id: NodeId, other: NodeId) -> bool {
+        other != id && self.process(other).is_some() && self.network.is_connected(id, other)
     }
 
     /// Returns the process of a node, unless it is down.

@@ -128,7 +128,7 @@ impl Simulation {
     fn send_report(&mut self, id: NodeId, to: NodeId, number: u64, report: Box<Report>) {
         let call = self.new_call();
         self.node(id).worker_state.reported.insert(call, number);
-        self.schedule_in_process(id, REPORT_ANSWERED_MS, ProcessEvent::CallTimedOut(call));
+        self.schedule_in_process(id, REPORT_ANSWERED_MS + self.allowance_ms(id), ProcessEvent::CallTimedOut(call));
         self.send(id, to, Message::Report(call, report));
     }
 

@@ -230,9 +230,14 @@ impl Simulation {
     pub(crate) fn send_to_any_node(&mut self, records: Vec<Record>) {
         let node: Option<NodeId> = self.nodes.iter().find(|node| node.is_responsive()).map(|node| node.id);
         if let Some(node) = node {
-            let call = self.new_call();
-            self.on_request(node, usize::MAX, call, records);
+            self.send_to_node(node, records);
         }
+    }
+
+    /// Sends records to a node, without waiting for the answer.
+    pub(crate) fn send_to_node(&mut self, node: NodeId, records: Vec<Record>) {
+        let call = self.new_call();
+        self.on_request(node, usize::MAX, call, records);
     }
 }
 

@@ -1,14 +1,16 @@
 //! Tests of the survival sentence, as a table of clusters.
 
 use super::*;
+use crate::network::links::tests::connected;
 
 /// The nodes of a cluster. `+n1@a` is a voter on machine `a` that is up. The sign is `-` if it is down, and `.` if it
 /// is up but no voter. A witness has a name with `w`, and `@#r` is a failure domain.
 fn nodes(text: &str) -> Vec<SurvivalNode> {
-    let node = |word: &str| {
+    let node = |(id, word): (u32, &str)| {
         let (sign, rest) = word.split_at(1);
         let (name, domain) = rest.split_once('@').unwrap_or((rest, rest));
         SurvivalNode {
+            id: NodeId(id),
             name: name.to_owned(),
             domain: domain.trim_start_matches('#').to_owned(),
             labelled: domain.starts_with('#'),
@@ -17,11 +19,17 @@ fn nodes(text: &str) -> Vec<SurvivalNode> {
             up: sign != "-",
         }
     };
-    text.split_whitespace().map(node).collect()
+    (1..).zip(text.split_whitespace()).map(node).collect()
+}
+
+/// Returns links between all nodes.
+fn all_links() -> Links {
+    let pairs: Vec<_> = combinations(7, 2).iter().map(|pair| (pair[0] as u32 + 1, pair[1] as u32 + 1, 1)).collect();
+    connected(&pairs)
 }
 
 fn describe(text: &str) -> (String, bool) {
-    let survival = survival(&nodes(text), &Settings::default());
+    let survival = survival(&nodes(text), &all_links(), &Settings::default());
     (survival.sentence, survival.any_one)
 }
 
@@ -78,7 +86,11 @@ fn nodes_on_one_machine_fail_together() {
     ];
     for (cluster, sentence, any_one) in cases {
         assert_eq!(describe(cluster), (sentence.to_owned(), any_one), "{cluster}");
-        assert_eq!(survival(&nodes(cluster), &Settings::default()).is_shared, sentence.starts_with("All"), "{cluster}");
+        assert_eq!(
+            survival(&nodes(cluster), &all_links(), &Settings::default()).is_shared,
+            sentence.starts_with("All"),
+            "{cluster}"
+        );
     }
 }
 
@@ -91,9 +103,30 @@ fn a_pair_survives_if_its_takeover_setting_allows_it() {
     ] {
         let mut settings = Settings::default();
         settings.set("takeover", takeover).unwrap();
-        let survival = survival(&nodes("+n1 +n2"), &settings);
+        let survival = survival(&nodes("+n1 +n2"), &all_links(), &settings);
         assert!(survival.sentence.ends_with(expected), "{}", survival.sentence);
         assert_eq!(survival.any_one, any_one);
+    }
+}
+
+#[test]
+fn a_promise_needs_good_links_between_the_voters_that_are_left() {
+    let cases: [(&[(u32, u32, u32)], &str); 4] = [
+        (&[(1, 2, 600), (1, 3, 600), (2, 3, 600)], "survives the loss of any one machine, but not of two"),
+        (
+            &[(1, 2, 5), (1, 3, 5)],
+            "survives the loss of n2 or n3, but perhaps not of n1, because n2 and n3 don't reach each other",
+        ),
+        (
+            &[(1, 2, 900), (1, 3, 900), (2, 3, 900)],
+            "may not survive the loss of n1 or n2 or n3, because the link between n1 and n2 is too poor",
+        ),
+        (&[], "may not survive the loss of n1 or n2 or n3, because it is not known whether n1 and n2 reach each other"),
+    ];
+    for (pairs, sentence) in cases {
+        let survival = survival(&nodes("+n1 +n2 +n3"), &connected(pairs), &Settings::default());
+        assert_eq!(survival.sentence, format!("The cluster {sentence}."));
+        assert_eq!(survival.any_one, survival.dispensable.len() == 3, "{sentence}");
     }
 }
 

@@ -1,6 +1,12 @@
-//! Which losses the cluster would survive now, in a sentence. Pure. Nodes on one machine, or with one `failure_domain`
-//! label, are lost together.
+//! Which losses the cluster would survive now, in a sentence. Nodes on one machine, or with one `failure_domain` label, are
+//! lost together.
+//!
+//! A loss is promised to be survived only if all voters that are left reach each other. A majority around one of them is not
+//! enough: the voter with the longest log may be the one that reaches too few.
 
+use super::{Links, Reach};
+use crate::planted::is_planted;
+use relais_protocol::ids::NodeId;
 use relais_protocol::settings::{Settings, TakeoverPolicy};
 use relais_protocol::time::duration_text;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,30 +16,34 @@ const NAMED_MAX: usize = 6;
 
 /// The properties of a node that matter for failures.
 #[derive(Clone, Debug)]
-pub(crate) struct SurvivalNode {
+pub struct SurvivalNode {
+    /// Its id.
+    pub id: NodeId,
     /// Its name.
-    pub(crate) name: String,
-    /// Its failure domain, see [`failure_domain`](crate::base::node::failure_domain).
-    pub(crate) domain: String,
+    pub name: String,
+    /// Its `failure_domain` label, or else its machine.
+    pub domain: String,
     /// Whether that is from a `failure_domain` label.
-    pub(crate) labelled: bool,
+    pub labelled: bool,
     /// Whether it is a witness.
-    pub(crate) witness: bool,
+    pub witness: bool,
     /// Whether it is a voter.
-    pub(crate) voter: bool,
+    pub voter: bool,
     /// Whether it is up.
-    pub(crate) up: bool,
+    pub up: bool,
 }
 
 /// The failures that the cluster would survive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Survival {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survival {
     /// A description.
-    pub(crate) sentence: String,
+    pub sentence: String,
     /// Whether it would survive the loss of any one machine; if all nodes are on one machine, of any one node.
-    pub(crate) any_one: bool,
+    pub any_one: bool,
     /// Whether several nodes are up, and all fail together.
-    pub(crate) is_shared: bool,
+    pub is_shared: bool,
+    /// The nodes whose loss it would survive, one machine at a time.
+    pub dispensable: BTreeSet<NodeId>,
 }
 
 /// Nodes that fail together.
@@ -57,11 +67,12 @@ impl Unit<'_> {
 }
 
 /// Examines every loss of one, two and three units.
-pub(crate) fn survival(nodes: &[SurvivalNode], settings: &Settings) -> Survival {
+#[must_use]
+pub fn survival(nodes: &[SurvivalNode], links: &Links, settings: &Settings) -> Survival {
     let voters = nodes.iter().filter(|node| node.voter).count();
     let up: Vec<&SurvivalNode> = nodes.iter().filter(|node| node.up).collect();
     let voters_up = up.iter().filter(|node| node.voter).count();
-    let nothing = |why: String| Survival { sentence: format!("Nothing: {why}."), any_one: false, is_shared: false };
+    let nothing = |why: String| Survival { sentence: format!("Nothing: {why}."), ..Survival::default() };
     if voters_up == 0 {
         return nothing("no voter is known to be online".to_owned());
     }
@@ -72,21 +83,29 @@ pub(crate) fn survival(nodes: &[SurvivalNode], settings: &Settings) -> Survival 
     let domains: BTreeSet<&str> = up.iter().map(|node| node.domain.as_str()).collect();
     let shared = up.len() > 1 && domains.len() == 1;
     let (units, others) = units(&up, shared);
-    let failures = Failures { units: &units, voters, settings };
+    let failures = Failures { units: &units, voters, links, settings };
     let place = if up.iter().any(|node| node.labelled) { "failure domain" } else { "machine" };
     let (survived, fatal): (Vec<usize>, Vec<usize>) = (0..units.len()).partition(|at| failures.survives(&[*at]));
     let names = |all: &[usize]| all.iter().map(|at| units[*at].name()).collect::<Vec<_>>().join(" or ");
-    let losses = match (survived.is_empty(), fatal.is_empty()) {
-        (true, _) => format!("does not survive the loss of {}", names(&fatal)),
-        (false, false) => format!("survives the loss of {}, but not of {}", names(&survived), names(&fatal)),
-        (false, true) => failures.describe_combinations(if shared { "node" } else { place }, others),
+    let bad_link = failures.describe_bad_link(&failures.left(&[]));
+    let losses = match (survived.is_empty(), fatal.is_empty(), bad_link) {
+        (false, true, _) => failures.describe_combinations(if shared { "node" } else { place }, others),
+        (true, _, None) => format!("does not survive the loss of {}", names(&fatal)),
+        (true, _, Some(why)) => format!("may not survive the loss of {}, because {why}", names(&fatal)),
+        (false, false, None) => format!("survives the loss of {}, but not of {}", names(&survived), names(&fatal)),
+        (false, false, Some(why)) => {
+            format!("survives the loss of {}, but perhaps not of {}, because {why}", names(&survived), names(&fatal))
+        }
     };
+
     let mut sentence = match shared {
         true => format!("All nodes share one {place}, so the cluster does not survive its loss. It {losses}."),
         false => format!("The cluster {losses}."),
     };
     sentence.extend(failures.describe_takeover());
-    Survival { sentence, any_one: fatal.is_empty(), is_shared: shared }
+
+    let dispensable = survived.iter().flat_map(|at| &units[*at].nodes).map(|node| node.id).collect();
+    Survival { sentence, any_one: fatal.is_empty(), is_shared: shared, dispensable }
 }
 
 /// Returns the units with a voter, by name, and whether any other node is up.
@@ -106,6 +125,7 @@ fn units<'a>(up: &[&'a SurvivalNode], each_alone: bool) -> (Vec<Unit<'a>>, bool)
 struct Failures<'a> {
     units: &'a [Unit<'a>],
     voters: usize,
+    links: &'a Links,
     settings: &'a Settings,
 }
 
@@ -121,7 +141,24 @@ impl Failures<'_> {
         let dispatches = left.iter().any(|node| !node.witness);
         let is_majority = left.len() * 2 > self.voters;
         let takes_over = self.voters == 2 && left.len() == 1 && self.settings.takeover != TakeoverPolicy::Off;
-        dispatches && (is_majority || takes_over)
+        let are_linked = self.describe_bad_link(&left).is_none() || is_planted("promise-ignores-links");
+        dispatches && (is_majority || takes_over) && are_linked
+    }
+
+    /// Describes the first link between these voters that a failover can't count on.
+    fn describe_bad_link(&self, voters: &[&SurvivalNode]) -> Option<String> {
+        let describe = |pair: Vec<usize>| {
+            let one = voters[pair[0]];
+            let other = voters[pair[1]];
+            let both = || format!("{} and {}", one.name, other.name);
+            match self.links.between(one.id, other.id) {
+                Reach::Good => None,
+                Reach::Cut => Some(format!("{} don't reach each other", both())),
+                Reach::Poor(_) => Some(format!("the link between {} is too poor", both())),
+                Reach::Unknown => Some(format!("it is not known whether {} reach each other", both())),
+            }
+        };
+        combinations(voters.len(), 2).into_iter().find_map(describe)
     }
 
     /// Says when the survivor of a pair takes over.
