@@ -197,6 +197,7 @@ impl Cluster {
         Node {
             http: place.map_or_else(free_address, |place| place.http),
             advertise: self.proxy.as_ref().map_or(quic, |proxy| proxy.add_node(number, quic)),
+            host_name: None,
             quic,
             data_dir: elsewhere.unwrap_or_else(|| self.folder.path().join(&name)),
             folder: self.folder.path().to_owned(),

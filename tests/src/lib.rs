@@ -11,7 +11,8 @@
 //! Both simulators and the fault tests record a [`history`], which the same [`checkers`] judge. Tests of real processes
 //! use [`cluster`] to start nodes, [`network_proxy`] to disturb the packets between them, [`load_generator`] for
 //! clients, [`loop_disk`] for disks that can fail, [`machine`] for machines with systemd, [`network_namespaces`] for their
-//! network, [`hostile_clients`] for attacks over HTTP, and [`invalid_requests`] for requests that the API must refuse.
+//! network, [`wide_network`] for distance and NAT, [`hostile_clients`] for attacks over HTTP, and [`invalid_requests`]
+//! for requests that the API must refuse.
 //! [`tier`] tells a test how large it should be, and whether limits on times count.
 
 pub mod checkers;
@@ -31,3 +32,4 @@ pub mod network_proxy;
 pub(crate) mod rng;
 pub mod simulator;
 pub mod tier;
+pub mod wide_network;

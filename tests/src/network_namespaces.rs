@@ -4,10 +4,11 @@ use crate::cluster::NodeLocation;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 const HTTP_PORT: u16 = 7_700;
 const QUIC_PORT: u16 = 7_800;
-/// The last byte of the test's own address. The nodes have 1, 2 and 3.
+/// The last byte of the test's own address. The nodes count from 1.
 const OWN_ADDRESS: u8 = 254;
 
 /// Network namespaces on one bridge. They are removed when dropped.
@@ -15,6 +16,8 @@ const OWN_ADDRESS: u8 = 254;
 pub struct Namespaces {
     /// The prefix of all names.
     tag: String,
+    /// A number that no other network on this machine is likely to have.
+    subnet: u32,
     count: usize,
 }
 
@@ -46,12 +49,17 @@ impl Namespaces {
         if !nix::unistd::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
         }
-        let wires = Self { tag: format!("rl{}", std::process::id()), count };
+
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let serial = NEXT.fetch_add(1, Ordering::Relaxed);
+        let pid = std::process::id();
+        let wires = Self { tag: format!("r{pid:x}s{serial}"), subnet: pid * 32 + serial, count };
+
         // Removes leftovers of an earlier run that was killed.
         wires.take_down();
         let tag = &wires.tag;
         done(&format!("ip link add {tag}b type bridge"), "")?;
-        done(&format!("ip addr add {}/24 dev {tag}b", address(OWN_ADDRESS)), "")?;
+        done(&format!("ip addr add {}/24 dev {tag}b", wires.address(OWN_ADDRESS)), "")?;
         done(&format!("ip link set {tag}b up"), "")?;
         for number in 0..count {
             wires.attach(number)?;
@@ -60,7 +68,7 @@ impl Namespaces {
     }
 
     fn attach(&self, number: usize) -> Result<(), String> {
-        let (tag, own) = (&self.tag, address(number as u8 + 1));
+        let (tag, own) = (&self.tag, self.address(number as u8 + 1));
         let space = self.space(number);
         done(&format!("ip netns add {space}"), "")?;
         done(&format!("ip link add {tag}o{number} type veth peer name {tag}i{number}"), "")?;
@@ -71,8 +79,18 @@ impl Namespaces {
         done(&format!("ip -n {space} link set lo up"), "")
     }
 
-    fn space(&self, number: usize) -> String {
+    /// Returns the name of a namespace.
+    pub(crate) fn space(&self, number: usize) -> String {
         format!("{}n{number}", self.tag)
+    }
+
+    fn address(&self, last: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 64 + (self.subnet >> 8 & 0x3f) as u8, (self.subnet & 0xff) as u8, last)
+    }
+
+    /// Runs a command in a namespace, and returns its error output if it failed.
+    pub(crate) fn run(&self, number: usize, command: &str, input: &str) -> Result<(), String> {
+        done(&format!("ip netns exec {} {command}", self.space(number)), input)
     }
 
     /// Blocks the QUIC port of a node. Its API stays reachable.
@@ -81,19 +99,19 @@ impl Namespaces {
             "table inet cut {{\n chain in {{ type filter hook input priority 0; udp dport {QUIC_PORT} {verdict}; }}\n \
              chain out {{ type filter hook output priority 0; udp dport {QUIC_PORT} {verdict}; }}\n}}\n"
         );
-        done(&format!("ip netns exec {} nft -f -", self.space(number)), &rules)
+        self.run(number, "nft -f -", &rules)
     }
 
     /// Ends [`Namespaces::cut`].
     pub(crate) fn heal(&self, number: usize) -> Result<(), String> {
-        done(&format!("ip netns exec {} nft delete table inet cut", self.space(number)), "")
+        self.run(number, "nft delete table inet cut", "")
     }
 
     /// Returns where a node in each namespace can listen, and what starts it there.
     #[must_use]
     pub fn places(&self) -> Vec<NodeLocation> {
         let place = |number: usize| {
-            let ip = address(number as u8 + 1);
+            let ip = self.address(number as u8 + 1);
             let under = format!("ip netns exec {}", self.space(number));
             NodeLocation {
                 http: SocketAddr::from((ip, HTTP_PORT)),
@@ -118,10 +136,4 @@ impl Drop for Namespaces {
     fn drop(&mut self) {
         self.take_down();
     }
-}
-
-/// Returns an address in a private network of this process.
-fn address(last: u8) -> Ipv4Addr {
-    let pid = std::process::id();
-    Ipv4Addr::new(10, 64 + (pid >> 8 & 0x3f) as u8, (pid & 0xff) as u8, last)
 }

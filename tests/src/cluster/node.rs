@@ -31,6 +31,8 @@ pub struct Node {
     pub quic: SocketAddr,
     /// The address that it advertises: `quic`, or its port of the network proxy.
     pub advertise: SocketAddr,
+    /// A name that it advertises in place of that IP address.
+    pub host_name: Option<String>,
     /// Its data directory.
     pub data_dir: PathBuf,
     pub(crate) folder: PathBuf,
@@ -67,6 +69,7 @@ impl Node {
             http: super::free_address(),
             quic: super::free_address(),
             advertise: self.advertise,
+            host_name: self.host_name.clone(),
             data_dir,
             folder: self.folder.clone(),
             slots: self.slots,
@@ -94,7 +97,8 @@ impl Node {
         };
         command.args(["start", "--exit-with-stdin", "--name", &self.name]).arg("--data-dir").arg(&self.data_dir);
         command.args(["--http", &self.http.to_string(), "--listen", &self.quic.to_string()]);
-        command.args(["--advertise", &self.advertise.to_string()]);
+        let by_name = self.host_name.as_ref().map(|name| format!("{name}:{}", self.advertise.port()));
+        command.args(["--advertise", &by_name.unwrap_or_else(|| self.advertise.to_string())]);
         match self.witness {
             true => command.arg("--witness"),
             false => command.args(["--slots", &self.slots.to_string()]),

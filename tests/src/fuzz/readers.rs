@@ -4,6 +4,7 @@ use super::Outcome;
 use relais_api::{parse_job_spec, parse_job_specs};
 use relais_core::election::{Election, ElectionConfig, Input as ElectionInput};
 use relais_core::ledger::Ledger;
+use relais_core::network::Links;
 use relais_core::rows::MemoryRows;
 use relais_host::config::StartConfig;
 use relais_node::certificate_request::{JoinReply, JoinRequest};
@@ -60,6 +61,12 @@ pub(crate) fn datagrams(bytes: &[u8]) -> Outcome {
             for now in [2, 500, 1_000] {
                 drop(election.handle(Mono(now), ElectionInput::Tick));
             }
+            Outcome::Taken
+        }
+        Datagram::Links(reported) => {
+            let mut links = Links::default();
+            links.reported(Mono(1), NodeId(1), reported);
+            let _ = links.between(NodeId(1), NodeId(2));
             Outcome::Taken
         }
     }

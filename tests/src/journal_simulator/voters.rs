@@ -52,6 +52,7 @@ pub(crate) fn facts(simulation: &JournalSimulation, process: &Process) -> Facts 
         domain: host.node.to_string(),
         witness: false,
         is_online: true,
+        reports_links: true,
     });
     Facts {
         now: Mono(simulation.observer.now().0),
@@ -63,6 +64,7 @@ pub(crate) fn facts(simulation: &JournalSimulation, process: &Process) -> Facts 
         },
         nodes: nodes.collect(),
         connected: simulation.hosts.iter().map(|host| host.node).filter(is_connected).collect(),
+        unfit: Default::default(),
         rules: Rules { voters: simulation.plan.voters, replace_after_ms: REPLACE_AFTER_MS },
     }
 }

@@ -1,10 +1,12 @@
 //! Clusters of real processes: joining, failover, voters, witnesses, pairs, faults, damage, the released version.
 
+mod addresses;
 mod backup;
 mod certificates;
 mod clock;
 mod copies;
 mod damage;
+mod distance;
 mod drill;
 mod failover;
 mod faults;
@@ -28,4 +30,5 @@ mod survival;
 mod upgrade;
 mod voters;
 mod witness;
+mod worker_only;
 mod workers;

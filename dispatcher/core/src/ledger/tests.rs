@@ -41,6 +41,7 @@ mod state_rows;
 mod unique_keys;
 mod upgrade;
 mod webhooks;
+mod worker_only;
 
 struct Fixture {
     rows: Arc<MemoryRows>,

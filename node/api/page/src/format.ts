@@ -36,6 +36,11 @@ export function span(ms: number | null | undefined): string {
   return joined(Math.floor(s / 86_400), "d", Math.floor((s % 86_400) / 3_600), "h");
 }
 
+/** Formats a round trip. Within one site, it is a fraction of a millisecond. */
+export function roundTrip(ms: number): string {
+  return `${ms.toFixed(ms < 10 ? 1 : 0)} ms`;
+}
+
 function joined(large: number, a: string, small: number, b: string): string {
   return small === 0 ? `${large} ${a}` : `${large} ${a} ${small} ${b}`;
 }

@@ -153,7 +153,7 @@ fn join_tokens_are_checked_but_never_shown() {
     let joining = |token| load(None, &[("RELAIS_JOIN", "n1:7800"), ("RELAIS_JOIN_TOKEN", token)], Layer::default());
     let config = joining("rl1.secret").unwrap();
     let target = config.join.clone().unwrap();
-    assert_eq!((target.addr.to_string().as_str(), target.token.reveal()), ("n1:7800", "rl1.secret"));
+    assert_eq!((target.addr.to_string().as_str(), target.token.unwrap().reveal()), ("n1:7800", "rl1.secret"));
     assert!(!format!("{config:?}").contains("secret"));
     for token in ["rlt_secret", "secret", "rl1.", "rl1.secret two"] {
         let error = joining(token).unwrap_err();

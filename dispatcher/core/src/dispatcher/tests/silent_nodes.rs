@@ -1,6 +1,7 @@
 //! Tests of nodes that are silent: they are suspected, given up, and may return.
 
 use super::*;
+use relais_protocol::document::LEASE_EXTENSION;
 use relais_protocol::record::{Outcomes, Refusal};
 
 #[test]
@@ -16,6 +17,24 @@ fn silent_nodes_are_suspected_and_given_up_one_second_after_their_lease() {
     fixture.ms += 200;
     fixture.input(Input::Tick);
     assert_eq!(fixture.ledger.job(JobId(1)).unwrap().state.name(), StateName::Queued);
+}
+
+#[test]
+fn far_nodes_get_a_longer_lease_and_are_given_up_later() {
+    let mut fixture = Fixture::new();
+    fixture.input(Input::Propose(Ticket(9), vec![Record::put_state(LEASE_EXTENSION, "8000".to_owned())]));
+    fixture.effects.clear();
+    fixture.report(2, vec![], vec![]);
+    let is_lease = |effect: &Effect| matches!(effect, Effect::Answer(_, ReportAnswer::Taken { lease_ms: 11_000, .. }));
+    assert!(fixture.effects.iter().any(is_lease), "{:?}", fixture.effects);
+
+    // After the lease come the usual second, and a quarter of the extension.
+    fixture.ms += 13_900;
+    fixture.input(Input::Tick);
+    assert_eq!(fixture.ledger.node(NodeId(1)).unwrap().node_state, NodeState::Suspect);
+    fixture.ms += 200;
+    fixture.input(Input::Tick);
+    assert_eq!(fixture.ledger.node(NodeId(1)).unwrap().node_state, NodeState::Offline);
 }
 
 /// Returns a dispatcher one second after the lease of a node with job 1 has expired, and the batch that gives the node

@@ -4,7 +4,7 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { requestJson, servedBy } from "../api/client";
 import type { JobPage, NodeActor, NodeRow } from "../api/types";
-import { bytes, count, plural, rate, span } from "../format";
+import { bytes, count, plural, rate, roundTrip, span } from "../format";
 import { isReporting, refresh } from "../live/data";
 import { useResource } from "../live/resource";
 import { described } from "../live/rows";
@@ -90,14 +90,16 @@ const SLOTS_FROM: Record<NodeRow["slots_from"], string> = { set: "changed while 
 
 function Settings({ node }: { node: NodeRow }) {
   const labels = Object.entries(node.labels).map(([key, value]) => `${key}=${value}`).join(", ");
+  const roundTrips = Object.entries(node.round_trips_ms).map(([voter, ms]) => `${voter} ${roundTrip(ms)}`).join(", ");
   return (
     <>
       <dl class="facts">
-        <Fact name="Role">{node.role}{node.voter ? ", voter" : ""}</Fact>
+        <Fact name="Role">{node.role}{node.voter ? ", voter" : ""}{node.worker_only ? ", worker-only" : ""}</Fact>
         <Fact name="Slots">{count(node.slots)} <span class="muted">({SLOTS_FROM[node.slots_from]})</span></Fact>
         <Fact name="Labels">{labels || "none"}</Fact>
         <Fact name="Job kinds">{["exec", "http", "noop", "copy", ...node.kinds].join(", ")}</Fact>
         <Fact name="Address">{node.http || "–"}</Fact>
+        <Fact name="Round trips">{roundTrips || "–"}</Fact>
         <Fact name="Machine">{node.machine || "–"}, process {node.pid}</Fact>
         <Fact name="Version">{node.version}</Fact>
       </dl>

@@ -2,7 +2,7 @@
 
 import { requestJson } from "../api/client";
 import type { NodeRow } from "../api/types";
-import { bytes, count, plural, rate, span } from "../format";
+import { bytes, count, plural, rate, roundTrip, span } from "../format";
 import { cluster, dataError, isReporting, lastReports, nodes, refresh } from "../live/data";
 import { load } from "../live/load";
 import { Ago, Empty, Loading, Meter, Prose, Sparkline, StateBadge, ErrorMessage, useNow, DataTable } from "../parts/widgets";
@@ -27,14 +27,14 @@ export function Nodes() {
             <tr>
               <th scope="col">Name</th><th scope="col">Role</th><th scope="col">Status</th><th scope="col">Slots</th>
               <th scope="col">CPU</th><th scope="col" class="num">Memory free</th><th scope="col" class="num">Network</th>
-              <th scope="col" class="num">Journal lag</th><th scope="col" class="num">Last heard</th>
+              <th scope="col" class="num">Journal lag</th><th scope="col" class="num">Round trip</th><th scope="col" class="num">Last heard</th>
               <th scope="col"><span class="offscreen">Actions</span></th>
             </tr>
           </thead>
           <tbody>{rows.map((row) => <Row key={row.id} row={row} newest={newest} />)}</tbody>
         </table>
       </DataTable>
-      <p class="note">Journal lag is the number of entries behind the most recent node. The CPU charts cover the last two minutes.</p>
+      <p class="note">Journal lag is the number of entries behind the most recent node. The round trip is the longest one to a voter. The CPU charts cover the last two minutes.</p>
       <Workers />
     </>
   );
@@ -49,6 +49,7 @@ function Row({ row, newest }: { row: NodeRow; newest: number }) {
   const samples = load.get(row.name) ?? [];
   const cpu = !heard || shown.cpu_percent === null ? "–" : `${Math.round(shown.cpu_percent)} %`;
   const lag = shown.journal_index === null ? null : newest - shown.journal_index;
+  const roundTrips = Object.values(row.round_trips_ms);
   const heardMs = heard ? row.last_heard_ms : last === undefined ? null : time - last.at;
   return (
     <tr class={heard ? "" : "gone"} data-node={row.name}>
@@ -57,13 +58,14 @@ function Row({ row, newest }: { row: NodeRow; newest: number }) {
         <small>version {row.version}</small>
         {Object.keys(row.labels).length > 0 && <small>{Object.entries(row.labels).map(([key, value]) => `${key}=${value}`).join(" ")}</small>}
       </th>
-      <td>{row.role === "dispatcher+worker" ? <b>dispatcher<wbr />+worker</b> : row.role}{row.voter && row.role !== "witness" && <small>voter</small>}</td>
+      <td>{row.role === "dispatcher+worker" ? <b>dispatcher<wbr />+worker</b> : row.role}{row.voter && row.role !== "witness" && <small>voter</small>}{row.worker_only && <small>worker-only</small>}</td>
       <td><StateBadge state={row.status} />{row.reason && <small><Prose text={row.reason} /></small>}{dated && <small>figures <Ago at={dated} /></small>}</td>
       <td class="slots"><span>{shown.slots_used} of {shown.slots}</span><Meter part={shown.slots_used} whole={shown.slots} label={`${shown.slots_used} of ${shown.slots} slots in use`} /></td>
       <td class="load"><span>{cpu}</span><Sparkline samples={samples} most={100} label={`CPU of ${row.name}, now ${cpu}`} /></td>
       <td class="num">{bytes(shown.memory_available_bytes)}</td>
       <td class="num"><span class="block">in {rate(shown.net_in_bytes_per_second)}</span>out {rate(shown.net_out_bytes_per_second)}</td>
       <td class="num">{lag === null ? "–" : lag <= 0 ? "none" : count(lag)}</td>
+      <td class="num">{roundTrips.length === 0 ? "–" : roundTrip(Math.max(...roundTrips))}</td>
       <td class="num">{heardMs === null ? "–" : heardMs < 1 ? "now" : `${span(heardMs)} ago`}</td>
       <td class="acts"><NodeActions row={row} /></td>
     </tr>

@@ -78,7 +78,8 @@ function ofTokens(tokens: Token[], again: () => void): Table {
   const row = (token: Token) => {
     const [name, send] = [token.name ?? token.id, () => requestJson(`v1/tokens/${token.id}`, { method: "DELETE" })];
     const expires = token.expires_at === null ? "never" : <Ago at={token.expires_at} />;
-    return [name, token.role ?? token.kind, token.queues?.join(", ") || "all", expires, change("Revoke", name, "It stops working at once.", send, again)];
+    const role = token.worker_only ? "join, worker-only" : (token.role ?? token.kind);
+    return [name, role, token.queues?.join(", ") || "all", expires, change("Revoke", name, "It stops working at once.", send, again)];
   };
   return [["Name", "Role", "Queues", "Expires"], tokens.map(row)];
 }

@@ -1,0 +1,183 @@
+//! Nodes that start with `--worker-only` run every kind of job, also behind NAT, and never vote or get the journal or
+//! the cluster's keys. A node behind NAT that lacks the flag does not become a voter.
+
+use relais_tests::cluster::{Cluster, Node, Options, TestPermit};
+use relais_tests::wide_network::WideNetwork;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const EXIT_LIMIT: Duration = Duration::from_secs(60);
+
+/// Returns a node that will join with a token for worker-only nodes, and has no flag yet.
+fn plan_with_limited_token(cluster: &Cluster) -> Node {
+    let token = cluster.retry_until_accepted("POST", "/v1/tokens", &json!({"kind": "join", "worker_only": true}));
+    assert_eq!(token["worker_only"], true);
+
+    let text = |field: &str| token[field].as_str().expect("a text").to_owned();
+    let mut node = cluster.plan(cluster.nodes.len());
+    node.join = Some((text("join"), text("token")));
+    node
+}
+
+fn set_flag(node: &mut Node) {
+    node.env.push(("RELAIS_WORKER_ONLY".to_owned(), "true".to_owned()));
+}
+
+fn add_worker(cluster: &mut Cluster) {
+    let mut worker = plan_with_limited_token(cluster);
+    set_flag(&mut worker);
+    worker.start();
+    cluster.nodes.push(worker);
+    await_online(cluster, cluster.nodes.len() - 1);
+}
+
+fn await_online(cluster: &Cluster, number: usize) -> Value {
+    cluster.until("the node to be online", |cluster| {
+        let row = cluster.nodes[0].read(&format!("/v1/nodes/{}", cluster.nodes[number].name))?;
+        (row["status"] == "online").then_some(row)
+    })
+}
+
+/// Runs a job with a file and a secret on one node, and reads its output at another.
+fn assert_runs_whole_job(cluster: &Cluster, worker: usize, reader: usize) {
+    cluster.retry_until_accepted("PUT", "/v1/secrets/word", &json!({"value": "sesame"}));
+    let id = cluster.nodes[reader].submit(&json!({
+        "kind": "exec",
+        "payload": {"command": ["sh", "run.sh"], "env": {"WORD": {"secret": "word"}}},
+        "files": [
+            {"path": "run.sh", "content": "echo ${#WORD}; grep -c x data"},
+            {"path": "data", "content": "x\n".repeat(200_000)},
+        ],
+        "requires": cluster.requires_node(worker),
+    }));
+
+    cluster.await_state(&id, "succeeded");
+    let output = cluster.until("the job's output", |cluster| {
+        let answer = cluster.nodes[reader].ask("GET", &format!("/v1/jobs/{id}/logs?stream=stdout"), "")?;
+        (answer.status == 200).then(|| answer.text())
+    });
+    assert_eq!(output, "6\n200000\n");
+}
+
+fn assert_copies_files(cluster: &Cluster, worker: usize) {
+    let source = cluster.folder().join("export");
+    let target = cluster.folder().join("mirror");
+    std::fs::create_dir(&source).expect("a folder");
+    std::fs::write(source.join("orders.csv"), "id\n1\n").expect("a file");
+
+    let paths = [&source, &target].map(|path| path.display().to_string());
+    let copied = cluster.nodes[0].relais(&["copy", &paths[0], &paths[1], "--node", &cluster.nodes[worker].name]);
+    assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
+    assert_eq!(std::fs::read_to_string(target.join("orders.csv")).expect("the copy"), "id\n1\n");
+}
+
+/// Returns the names of the files in a node's folder of keys and certificates.
+fn identity_files(node: &Node) -> Vec<String> {
+    let entries = std::fs::read_dir(node.data_dir.join("identity")).expect("the folder of its identity");
+    entries.map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned()).collect()
+}
+
+fn assert_has_nothing_of_a_voter(cluster: &Cluster, worker: usize) {
+    let row = await_online(cluster, worker);
+    assert_eq!((&row["worker_only"], &row["voter"]), (&json!(true), &json!(false)), "{row}");
+    assert_eq!(cluster.known_voters(worker), 0, "it has no journal");
+
+    let is_ca_key = |name: &String| name.starts_with("ca") && name.contains("key");
+    assert!(identity_files(&cluster.nodes[0]).iter().any(is_ca_key), "a voter has the key");
+    assert!(!identity_files(&cluster.nodes[worker]).iter().any(is_ca_key));
+}
+
+#[test]
+fn worker_only_nodes_run_jobs_and_never_vote() {
+    let mut cluster = Cluster::start(1, Options::default());
+
+    let mut without_flag = plan_with_limited_token(&cluster);
+    without_flag.start();
+    assert!(!without_flag.reap(EXIT_LIMIT).success());
+    assert!(without_flag.log().contains("add --worker-only"), "{}", without_flag.log());
+
+    add_worker(&mut cluster);
+    add_worker(&mut cluster);
+    assert_runs_whole_job(&cluster, 1, 2);
+
+    // The node stays what it has joined as.
+    cluster.nodes[1].kill();
+    cluster.nodes[1].env.clear();
+    cluster.nodes[1].start();
+    assert_runs_whole_job(&cluster, 1, 0);
+
+    assert_has_nothing_of_a_voter(&cluster, 1);
+    assert_has_nothing_of_a_voter(&cluster, 2);
+    let status = cluster.nodes[0].read("/v1/cluster").expect("the status");
+    assert_eq!((cluster.known_voters(0), &status["high_availability"]), (1, &json!(false)), "{status}");
+
+    let handover = cluster.nodes[0].ask("POST", "/v1/cluster:handover", r#"{"to":"n2"}"#).expect("an answer");
+    assert_eq!(handover.status, 409, "{}", handover.text());
+}
+
+#[test]
+fn a_voter_does_not_start_as_worker_only() {
+    let mut cluster = Cluster::start(1, Options::default());
+    let node = &mut cluster.nodes[0];
+    node.kill();
+
+    set_flag(node);
+    node.start();
+
+    assert!(!node.reap(EXIT_LIMIT).success());
+    assert!(node.log().contains("omit --worker-only"), "{}", node.log());
+}
+
+/// Starts `voters` nodes that all can dial, and leaves two more machines behind NAT.
+fn with_two_offices(voters: usize) -> (WideNetwork, Cluster) {
+    let _permit = TestPermit::shared();
+    let network = WideNetwork::lay(voters + 2, Duration::from_millis(20), 0.0);
+    network.put_behind_nat(voters);
+    network.put_behind_nat(voters + 1);
+
+    let cluster = Cluster::start(voters, Options { places: network.places(), ..Options::default() });
+    (network, cluster)
+}
+
+#[test]
+#[ignore = "needs root and nftables"]
+fn workers_behind_nat_run_jobs_through_a_failover() {
+    let (_network, mut cluster) = with_two_offices(3);
+    add_worker(&mut cluster);
+    add_worker(&mut cluster);
+    assert_runs_whole_job(&cluster, 3, 4);
+    assert_copies_files(&cluster, 3);
+
+    let gate = cluster.gate("office");
+    let spec = json!({"kind": "exec", "payload": gate.payload("true"), "requires": cluster.requires_node(4)});
+    let id = cluster.nodes[3].submit(&spec);
+    cluster.until("the job to begin", |_| gate.is_reached().then_some(()));
+    cluster.fail_over();
+    gate.open();
+
+    cluster.await_state(&id, "succeeded");
+    assert_runs_whole_job(&cluster, 4, 3);
+    assert_has_nothing_of_a_voter(&cluster, 3);
+}
+
+#[test]
+#[ignore = "needs root and nftables"]
+fn nodes_that_cannot_be_dialled_do_not_vote() {
+    let (_network, mut cluster) = with_two_offices(1);
+    for number in [1, 2] {
+        let mut node = cluster.plan(number);
+        node.start();
+        cluster.nodes.push(node);
+        await_online(&cluster, number);
+    }
+
+    let status = cluster.until("a warning that names the flag", |cluster| {
+        cluster.nodes[0].read("/v1/cluster").filter(|status| status["warnings"].to_string().contains("--worker-only"))
+    });
+    assert_eq!((cluster.known_voters(0), &status["high_availability"]), (1, &json!(false)), "{status}");
+
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    assert_runs_whole_job(&cluster, 1, 0);
+    assert_runs_whole_job(&cluster, 2, 1);
+}
