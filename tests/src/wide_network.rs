@@ -16,10 +16,10 @@ use tempfile::TempDir;
 const ROUTER: &str = include_str!("wide_network/router.py");
 /// Starts a program with the file `$0` as its `/etc/hosts`. `ip netns exec` keeps the mount from all other processes.
 const WITH_OWN_HOSTS: &str = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
-/// Lets only answers in, and hides the port that a packet comes from.
+/// Lets only answers in. It translates no address: if a machine does that to its own packets, Linux can give batches of UDP
+/// packets wrong checksums on a device like `wan`.
 const NAT_RULES: &str = "table ip office {
     chain in { type filter hook input priority 0; iifname wan ct state new drop; }
-    chain out { type nat hook postrouting priority 100; oifname wan masquerade random; }
 }
 ";
 const POWER_OFF_RULES: &str = "table ip off {

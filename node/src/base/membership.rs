@@ -11,8 +11,8 @@
 //! transport finds a node by its id, and has verified each sender.
 //!
 //! A gossip packet has at most 1,120 bytes. A dead node is suspected after about a second, and down about three seconds
-//! later. A node that leaves is down at once. With many nodes all this takes longer, so that the load of a node does
-//! not grow with their number.
+//! later. A node that leaves is down at once. Between far nodes, probes get more time. With many nodes, each publishes
+//! its status less often, so that the load of a node does not grow with their number.
 
 mod config;
 mod member;
@@ -107,10 +107,6 @@ pub struct Membership {
     next_status_at: Option<Mono>,
     heard_at: Option<Mono>,
     rejoined_at: Option<Mono>,
-    is_large: bool,
-    is_far: bool,
-    /// Whether the longer intervals are in use.
-    is_slow: bool,
     left: bool,
     refused: u64,
 }
@@ -123,7 +119,7 @@ impl Membership {
         let rng = SplitMix::new(seed);
         Self {
             me,
-            foca: Foca::with_custom_broadcast(peer, config::foca_config(false), rng, Wire, UpdateFilter::new(me.node)),
+            foca: Foca::with_custom_broadcast(peer, config::foca_config(), rng, Wire, UpdateFilter::new(me.node)),
             timers: Timers::default(),
             statuses: StatusTable::default(),
             known: BTreeSet::new(),
@@ -135,9 +131,6 @@ impl Membership {
             next_status_at: None,
             heard_at: None,
             rejoined_at: None,
-            is_large: false,
-            is_far: false,
-            is_slow: false,
             left: false,
             refused: 0,
         }
@@ -163,7 +156,7 @@ impl Membership {
                 self.next_status_at.get_or_insert(now);
                 self.tick(now, &mut effects);
             }
-            Input::RoundTrip(round_trip) => self.is_far = config::is_far(round_trip, self.is_far),
+            Input::RoundTrip(round_trip) => self.timers.follow(round_trip),
             Input::Leave => self.leave(now, &mut effects),
         }
         self.report_changes(&mut effects);
@@ -248,19 +241,7 @@ impl Membership {
             tracing::debug!(%error, "cannot publish the status of this node");
         }
         let members = self.foca.num_members() as u64;
-        self.adjust_intervals(members);
         self.next_status_at = Some(now.plus(STATUS_INTERVAL_MS.max(members * STATUS_INTERVAL_PER_MEMBER_MS)));
-    }
-
-    /// Uses longer intervals with many members or long round trips, and shorter ones otherwise.
-    fn adjust_intervals(&mut self, members: u64) {
-        self.is_large = config::is_large(members, self.is_large);
-        let is_slow = self.is_large || self.is_far;
-        if std::mem::replace(&mut self.is_slow, is_slow) != is_slow
-            && let Err(error) = self.foca.set_config(config::foca_config(is_slow))
-        {
-            tracing::warn!(%error, is_slow, "cannot change the intervals of the gossip");
-        }
     }
 
     /// Announces this node to the next few nodes that are not up. If no node is heard, it includes those that seem to

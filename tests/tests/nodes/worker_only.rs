@@ -80,7 +80,10 @@ fn identity_files(node: &Node) -> Vec<String> {
 fn assert_has_nothing_of_a_voter(cluster: &Cluster, worker: usize) {
     let row = await_online(cluster, worker);
     assert_eq!((&row["worker_only"], &row["voter"]), (&json!(true), &json!(false)), "{row}");
-    assert_eq!(cluster.known_voters(worker), 0, "it has no journal");
+
+    let ready = cluster.until("the node to be ready", |cluster| cluster.nodes[worker].read("/readyz?verbose"));
+    let journal = ready["parts"].as_array().expect("its parts").iter().find(|part| part["name"] == "journal");
+    assert!(journal.is_some_and(|part| part["detail"].to_string().contains("has none")), "{ready}");
 
     let is_ca_key = |name: &String| name.starts_with("ca") && name.contains("key");
     assert!(identity_files(&cluster.nodes[0]).iter().any(is_ca_key), "a voter has the key");

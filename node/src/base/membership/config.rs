@@ -1,5 +1,4 @@
-//! Intervals and limits of the gossip. They are made for changes within seconds, and for 1 to some hundred nodes. With
-//! many nodes the intervals are longer, because the cost for each node grows with their number.
+//! Intervals and limits of the gossip. They are made for changes within seconds, and for 1 to some hundred nodes.
 
 use super::wire::PACKET_BYTES_MAX;
 use foca::{Config, PeriodicParams};
@@ -25,43 +24,36 @@ pub(super) const REJOIN_INTERVAL_MS: u64 = 500;
 /// The number of messages of a node that leaves, each to three members, since a datagram can be lost.
 pub(super) const LEAVE_MESSAGES: usize = 3;
 
-/// The number of members from which on the intervals are longer, and the one below which they are short again.
-const LARGE_FROM: u64 = 16;
-const SMALL_BELOW: u64 = 12;
-
-/// Whether there are many members. `was` is the result before.
-pub(super) fn is_large(members: u64, was: bool) -> bool {
-    members >= if was { SMALL_BELOW } else { LARGE_FROM }
-}
-
-/// The same for the round trip, in ms. A relayed probe takes two, and the short intervals give it 200 ms.
+/// The round trip from which on probes get more time, and the one below which they are quick again, in ms. A relayed probe
+/// takes two round trips, and has 400 ms for them.
 const FAR_FROM_MS: u64 = 100;
 const NEAR_BELOW_MS: u64 = 70;
+/// Between far members, probes and suspicions take this many times as long.
+pub(super) const FAR_FACTOR: u64 = 5;
 
 /// Whether the members are far apart. `was` is the result before.
 pub(super) fn is_far(round_trip: RoundTrip, was: bool) -> bool {
     round_trip.ms() >= if was { NEAR_BELOW_MS } else { FAR_FROM_MS }
 }
 
-/// Returns the settings of the gossip library, with the long intervals or the short ones.
-pub(super) fn foca_config(is_slow: bool) -> Config {
-    // A suspicion, and its refutation, need a few rounds to reach all members.
-    let (probe_ms, gossip_ms, down_after_ms) = if is_slow { (6_000, 4_000, 20_000) } else { (600, 300, 2_500) };
+/// Returns the settings of the gossip library.
+pub(super) fn foca_config() -> Config {
     let every =
         |ms, members| Some(PeriodicParams { frequency: Duration::from_millis(ms), num_members: count(members) });
     Config {
-        probe_period: Duration::from_millis(probe_ms),
-        probe_rtt: Duration::from_millis(probe_ms / 3),
+        probe_period: Duration::from_millis(600),
+        probe_rtt: Duration::from_millis(200),
         num_indirect_probes: count(3),
         max_transmissions: NonZeroU8::new(8).unwrap_or(NonZeroU8::MIN),
-        suspect_to_down_after: Duration::from_millis(down_after_ms),
+        // A suspicion, and its refutation, need a few rounds to reach all members.
+        suspect_to_down_after: Duration::from_millis(2_500),
         remove_down_after: Some(Duration::from_secs(3_600)),
         max_packet_size: count(PACKET_BYTES_MAX),
         notify_down_members: true,
         periodic_announce: every(15_000, 1),
         // `Membership` sends the announcements, because the library sends none while it believes that it is alone.
         periodic_announce_to_down_members: None,
-        periodic_gossip: every(gossip_ms, 3),
+        periodic_gossip: every(300, 3),
     }
 }
 
