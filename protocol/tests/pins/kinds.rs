@@ -1,0 +1,109 @@
+//! What is pinned: the kinds of values that nodes store or send, and the structs that each added field belongs to.
+
+use crate::sampler::Sampler;
+use relais_protocol::codec::{self, CodecError};
+use relais_protocol::{alert, audit, document, failover, group, history, job, job_checkpoint, merge, message, node};
+use relais_protocol::{queue, record, schedule, settings, spec, token};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Each struct or variant that has added fields, and their names.
+pub(crate) const OWNERS: &[(&str, &str)] = &[
+    ("Attempt", "units output_at"),
+    ("AttemptInput", "limits"),
+    ("DocumentChange", "owner project"),
+    ("DocumentRow", "set_at set_stamp created_at owner project"),
+    ("DueSchedule", "time"),
+    ("Firing", "time ended"),
+    ("FiringLog", "health waiting"),
+    ("JobCheckpoint", "sealed_text"),
+    ("JobCheckpointRow", "sealed_text"),
+    ("JobOptions", "names_secrets"),
+    (
+        "JobSpec",
+        "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
+         instance healthy_at",
+    ),
+    ("NodeFacts", "units images unhealthy"),
+    ("NodeRow", "deadline"),
+    ("QueueConfig", "alert project deleted"),
+    ("QueueRow", "set_at"),
+    ("Requires", "resources image task"),
+    ("Retry", "from_start"),
+    ("Schedule", "alert every start_deadline random_delay skip_dates array project watch service"),
+    ("ScheduleRow", "set_at"),
+    ("ScheduleTriggered", "time params key backfill"),
+    ("SettingRow", "set_at"),
+    ("StartOrder", "files sealed limits grace alert late_at run parents step watch instance healthy_at units"),
+    ("Token", "queues"),
+    ("Webhook", "url_secret sealed secret_name"),
+];
+
+/// The field that only exists in memory. The pins of its neighbours keep its tag from being used for another one.
+pub(crate) const NEVER_WRITTEN: &str = "old_form";
+
+/// The bytes of a value, and its JSON.
+type Forms = (Vec<u8>, String);
+
+/// A kind of value that is encoded by itself.
+pub(crate) struct Kind {
+    /// Its name in the files.
+    pub(crate) name: &'static str,
+    pub(crate) sample: fn(&mut Sampler) -> Forms,
+    pub(crate) read: fn(&[u8]) -> Result<Forms, CodecError>,
+}
+
+fn forms<T: Serialize>(value: &T) -> Forms {
+    (codec::encode(codec::FORMAT, value), serde_json::to_string(value).expect("a value has JSON"))
+}
+
+fn kind<T: Serialize + DeserializeOwned>(name: &'static str) -> Kind {
+    Kind {
+        name,
+        sample: |sampler| forms(&T::deserialize(sampler).expect("a sample")),
+        read: |bytes| codec::decode::<T>(codec::FORMAT, bytes, bytes.len()).map(|value| forms(&value)),
+    }
+}
+
+/// Returns all kinds. A part is sampled in the first kind that has it, so small kinds come first.
+///
+/// The rows whose types belong to the ledger are pinned by the tests in `tests/tests/nodes/stored.rs`.
+pub(crate) fn kinds() -> Vec<Kind> {
+    vec![
+        kind::<group::GroupSpec>("group_spec_row"),
+        kind::<group::GroupRow>("group_row"),
+        kind::<group::GroupInputs>("group_inputs_row"),
+        kind::<job::Job>("job_row"),
+        kind::<job::KeyRow>("key_row"),
+        kind::<job_checkpoint::JobCheckpointRow>("job_checkpoint_row"),
+        kind::<node::NodeRow>("node_row"),
+        kind::<node::RemovedNode>("removed_node_row"),
+        kind::<token::TokenRow>("token_row"),
+        kind::<token::LimitedTokenRow>("limited_token_row"),
+        kind::<settings::SettingRow>("setting_row"),
+        kind::<failover::Failover>("failover_row"),
+        kind::<failover::FailoverReport>("failover_report_row"),
+        kind::<history::Lineage>("lineage_row"),
+        kind::<merge::Tombstone>("tombstone_row"),
+        kind::<queue::QueueRow>("queue_row"),
+        kind::<(spec::QueueName, queue::QueueUsage)>("queue_flow_row"),
+        kind::<schedule::ScheduleRow>("schedule_row"),
+        kind::<schedule::FiringLog>("firings_row"),
+        kind::<audit::AuditRow>("audit_row"),
+        kind::<document::DocumentRow>("document_row"),
+        // The JSON of these two is the text of a document.
+        kind::<alert::Incident>("incident"),
+        kind::<alert::AlertMessage>("alert_message"),
+        kind::<record::Record>("record"),
+        kind::<record::Batch>("entry"),
+        kind::<message::Datagram>("datagram"),
+        kind::<message::Control>("control"),
+        kind::<message::ControlAnswer>("control_answer"),
+        kind::<message::Orders>("orders"),
+        kind::<message::OrdersAnswer>("orders_answer"),
+        kind::<message::Report>("report"),
+        kind::<message::ReportAnswer>("report_answer"),
+        kind::<message::Call>("call"),
+        kind::<message::Reply>("reply"),
+    ]
+}
