@@ -68,6 +68,8 @@ pub enum Feature {
     EpochsKeepTheirSide,
     /// The reply to a join request says whether asking again can help.
     JoinRetries,
+    /// A node can be worker-only: it never votes, and gets neither the journal nor the cluster's keys.
+    WorkerOnlyNodes,
 }
 
 impl Feature {
@@ -103,6 +105,7 @@ impl Feature {
             | Self::DeletedQueues
             | Self::EpochsKeepTheirSide
             | Self::JoinRetries => 6,
+            Self::WorkerOnlyNodes => 7,
         }
     }
 

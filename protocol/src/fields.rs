@@ -164,6 +164,8 @@ fields! {
     OutputAt(NodeId), read by output_at, since Tasks;
     /// Of a queue's configuration: the queue was deleted. The row stays, so that the merge of a split pair does not bring it back.
     Deleted(()), read by deleted, since DeletedQueues;
+    /// Of a node's facts, of its admission and of a join token: the node only runs jobs.
+    WorkerOnly(()), read by worker_only, since WorkerOnlyNodes;
 }
 
 /// An object that can own documents.

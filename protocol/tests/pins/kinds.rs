@@ -24,7 +24,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
          instance healthy_at",
     ),
-    ("NodeFacts", "units images unhealthy"),
+    ("NodeFacts", "units images unhealthy worker_only"),
     ("NodeRow", "deadline"),
     ("QueueConfig", "alert project deleted"),
     ("QueueRow", "set_at"),
@@ -35,7 +35,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("ScheduleTriggered", "time params key backfill"),
     ("SettingRow", "set_at"),
     ("StartOrder", "files sealed limits grace alert late_at run parents step watch instance healthy_at units"),
-    ("Token", "queues"),
+    ("Token", "queues worker_only"),
     ("Webhook", "url_secret sealed secret_name"),
 ];
 
