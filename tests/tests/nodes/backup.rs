@@ -29,7 +29,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Writes a passphrase file, and returns its path.
-fn passphrase(folder: &Path, text: &str) -> String {
+pub(crate) fn passphrase(folder: &Path, text: &str) -> String {
     let file = folder.join(format!("passphrase-{text}"));
     fs::write(&file, format!("{text}\n")).expect("a passphrase file");
     file.display().to_string()

@@ -23,6 +23,7 @@ mod service_manager;
 mod slow;
 mod spare;
 mod stops;
+mod stored;
 mod surroundings;
 mod survival;
 mod upgrade;

@@ -20,16 +20,18 @@ struct Client<'c> {
     token: String,
 }
 
-/// Returns whether `new` has everything that `old` has. Objects can have new fields.
-fn includes(new: &Value, old: &Value) -> bool {
+/// Returns the first thing in `old` that `new` lacks or has otherwise. Objects can have new members.
+pub(crate) fn difference(new: &Value, old: &Value) -> Option<String> {
     match (new, old) {
-        (Value::Object(new), Value::Object(old)) => {
-            old.iter().all(|(name, old)| new.get(name).is_some_and(|new| includes(new, old)))
+        (Value::Object(new), Value::Object(old)) => old.iter().find_map(|(name, old)| match new.get(name) {
+            Some(new) => difference(new, old).map(|inner| format!("/{name}{inner}")),
+            None => Some(format!("/{name} is missing")),
+        }),
+        (Value::Array(new), Value::Array(old)) if new.len() == old.len() => {
+            let mut items = new.iter().zip(old).enumerate();
+            items.find_map(|(index, (new, old))| difference(new, old).map(|inner| format!("/{index}{inner}")))
         }
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| includes(new, old))
-        }
-        _ => new == old,
+        _ => (new != old).then(|| format!(" is {new}, but was {old}")),
     }
 }
 
@@ -139,9 +141,7 @@ fn data_opens(version: &str) {
     });
     let client = Client { cluster: &cluster, node: 0, token };
     let after = client.stored();
-    for part in ["jobs", "counts", "queues", "schedule", "settings", "tokens"] {
-        assert!(includes(&after[part], &before[part]), "{part}: {}\n\nbefore: {}", after[part], before[part]);
-    }
+    assert_eq!(difference(&after, &before), None);
     assert!(!cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
     // It goes back to the last release and forth, without another node.
     let token = client.token;
@@ -152,7 +152,7 @@ fn data_opens(version: &str) {
         cluster.until("a node that serves", |cluster| {
             cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
         });
-        assert!(includes(&Client { cluster: &cluster, node: 0, token: token.clone() }.stored(), &before));
+        assert_eq!(difference(&Client { cluster: &cluster, node: 0, token: token.clone() }.stored(), &before), None);
     }
     let client = Client { cluster: &cluster, node: 0, token };
     client.json("POST", "/v1/queues/held:resume", &json!({}));

@@ -1,0 +1,147 @@
+//! What a released program has stored opens whole: a data directory and a backup with every kind of object, and with work
+//! that is half done. `stored/make.py` has made the archives, so these tests need no released program.
+
+mod carry_on;
+mod replay;
+
+use super::backup;
+use super::released::difference;
+use relais_host::clock::{Clock, TEST_SKEW_ENV};
+use relais_tests::cluster::program::program;
+use relais_tests::cluster::wait::look_for;
+use relais_tests::cluster::{Cluster, Options};
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// The time limit for a node to show what it has stored.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// An unpacked archive.
+struct Archive {
+    folder: TempDir,
+    /// The content of `stored.json`.
+    stored: Value,
+}
+
+impl Archive {
+    fn of(version: &str) -> Self {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/nodes/stored/{version}.tar.gz"));
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut tar = Command::new("tar");
+        tar.args(["--no-same-owner", "-xzf"]).arg(&file).arg("-C").arg(folder.path());
+        assert!(tar.status().expect("tar can be run").success(), "{} can't be unpacked", file.display());
+
+        let stored = fs::read(folder.path().join("stored.json")).expect("its description");
+        Self { folder, stored: serde_json::from_slice(&stored).expect("JSON") }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn id(&self, name: &str) -> &str {
+        self.stored["ids"][name].as_str().expect("an id")
+    }
+
+    fn token(&self, name: &str) -> &str {
+        self.stored["tokens"][name].as_str().expect("a token")
+    }
+
+    /// Returns the skew that sets a clock to the time of the archive. Without it, the data would age with the years.
+    fn clock_skew(&self) -> String {
+        let stored_at = i128::from(self.stored["stored_at_ms"].as_u64().expect("a time"));
+        (stored_at - i128::from(Clock::new().unix().0)).to_string()
+    }
+}
+
+/// A node that runs on the data of an archive.
+struct Opened {
+    cluster: Cluster,
+    archive: Archive,
+}
+
+impl Opened {
+    fn start(archive: Archive, data_dir: PathBuf, clock_skew: String) -> Self {
+        let mut cluster = Cluster::start(1, Options::default());
+        let node = &mut cluster.nodes[0];
+        node.kill();
+        node.data_dir = data_dir;
+        node.env.push((TEST_SKEW_ENV.to_owned(), clock_skew));
+        node.env.push(("RELAIS_ACCEPT_MOVED".to_owned(), "1".to_owned()));
+        node.env.push(("RELAIS_RESOURCES".to_owned(), "gpu=0,1".to_owned()));
+        node.start();
+
+        cluster.until("a node that serves", |cluster| {
+            cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
+        });
+        Self { cluster, archive }
+    }
+
+    /// Sends a request as the admin, and returns the JSON of the answer, or else its text.
+    fn call(&self, method: &str, target: &str, body: &Value) -> Value {
+        let bearer = format!("Bearer {}", self.archive.token("admin"));
+        let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let answer = self.cluster.nodes[0].client().send(method, target, &headers, body.as_bytes()).expect("an answer");
+
+        assert!(answer.status < 300, "{method} {target}: {} {}", answer.status, answer.text());
+        serde_json::from_str(&answer.text()).unwrap_or_else(|_| Value::from(answer.text()))
+    }
+
+    fn get(&self, target: &str) -> Value {
+        self.call("GET", target, &Value::Null)
+    }
+
+    /// Checks that the API shows all that the released program showed. The stored cluster is paused, so nothing moves on.
+    fn assert_shows(&self, part: &str) {
+        let answers = self.archive.stored[part].as_object().expect("answers");
+        assert!(answers.len() > 80, "the archive has the answers for all objects");
+        for (target, shown) in answers {
+            let mut found = None;
+            look_for(LIMIT, || {
+                found = difference(&self.get(target), shown);
+                found.is_none().then_some(())
+            });
+            assert_eq!(found, None, "{target}");
+        }
+
+        let trail = self.get("/v1/audit?limit=500");
+        let entries = trail["entries"].as_array().expect("entries");
+        for shown in self.archive.stored["audit"].as_array().expect("entries") {
+            assert!(entries.iter().any(|entry| difference(entry, shown).is_none()), "the trail lacks {shown}");
+        }
+    }
+}
+
+#[test]
+fn the_data_directory_of_0_6_0_opens_whole_and_its_work_ends() {
+    let archive = Archive::of("0.6.0");
+    let data_dir = archive.path("data");
+    let clock_skew = archive.clock_skew();
+
+    let opened = Opened::start(archive, data_dir, clock_skew);
+    opened.assert_shows("reopened");
+    assert!(!opened.cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
+    opened.carry_on();
+}
+
+#[test]
+fn the_backup_of_0_6_0_is_restored_whole_and_its_work_ends() {
+    let archive = Archive::of("0.6.0");
+    let data_dir = archive.path("restored");
+    let clock_skew = archive.clock_skew();
+
+    let mut restore = Command::new(program());
+    restore.arg("restore").arg(archive.path("cluster.backup")).args(["--name", "n1"]).arg("--data-dir").arg(&data_dir);
+    restore.args(["--passphrase-file", &backup::passphrase(archive.folder.path(), "secret")]);
+    let restored = restore.env(TEST_SKEW_ENV, &clock_skew).output().expect("relais can be run");
+    assert!(restored.status.success(), "{restored:?}");
+
+    let opened = Opened::start(archive, data_dir, clock_skew);
+    opened.assert_shows("restored");
+    opened.carry_on();
+}
