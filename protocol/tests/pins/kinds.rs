@@ -96,6 +96,7 @@ pub(crate) fn kinds() -> Vec<Kind> {
         kind::<alert::AlertMessage>("alert_message"),
         kind::<record::Record>("record"),
         kind::<record::Batch>("entry"),
+        kind::<merge::MergeChunk>("merge_chunk"),
         kind::<message::Datagram>("datagram"),
         kind::<message::Control>("control"),
         kind::<message::ControlAnswer>("control_answer"),

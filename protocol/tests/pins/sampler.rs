@@ -43,6 +43,7 @@ impl Sampler {
         let Some(way) = self.open.pop_front() else { return false };
 
         self.count = 0;
+        self.member = None;
         self.inside.clear();
         self.enter(way[0].clone());
         self.way = way;

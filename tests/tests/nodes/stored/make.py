@@ -23,7 +23,7 @@ import objects
 from released_node import ROOT, Node, receiver, until
 
 # These members of an answer change with the time alone.
-MOVING = {"oldest_age_ms", "age_ms", "running_ms"}
+MOVING = {"oldest_age_ms"}
 # The lists whose items are also read one by one, with the member that identifies an item.
 LISTS = {
     "jobs": "id", "runs": "id", "queues": "name", "schedules": "name", "workflows": "name", "services": "name",

@@ -113,10 +113,21 @@ def create_ended_jobs(node: Node, url: str) -> Ids:
     soon = datetime.now(UTC) + timedelta(seconds=2)
     await_state(node, submit(node, queue="held", expires_at=soon.isoformat()), "expired")
     await_state(node, submit(node, payload={"sleep": "1m"}, timeout="100ms"), "failed")
-    unused_file = [{"path": "unused", "content": "no job needs this"}]
-    deleted = submit(node, kind="exec", payload={"command": ["true"]}, files=unused_file)
-    node.call("DELETE", f"/v1/jobs/{await_state(node, deleted, 'succeeded')}")
+    node.call("DELETE", f"/v1/jobs/{await_state(node, submit(node), 'succeeded')}")
+
+    node.call("PUT", "/v1/queues/rated", {"rate": {"count": 5, "per": "1h"}})
+    await_state(node, submit(node, queue="rated"), "succeeded")
     return {"failed": failed, "undelivered": undelivered}
+
+
+def create_unused_file(node: Node) -> None:
+    """The file of a job is stored before the job, which the ledger then refuses."""
+    files = [{"path": "unused", "content": "no job needs this"}]
+    unique = {"key": "only", "on_conflict": "reject"}
+    job = {"kind": "exec", "payload": {"command": ["true"]}, "files": files, "unique": unique}
+    status, _ = node.request("POST", "/v1/jobs", job)
+    if status != 409:
+        raise RuntimeError(f"a job whose unique key is held got the status {status}")
 
 
 def create_open_jobs(node: Node) -> Ids:
@@ -129,8 +140,9 @@ def create_open_jobs(node: Node) -> Ids:
 
     submit(node, delay="300d", alert={"to": ["ops"], "late": "1d"})
     submit(node, kind="exec", queue="parked", payload={"command": ["true"], "image": "example/tool"}, delay="300d")
-    retrying = submit(node, payload={"fail_times": 1}, retry={"max_attempts": 2, "initial_interval": "1d"})
-    until("a first failure", lambda: any(attempt["finished_at"] for attempt in attempts(node, retrying)))
+    retry = {"max_attempts": 2, "initial_interval": "1d", "maximum_interval": "1d", "jitter": "none"}
+    retrying = submit(node, payload={"fail_times": 1}, retry=retry)
+    await_state(node, retrying, "retrying")
     requires = {"resources": {"gpu": 1, "licence": 1}, "labels": {"rack": "r7"}}
     sleeping = await_state(node, submit(node, payload={"sleep": "1h"}, requires=requires), "running")
 
@@ -142,10 +154,6 @@ def create_open_jobs(node: Node) -> Ids:
         "keyed": keyed, "unique": unique, "dependent": dependent, "group": group, "after_group": after_group,
         "sleeping": sleeping, "external": external, "lease": reports,
     }
-
-
-def attempts(node: Node, job: str) -> Any:
-    return node.get(f"/v1/jobs/{job}")["attempts"]
 
 
 def create_schedules(node: Node) -> None:
@@ -219,5 +227,6 @@ def create_all(node: Node, url: str) -> tuple[Ids, dict[str, str]]:
     create_definitions(node, url)
     create_schedules(node)
     ids = create_ended_jobs(node, url) | create_open_jobs(node) | create_runs(node)
+    create_unused_file(node)
     create_services(node)
     return ids, tokens

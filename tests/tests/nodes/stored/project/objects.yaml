@@ -27,7 +27,7 @@ env: {PASSWORD: {secret: password}}
 count: 2
 grace: 1s
 health: {command: ["true"], every: 1s, start_period: 1m}
-alert: {to: [ops]}
+alert: {to: [ops], late: 1d}
 ---
 service: companion
 command: [sleep, "100000"]
