@@ -9,6 +9,7 @@ use relais_host::data_dir::NewDataDir;
 use relais_host::encryption::{Decryptor, decrypt_file};
 use relais_host::entropy::random_u128;
 use relais_journal::backup::{BackupReader, Manifest, restore};
+use relais_protocol::feature::RULES;
 use relais_protocol::ids::ClusterId;
 use relais_transport::identity::Identity;
 use serde_json::json;
@@ -72,7 +73,7 @@ impl Restore {
         let finished = new.finish(|file| {
             (file.cluster, file.node, file.name) = (Some(cluster), Some(node.id), name.to_string());
             file.incarnation = node.incarnation;
-            file.close_to_old_versions();
+            file.require_rules(RULES);
         });
         finished.map_err(local)?;
         self.print(&manifest, &name)?;

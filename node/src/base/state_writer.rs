@@ -14,7 +14,7 @@ use relais_host::data_dir::{DataDir, Folders, KnownPeer, NodeFile, write_atomica
 use relais_protocol::ids::DispatcherTerm;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use tokio::sync::watch;
 
 /// State that is not written yet.
@@ -25,7 +25,7 @@ struct Pending {
     dispatcher_term: Option<DispatcherTerm>,
     peers: Option<Vec<KnownPeer>>,
     unsettled: Option<Vec<u8>>,
-    closes_to_old_versions: bool,
+    required_rules: Option<u16>,
     closed: bool,
 }
 
@@ -40,7 +40,8 @@ struct Shared {
     pending: Mutex<Pending>,
     changed: Condvar,
     written: watch::Sender<Written>,
-    is_closed_to_old_versions: AtomicBool,
+    /// The newest rules that were passed on to be written.
+    required_rules: AtomicU16,
 }
 
 /// Accepts the state to write, and never waits for the disk. Dropping it ends its thread.
@@ -57,8 +58,8 @@ impl StateWriter {
         dispatcher_term: DispatcherTerm,
     ) -> io::Result<Self> {
         let (written, _) = watch::channel(Written { version: 0, dispatcher_term });
-        let (pending, is_closed_to_old_versions) = (Mutex::default(), AtomicBool::new(false));
-        let shared = Arc::new(Shared { pending, changed: Condvar::new(), written, is_closed_to_old_versions });
+        let pending = Mutex::default();
+        let shared = Arc::new(Shared { pending, changed: Condvar::new(), written, required_rules: AtomicU16::new(0) });
         let writer = Writer { shared: shared.clone(), dir, folders };
         std::thread::Builder::new().name("relais-state".to_owned()).spawn(move || writer.run())?;
         Ok(Self(shared))
@@ -84,10 +85,10 @@ impl StateWriter {
         self.put(|pending| pending.peers = Some(peers));
     }
 
-    /// Makes versions before 0.6.0 refuse the data directory. They would skip the entries that they can't read.
-    pub(crate) fn close_to_old_versions(&self) {
-        if !self.0.is_closed_to_old_versions.swap(true, Ordering::Relaxed) {
-            self.put(|pending| pending.closes_to_old_versions = true);
+    /// Makes the versions that lack these rules refuse the data directory. They would take rows that they can't read for damage.
+    pub(crate) fn require_rules(&self, rules: u16) {
+        if self.0.required_rules.fetch_max(rules, Ordering::Relaxed) < rules {
+            self.put(|pending| pending.required_rules = pending.required_rules.max(Some(rules)));
         }
     }
 
@@ -152,10 +153,12 @@ impl Writer {
     }
 
     fn write(&self, pending: Pending) {
-        let Pending { dispatcher_term, peers, unsettled, closes_to_old_versions, .. } = pending;
-        if closes_to_old_versions && let Err(error) = self.update(NodeFile::close_to_old_versions) {
+        let Pending { dispatcher_term, peers, unsettled, required_rules, .. } = pending;
+        if let Some(rules) = required_rules
+            && let Err(error) = self.update(|file| file.require_rules(rules))
+        {
             tracing::debug!(error, "could not mark the data directory for this version; trying again");
-            self.shared.is_closed_to_old_versions.store(false, Ordering::Relaxed);
+            self.shared.required_rules.store(0, Ordering::Relaxed);
         }
         if let Some(dispatcher_term) = dispatcher_term {
             // The peers are in the same file, so write both at once.

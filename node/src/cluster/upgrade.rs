@@ -2,7 +2,6 @@
 //! out the old version.
 
 use crate::base::node::Node;
-use relais_protocol::feature::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +10,11 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Shuts out versions that can't read what the cluster has written.
 pub(crate) fn apply_rules(node: &Node) {
-    let ledger = node.ledger.read();
-    let (common, required) = (ledger.nodes().next().map_or(0, |_| ledger.rules()), ledger.required_rules());
-    drop(ledger);
-    node.set_common_rules(common);
+    let required = node.ledger.read().required_rules();
     if let Some(net) = node.transport() {
         net.require_rules(required);
     }
-    if Feature::AddedFields.is_in(required) {
-        node.state_file.close_to_old_versions();
-    }
+    node.state_file.require_rules(required);
 }
 
 /// Follows the rules of the cluster. Commits the steps of an upgrade when they are due, while this node is the dispatcher.

@@ -1,16 +1,23 @@
 //! `node.json`: what a node must know before it can read its journal.
 
 use super::DataDirError;
+use relais_protocol::feature::RULES;
 use relais_protocol::ids::{ClusterId, DispatcherTerm, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// The format of a directory that versions before 0.6.0 can use, too.
+/// The format of a directory that all versions can use.
 const OPEN_FORMAT: u32 = 1;
-/// The format once the journal may have added fields. The content of the file is the same.
-const FORMAT: u32 = 2;
+/// The newest format. The content of the file is the same in all of them.
+const FORMAT: u32 = format_for(RULES);
+
+/// Returns the format of a directory whose journal has used these rules. Versions before 0.6.0 read the format 1, and each
+/// later release reads one more.
+const fn format_for(rules: u16) -> u32 {
+    OPEN_FORMAT + rules.saturating_sub(5) as u32
+}
 
 /// The content of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,9 +86,9 @@ impl NodeFile {
         serde_json::from_value(value).map_err(damaged)
     }
 
-    /// Makes versions before 0.6.0 refuse the data directory.
-    pub fn close_to_old_versions(&mut self) {
-        self.format = FORMAT;
+    /// Makes the versions that lack these rules refuse the data directory.
+    pub fn require_rules(&mut self, rules: u16) {
+        self.format = self.format.max(format_for(rules));
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
