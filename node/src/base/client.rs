@@ -89,10 +89,7 @@ fn is_stale(outcomes: &Outcomes) -> bool {
 
 impl DispatcherClient {
     /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
-    pub(crate) async fn propose(self: Arc<Self>, mut records: Vec<Record>) -> Result<Committed, ProposeFailed> {
-        if !self.node.all_read_fields() {
-            records.iter_mut().for_each(Record::use_old_form);
-        }
+    pub(crate) async fn propose(self: Arc<Self>, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
         let parts = split(records);
         // Only a part with a single record, and perhaps its entry in the audit trail, can be too long.
         let short = parts.iter().filter(|part| part.len() <= 2);

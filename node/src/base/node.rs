@@ -22,7 +22,6 @@ use relais_host::data_dir::Folders;
 use relais_host::failure::OperationFailed;
 use relais_journal::{Journal, RaftJournal, SharedLedger};
 use relais_protocol::codec;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Incarnation, Index, NodeId, RaftId};
 use relais_protocol::message::{CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, Reply};
 use relais_protocol::node::{NodeFacts, NodeRow};
@@ -34,7 +33,7 @@ use relais_worker::actor::WorkerHandle;
 use relais_worker::executor::HealthyInstances;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -95,8 +94,6 @@ pub(crate) struct Node {
     transport_last_active_ms: Arc<AtomicU64>,
     journal: OnceLock<Arc<RaftJournal>>,
     is_serving: AtomicBool,
-    /// The rules that all nodes know, for threads that must not wait for the ledger.
-    common_rules: AtomicU16,
 }
 
 /// The parts of a new [`Node`].
@@ -193,7 +190,6 @@ impl Node {
             transport_last_active_ms: Arc::default(),
             journal: OnceLock::new(),
             is_serving: AtomicBool::new(false),
-            common_rules: AtomicU16::new(0),
         })
     }
 
@@ -264,13 +260,7 @@ impl Node {
         if self.is_serving.load(Ordering::Acquire) {
             // Under the lock, so that older facts can't overtake newer ones.
             let own = self.facts.write();
-            let mut facts = own.clone();
-            if !self.all_read_fields() {
-                // Earlier versions know no health command, but they give no job to a node without slots.
-                facts.slots = if facts.fields.unhealthy().is_some() { 0 } else { facts.slots };
-                facts.fields = Default::default();
-            }
-            self.worker.input(relais_worker::core::Input::Facts(facts));
+            self.worker.input(relais_worker::core::Input::Facts(own.clone()));
         }
     }
 
@@ -319,8 +309,8 @@ impl Node {
     /// Asks another node for an operation.
     pub(crate) async fn ask(&self, to: NodeId, call: &Call, limit: Duration) -> Result<Reply, OperationFailed> {
         match self.call(to, call, limit).await {
-            Some(Reply::Failed(why)) if self.all_read_fields() => Err(OperationFailed::Unavailable(why)),
-            Some(Reply::Failed(why) | Reply::Refused(why)) => Err(OperationFailed::Refused(why)),
+            Some(Reply::Failed(why)) => Err(OperationFailed::Unavailable(why)),
+            Some(Reply::Refused(why)) => Err(OperationFailed::Refused(why)),
             Some(reply) => Ok(reply),
             None => Err(self.no_answer(to)),
         }
@@ -331,11 +321,11 @@ impl Node {
         format!("node `{}` did not answer; check `relais cluster status` and try again", self.name_of(node)).into()
     }
 
-    /// Returns the reply to [`Node::ask`]. During an upgrade, the caller may not know `Refused`.
-    pub(crate) fn reply(&self, result: Result<Reply, impl Into<OperationFailed>>) -> Reply {
+    /// Returns the reply to [`Node::ask`].
+    pub(crate) fn reply(result: Result<Reply, impl Into<OperationFailed>>) -> Reply {
         result.unwrap_or_else(|failed| match failed.into() {
-            OperationFailed::Refused(why) if self.all_read_fields() => Reply::Refused(why),
-            failed => Reply::Failed(failed.to_string()),
+            OperationFailed::Refused(why) => Reply::Refused(why),
+            OperationFailed::Unavailable(why) => Reply::Failed(why),
         })
     }
 
@@ -413,24 +403,6 @@ impl Node {
         let transport = self.transport().ok_or_else(|| "the transport has not started".to_owned())?;
         let answer = transport.call(to, purpose, relayed, Duration::from_millis(u64::from(limit))).await;
         answer.map_err(|error| error.to_string())
-    }
-
-    /// Sets the rules that all nodes know.
-    pub(crate) fn set_common_rules(&self, rules: u16) {
-        if self.common_rules.swap(rules, Ordering::Relaxed) != rules {
-            self.report_facts();
-        }
-    }
-
-    /// Returns whether all nodes can read added fields.
-    pub(crate) fn all_read_fields(&self) -> bool {
-        Feature::AddedFields.is_in(self.common_rules.load(Ordering::Relaxed))
-    }
-
-    /// Encodes a message so that every node can read it: without its added fields during an upgrade.
-    pub(crate) fn encode_for_all(&self, message: &impl serde::Serialize) -> Bytes {
-        let encode = if self.all_read_fields() { codec::encode } else { codec::encode_without_fields };
-        encode(codec::FORMAT, message).into()
     }
 }
 

@@ -109,7 +109,7 @@ impl Admission {
                     Some((_, node)) => self.renew(node, &join).await,
                     None => self.clone().admit(&join).await,
                 };
-                reply.unwrap_or_else(|failed| join.reply_for(failed))
+                reply.unwrap_or_else(JoinReply::from)
             }
             Err(error) => JoinReply::Refused(format!(
                 "the join request can't be decoded ({error}): the new node runs another version; install relais {}, \

@@ -1,7 +1,6 @@
 //! The request for a node's certificate, with which a node joins or renews, and how long the certificate is valid.
 
 use relais_host::failure::OperationFailed;
-use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -44,31 +43,11 @@ pub enum JoinReply {
     Unavailable(String),
 }
 
-impl JoinRequest {
-    /// Returns the reply for a failure, in a form that the sender can read.
-    pub(crate) fn reply_for(&self, failed: OperationFailed) -> JoinReply {
+impl From<OperationFailed> for JoinReply {
+    fn from(failed: OperationFailed) -> Self {
         match failed {
-            OperationFailed::Unavailable(why) if Feature::JoinRetries.is_in(rules_of(&self.version)) => {
-                JoinReply::Unavailable(why)
-            }
-            OperationFailed::Unavailable(why) | OperationFailed::Refused(why) => JoinReply::Refused(why),
+            OperationFailed::Unavailable(why) => Self::Unavailable(why),
+            OperationFailed::Refused(why) => Self::Refused(why),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_node_that_can_read_it_is_told_to_ask_again() {
-        let reply = |version: &str, failed| {
-            let (secret, signing_request) = (Vec::new(), Vec::new());
-            JoinRequest { secret, name: "n2".into(), signing_request, version: version.into() }.reply_for(failed)
-        };
-        let passing = || OperationFailed::Unavailable("an election".into());
-        assert!(matches!(reply("0.6.0", passing()), JoinReply::Unavailable(why) if why == "an election"));
-        assert!(matches!(reply("0.5.0", passing()), JoinReply::Refused(why) if why == "an election"));
-        assert!(matches!(reply("0.6.0", OperationFailed::Refused("no".into())), JoinReply::Refused(_)));
     }
 }

@@ -14,7 +14,6 @@ use relais_host::data_dir::write_atomically;
 use relais_host::keyring::{KEYS_FILE, Keyring, OpenError};
 use relais_journal::Journal;
 use relais_protocol::document::{DocumentKind, SECRET_KEY};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{Record, Reseal};
@@ -181,8 +180,6 @@ impl SecretKeys {
 
     /// The caller must hold [`SecretKeys::change`].
     async fn create_key(self: &Arc<Self>) -> Result<(), String> {
-        // The node that asks may not know the versions of the others yet.
-        self.node.ledger.read().check_feature(Feature::Documents, self.node.clock.unix())?;
         if self.node.journal().is_none_or(|journal| journal.status().borrow().is_joint) {
             return Err("the voters are being changed".to_owned());
         }

@@ -4,6 +4,7 @@
 use crate::base::election::{ElectionHandle, Message};
 use crate::base::election::{JOURNAL_HEARD_MS, journal_view, last_log};
 use crate::run::services::Services;
+use bytes::Bytes;
 use relais_core::dispatcher::{Input as DispatcherInput, Space};
 use relais_core::election::{Effect, Election, ElectionConfig, Input, JournalView};
 use relais_host::entropy;
@@ -332,7 +333,7 @@ impl ElectionThread {
 
     fn request_pre_votes(&self, services: &Arc<Services>, others: &[NodeId], pre_vote: &PreVoteRequest) {
         let Some(net) = services.node.transport() else { return };
-        let request = services.node.encode_for_all(&Control::PreVoteRequest(pre_vote.clone()));
+        let request = Bytes::from(codec::encode(codec::FORMAT, &Control::PreVoteRequest(pre_vote.clone())));
         for other in others {
             let call = net.call(*other, Purpose::Election, request.clone(), PRE_VOTE_LIMIT);
             let handle = self.handle.clone();
@@ -380,7 +381,7 @@ impl ElectionThread {
             last_log: self.journal.last_log,
             hears: self.election.heard_dispatcher(now),
         });
-        let bytes = services.node.encode_for_all(&heartbeat);
+        let bytes = Bytes::from(codec::encode(codec::FORMAT, &heartbeat));
         let connected = net.connected();
         let is_due = match connected.len() > MANY_NODES {
             true => self.heartbeats % TO_MANY_NON_VOTERS_DIVISOR == 0 || self.heartbeats == FIRST_HEARTBEATS,

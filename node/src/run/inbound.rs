@@ -1,5 +1,6 @@
 //! Passes messages of other nodes to the services.
 
+use crate::base::node::Node;
 use crate::cluster::certificate_request::JoinReply;
 use crate::cluster::replica_check;
 use crate::jobs::files;
@@ -183,16 +184,16 @@ impl Services {
                 Some(index) => Reply::ReadIndex(index),
                 None => Reply::NotDispatcher(self.node.election.view().dispatcher),
             },
-            Call::Handover(to) => node.reply(self.handover.clone().hand_over_here(to).await.map(Reply::HandedOver)),
+            Call::Handover(to) => Node::reply(self.handover.clone().hand_over_here(to).await.map(Reply::HandedOver)),
             Call::Drill { fault, for_ms } => {
-                node.reply(drill::start(node, fault, for_ms).map(|()| Reply::FaultAccepted))
+                Node::reply(drill::start(node, fault, for_ms).map(|()| Reply::FaultAccepted))
             }
             Call::Lineage => self.replica.lineage_reply(),
             Call::RemoveVoter(voter, incarnation) => {
-                node.reply(self.voters.remove_voter(voter, incarnation).await.map(|()| Reply::VoterRemoved))
+                Node::reply(self.voters.remove_voter(voter, incarnation).await.map(|()| Reply::VoterRemoved))
             }
             Call::Recover(lost) => {
-                node.reply(self.recovery.clone().recover(lost.into_iter().collect()).await.map(Reply::HandedOver))
+                Node::reply(self.recovery.clone().recover(lost.into_iter().collect()).await.map(Reply::HandedOver))
             }
             Call::JournalSummary => Reply::JournalSummary(Box::new(self.recovery.journal_summary())),
             Call::Lease(poll) => self.client.lease_here(*poll).await,
@@ -209,7 +210,7 @@ impl Services {
             Call::Known(jobs) => self.output.known_reply(&jobs).await,
             Call::FilePiece(file, index) => Reply::FilePiece(files::own_piece(node, file, index)),
             Call::RemoveNode { node: other, force, dry_run } => {
-                node.reply(self.removal.clone().remove_here(other, force, dry_run).await)
+                Node::reply(self.removal.clone().remove_here(other, force, dry_run).await)
             }
             call @ (Call::ExchangeKeys(_)
             | Call::Seal(..)
@@ -226,7 +227,7 @@ impl Services {
             Call::Retire => self.removal.clone().retire_here().await,
             Call::RemovedNodes => self.removal.removed_reply(),
             Call::Certificates => Reply::Certificates(Box::new(self.certificates.own())),
-            Call::RotateCa => node.reply(self.certificates.rotate_here().await.map(|()| Reply::RotatingCa)),
+            Call::RotateCa => Node::reply(self.certificates.rotate_here().await.map(|()| Reply::RotatingCa)),
         }
     }
 

@@ -37,7 +37,7 @@ const TERM_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the most complete journal: the highest history, then the latest log, then the lowest node id.
 fn best(holdings: &[JournalSummary]) -> Option<&JournalSummary> {
-    // Nodes of version 0.5.0 don't say which leader wrote their last entry.
+    // Just after its start, a node of version 0.6.0 does not say which leader wrote its last entry.
     let have_leaders = holdings.iter().all(|held| held.last_log.leader != RaftId(0) || held.last_log.index == 0);
     let end = |at: LogPosition| if have_leaders { at } else { LogPosition::new(at.term, at.index) };
     holdings.iter().max_by_key(|held| (held.history, end(held.last_log), std::cmp::Reverse(held.node)))
@@ -53,11 +53,7 @@ impl Recovery {
             name: self.node.name.clone(),
             journal: status.id,
             history: status.history,
-            last_log: if self.node.all_read_fields() {
-                last_log
-            } else {
-                LogPosition::new(last_log.term, last_log.index)
-            },
+            last_log,
             committed: status.committed,
             applied: status.applied,
             voters: status.voters.iter().map(|raft| raft.node()).collect(),
