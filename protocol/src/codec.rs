@@ -146,15 +146,6 @@ pub fn append<T: Serialize + ?Sized>(version: u8, value: &T, bytes: &mut Vec<u8>
     }
 }
 
-/// Like [`encode`], but leaves out all added fields. This is for messages that make sense without them, to nodes that may
-/// not know them.
-#[must_use]
-pub fn encode_without_fields<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(256);
-    pass(0, || write(version, value, &mut bytes));
-    bytes
-}
-
 /// Returns the length of the result of [`encode`] without encoding the value.
 #[must_use]
 pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> usize {

@@ -1,7 +1,7 @@
 //! The features that earlier versions lack. A cluster uses one only when all its nodes know it, and when it can't go back
 //! to a version that does not.
 //!
-//! Each release has a number for its *rules*: version 0.6.0 has the rules 6. Every journal entry names the rules by which
+//! Each release has a number for its *rules*: version 0.7.0 has the rules 7. Every journal entry names the rules by which
 //! it is applied, so replicas of different versions stay equal.
 
 /// The rules of this version.
@@ -44,8 +44,6 @@ pub enum Feature {
     OwnDocuments,
     /// The state of a job that has waited is a row of its own.
     StateRows,
-    /// Copies and `exec` jobs have the fields that version 0.6.0 has added to their payloads and connections.
-    NewPayloadFields,
     /// A schedule knows how its runs end. It can have an interval, hold a group, and let its runs wait for each other.
     ScheduleRuns,
     /// There are channels and alerts, and a cluster can be paused.
@@ -66,8 +64,6 @@ pub enum Feature {
     DeletedQueues,
     /// A history that began with a takeover keeps its odd or even epochs after the merge.
     EpochsKeepTheirSide,
-    /// The reply to a join request says whether asking again can help.
-    JoinRetries,
     /// A node can be worker-only: it never votes, and gets neither the journal nor the cluster's keys.
     WorkerOnlyNodes,
 }
@@ -93,7 +89,6 @@ impl Feature {
             | Self::SecretUrls
             | Self::OwnDocuments
             | Self::StateRows
-            | Self::NewPayloadFields
             | Self::ScheduleRuns
             | Self::Alerts
             | Self::GroupParents
@@ -103,8 +98,7 @@ impl Feature {
             | Self::Services
             | Self::Tasks
             | Self::DeletedQueues
-            | Self::EpochsKeepTheirSide
-            | Self::JoinRetries => 6,
+            | Self::EpochsKeepTheirSide => 6,
             Self::WorkerOnlyNodes => 7,
         }
     }

@@ -82,7 +82,7 @@ fields! {
     SecretName(String), read by secret_name, since AddedFields;
     /// Of an order or the input of an attempt: the resources that its processes may use.
     Limits(Limits), read by limits, since AddedFields;
-    /// Of a job or an order: it is written in the [old form](crate::old_form). This field itself is never written.
+    /// Of a job: it is written in the [old form](crate::old_form). This field itself is never written.
     OldForm(()), read by old_form, since AddedFields;
     /// Of a job or an order: the time between SIGTERM and SIGKILL, in ms.
     Grace(u64), read by grace, since AddedFields;
@@ -314,7 +314,6 @@ mod tests {
         }
         assert_eq!(codec::feature_of(&rows).map(Feature::rules), Some(6));
         assert_eq!(serde_json::from_value::<Row>(serde_json::to_value(&rows[7]).unwrap()).unwrap(), rows[7]);
-        assert_eq!(codec::encode_without_fields(FORMAT, &rows[7]), encode(FORMAT, &row([])));
     }
 
     #[test]

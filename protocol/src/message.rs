@@ -449,7 +449,7 @@ pub enum Reply {
     NotDispatcher(Option<NodeId>),
     /// The records were proposed, but it is unknown whether they were committed.
     Unknown,
-    /// The call failed for this reason, but may succeed later. Version 0.5.0 also says this in place of `Refused`.
+    /// The call failed for this reason, but may succeed later.
     Failed(String),
     /// To `Drill`: the fault is about to happen.
     FaultAccepted,

@@ -1,4 +1,4 @@
-//! The form in which version 0.5.0 stores and sends jobs. It had no [added fields](crate::fields), and kept that data in texts:
+//! The form in which version 0.5.0 has stored jobs. It had no [added fields](crate::fields), and kept that data in texts:
 //!
 //! ```text
 //! files          {"files":[…],"command":…}
@@ -8,15 +8,17 @@
 //! a copy's task  the `stdin` of an `exec` payload                  only in the input of an attempt
 //! ```
 //!
-//! Decoding moves the data into fields, so no other module meets this form. It also sets [`Field::OldForm`], and a value with
-//! that field is encoded in the old form again. So stored rows keep their bytes, which replicas of both versions compare.
-//! Until an upgrade is finished, nodes set the field on new jobs and orders, too.
+//! Decoding moves the data into fields, so no other module meets this form. In a job it also sets [`Field::OldForm`], and a
+//! job with that field is encoded in the old form again. So stored rows keep their bytes, which replicas compare.
 //!
-//! `records` has the old form of documents, tokens, retries and the tries of webhooks.
+//! Orders and inputs in this form are only read. Version 0.6.0 sends such an order for a job in the old form, and such an
+//! input just after its start, while it does not know the versions of the other nodes.
+//!
+//! `records` has the old form of documents and tokens.
 
 mod records;
 
-pub use records::{DELIVERY_FENCE, copy_mark_name, document_in_setting};
+pub use records::{copy_mark_name, document_in_setting};
 
 use crate::fields::{Field, Fields};
 use crate::file::{JobFile, list_bytes};
@@ -28,7 +30,7 @@ use crate::spec::{COPY, JobSpec};
 use crate::webhook::Webhook;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The only kind whose payload can begin with these members. Clients can't submit them: `exec` has no such fields.
 const EXEC: &str = "exec";
@@ -38,9 +40,8 @@ const LIMITS: &str = "{\"limits\":";
 const NAMED_PREFIX: &str = "relais-secret:";
 
 /// Returns whether the old form can hold this field.
-#[must_use]
-pub fn holds(field: &Field) -> bool {
-    matches!(field, Field::Files(_) | Field::Limits(_) | Field::Sealed(_) | Field::SecretName(_) | Field::OldForm(()))
+fn holds(field: &Field) -> bool {
+    matches!(field, Field::Files(_) | Field::Sealed(_) | Field::SecretName(_) | Field::OldForm(()))
 }
 
 /// Removes the first member of a payload, if the payload begins like this.
@@ -75,11 +76,6 @@ fn take_files_and_limits(payload: &mut String) -> impl Iterator<Item = Field> + 
     limits.into_iter().chain(take_first::<Vec<JobFile>>(payload, FILES).map(Field::Files))
 }
 
-fn put_files_and_limits(payload: &mut String, fields: &Fields<2>) {
-    fields.files().inspect(|files| put_first(payload, FILES, files));
-    fields.limits().inspect(|limits| put_first(payload, LIMITS, limits));
-}
-
 /// Moves the data in a payload into fields.
 fn read_payload(kind: &str, payload: &mut String, fields: &mut Fields<2>) {
     let mut found = Vec::new();
@@ -100,7 +96,9 @@ fn write_payload(payload: &mut String, fields: &mut Fields<2>) {
     {
         *payload = replaced(payload, [(first, format!("\"{sealed}\""))]);
     }
-    put_files_and_limits(payload, fields);
+    if let Some(files) = fields.files() {
+        put_first(payload, FILES, files);
+    }
     fields.retain(|field| !holds(field));
 }
 
@@ -125,7 +123,8 @@ impl Webhook {
 }
 
 impl JobSpec {
-    /// Has this job and its `on_complete` job encoded so that version 0.5.0 reads them.
+    /// Has this job and its `on_complete` job encoded as version 0.5.0 did. The hash beside an idempotency key is made of those
+    /// bytes in all versions.
     pub fn use_old_form(&mut self) {
         let of_webhook = self.options().notify.iter().flat_map(|webhook| webhook.fields.iter());
         // Only from a payload of `exec` can files be read back. Another job with files, such as a run, has no old form.
@@ -174,23 +173,9 @@ impl<'de> Deserialize<'de> for JobSpec {
     }
 }
 
-impl StartOrder {
-    /// Has this order encoded so that version 0.5.0 reads it.
-    pub fn use_old_form(&mut self) {
-        if self.fields.iter().any(holds) {
-            self.fields.set(Field::OldForm(()));
-        }
-    }
-}
-
 impl Serialize for StartOrder {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        if self.fields.old_form().is_none() {
-            return Self::serialize(self, to);
-        }
-        let mut old = self.clone();
-        write_payload(&mut old.payload, &mut old.fields);
-        Self::serialize(&old, to)
+        Self::serialize(self, to)
     }
 }
 
@@ -198,25 +183,12 @@ impl<'de> Deserialize<'de> for StartOrder {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let mut order = Self::deserialize(from)?;
         read_payload(&order.kind, &mut order.payload, &mut order.fields);
+        order.fields.retain(|field| !matches!(field, Field::OldForm(())));
         Ok(order)
     }
 }
 
 impl AttemptInput {
-    /// Returns the input as a worker of version 0.5.0 expects it for this order.
-    #[must_use]
-    pub fn in_old_form(mut self, order: &StartOrder) -> Self {
-        let mut fields = order.fields.clone();
-        fields.extend(std::mem::take(&mut self.fields).iter().cloned());
-        if let Some(Plaintext(payload)) = &mut self.payload {
-            if order.kind == COPY {
-                *payload = json!({"command": ["/proc/self/exe", "__copy"], "stdin": payload}).to_string();
-            }
-            put_files_and_limits(payload, &fields);
-        }
-        self
-    }
-
     /// Returns the input of a job of this kind in today's form, whichever form it has.
     #[must_use]
     pub fn in_new_form(mut self, kind: &str) -> Self {

@@ -6,7 +6,6 @@
 
 use crate::alert_rule::CHANNELS_MAX;
 use crate::document::check_name;
-use crate::feature::Feature;
 use crate::fields::Fields;
 use crate::history::Stamp;
 use crate::time::{duration_text, is_plain_number, parse_duration_ms};
@@ -194,16 +193,6 @@ impl Settings {
         "paused",
         "resources",
     ];
-
-    /// Returns the feature that all nodes must have before a setting is changed, if it is new.
-    #[must_use]
-    pub fn feature_of(key: &str) -> Option<Feature> {
-        match key {
-            "alert_to" | "alert_late" | "heartbeat_url" | "page_url" | "paused" => Some(Feature::Alerts),
-            "resources" => Some(Feature::Services),
-            _ => None,
-        }
-    }
 
     /// Returns the settings that a journal stores. Unknown ones are ignored. If two concurrent changes left values that
     /// do not fit together, the lease of a pair is extended.

@@ -265,6 +265,12 @@ impl Inspection {
         )))
     }
 
+    /// Returns the rows of the newest checkpoint as they are stored.
+    #[must_use]
+    pub fn rows(&self) -> &dyn Rows {
+        &*self.checkpoints
+    }
+
     /// Returns the path of the copy.
     #[must_use]
     pub fn copy(&self) -> &Path {

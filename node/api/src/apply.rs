@@ -5,7 +5,7 @@ mod differences;
 pub(crate) mod export;
 mod objects;
 
-use crate::commit::{check_feature, wait_until_applied};
+use crate::commit::wait_until_applied;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -17,7 +17,6 @@ use differences::Difference;
 use objects::{Kind, Object, Planner};
 use relais_protocol::codec;
 use relais_protocol::document::check_name;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record};
 use relais_spec::{Warning, json};
 use serde::{Deserialize, Serialize};
@@ -114,7 +113,6 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         _ => {}
     }
     read::refresh(api, false).await.require_current()?;
-    check_feature(api, Feature::Workflows, "")?;
     let at = |index: usize, problem: Problem| problem.at(&format!("/documents/{index}"));
     let (mut documents, mut problems, mut named) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (index, text) in body.documents.iter().enumerate() {

@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use relais_host::failure::ProposeFailed;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{AuditId, Index};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
 use std::collections::HashMap;
@@ -133,9 +132,6 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>) -> Result<Committed
         return api.backend.propose(records).await;
     };
     request.is_settled.store(true, Ordering::Relaxed);
-    if !is_supported(api) {
-        return api.backend.propose(records).await;
-    }
     let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
     for mut part in codec::split(records, BATCH_RECORDS_MAX - 1, BATCH_BYTES_MAX - ENTRY_BYTES_MAX) {
         let count = part.len();
@@ -175,16 +171,8 @@ fn new_record(api: &Api, entry: AuditEntry, records: u32, others: u64) -> Record
     Record::AuditEntry(Box::new(AuditRecord { entry, part, records, others }))
 }
 
-/// Returns whether all nodes can read the trail.
-fn is_supported(api: &Api) -> bool {
-    api.backend.ledger().check_feature(Feature::AuditTrail, api.backend.now()).is_ok()
-}
-
 /// Adds an entry without changes in the journal.
 async fn add(api: &Api, entry: AuditEntry, count: u64) {
-    if !is_supported(api) {
-        return;
-    }
     let (action, token) = (entry.action.clone(), entry.token.clone());
     if let Err(error) = api.backend.propose(vec![new_record(api, entry, 0, count)]).await {
         tracing::error!(%error, action, token, "the audit trail lacks a request, because it could not be committed");

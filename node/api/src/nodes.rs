@@ -5,13 +5,12 @@ pub(crate) mod remove;
 pub(crate) mod update;
 
 use crate::backend::{ActorState, NodeStatus};
-use crate::commit::{check_feature, commit_and_wait};
+use crate::commit::commit_and_wait;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_core::ledger::{Ledger, NodeRow};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::node::{NodeFacts, NodeState};
 use relais_protocol::record::Record;
@@ -256,7 +255,6 @@ pub(crate) async fn drain(api: &Api, request: &Request) -> HandlerResult {
         return change(api, &request.object, |node| Record::Drain { node, on: true }).await;
     };
     let ms = parse_duration_ms(&deadline).map_err(|why| Problem::invalid_field("/deadline", why))?;
-    check_feature(api, Feature::Services, "/deadline")?;
     change(api, &request.object, |node| Record::DrainWithin(node, ms)).await
 }
 

@@ -3,7 +3,7 @@
 //! A queue exists once a job was submitted to it or it was configured. A `PUT` replaces the whole configuration:
 //! omitted fields get their defaults.
 
-use crate::commit::{check_feature, commit, commit_and_wait, wait_until_applied};
+use crate::commit::{commit, commit_and_wait, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -11,7 +11,6 @@ use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
 use crate::{Api, read};
 use relais_core::ledger::{Hold, QueueView, Unschedulable};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::queue::{
     CONCURRENCY_MAX, Purged, QueueChange, QueueCommand, QueueConfig, RATE_COUNT_MAX, RATE_PER_MS_MAX, Rate, Retention,
@@ -179,7 +178,6 @@ fn find(api: &Api, name: &QueueName) -> Result<QueueView, Problem> {
 pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
     let queue = parse_name(name)?;
     read::refresh(api, false).await;
-    check_feature(api, Feature::DeletedQueues, "")?;
     if find(api, &queue)?.counts.iter().any(|jobs| *jobs > 0) {
         let detail = format!("queue `{queue}` still has jobs; purge those that wait, and delete those that have ended");
         return Err(Problem::new(ProblemKind::Conflict, detail));

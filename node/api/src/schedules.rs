@@ -3,7 +3,7 @@
 pub(crate) mod edit;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit, commit_and_wait, wait_until_applied};
+use crate::commit::{commit, commit_and_wait, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -11,7 +11,6 @@ use crate::jobs::{groups, job_response};
 use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::schedule::{FIRINGS_KEPT, SCHEDULES_MAX, ScheduleName};
@@ -116,7 +115,6 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
     let mut fields = Fields::default();
     if let Some(time) = json::read_optional::<TriggerBody>(&request.body)?.time {
         fields.set(Field::Time(UnixMs::parse_rfc3339(&time).map_err(|why| Problem::invalid_field("/time", why))?));
-        check_feature(api, Feature::ScheduleRuns, "/time")?;
     }
     let (name, job, by) = (parse_name(api, name)?, api.backend.new_job_id(), request.caller.name.clone());
     let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;

@@ -1,11 +1,10 @@
 //! `GET /v1/workers`: the external workers that have asked for jobs lately, or that run some.
 
-use crate::commit::{check_feature, unexpected_reply};
+use crate::commit::unexpected_reply;
 use crate::http::problem::Problem;
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
 use relais_protocol::lease::{EXTERNAL, TASK_PREFIX, WORKER_GONE_MS, WorkerGroup};
@@ -43,7 +42,6 @@ struct WorkerView<'a> {
 }
 
 async fn groups(api: &Api) -> Result<Vec<WorkerGroup>, Problem> {
-    check_feature(api, Feature::Tasks, "")?;
     match api.backend.ask_dispatcher(Call::Workers).await? {
         Reply::Workers(groups) => Ok(groups),
         _ => Err(unexpected_reply()),

@@ -6,7 +6,6 @@ use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::secret::references;
 use relais_protocol::spec::{COPY, JobSpec, QueueName};
@@ -38,7 +37,7 @@ pub fn authorize(ledger: &Ledger, now: UnixMs, spec: &mut JobSpec, suggests: boo
 /// Checks that the jobs of a queue may use the channels of a rule. The pointers of errors begin with `/alert`.
 ///
 /// # Errors
-/// The first channel that is unknown or not allowed, or that the cluster is still being upgraded.
+/// The first channel that is unknown or not allowed.
 pub fn authorize_alert(ledger: &Ledger, now: UnixMs, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
     Access { ledger, now, suggests: true, planned: &Planned::new() }.check_alert(rule, queue)
 }
@@ -64,12 +63,9 @@ impl Access<'_> {
         let named = references(&spec.kind, &spec.payload).into_iter();
         let named: Vec<_> = named.map(|one| (one.pointer(), one.reference.secret)).collect();
         for (pointer, name) in &named {
-            if pointer == "/payload/url" {
-                self.check_secret_url(pointer)?;
-            }
             self.require(spec, &DocumentKind::Secret.named(name), pointer)?;
         }
-        if !named.is_empty() && self.ledger.check_feature(Feature::AddedFields, self.now).is_ok() {
+        if !named.is_empty() {
             spec.options.get_or_insert_default().fields.set(Field::NamesSecrets(()));
         }
         if let Some(rule) = spec.fields.alert() {
@@ -82,7 +78,6 @@ impl Access<'_> {
             self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.url_secret()) {
-            self.check_secret_url("/notify/webhook/url")?;
             self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/url")?;
         }
         match spec.options.as_mut().and_then(|options| options.on_complete.as_mut()).map(|follows| self.check(follows))
@@ -96,15 +91,8 @@ impl Access<'_> {
 
     /// See [`authorize_alert`], also for the errors.
     pub fn check_alert(&self, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
-        let allowed = self.ledger.check_feature(Feature::Alerts, self.now);
-        allowed.map_err(|why| SpecError::field(Cause::TooNew, "/alert", why))?;
         let mut channels = rule.to.iter().flatten().map(|name| DocumentKind::Channel.named(name));
         channels.try_for_each(|id| self.find(queue, &id, "/alert/to").map(drop))
-    }
-
-    fn check_secret_url(&self, pointer: &str) -> Result<(), SpecError> {
-        let allowed = self.ledger.check_feature(Feature::SecretUrls, self.now);
-        allowed.map_err(|why| SpecError::field(Cause::TooNew, pointer, why))
     }
 
     fn check_copy(&self, spec: &mut JobSpec) -> Result<(), SpecError> {

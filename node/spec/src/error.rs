@@ -34,8 +34,6 @@ pub enum Cause {
     Missing,
     /// The job may not use a secret or a connection.
     Forbidden,
-    /// Some nodes can't read the value until their upgrade is finished.
-    TooNew,
 }
 
 impl SpecError {

@@ -6,7 +6,6 @@
 //! ```
 
 pub mod access;
-pub mod added_fields;
 pub mod alert;
 pub mod channel;
 pub mod fields;

@@ -1,13 +1,12 @@
 //! Remembers how far the incremental copy of each schedule has come.
 //!
 //! The last successful job says so, but retention may delete it before the next run. So its node also stores a
-//! [`Success`] in a document, which is deleted with the schedule. The document's name comes from the whole payload, so that
-//! nodes of 0.5.0 find it. Its `increments_key` lets a run find it after a change that leaves source and target alone.
+//! [`Success`] in a document, which is deleted with the schedule. The document's name comes from the whole payload, as it
+//! did in version 0.5.0. Its `increments_key` lets a run find it after a change that leaves source and target alone.
 
 use relais_copy_spec::{CopyTask, FILES_REMEMBERED, increments_identity};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Owner;
 use relais_protocol::job::Job;
 use relais_protocol::old_form::copy_mark_name;
@@ -78,9 +77,9 @@ fn seen_id(task: &CopyTask) -> Option<DocumentId> {
     Some(DocumentKind::CopyMark.named(&format!("seen_{}", task.increments_key.as_deref()?)))
 }
 
-/// Returns the text of that document, unless the upgrade that brings such documents is not finished.
+/// Returns the text of that document.
 pub(crate) fn seen(ledger: &Ledger, task: &CopyTask) -> Option<String> {
-    let id = seen_id(task).filter(|_| Feature::OwnDocuments.is_in(ledger.rules()))?;
+    let id = seen_id(task)?;
     Some(ledger.own_document(&id).unwrap_or_default().to_owned())
 }
 

@@ -12,10 +12,9 @@ use crate::jobs::secrets::Secrets;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::message::{AttemptInput, Call, Reply, StartOrder};
+use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::{Plaintext, SealedFor, references};
 use relais_protocol::spec::COPY;
@@ -138,15 +137,14 @@ impl JobInputs {
             let running = ledger
                 .running_job(id, fence)
                 .filter(|(job, node)| [from, NodeId::EXTERNAL_WORKER].contains(node) || job.spec.kind == COPY);
-            running.map(|(job, node)| (job.clone(), node)).zip(ledger.start_order(id, fence))
+            running.map(|(job, node)| (job.clone(), node))
         };
-        let ((job, node), order) =
-            running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
+        let (job, node) = running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
         if job.spec.kind == COPY && from != node {
             let mut access = self.secrets.access(&job, Some(from));
             let input = copy_tasks::input(&self.node, &mut access, fence, node, Side::Far).await?;
             self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
-            return Ok(self.for_all(input, &order));
+            return Ok(input);
         }
         let mut access = self.secrets.access(&job, Some(node));
         let input = if job.spec.kind == COPY {
@@ -156,7 +154,6 @@ impl JobInputs {
         } else {
             AttemptInput::default()
         };
-        let input = self.for_all(input, &order);
         self.seal_checkpoints().await;
         let records = [access.records(), self.checkpoints.resume(id, fence)].concat();
         self.node.commit_here(records).await.map_err(InputError::Unavailable)?;
@@ -168,20 +165,12 @@ impl JobInputs {
         Ok(AttemptInput { checkpoint, ..input })
     }
 
-    /// Returns an input in the form that every node reads.
-    fn for_all(&self, input: AttemptInput, order: &StartOrder) -> AttemptInput {
-        if self.node.all_read_fields() { input } else { input.in_old_form(order) }
-    }
-
     /// Seals the checkpoints that wait for it, and passes them on. If that fails, they wait for the next call.
-    ///
-    /// While the cluster can't store a sealed one, it is dropped. The next attempt then repeats some steps, which is safe.
-    /// To continue from the masked text would not be.
     async fn seal_checkpoints(&self) {
         let waiting: Vec<NewCheckpoint> = self.unsealed.lock().values().cloned().collect();
         let values: Vec<Plaintext> = waiting.iter().filter_map(|new| new.unmasked.clone()).collect();
         let mut sealed = Vec::new();
-        if !values.is_empty() && self.can_seal_checkpoints() {
+        if !values.is_empty() {
             let Ok(Reply::Sealed(answer)) = self.seal(values).await else { return };
             sealed = answer;
         }
@@ -202,10 +191,6 @@ impl JobInputs {
     /// The future is boxed, because a call that this node answers itself can lead to another one.
     fn seal(&self, values: Vec<Plaintext>) -> BoxFuture<'_, Result<Reply, String>> {
         self.ask(Call::Seal(SealedFor::Job, values)).boxed()
-    }
-
-    fn can_seal_checkpoints(&self) -> bool {
-        self.node.ledger.read().check_feature(Feature::SealedCheckpoints, self.node.clock.unix()).is_ok()
     }
 
     /// Seals checkpoints as they come, as long as the node runs.

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use relais_host::clock::Clock;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};
-use relais_protocol::old_form::DELIVERY_FENCE;
 use relais_protocol::time::Mono;
 use relais_protocol::webhook::DeliveryProgress;
 use std::collections::BTreeMap;
@@ -104,10 +103,6 @@ impl Progress {
     }
 
     async fn ask_deliveries(&self, node: NodeId, jobs: Vec<JobId>) -> Option<Vec<Option<DeliveryProgress>>> {
-        if !self.node.all_read_fields() {
-            let texts = self.ask_attempts(node, jobs.into_iter().map(|job| (job, DELIVERY_FENCE)).collect()).await?;
-            return Some(texts.into_iter().map(|text| serde_json::from_str(&text?).ok()).collect());
-        }
         let reply = self.node.call(node, &Call::Deliveries(jobs), PROGRESS_LIMIT).await?;
         if let Reply::Deliveries(tries) = reply { Some(tries) } else { None }
     }
@@ -120,13 +115,8 @@ impl Progress {
     /// Returns the progress of attempts that run here and, if this node is the dispatcher, on external workers.
     pub(crate) async fn of_own(&self, attempts: &[(JobId, Fence)]) -> Vec<Option<String>> {
         let attempts = &attempts[..attempts.len().min(ATTEMPTS_MAX)];
-        let mut progress: Vec<_> = attempts
-            .iter()
-            .map(|(job, fence)| match *fence {
-                DELIVERY_FENCE => serde_json::to_string(&self.deliveries.progress(*job, &self.node.clock)?).ok(),
-                fence => self.node.worker.progress(*job, fence),
-            })
-            .collect();
+        let mut progress: Vec<_> =
+            attempts.iter().map(|(job, fence)| self.node.worker.progress(*job, *fence)).collect();
         if self.node.election.view().is_dispatcher && progress.iter().any(Option::is_none) {
             for (progress, external) in progress.iter_mut().zip(self.node.dispatcher.progress(attempts.to_vec()).await)
             {

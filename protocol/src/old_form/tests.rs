@@ -4,9 +4,6 @@ use super::*;
 use crate::codec::{FORMAT, decode, encode, feature_of};
 use crate::file::FileHash;
 use crate::ids::{Fence, JobId};
-use crate::record::Record;
-use crate::schedule::{Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
-use crate::service::Service;
 use crate::spec::{JobOptions, OnDisconnect, QueueName};
 
 const PAYLOAD: &str = r#"{ "command" : ["]}"], "env": {"TZ": "UTC", "A": 0, "B": 0}}"#;
@@ -92,14 +89,12 @@ fn an_old_order_has_the_limits_in_front_of_the_files() {
     let mut new = order("exec", PAYLOAD, fields());
     new.fields.set(Field::Limits(LIMITED));
     assert_eq!(decode(FORMAT, &encode(FORMAT, &new), 999).as_ref(), Ok(&new));
-    new.use_old_form();
     let old = encode(FORMAT, &order("exec", &(OLD_LIMITS.to_owned() + &old_payload()[1..]), Fields::default()));
-    assert_eq!((old[0], &encode(FORMAT, &new)), (FORMAT, &old));
     assert_eq!(decode(FORMAT, &old, 999), Ok(new));
 }
 
 #[test]
-fn the_input_of_an_attempt_has_both_forms() {
+fn the_input_of_an_attempt_is_read_in_both_forms() {
     let input = |payload: &str, fields| AttemptInput {
         payload: Some(Plaintext(payload.into())),
         fields,
@@ -108,36 +103,18 @@ fn the_input_of_an_attempt_has_both_forms() {
     let limits = || Fields::from_iter([Field::Limits(LIMITED)]);
     let old_copy = OLD_LIMITS.to_owned() + r#""command":["/proc/self/exe","__copy"],"stdin":"{\"Test\":1}"}"#;
     let (new, old) = (input(r#"{"Test":1}"#, limits()), input(&old_copy, Fields::default()));
-    assert_eq!(new.clone().in_old_form(&order(COPY, "{}", Fields::default())), old);
     assert_eq!([old.in_new_form(COPY), new.clone().in_new_form(COPY)], [new.clone(), new]);
 
     let old = input(&(OLD_LIMITS.to_owned() + r#""command":["a"]}"#), Fields::default());
-    assert_eq!(input(r#"{"command":["a"]}"#, Fields::default()).in_old_form(&order("exec", "{}", limits())), old);
     assert_eq!(old.clone().in_new_form("exec"), input(r#"{"command":["a"]}"#, limits()));
     assert_eq!(old.clone().in_new_form("own"), old);
 }
 
-/// A node that has just started asks for the old form, because it does not know the versions of the others yet.
 #[test]
-fn what_has_no_old_form_is_stored_as_it_is() {
+fn a_run_with_files_has_no_old_form() {
     let files = || fields().iter().filter(|field| matches!(field, Field::Files(_))).cloned().collect();
     let run = spec(crate::workflow::WORKFLOW, "{}", files());
     let mut sent = run.clone();
     sent.use_old_form();
     assert_eq!(decode(FORMAT, &encode(FORMAT, &sent), 999), Ok(run));
-
-    let service = Service { count: Some(1), with: None, port: None, health: None, version: Default::default() };
-    let schedule = Schedule {
-        name: ScheduleName::parse("web").unwrap(),
-        cron: String::new(),
-        time_zone: String::new(),
-        job: spec("exec", PAYLOAD, files()),
-        missed: Missed::default(),
-        overlap: Overlap::default(),
-        fields: Fields::from_iter([Field::Service(Box::new(service))]),
-    };
-    let set = Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None }));
-    let mut sent = set.clone();
-    sent.use_old_form();
-    assert_eq!(sent, set);
 }

@@ -139,13 +139,12 @@ impl Batches {
         self.waiting_records = self.waiting.iter().map(|proposal| proposal.records.len()).sum();
     }
 
-    /// Turns waiting records into their old form, and rejects the proposals with one that `is_allowed` still does not accept.
+    /// Rejects the waiting proposals with a record that `is_allowed` does not accept.
     fn reject_too_new(&mut self, is_allowed: impl Fn(&Record) -> bool, effects: &mut Vec<Effect>) {
         self.waiting.retain_mut(|proposal| {
             if std::mem::replace(&mut proposal.is_checked, true) {
                 return true;
             }
-            proposal.records.iter_mut().for_each(Record::use_old_form);
             if proposal.records.iter().all(&is_allowed) {
                 return true;
             }

@@ -1,7 +1,7 @@
 //! The rows that version 0.5.0 has in [another form](relais_protocol::old_form).
 //!
-//! Until an upgrade is finished, the ledger writes them as that version does, so that the replicas stay equal. The first
-//! entry after that moves the settings into documents. It is an entry like any other, so a power cut can't leave it half done.
+//! An entry with the rules of that version writes them as it did, so that a replay gives the same rows. The first entry with
+//! later rules moves the settings into documents. It is an entry like any other, so a power cut can't leave it half done.
 
 use super::{Ledger, LoadError, tables};
 use crate::rows::Rows;
@@ -9,7 +9,6 @@ use relais_protocol::codec;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Field, Owner};
-use relais_protocol::merge::MergeRow;
 use relais_protocol::old_form::{copy_mark_name, document_in_setting};
 use relais_protocol::settings::SettingRow;
 use relais_protocol::spec::COPY;
@@ -71,11 +70,5 @@ impl Ledger {
     pub(super) fn old_token_row(&self, row: &TokenRow) -> Option<(u8, Vec<u8>)> {
         let old = row.in_old_form().filter(|_| !self.entry_has(Feature::AddedFields))?;
         Some((tables::LIMITED_TOKEN, codec::encode(codec::FORMAT, &old)))
-    }
-
-    /// Returns a token for the other side of a split, which may run the old version.
-    pub(super) fn exported_token(&self, row: &TokenRow) -> MergeRow {
-        let old = row.in_old_form().filter(|_| !Feature::AddedFields.is_in(self.rules()));
-        old.map_or_else(|| MergeRow::Token(row.clone()), MergeRow::LimitedToken)
     }
 }

@@ -5,7 +5,6 @@ use relais_protocol::authority::CaRotation;
 use relais_protocol::backup::BackupState;
 use relais_protocol::document::{BACKUP_STATE, CA_ROTATION};
 use relais_protocol::failover::{Failover, FailoverReport};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Epoch, Fence, JobId, NodeId};
@@ -224,12 +223,10 @@ impl Ledger {
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),
             fields: job.spec.fields.iter().cloned().chain(limits.map(Field::Limits)).collect(),
         };
+        order.fields.retain(|field| !matches!(field, Field::OldForm(())));
         order.fields.extend(job.attempts.last().into_iter().flat_map(|attempt| attempt.fields.iter()).cloned());
-        if !options.depends_on.is_empty() && Feature::GroupParents.is_in(self.rules()) {
+        if !options.depends_on.is_empty() {
             order.fields.set(Field::Parents(options.depends_on.iter().map(|parent| parent.job).collect()));
-        }
-        if order.fields.iter().next().is_some() && !Feature::AddedFields.is_in(self.rules()) {
-            order.use_old_form();
         }
         Some(order)
     }

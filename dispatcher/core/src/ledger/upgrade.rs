@@ -65,8 +65,12 @@ impl Ledger {
     }
 
     /// Returns whether an entry with these rules may have this record.
+    ///
+    /// Rules before [`OLDEST_PEER_RULES`] are left over from an upgrade that was not completed. Only the nodes' reports of their
+    /// new version end them, so those may have all that the oldest peer reads.
     #[must_use]
     pub fn allows(rules: u16, record: &Record) -> bool {
+        let rules = if matches!(record, Record::NodeUp { .. }) { rules.max(OLDEST_PEER_RULES) } else { rules };
         record.feature().is_none_or(|feature| feature.is_in(rules))
     }
 
@@ -130,11 +134,9 @@ impl Ledger {
     /// node of the version in between lets it in.
     fn expected_rules(&self, now: UnixMs) -> impl Iterator<Item = (&NodeRow, u16)> {
         let expected = move || self.nodes().filter(move |row| !is_away(row) || now.since(row.since) < AWAY_MAX_MS);
-        let is_let_in = move || expected().any(|row| rules_of(&row.facts.version) == OLDEST_PEER_RULES);
-        expected().map(move |row| match rules_of(&row.facts.version) {
-            rules if rules < OLDEST_PEER_RULES && !is_let_in() => (row, OLDEST_PEER_RULES),
-            rules => (row, rules),
-        })
+        let is_let_in = expected().any(|row| rules_of(&row.facts.version) == OLDEST_PEER_RULES);
+        let oldest = if is_let_in { OLDEST_PEER_RULES - 1 } else { OLDEST_PEER_RULES };
+        expected().map(move |row| (row, rules_of(&row.facts.version).max(oldest)))
     }
 
     /// Checks that version `rules` may be used. This works on a node without a replica, too, which knows no ledger time:

@@ -1,6 +1,6 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{check_feature, commit_or_fail, wait_until_applied};
+use crate::commit::{commit_or_fail, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -43,13 +43,7 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     // The new values are checked together with the current ones.
     read::refresh(api, false).await;
     let mut settings = api.backend.ledger().settings().clone();
-    let mut keys = apply(&mut settings, &changes)?;
-    let before = api.backend.ledger().settings().clone();
-    // A client may send back all that it has read, also during an upgrade.
-    keys.retain(|key| Settings::feature_of(key).is_none() || settings.text(key) != before.text(key));
-    for (key, feature) in keys.iter().filter_map(|key| Some((key, Settings::feature_of(key)?))) {
-        check_feature(api, feature, &pointer(key))?;
-    }
+    let keys = apply(&mut settings, &changes)?;
     if keys.contains(&"alert_to") {
         check_channels(api, &settings.alert_to)?;
     }

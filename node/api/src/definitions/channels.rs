@@ -1,7 +1,7 @@
 //! `/v1/channels`: sets, lists, tests and deletes the places where alerts go.
 
 use super::{Change, RawSettings, SettingsView, missing};
-use crate::commit::{check_feature, commit};
+use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -10,7 +10,6 @@ use relais_core::ledger::Ledger;
 use relais_protocol::alert::{Alert, AlertEvent, AlertMessage, Cause, Subject};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_spec::channel::Channel;
 use relais_spec::json::{self, EmptyBody};
 use serde::Serialize;
@@ -58,7 +57,6 @@ pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let raw = read(&request.body, name)?;
     let change = Change::begin(api, DocumentKind::Channel.named(name)).await?;
-    check_feature(api, Feature::Alerts, "")?;
     raw.store(api, change, None).await
 }
 

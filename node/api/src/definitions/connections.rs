@@ -1,16 +1,13 @@
 //! `/v1/connections`: sets and lists the stores that copy jobs read and write.
 
 use super::{Change, RawSettings, SettingsView, check_nodes};
-use crate::commit::check_feature;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::spec::Labels;
-use relais_spec::added_fields;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -40,8 +37,5 @@ pub(super) fn read(body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let (raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, DocumentKind::Connection.named(name)).await?;
-    if let Some(pointer) = added_fields::in_connection(&raw.settings.clone().into()) {
-        check_feature(api, Feature::NewPayloadFields, pointer)?;
-    }
     raw.store(api, change, nodes).await
 }

@@ -283,7 +283,6 @@ impl From<SpecError> for Problem {
             SpecError::Fields(Cause::Invalid | Cause::Missing, errors) => Self::invalid_fields(errors),
             SpecError::Fields(Cause::TooLarge, errors) => Self::with_field_errors(ProblemKind::TooLarge, errors),
             SpecError::Fields(Cause::Forbidden, errors) => Self::with_field_errors(ProblemKind::Forbidden, errors),
-            SpecError::Fields(Cause::TooNew, errors) => Self::with_field_errors(ProblemKind::Conflict, errors),
         }
     }
 }

@@ -6,12 +6,9 @@ use crate::Api;
 use crate::commit::{check_feature, commit_all, commit_or_fail};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
-use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, cut};
-use relais_protocol::old_form;
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
-use relais_spec::added_fields;
 use relais_spec::job::NewFile;
 use std::collections::BTreeMap;
 
@@ -49,15 +46,12 @@ pub(crate) async fn commit_sealed(api: &Api, records: Vec<Record>, files: &[NewF
 /// Refuses jobs with fields that some nodes don't know yet.
 pub(crate) fn check_features(api: &Api, records: &[Record]) -> Result<(), Problem> {
     for spec in records.iter().filter_map(Record::new_job).flat_map(JobSpec::with_follow_up) {
-        for field in spec.fields.iter().filter(|field| !old_form::holds(field)) {
+        for field in spec.fields.iter() {
             check_feature(api, field.feature(), &format!("/{}", field.name()))?;
         }
         for field in spec.options().requires.fields.iter() {
             let parent = if field.name() == "image" { "payload" } else { "requires" };
             check_feature(api, field.feature(), &format!("/{parent}/{}", field.name()))?;
-        }
-        if let Some(pointer) = added_fields::in_payload(spec) {
-            check_feature(api, Feature::NewPayloadFields, &pointer)?;
         }
     }
     Ok(())

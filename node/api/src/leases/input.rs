@@ -1,9 +1,8 @@
 //! The secrets and checkpoints of jobs that run on external workers.
 
-use crate::commit::{check_feature, commit_all, unexpected_reply};
+use crate::commit::{commit_all, unexpected_reply};
 use crate::http::problem::Problem;
 use crate::{Api, read};
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::{ErrorKind, Job, JobError};
@@ -13,8 +12,6 @@ use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_worker::executor::NewCheckpoint;
-use serde::de::IgnoredAny;
-use serde_json::Value;
 
 /// Returns the input of a leased attempt. Without one, the attempt is ended, and its worker must not get the job.
 pub(super) async fn of(api: &Api, job: &Job, fence: Fence) -> Option<AttemptInput> {
@@ -64,7 +61,7 @@ pub(super) async fn masked_outcome(
 ) -> Result<LeaseOutcome, Problem> {
     Ok(match how {
         LeaseOutcome::Completed { result } => {
-            LeaseOutcome::Completed { result: masked(api, job, fence, result).await?.map(valid_json) }
+            LeaseOutcome::Completed { result: masked(api, job, fence, result).await? }
         }
         LeaseOutcome::Failed(JobError { kind, message }) => LeaseOutcome::Failed(JobError {
             kind,
@@ -72,11 +69,6 @@ pub(super) async fn masked_outcome(
         }),
         LeaseOutcome::Released | LeaseOutcome::Expired => how,
     })
-}
-
-/// A dispatcher of version 0.5.0 masks a result as text, which may break its JSON. Then it becomes a string.
-fn valid_json(masked: String) -> String {
-    if serde_json::from_str::<IgnoredAny>(&masked).is_ok() { masked } else { Value::from(masked).to_string() }
 }
 
 /// Checks the checkpoint of a heartbeat.
@@ -92,10 +84,6 @@ pub(super) async fn save_checkpoint(api: &Api, job: JobId, fence: Fence, text: O
     let Some((masked, text)) = masked(api, job, fence, text.clone()).await?.zip(text) else { return Ok(()) };
     let NewCheckpoint { mut shown, unmasked } = NewCheckpoint::new((job, fence), 0, text, masked);
     if let Some(unmasked) = unmasked {
-        // Without it, the next attempt repeats some steps, which is safe. To continue from the masked text would not be.
-        if check_feature(api, Feature::SealedCheckpoints, "").is_err() {
-            return Ok(());
-        }
         let reply = api.backend.ask_dispatcher(Call::Seal(SealedFor::Job, vec![unmasked])).await?;
         let Reply::Sealed(mut sealed) = reply else { return Err(unexpected_reply()) };
         shown.fields.set(Field::SealedText(sealed.pop().ok_or_else(unexpected_reply)?));

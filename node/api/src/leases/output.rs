@@ -1,9 +1,7 @@
 //! The output in the reports of external workers.
 
-use crate::commit::check_feature;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::{Api, read};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::lease::OutputReport;
 use relais_protocol::record::Record;
@@ -74,7 +72,6 @@ impl Output {
         if self.pieces.is_empty() && !(is_last && (has_sent || known.flatten().is_some())) {
             return Ok(Default::default());
         }
-        check_feature(api, Feature::Tasks, "/output")?;
         // This node may not have applied the lease yet, or the record about the first output.
         if known.is_none_or(|node| node.is_none() && self.offset != Some(0)) {
             read::refresh(api, false).await;

@@ -3,12 +3,11 @@
 use super::output::{Output, RawOutput};
 use super::{input, request};
 use crate::Api;
-use crate::commit::{check_feature, commit_all};
+use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
-use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::{ErrorKind, JobError};
 use relais_protocol::lease::{
@@ -251,9 +250,6 @@ pub(super) async fn records_of_end(
         LeaseAction::Fail => failed(body, fence)?,
         _ => released(body, fence)?,
     };
-    if delay_ms.is_some() {
-        check_feature(api, Feature::Tasks, "/delay")?;
-    }
     let end = Box::new(LeaseEnd { job, fence, how: input::masked_outcome(api, job, fence, how).await? });
     let (place, output_tail) = output.store(api, job, fence, true).await?;
     let details = EndDetails { output_tail, delay_ms };

@@ -21,11 +21,10 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_copy_spec::increments_identity;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::record::Record;
 use relais_protocol::redaction::replaced;
-use relais_protocol::schedule::{Overlap, Schedule};
+use relais_protocol::schedule::Schedule;
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_spec::access::authorize_alert;
 use relais_spec::schedule::{self as spec, READ_ONLY, ValidSchedule};
@@ -118,9 +117,6 @@ fn check_fields(api: &Api, schedule: &Schedule) -> Result<(), Problem> {
     for field in schedule.fields.iter() {
         let parent = if field.name() == "array" { "/job" } else { "" };
         check_feature(api, field.feature(), &format!("{parent}/{}", field.name()))?;
-    }
-    if schedule.overlap == Overlap::Queue {
-        check_feature(api, Feature::ScheduleRuns, "/overlap")?;
     }
     let Some(rule) = schedule.fields.alert() else { return Ok(()) };
     Ok(authorize_alert(&api.backend.ledger(), api.backend.now(), rule, &schedule.job.queue)?)

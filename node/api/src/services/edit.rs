@@ -1,6 +1,6 @@
 //! Checks the definition of a service, and stores it. `PUT` and `apply` share the checks.
 
-use crate::commit::{check_feature, only_outcome, wait_until_applied};
+use crate::commit::{only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
@@ -13,7 +13,6 @@ use crate::{Api, audit, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{Schedule, ScheduleName};
@@ -122,7 +121,6 @@ pub(crate) async fn check(
     })?;
     let mut valid = raw.check(name, &job).map_err(Problem::from)?;
     let schedule = &mut valid.set.schedule;
-    check_feature(api, Feature::Services, "")?;
     queue_access::check_spec(api, caller, &schedule.job)?;
     {
         let ledger = api.backend.ledger();

@@ -20,10 +20,9 @@ pub(super) async fn with(server: &TestServer, token: &str, method: &str, path: &
     server.send(if token.is_empty() { request } else { request.bearer_auth(token) }).await
 }
 
-/// A server whose node can read the trail, and an admin token.
+/// A server and an admin token.
 async fn started() -> (TestServer, String) {
     let server = TestServer::with_slots(0);
-    server.node.set_version("0.5.0");
     let made = server.post("/v1/tokens", r#"{"role":"admin","name":"ops"}"#).await.json();
     (server, made["token"].as_str().unwrap().to_owned())
 }

@@ -23,7 +23,6 @@ fn original() -> Value {
 /// A server, an admin token, a submit token, and the path that clones a job of the admin.
 async fn started(job: &Value) -> (TestServer, String, String, String) {
     let server = TestServer::with_slots(0);
-    server.node.set_version("0.5.0");
     let admin = token(&server, r#"{"role":"admin"}"#).await;
     let guest = token(&server, r#"{"role":"submit","queues":["etl","etl-*"]}"#).await;
     let made = with(&server, &admin, "POST", "/v1/jobs", &job.to_string()).await.json();

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 #[actix_web::test]
 async fn queues_and_nodes_that_are_left_out_stay() {
     let server = TestServer::with_slots(0);
-    server.node.set_version("0.5.0");
     for (path, content) in
         [("/v1/secrets/a", json!({"value": "hush"})), ("/v1/connections/a", json!({"type": "file", "path": "/srv"}))]
     {

@@ -6,7 +6,6 @@ use serde_json::json;
 #[actix_web::test]
 async fn grace_is_checked_shown_and_cloned() {
     let server = TestServer::with_slots(0);
-    server.node.set_version(env!("CARGO_PKG_VERSION"));
     let job = |kind: &str, grace: &str| {
         let payload = if kind == "exec" { json!({"command": ["true"]}) } else { json!({}) };
         json!({"kind": kind, "payload": payload, "grace": grace}).to_string()
@@ -17,6 +16,6 @@ async fn grace_is_checked_shown_and_cloned() {
     for wrong in [job("exec", "61m"), job("exec", "soon"), job("noop", "1s")] {
         assert_eq!(server.post("/v1/jobs", &wrong).await.problem(400)["errors"][0]["pointer"], "/grace", "{wrong}");
     }
-    server.node.set_version("0.5.0");
+    server.node.add_nodes_of(&["0.5.0", "0.6.0"]);
     assert_eq!(server.post("/v1/jobs", &job("exec", "1s")).await.problem(409)["errors"][0]["pointer"], "/grace");
 }

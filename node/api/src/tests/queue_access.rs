@@ -23,7 +23,6 @@ fn external(queue: &str) -> Value {
 
 async fn started(role: &str) -> Limited {
     let server = TestServer::with_slots(1);
-    server.node.set_version("0.5.0");
     let id = |response: Value, field: &str| response[field].as_str().unwrap_or_else(|| panic!("{response}")).to_owned();
     let job = server.job(&external("hush").to_string()).await;
     let leased = server.post("/v1/leases", "").await.json()[0].clone();

@@ -12,15 +12,9 @@ use std::sync::atomic::Ordering;
 
 const SCHEDULE: &str = r#"{"cron":"@daily","job":{"kind":"noop","payload":{}}}"#;
 
-fn started() -> TestServer {
-    let server = TestServer::with_slots(0);
-    server.node.set_version("0.5.0");
-    server
-}
-
 #[actix_web::test]
 async fn a_change_that_is_proposed_twice_succeeds_and_a_second_request_is_refused() {
-    let server = started();
+    let server = TestServer::with_slots(0);
     let job = format!("/v1/jobs/{}", server.job(NOOP).await);
     let group = server.post("/v1/jobs", r#"{"kind":"noop","payload":{},"array":{"count":2}}"#).await.json();
     let group = format!("/v1/groups/{}:cancel", group["group"].as_str().unwrap());
@@ -49,7 +43,7 @@ async fn a_change_that_is_proposed_twice_succeeds_and_a_second_request_is_refuse
 
 #[actix_web::test]
 async fn a_bulk_change_counts_what_its_first_try_did() {
-    let server = started();
+    let server = TestServer::with_slots(0);
     for _ in 0..3 {
         server.job(NOOP).await;
     }
@@ -65,7 +59,7 @@ async fn a_bulk_change_counts_what_its_first_try_did() {
 
 #[actix_web::test]
 async fn a_request_that_is_forwarded_twice_succeeds_twice() {
-    let server = started();
+    let server = TestServer::with_slots(0);
     let job = format!("/v1/jobs/{}", server.job(NOOP).await);
     let connection = r#"{"type":"file","path":"/srv/export"}"#;
     assert_eq!(with(&server, "", "PUT", "/v1/connections/export", connection).await.status, 201);

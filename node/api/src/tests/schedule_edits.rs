@@ -90,31 +90,17 @@ async fn a_failing_schedule_shows_in_lists_and_metrics() {
 }
 
 #[actix_web::test]
-async fn new_fields_wait_for_the_end_of_the_upgrade() {
+async fn fields_wait_until_all_nodes_know_them() {
     let server = TestServer::with_slots(0);
-    server.node.set_version("0.5.0");
     let noop = json!({"kind": "noop", "payload": {}});
-    let copy = json!({"from": {"connection": "a", "table": "t"}, "to": {"connection": "b", "table": "t"}});
-    for name in ["a", "b"] {
-        server
-            .send_json(
-                "PUT",
-                &format!("/v1/connections/{name}"),
-                &json!({"type": "sqlite", "path": format!("/{name}")}),
-            )
-            .await;
-    }
-    for (method, path, body) in [
-        ("PUT", PATH, json!({"every": "1h", "job": noop})),
-        ("PUT", PATH, json!({"cron": "@daily", "overlap": "queue", "job": noop})),
-        ("PUT", "/v1/channels/ops", json!({"type": "webhook", "url": "http://localhost/"})),
-        ("PUT", "/v1/queues/q", json!({"alert": {"late": "1h"}})),
-        ("PATCH", "/v1/cluster/settings", json!({"paused": true})),
-        ("POST", "/v1/jobs", json!({"kind": "exec", "payload": {"command": ["true"], "umask": "022"}})),
-        ("POST", "/v1/jobs?dry_run=true", json!({"kind": "copy", "payload": copy})),
-    ] {
-        let problem = server.send_json(method, path, &body).await.problem(409);
-        assert!(problem["detail"].as_str().unwrap().contains("all nodes must run"), "{body}: {problem}");
-    }
-    assert_eq!(server.send_json("PUT", PATH, &json!({"cron": "@daily", "job": noop})).await.status, 201);
+    let interval = json!({"every": "1h", "job": noop});
+    server.node.add_nodes_of(&["0.6.0"]);
+    assert_eq!(server.send_json("PUT", PATH, &interval).await.status, 201);
+
+    // The node of version 0.6.0 lets this one in.
+    server.node.add_nodes_of(&["0.5.0"]);
+    let problem = server.send_json("PUT", PATH, &interval).await.problem(409);
+    assert_eq!(problem["errors"][0]["pointer"], "/every");
+    assert!(problem["detail"].as_str().unwrap().contains("all nodes must run version 0.6.0"), "{problem}");
+    assert_eq!(server.send_json("PUT", PATH, &json!({"cron": "@daily", "job": noop})).await.status, 200);
 }

@@ -133,11 +133,16 @@ async fn check_running_versions(client: &Client) -> Result<(), Failure> {
     })
 }
 
-/// Refuses a version that can't read the data of the cluster.
+/// Refuses a version that can't read the data of the cluster, or can't work beside the version that it can go back to.
 async fn check_version(client: &Client, version: &str) -> Result<(), Failure> {
     match client.send(&Request::get("/v1/cluster")).await?.json::<types::Cluster>()?.upgrade {
         upgrade if rules_of(version) < rules_of(&upgrade.oldest_version) => Err(Failure::Local(format!(
             "the cluster can't go back to version {version}, because it has data of a newer one; use {} or later",
+            upgrade.oldest_version
+        ))),
+        upgrade if rules_of(version) > rules_of(&upgrade.oldest_version) + 1 => Err(Failure::Local(format!(
+            "the upgrade from version {} is not finished; remove the nodes that still have that version, and run `relais \
+             cluster upgrade --finish`. Or stop all nodes and start them with the new program",
             upgrade.oldest_version
         ))),
         _ => Ok(()),

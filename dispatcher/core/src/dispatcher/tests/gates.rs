@@ -65,32 +65,31 @@ fn variants<T: DeserializeOwned>(first: u32) -> Vec<T> {
     };
     let exists = |tag: &u32| !decode(*tag, 0).is_err_and(|error| error.to_string().contains("variant index"));
     let value = |tag| (0..1_000).find_map(|zeros| decode(tag, zeros).ok()).unwrap_or_else(|| panic!("variant {tag}"));
-    let all: Vec<T> = (first..).take_while(exists).map(value).collect();
-    assert!(!all.is_empty(), "{} has no variant {first}", std::any::type_name::<T>());
-    all
+    assert!(first == 0 || exists(&(first - 1)), "{} has fewer than {first} variants", std::any::type_name::<T>());
+    (first..).take_while(exists).map(value).collect()
 }
 
-/// Returns each record that version 0.5.0 lacks, and a record with each field and each value that it lacks.
+/// Returns each record that version 0.6.0 lacks, and a record with each field and each value that it lacks.
 fn new_records() -> Vec<Record> {
     let with_field = |field: Field| {
         let (fence, text, fields) = (Fence(1), String::new(), [field].into_iter().collect());
         Record::JobCheckpoint(Box::new(JobCheckpoint { job: JobId(1), fence, number: 1, text, fields }))
     };
     let of_kind = |kind: DocumentKind| {
-        Record::DocumentChanged(Box::new(DocumentChange::put(kind.named("without an old form"), String::new(), None)))
+        Record::DocumentChanged(Box::new(DocumentChange::put(kind.named("a"), String::new(), None)))
     };
-    // Version 0.5.0 has 45 records, 2 kinds of documents, 4 roles and 3 rules for runs that overlap.
+    // Version 0.6.0 has 55 records, 51 fields, 7 kinds of documents, 5 roles and 4 rules for runs that overlap.
     let mut old = variants(0);
-    let mut records = old.split_off(45);
-    records.extend(variants(0).into_iter().map(with_field));
-    records.extend(variants(2).into_iter().map(of_kind));
+    let mut records = old.split_off(55);
+    records.extend(variants(51).into_iter().map(with_field));
+    records.extend(variants(7).into_iter().map(of_kind));
     for record in old {
         match record {
             Record::TokenCreated(token) => {
                 let with_role = |role| Record::TokenCreated(Box::new(Token { role, ..*token.clone() }));
-                records.extend(variants(4).into_iter().map(with_role));
+                records.extend(variants(5).into_iter().map(with_role));
             }
-            Record::ScheduleSet(mut set) => records.extend(variants(3).into_iter().map(|overlap| {
+            Record::ScheduleSet(mut set) => records.extend(variants(4).into_iter().map(|overlap| {
                 set.schedule.overlap = overlap;
                 Record::ScheduleSet(set.clone())
             })),
@@ -103,10 +102,11 @@ fn new_records() -> Vec<Record> {
 #[test]
 fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     let mut fixture = Fixture::new();
-    assert!(fixture.lease_of_version("0.5.0").is_some());
+    assert!(fixture.lease_of_version("0.6.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
     let records = new_records();
+    assert!(!records.is_empty());
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;
@@ -117,10 +117,10 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         );
     }
     assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
-    assert!(fixture.lease_of_version("0.5.0").is_some(), "the cluster can still go back");
+    assert!(fixture.lease_of_version("0.6.0").is_some(), "the cluster can still go back");
 
     fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
     fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
     assert!(records.into_iter().all(|record| fixture.rejection_of(record).is_none()));
-    assert_eq!(fixture.lease_of_version("0.5.0"), None, "a node that is too old gets no jobs");
+    assert_eq!(fixture.lease_of_version("0.6.0"), None, "a node that is too old gets no jobs");
 }

@@ -118,7 +118,7 @@ impl Ledger {
             tables::TOKEN => {
                 let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(u64::from_be_bytes(bytes)));
                 let rows = self.tokens.range((from, Unbounded)).filter(|(_, row)| row.changed > since);
-                rows.into_iter().all(|(id, row)| chunk.push(id.to_be_bytes().to_vec(), self.exported_token(row)))
+                rows.into_iter().all(|(id, row)| chunk.push(id.to_be_bytes().to_vec(), MergeRow::Token(row.clone())))
             }
             tables::AUDIT_ENTRY => {
                 let after = parse_key(after).map(|bytes| AuditId(u128::from_be_bytes(bytes)));

@@ -1,4 +1,4 @@
-//! Documents that the cluster writes itself, their owners, and their way out of the settings of the last release.
+//! Documents that the cluster writes itself, their owners, and their way out of the settings of version 0.5.0.
 
 use super::merge::split_pair;
 use super::*;
@@ -31,14 +31,14 @@ fn marks(fixture: &mut Fixture) -> Vec<String> {
 }
 
 impl Fixture {
-    /// Applies a record as a dispatcher proposes it now.
-    fn apply_by_rules(&mut self, mut record: Record) {
-        let rules = self.ledger.rules();
-        if rules < RULES {
-            record.use_old_form();
-        }
+    /// Applies an entry that version 0.5.0 has written.
+    fn replay(&mut self, record: Record) {
         self.index += 1;
-        self.ledger.apply_batch(Index(self.index), Batch { rules, ..self.batch(vec![record]) });
+        self.ledger.apply_batch(Index(self.index), Batch { rules: 5, ..self.batch(vec![record]) });
+    }
+
+    fn replay_setting(&mut self, key: &str, value: &str) {
+        self.replay(Record::Setting { key: key.to_owned(), value: value.to_owned() });
     }
 }
 
@@ -75,28 +75,28 @@ fn a_merge_keeps_the_later_mark_and_none_without_an_owner() {
 }
 
 #[test]
-fn settings_of_the_last_release_become_documents_when_the_upgrade_is_finished() {
-    let mut fixture = upgrade::upgraded();
-    fixture.apply_by_rules(copy_schedule("a"));
+fn old_settings_become_documents_with_the_first_entry_of_later_rules() {
+    let mut fixture = Fixture::new(1);
+    upgrade::run_version(&mut fixture, "0.5.0");
+    fixture.replay(copy_schedule("a"));
     let (row, _) = fixture.ledger.schedules().next().unwrap();
     let id = DocumentKind::CopyMark.named(&copy_mark_name(row, &row.schedule.job.payload));
-    fixture.apply_by_rules(Record::DocumentChanged(Box::new(DocumentChange::put(id.clone(), "a1".into(), None))));
-    fixture.apply_by_rules(mark("edited", "of another payload"));
-    fixture.apply_by_rules(Record::put_state(SECRET_KEY, "7 0".into()));
+    fixture.replay_setting(&id.name, "a1");
+    fixture.replay_setting("copy_success_edited", "of another payload");
+    fixture.replay_setting(SECRET_KEY, "7 0");
     let assert_readable = |ledger: &Ledger| {
         assert_eq!(ledger.own_document(&id), Some("a1"));
         let without_replica = Ledger::from_cluster_metadata(&ledger.cluster_metadata(), Index(1));
         assert_eq!([ledger, &without_replica].map(|ledger| ledger.current_key().map(|key| key.id)), [Some(7); 2]);
     };
     assert_readable(&fixture.load_snapshot());
-    assert!(fixture.ledger.documents.is_empty(), "the cluster can go back");
+    assert!(fixture.ledger.documents.is_empty(), "the rows are those that version 0.5.0 had");
 
-    fixture.apply_by_rules(fixture.ledger.finish_upgrade().unwrap());
-    fixture.apply_by_rules(Record::Tick);
+    fixture.apply(fixture.ledger.begin_upgrade().unwrap());
     let loaded = fixture.load_snapshot();
     assert_readable(&loaded);
     assert_eq!(loaded.settings.keys().collect::<Vec<_>>(), ["upgrade_rules"]);
-    fixture.apply_by_rules(removal("a"));
+    fixture.apply(removal("a"));
     assert_eq!(marks(&mut fixture), ["of another payload"]);
 }
 
@@ -114,14 +114,13 @@ fn a_setting_from_a_side_that_has_not_finished_the_upgrade_replaces_no_later_doc
 
 #[test]
 fn a_token_keeps_its_queues_and_its_revocation_through_an_upgrade() {
-    let mut fixture = upgrade::upgraded();
-    fixture.apply_by_rules(audit_trail::limited_token(1, "old"));
+    let mut fixture = Fixture::new(1);
+    fixture.replay(audit_trail::limited_token(1, "old"));
     assert!(fixture.ledger.overlay.read(&tables::key(tables::LIMITED_TOKEN, &1_u64.to_be_bytes())).is_some());
-    fixture.apply_by_rules(fixture.ledger.finish_upgrade().unwrap());
-    fixture.apply_by_rules(audit_trail::limited_token(2, "new"));
+    fixture.apply(audit_trail::limited_token(2, "new"));
     let loaded = fixture.load_snapshot();
     assert_eq!(loaded.tokens().map(|token| token.queues()[0].as_str()).collect::<Vec<_>>(), ["old", "new"]);
     assert_eq!(loaded.cluster_metadata().tokens, []);
-    [1, 2].into_iter().for_each(|id| fixture.apply_by_rules(Record::TokenRevoked { id }));
+    [1, 2].into_iter().for_each(|id| drop(fixture.apply(Record::TokenRevoked { id })));
     assert_eq!(fixture.load_snapshot().tokens().count(), 0);
 }

@@ -111,15 +111,9 @@ impl Fixture {
 
 #[test]
 fn orders_of_exec_jobs_have_their_limits() {
-    for (version, kind, is_limited) in [("0.5.0", "exec", true), ("0.6.0", "exec", true), ("0.5.0", "noop", false)] {
+    for (kind, is_limited) in [("exec", true), ("noop", false)] {
         let mut fixture = Fixture::new(0);
-        let facts = NodeFacts {
-            name: "n1".into(),
-            slots: 1,
-            cpu_millis: 4_000,
-            version: version.into(),
-            ..NodeFacts::default()
-        };
+        let facts = NodeFacts { name: "n1".into(), slots: 1, cpu_millis: 4_000, ..NodeFacts::default() };
         fixture.apply(Record::NodeUp { node: NodeId(1), incarnation: Incarnation(1), facts: Box::new(facts) });
         let payload = r#"{"command":["a"]}"#.to_owned();
         let spec = JobSpec { kind: kind.into(), payload: payload.clone(), ..spec(asks(1, 500, 0)) };
@@ -131,8 +125,7 @@ fn orders_of_exec_jobs_have_their_limits() {
         })));
         let order = fixture.ledger.start_order(JobId(1), fixture.fence(1)).unwrap();
         let limits = order.fields.limits().map(|limits| (limits.cpu_millis, limits.memory_bytes));
-        assert_eq!((limits, order.payload), (is_limited.then_some((500, 0)), payload), "{version} {kind}");
-        assert_eq!(order.fields.old_form().is_some(), is_limited && version == "0.5.0", "{version} {kind}");
+        assert_eq!((limits, order.payload), (is_limited.then_some((500, 0)), payload), "{kind}");
     }
 }
 

@@ -173,11 +173,11 @@ fn scans_find_each_state_in_both_directions() {
 }
 
 #[test]
-fn there_are_no_state_rows_while_the_cluster_can_go_back() {
+fn an_entry_with_earlier_rules_writes_no_state_rows() {
     let mut fixture = Fixture::new(1);
     fixture.apply(submit(1, held()));
     fixture.now += WAITED_MS;
-    let batch = Batch { rules: relais_protocol::feature::OLDEST_PEER_RULES, ..fixture.batch(vec![Record::Tick]) };
+    let batch = Batch { rules: 5, ..fixture.batch(vec![Record::Tick]) };
     fixture.ledger.apply_batch(Index(fixture.index + 1), batch);
     assert_eq!((fixture.state(1), fixture.write_job_rows()), (StateName::Running, vec![tables::JOB]));
 }

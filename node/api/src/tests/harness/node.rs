@@ -24,6 +24,7 @@ use relais_protocol::record::{BATCH_RECORDS_MAX, Batch, Committed, Finish, Outco
 use relais_protocol::secret::{Plaintext, SEALED_PREFIX};
 use relais_protocol::time::UnixMs;
 use relais_worker::output::{Chunk, OutputLengths, Start, Stream, View};
+use serde_json::json;
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -124,6 +125,23 @@ impl TestNode {
         let facts = NodeFacts { version: version.into(), ..row.facts };
         let (node, incarnation) = (NodeId(1), row.incarnation);
         self.apply(vec![Record::NodeUp { node, incarnation, facts: Box::new(facts) }]);
+    }
+
+    /// Lets a node of each of these versions join.
+    pub(crate) fn add_nodes_of(&self, versions: &[&str]) {
+        let token = json!({"id": 1, "name": "join", "role": "Join", "hash": vec![9; 32], "created_at": 1});
+        self.apply(vec![Record::TokenCreated(serde_json::from_value(token).unwrap())]);
+
+        for version in versions {
+            let number = self.ledger.read().nodes().count() + 1;
+            let name = format!("n{number}");
+            let join = json!({"name": name, "secret_hash": vec![9; 32], "key_hash": vec![number; 32]});
+            self.apply(vec![Record::Join(serde_json::from_value(join).unwrap())]);
+
+            let node = self.ledger.read().nodes().find(|row| row.name == name).unwrap().id;
+            let facts = Box::new(NodeFacts { name, version: (*version).to_owned(), ..NodeFacts::default() });
+            self.apply(vec![Record::NodeUp { node, incarnation: Incarnation(1), facts }]);
+        }
     }
 
     /// Advances the clock.
