@@ -140,13 +140,13 @@ impl Cluster {
         cluster
     }
 
-    /// Starts three nodes in the middle of an upgrade: `n3` still runs the released `version`, and the others this one.
+    /// Starts three nodes in the middle of an upgrade: `n3` still runs the last release, and the others this one.
     ///
     /// # Panics
     /// When it does not become whole in time.
     #[must_use]
-    pub fn in_upgrade_from(version: &str, options: Options) -> Self {
-        let programs = [0, 2].map(|number| (number, program::released(version))).into();
+    pub fn in_upgrade(options: Options) -> Self {
+        let programs = [0, 2].map(|number| (number, program::released(program::LAST_RELEASE))).into();
         let mut cluster = Self::first(Options { programs, ..options });
         cluster.await_whole();
         cluster.nodes[0].stop(COMPLETE_LIMIT);

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+/// The only released version whose nodes work in one cluster with those of this version.
+pub const LAST_RELEASE: &str = "0.6.0";
 /// The released versions, with their commits.
-const RELEASES: [(&str, &str); 2] = [("0.1.0", "95774ad"), ("0.5.0", "68172c1")];
+const RELEASES: [(&str, &str); 3] = [("0.1.0", "95774ad"), ("0.5.0", "68172c1"), (LAST_RELEASE, "f0495e71")];
 
 /// Returns the program under test: `RELAIS_BIN`, or the one that was built with the tests.
 ///

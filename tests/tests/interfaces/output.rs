@@ -207,7 +207,7 @@ fn silence_is_explained(cluster: &Cluster) {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_of_the_released_version_still_answer() {
-    let cluster = Cluster::in_upgrade_from("0.5.0", Options::labelled(3, 8));
+    let cluster = Cluster::in_upgrade(Options::labelled(3, 8));
     cluster.await_whole();
     // The released node reads from a new one, and a new one from the released one.
     for (node, reader) in [(1, 2), (2, 0)] {

@@ -145,7 +145,7 @@ fn copies_are_made_when_another_node_is_back_and_after_a_restart() {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_of_the_last_release_keep_copies() {
-    let mut cluster = Cluster::in_upgrade_from("0.5.0", Options::labelled(3, 8));
+    let mut cluster = Cluster::in_upgrade(Options::labelled(3, 8));
     let jobs = cluster.submit_all(&(0..10).map(|_| script(&cluster, 0, "echo hello")).collect::<Vec<_>>());
     for job in &jobs {
         cluster.await_state(job, "succeeded");

@@ -1,6 +1,6 @@
 //! Nodes of the released versions stay out of a cluster that has moved on, and jobs of those versions keep their meaning.
 
-use relais_tests::cluster::program::released;
+use relais_tests::cluster::program::{LAST_RELEASE, released};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -11,7 +11,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[ignore = "needs the released programs"]
 fn an_old_node_is_refused_at_a_join() {
     let cluster = Cluster::start(1, Options::default());
-    for (number, version) in [(1, "0.1.0"), (2, "0.5.0")] {
+    for (number, version) in [(1, "0.1.0"), (2, "0.5.0"), (3, LAST_RELEASE)] {
         let mut old = cluster.plan(number);
         old.program = Some(released(version));
         old.start();
@@ -28,7 +28,7 @@ fn an_old_version_is_refused_at_a_restart() {
     let number = cluster.others(cluster.dispatcher().0)[0];
     let node = &mut cluster.nodes[number];
     assert!(node.stop(LIMIT).success());
-    node.program = Some(released("0.5.0"));
+    node.program = Some(released(LAST_RELEASE));
     node.start();
     assert!(!node.reap(LIMIT).success());
     assert!(node.log().contains("use the newer version again"), "{}", node.log());
@@ -36,12 +36,12 @@ fn an_old_version_is_refused_at_a_restart() {
     // A node that was off while the upgrade was finished has no such mark in its data directory.
     let file = node.data_dir.join("node.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-    state["format"] = json!(1);
+    state["format"] = json!(2);
     std::fs::write(&file, state.to_string()).unwrap();
     std::fs::remove_dir_all(node.journal().join("current")).unwrap();
     node.start();
     cluster.until("the reason in the old node's log", |cluster| {
-        cluster.nodes[number].log().contains("runs relais 0.5.0, which can't read").then_some(())
+        cluster.nodes[number].log().contains(&format!("runs relais {LAST_RELEASE}, which can't read")).then_some(())
     });
 }
 
@@ -50,7 +50,7 @@ fn an_old_version_is_refused_at_a_restart() {
 fn a_waiting_job_keeps_the_meaning_that_it_was_accepted_with() {
     let payload = json!({"env": {"PASSWORD": {"secret": "db"}}});
     let opened = json!({"env": {"PASSWORD": "the value"}});
-    for (version, expected) in [("0.1.0", &payload), ("0.5.0", &opened)] {
+    for (version, expected) in [("0.1.0", &payload), ("0.5.0", &opened), (LAST_RELEASE, &opened)] {
         let mut cluster = Cluster::start(1, Options { programs: vec![(0, released(version))], ..Options::default() });
         let set =
             |cluster: &Cluster| cluster.retry_until_accepted("PUT", "/v1/secrets/db", &json!({"value": "the value"}));

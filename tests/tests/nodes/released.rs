@@ -1,10 +1,11 @@
-//! Compatibility with the released programs: their data opens completely, and their nodes form one cluster with nodes
-//! of this version. `RELAIS_RELEASED` names the folder that has them.
+//! Compatibility with the released programs: their data opens completely, and nodes of the last one form one cluster
+//! with nodes of this version. `RELAIS_RELEASED` names the folder that has them.
 
 mod features;
+mod stopped;
 
 use relais_tests::cluster::http::{Answer, Http};
-use relais_tests::cluster::program::released;
+use relais_tests::cluster::program::{LAST_RELEASE, released};
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;
 use serde_json::{Value, json};
@@ -87,8 +88,14 @@ fn data_of_the_first_release_opens() {
 
 #[test]
 #[ignore = "needs the released programs"]
-fn data_of_the_last_release_opens() {
+fn data_of_0_5_0_opens() {
     data_opens("0.5.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn data_of_the_last_release_opens() {
+    data_opens(LAST_RELEASE);
 }
 
 fn data_opens(version: &str) {
@@ -145,7 +152,7 @@ fn data_opens(version: &str) {
     assert!(!cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
     // It goes back to the last release and forth, without another node.
     let token = client.token;
-    for program in [Some(released("0.5.0")), None] {
+    for program in [Some(released(LAST_RELEASE)), None] {
         assert!(cluster.nodes[0].stop(LIMIT).success());
         cluster.nodes[0].program = program;
         cluster.nodes[0].start();
@@ -164,8 +171,18 @@ fn data_opens(version: &str) {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn work_of_0_5_0_continues_after_the_upgrade_and_after_a_restore() {
+    work_continues("0.5.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn work_of_the_last_release_continues_after_the_upgrade_and_after_a_restore() {
-    let options = Options { programs: vec![(0, released("0.5.0"))], ..Options::default() };
+    work_continues(LAST_RELEASE);
+}
+
+fn work_continues(version: &str) {
+    let options = Options { programs: vec![(0, released(version))], ..Options::default() };
     let (mut cluster, folder) = (Cluster::start(1, options), tempfile::tempdir().expect("a folder"));
     let client = Client { cluster: &cluster, node: 0, token: String::new() };
     let [during, after, restored] = ["during", "after", "restored"].map(|name| client.begin_work(name, folder.path()));
@@ -194,7 +211,7 @@ fn work_of_the_last_release_continues_after_the_upgrade_and_after_a_restore() {
     cluster.nodes[0].start();
     assert_continues(&cluster, &during);
     Client { cluster: &cluster, node: 0, token: admin.clone() }.json("POST", "/v1/cluster:finish-upgrade", &json!({}));
-    // The entry that moves the settings is applied again after this kill.
+    // The entries of both versions are applied again after this kill.
     Client { cluster: &cluster, node: 0, token: admin.clone() }.json("POST", "/v1/queues/any:pause", &json!({}));
     cluster.nodes[0].kill();
     cluster.nodes[0].start();
@@ -207,7 +224,7 @@ fn work_of_the_last_release_continues_after_the_upgrade_and_after_a_restore() {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_of_the_last_release_and_of_this_version_work_together() {
-    let mut cluster = Cluster::in_upgrade_from("0.5.0", Options::labelled(3, 4));
+    let mut cluster = Cluster::in_upgrade(Options::labelled(3, 4));
     let mut ids = Vec::new();
     for leader in [0, 2] {
         hand_over(&cluster, leader);
@@ -240,7 +257,7 @@ fn hand_over(cluster: &Cluster, to: usize) {
 #[test]
 #[ignore = "long: replicas are compared once a minute; needs the released programs"]
 fn nodes_of_the_last_release_and_of_this_version_have_equal_ledgers() {
-    let cluster = Cluster::in_upgrade_from("0.5.0", Options::default());
+    let cluster = Cluster::in_upgrade(Options::default());
     let folder = tempfile::tempdir().expect("a folder");
     for (round, (leader, asked)) in [(0, 0), (0, 2), (2, 0), (2, 2)].into_iter().enumerate() {
         hand_over(&cluster, leader);
@@ -257,40 +274,4 @@ fn nodes_of_the_last_release_and_of_this_version_have_equal_ledgers() {
         (figure("relais_replicas_compared_total") >= before + 2).then_some(())
     });
     assert_eq!(figure("relais_replicas_differ_total"), 0, "a replica came to other rows");
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_cluster_of_the_first_release_is_upgraded_by_stopping_all_nodes() {
-    let programs = (0..3).map(|node| (node, released("0.1.0"))).collect();
-    let mut cluster = Cluster::start(3, Options { programs, ..Options::default() });
-    cluster.retry_until_accepted("POST", "/v1/queues/held:pause", &json!({}));
-    let jobs = cluster.submit_all(&vec![json!({"kind": "noop", "payload": {}, "queue": "held"}); 20]);
-    let refused = cluster.nodes[0].relais(&["cluster", "upgrade", "--finish"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("stop all nodes"), "{refused:?}");
-
-    // A single new node stays apart, and says why.
-    cluster.nodes[0].kill();
-    cluster.nodes[0].program = None;
-    cluster.nodes[0].start();
-    cluster
-        .until("the reason", |cluster| cluster.nodes[0].log().contains("runs relais 0.1.0, which can't").then_some(()));
-    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
-    cluster.nodes[1].program = None;
-    cluster.nodes[1].start();
-    // The third node never returns.
-    cluster.retry_until_accepted("PUT", "/v1/secrets/db", &json!({"value": "a value"}));
-    cluster.retry_until_accepted("POST", "/v1/queues/held:resume", &json!({}));
-    jobs.iter().for_each(|id| drop(cluster.await_state(id, "succeeded")));
-    cluster.until("its removal", |cluster| {
-        cluster.nodes[0].relais(&["node", "remove", "n3"]).status.success().then_some(())
-    });
-    cluster.until("the end of the upgrade", |cluster| {
-        cluster.nodes[0].relais(&["cluster", "upgrade", "--finish"]).status.success().then_some(())
-    });
-    cluster.retry_until_accepted(
-        "POST",
-        "/v1/jobs",
-        &json!({"kind": "exec", "payload": {"command": ["true"]}, "grace": "1s"}),
-    );
 }

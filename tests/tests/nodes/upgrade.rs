@@ -2,7 +2,7 @@
 //!
 //! `RELAIS_RELEASED` names the folder of the released programs.
 
-use relais_tests::cluster::program::{program, released};
+use relais_tests::cluster::program::{LAST_RELEASE, program, released};
 use relais_tests::cluster::{Cluster, Options, TestPermit};
 use relais_tests::load_generator::{Gap, LoadGenerator, LoadReport, Outage, Plan};
 use serde_json::json;
@@ -48,7 +48,7 @@ fn replace(
 #[test]
 #[ignore = "long: load; needs the released programs"]
 fn the_last_release_and_this_version_replace_each_other_under_load() {
-    let released = released("0.5.0");
+    let released = released(LAST_RELEASE);
     let _turn = TestPermit::exclusive();
     let rounds = std::env::var("RELAIS_UPGRADE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(ROUNDS);
     let programs = (0..3).map(|number| (number, released.clone())).collect();
@@ -110,11 +110,11 @@ fn await_online(cluster: &Cluster, version: &str, count: usize) {
 #[test]
 #[ignore = "long: load; needs the released programs"]
 fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
-    let released = released("0.5.0");
+    let released = released(LAST_RELEASE);
     let _turn = TestPermit::exclusive();
     let (folder, this) = (tempfile::tempdir().unwrap(), program());
     let cluster = start_with_copy(&released, folder.path());
-    let (old, new) = ((released.to_str().unwrap(), "0.5.0"), (this.to_str().unwrap(), env!("CARGO_PKG_VERSION")));
+    let (old, new) = ((released.to_str().unwrap(), LAST_RELEASE), (this.to_str().unwrap(), env!("CARGO_PKG_VERSION")));
     let load = LoadGenerator::start(&cluster, &plans());
     for (binary, version) in [new, old, new] {
         println!("{}", upgrade(&cluster, &["--binary", binary]).unwrap());
@@ -125,15 +125,13 @@ fn one_command_upgrades_and_goes_back_until_the_upgrade_is_finished() {
     LoadReport::of(&sent, &cluster.nodes[0].jobs(), &[]).assert_flawless();
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2, "the program and the previous one");
 
-    let job = json!({"kind": "exec", "payload": {"command": ["true"]}, "grace": "1s"});
-    let submit = || cluster.nodes[0].ask("POST", "/v1/jobs", &job.to_string()).unwrap();
-    assert!(submit().text().contains("relais cluster upgrade --finish"));
     cluster.until("the time at which it finishes", |cluster| {
         cluster.nodes[0].cluster().filter(|view| view["upgrade"]["finishes_at"].is_string())
     });
+    assert_eq!(cluster.nodes[0].cluster().unwrap()["upgrade"]["oldest_version"], LAST_RELEASE);
     assert_eq!(upgrade(&cluster, &["--finish"]).unwrap(), "the upgrade is finished\n");
-    assert_eq!(submit().status, 201);
-    assert_refused(upgrade(&cluster, &["--binary", old.0]), "can't go back to version 0.5.0");
+    assert_eq!(cluster.nodes[0].cluster().unwrap()["upgrade"]["oldest_version"], new.1);
+    assert_refused(upgrade(&cluster, &["--binary", old.0]), &format!("can't go back to version {LAST_RELEASE}"));
     await_online(&cluster, new.1, 3);
 }
 
