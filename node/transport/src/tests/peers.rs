@@ -22,7 +22,7 @@ async fn three_nodes_use_one_connection_for_each_pair() {
             .await;
         }
         let detail = from.net.peer(nodes[usize::from(from.id == NodeId(1))].id).unwrap();
-        assert_eq!((detail.version, detail.software.as_str(), detail.loss), (2, "0.5.0", None));
+        assert_eq!((detail.version, detail.software.as_str(), detail.loss), (2, env!("CARGO_PKG_VERSION"), None));
         assert_eq!(detail.http.as_deref(), Some("http://127.0.0.1:7700"));
         assert_eq!(from.net.counters().connected, 2);
     }

@@ -76,10 +76,8 @@ async fn nodes_without_a_common_protocol_version_are_refused() {
     let own = claim_of(&cluster, 1);
     let theirs = hello_of(&newer, newer.listen);
     let refused = own.check(&theirs, (cluster.id, NodeId(2)), newer.listen).unwrap_err().to_string();
-    assert!(
-        refused.contains("relais 0.5.0, protocol 1-2") && refused.contains("relais 0.9.0, protocol 3-4"),
-        "{refused}"
-    );
+    let own_version = concat!("relais ", env!("CARGO_PKG_VERSION"), ", protocol 1-2");
+    assert!(refused.contains(own_version) && refused.contains("relais 0.9.0, protocol 3-4"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

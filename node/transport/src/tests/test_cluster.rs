@@ -140,7 +140,7 @@ impl Cluster {
             name: format!("n{}", identity.node),
             incarnation: Incarnation(1),
             has_just_joined: false,
-            software: "0.5.0".to_owned(),
+            software: env!("CARGO_PKG_VERSION").to_owned(),
             versions: VersionRange { min: 1, max: 2 },
             clock: self.clock.clone(),
             main_runtime: Handle::current(),
