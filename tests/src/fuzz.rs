@@ -9,15 +9,20 @@
 
 mod journal;
 mod mutator;
+mod project_files;
 mod readers;
 mod seeds;
+mod workflows;
 
 pub use mutator::Mutator;
 
 /// The stack of a node's threads. It is the default of Rust, which a node does not change.
 const THREAD_STACK_BYTES: usize = 2 << 20;
-/// The usual stack of the main thread, which reads the config file.
+/// The usual stack of the main thread, which reads the config file and the files of the command line.
 const MAIN_STACK_BYTES: usize = 8 << 20;
+
+/// Inputs, each with a name.
+type Seeds = Vec<(&'static str, Vec<u8>)>;
 
 /// A reader accepts or refuses an input. Both outcomes are fine, but a target that refuses its whole corpus tests
 /// nothing.
@@ -44,19 +49,36 @@ pub struct Target {
     take: fn(&[u8]) -> Outcome,
     /// The largest single allocation that it may make.
     pub allocation_max: usize,
-    /// Its share of the plain test's cases, in percent. Targets that open a database are slow.
+    /// How many inputs it gets for each 100 cases of the plain test. Targets that open a database are slow.
     pub share: u32,
     /// Returns the initial corpus, each input with a name.
-    pub seeds: fn() -> Vec<(&'static str, Vec<u8>)>,
+    pub seeds: fn() -> Seeds,
+    /// Words of its language, if it reads text. Random bytes would hardly ever make them.
+    pub words: &'static [&'static str],
 }
 
 impl Target {
+    const fn new(
+        name: &'static str,
+        take: fn(&[u8]) -> Outcome,
+        seeds: fn() -> Seeds,
+        allocation_max: usize,
+        share: u32,
+    ) -> Self {
+        Self { name, take, allocation_max, share, seeds, words: &[] }
+    }
+
+    const fn with_words(self, words: &'static [&'static str]) -> Self {
+        Self { words, ..self }
+    }
+
     /// Runs one input.
     ///
     /// # Panics
     /// When a property does not hold. If the stack is too small, the process ends.
     pub fn run(&self, bytes: &[u8]) -> Outcome {
-        let stack_bytes = if self.name == "config" { MAIN_STACK_BYTES } else { THREAD_STACK_BYTES };
+        let stack_bytes =
+            if ["config", "yaml", "crontabs"].contains(&self.name) { MAIN_STACK_BYTES } else { THREAD_STACK_BYTES };
         let thread = std::thread::Builder::new().name(format!("fuzz {}", self.name)).stack_size(stack_bytes);
         std::thread::scope(|scope| {
             let ended = thread.spawn_scoped(scope, || (self.take)(bytes)).expect("a thread").join();
@@ -66,13 +88,22 @@ impl Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 6] = [
-    Target { name: "frames", take: readers::frames, allocation_max: 1 << 20, share: 22, seeds: seeds::frames },
-    Target { name: "datagrams", take: readers::datagrams, allocation_max: 1 << 20, share: 22, seeds: seeds::datagrams },
-    Target { name: "records", take: readers::records, allocation_max: 8 << 20, share: 24, seeds: seeds::records },
-    Target { name: "jobs", take: readers::jobs, allocation_max: 4 << 20, share: 20, seeds: seeds::jobs },
-    Target { name: "config", take: readers::config, allocation_max: 8 << 20, share: 11, seeds: seeds::config },
-    Target { name: "journal", take: journal::take, allocation_max: 64 << 20, share: 1, seeds: seeds::journal },
+pub const TARGETS: [Target; 10] = [
+    Target::new("frames", readers::frames, seeds::frames, 1 << 20, 22),
+    Target::new("datagrams", readers::datagrams, seeds::datagrams, 1 << 20, 22),
+    Target::new("records", readers::records, seeds::records, 8 << 20, 24),
+    Target::new("jobs", readers::jobs, seeds::jobs, 4 << 20, 20),
+    Target::new("config", readers::config, seeds::config, 8 << 20, 11),
+    Target::new("journal", journal::take, seeds::journal, 64 << 20, 1),
+    // Expressions may make 96 MiB, and the JSON text of a YAML document may have 64 MiB. A buffer grows by doubling.
+    Target::new("workflows", workflows::workflow, workflows::workflow_seeds, 192 << 20, 20)
+        .with_words(workflows::WORKFLOW_WORDS),
+    Target::new("expressions", workflows::expression, workflows::expression_seeds, 192 << 20, 20)
+        .with_words(workflows::EXPRESSION_WORDS),
+    Target::new("yaml", project_files::yaml, project_files::yaml_seeds, 128 << 20, 10)
+        .with_words(project_files::YAML_WORDS),
+    Target::new("crontabs", project_files::crontab, project_files::crontab_seeds, 8 << 20, 10)
+        .with_words(project_files::CRONTAB_WORDS),
 ];
 
 /// Runs one input.

@@ -29,5 +29,6 @@ pub mod machine;
 pub mod network_namespaces;
 pub mod network_proxy;
 pub(crate) mod rng;
+pub mod runs_in_memory;
 pub mod simulator;
 pub mod tier;

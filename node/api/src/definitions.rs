@@ -86,6 +86,9 @@ pub(crate) async fn show(api: &Api, request: &Request, kind: DocumentKind) -> Ha
     Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
 }
 
+/// The most values in the settings of a connection or a channel.
+const VALUES_MAX: usize = 64 << 10;
+
 /// The body of a `PUT` for a connection or a channel.
 struct RawSettings {
     settings: Map<String, Value>,
@@ -94,6 +97,13 @@ struct RawSettings {
 
 impl RawSettings {
     fn read(body: &[u8]) -> Result<Self, Problem> {
+        // A document of `apply` can be far longer than the body of a `PUT`, and its tree a hundred times as large.
+        if body.iter().filter(|byte| b"{[,".contains(byte)).count() > VALUES_MAX {
+            return Err(Problem::new(
+                ProblemKind::TooLarge,
+                "it has far more values than any settings; check its fields",
+            ));
+        }
         let mut settings: Map<String, Value> = json::read(body)?;
         settings.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
         let queues: Option<Vec<String>> = serde_json::from_value(settings.remove("queues").unwrap_or_default())

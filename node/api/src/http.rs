@@ -6,4 +6,5 @@ pub(crate) mod problem;
 pub(crate) mod query;
 pub(crate) mod request;
 pub(crate) mod response;
+pub(crate) mod response_memory;
 pub(crate) mod route;

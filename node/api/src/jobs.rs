@@ -72,6 +72,8 @@ const READS_MAX: usize = 200;
 const PAGE_WEIGHT_MAX: usize = 16_000;
 /// A heavier page is turned into JSON like a long read.
 const LARGE_PAGE_WEIGHT: usize = 1_000;
+/// A heavier page waits for memory. That of 500 small jobs does not.
+const UNRESERVED_WEIGHT_MAX: usize = 500;
 /// The maximum length of the reason for a cancellation, in characters.
 const REASON_CHARS_MAX: usize = 500;
 
@@ -96,6 +98,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     // The counts by state show this without reading any job.
     let is_empty = matches_nothing(&api.backend.ledger().counts(), &filter);
     before = before.filter(|_| !is_empty);
+    let mut reservation = None;
     for read in 0..if is_empty { 0 } else { READS_MAX } {
         let (found, next) = match read {
             // Most lists need only this one.
@@ -111,6 +114,9 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         }));
         before = next;
         let weight: usize = jobs.iter().map(Job::weight).sum();
+        if weight > UNRESERVED_WEIGHT_MAX && reservation.is_none() {
+            reservation = Some(api.response_memory.reserve().await?);
+        }
         if before.is_none() || jobs.len() == limit || weight > PAGE_WEIGHT_MAX {
             break;
         }
@@ -130,7 +136,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         }
     };
     let response = if is_large { read::in_turn(api, render).await? } else { render() };
-    Ok(response?.with_staleness(freshness.stale_ms))
+    Ok(response?.with_reservation(reservation).with_staleness(freshness.stale_ms))
 }
 
 /// Reads the next rows of a long search.

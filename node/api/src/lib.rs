@@ -110,6 +110,7 @@ pub struct Api {
     events: events::EventFeed,
     request_metrics: metrics::RequestMetrics,
     body_memory: http::body::BodyMemory,
+    response_memory: http::response_memory::ResponseMemory,
     refusals: audit::Refusals,
     /// Held by the long read whose turn it is.
     long_reads: Arc<tokio::sync::Mutex<()>>,
@@ -154,6 +155,7 @@ impl Api {
             versions: Arc::default(),
             request_metrics: metrics::RequestMetrics::new(routes::operations().len()),
             body_memory: http::body::BodyMemory::default(),
+            response_memory: http::response_memory::ResponseMemory::default(),
             refusals: audit::Refusals::default(),
             long_reads: Arc::default(),
         })

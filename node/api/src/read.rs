@@ -2,10 +2,12 @@
 
 use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
+use crate::http::response::HandlerResult;
 use relais_core::ledger::{Ledger, RemovedNodes};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -46,7 +48,24 @@ pub(crate) async fn in_turn<T: Send + 'static>(
     api: &Api,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    let turn = api.long_reads.clone().lock_owned().await;
+    take_turn(api.long_reads.clone(), work).await
+}
+
+/// Makes a response that may be large: waits for its memory, and then for its [turn](in_turn).
+pub(crate) async fn large_response(
+    api: &Api,
+    render: impl FnOnce() -> HandlerResult + Send + 'static,
+) -> HandlerResult {
+    let reservation = api.response_memory.reserve().await?;
+    Ok(in_turn(api, render).await??.with_reservation(Some(reservation)))
+}
+
+/// Like [`in_turn`], for a stream that outlives its handler.
+pub(crate) async fn take_turn<T: Send + 'static>(
+    long_reads: Arc<tokio::sync::Mutex<()>>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let turn = long_reads.lock_owned().await;
     let (sender, done) = tokio::sync::oneshot::channel();
     tokio::task::spawn_blocking(move || {
         let (_turn, began) = (turn, Instant::now());

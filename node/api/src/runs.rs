@@ -2,6 +2,7 @@
 //!
 //! A run is a job. So the routes of jobs take its id, too.
 
+mod response;
 pub(crate) mod view;
 
 use crate::commit::{commit, unexpected_reply, wait_until_applied};
@@ -18,11 +19,12 @@ use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
-use relais_spec::json;
+use relais_spec::json::{self, Json};
 use relais_workflow::state::{Progress, StepState};
 use relais_workflow::{Workflow, params, rounds};
+use response::respond;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::value::to_raw_value;
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -30,8 +32,8 @@ use view::{RunPage, WorkflowRun};
 
 /// A list looks at so many runs of other queues at most.
 const READS_MAX: usize = 2_000;
-/// A run with more steps is read like a long list.
-const QUICK_STEPS_MAX: usize = 50;
+/// A page of runs ends after so many bytes. Its cursor continues.
+const PAGE_BYTES_MAX: usize = 16 << 20;
 
 fn conflict(detail: impl Into<String>) -> Problem {
     Problem::new(ProblemKind::Conflict, detail)
@@ -89,38 +91,38 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
                 .collect()
         };
         let mut page = RunPage { runs: Vec::new(), next_cursor: None };
+        let mut bytes = 0;
         for (at, id) in ids.iter().enumerate() {
             let run = backend.ledger().job(*id).filter(|run| caller.may_use_all(&run.spec));
-            page.runs.extend(run.map(|run| WorkflowRun::read(&*backend, &versions, &run, false)));
+            if let Some(run) = run {
+                let workflow = versions.of(&|| backend.ledger(), &run.spec).ok();
+                let text = to_raw_value(&WorkflowRun::read(&*backend, workflow.as_deref(), &run));
+                let text = text.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
+                bytes += text.get().len();
+                page.runs.push(text);
+            }
             page.next_cursor = (at + 1 < ids.len() || ids.len() == READS_MAX).then(|| id.to_string());
-            if page.runs.len() == limit {
+            if page.runs.len() == limit || bytes > PAGE_BYTES_MAX {
                 break;
             }
         }
         Response::json(&page)
     };
-    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
+    Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
 }
 
-async fn respond(api: &Api, run: Job, status: StatusCode, has_results: bool) -> HandlerResult {
-    let is_long = |workflow: Arc<Workflow>| {
-        workflow.steps.len() > QUICK_STEPS_MAX || has_results && workflow.steps.iter().any(|step| step.has_items)
-    };
-    let is_long = definition(api, &run.spec).is_ok_and(is_long);
-    let (backend, versions) = (api.backend.clone(), api.versions.clone());
-    let render =
-        move || Response::json_with_status(status, &WorkflowRun::read(&*backend, &versions, &run, has_results));
-    if is_long { read::in_turn(api, render).await? } else { render() }
-}
-
-/// Responds with a run that was changed at `index`. If this node has not applied that yet, the response has only the id.
+/// Responds with a run that was changed at `index`. If this node has not applied that yet, or has no memory for the run,
+/// the response has only the id.
 async fn changed(api: &Api, id: JobId, index: Index, status: StatusCode) -> HandlerResult {
     wait_until_applied(api, index).await;
     let run = api.backend.ledger().job(id);
-    match run {
-        Some(run) => respond(api, run, status, true).await,
-        None => Response::json_with_status(status, &serde_json::json!({ "id": id.to_string() })),
+    // An error would say that nothing has changed.
+    if let Some(run) = run
+        && let Ok(response) = respond(api, run, status, true).await
+    {
+        return Ok(response);
     }
+    Response::json_with_status(status, &serde_json::json!({ "id": id.to_string() }))
 }
 
 /// Responds to the start of a run: at once, or with `wait` when it has ended.
@@ -193,9 +195,8 @@ fn newest(api: &Api, request: &Request, run: &Job) -> Result<(Arc<Workflow>, Vec
     })?;
     queue_access::check_run(&request.caller, &stored)?;
     let workflow = definition(api, &stored)?;
-    let mut given: Map<String, Value> =
-        run.spec.fields.params().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    given.retain(|name, _| workflow.params.iter().any(|param| param.name == *name));
+    let before = params::stored(&run.spec);
+    let given = Json::map(before.members().filter(|(name, _)| workflow.params.iter().any(|param| param.name == *name)));
     let values = params::resolve(&workflow.params, &given)
         .map_err(|errors| Problem::with_field_errors(ProblemKind::Conflict, errors))?;
     let fields = stored.fields.iter().cloned().chain([Field::Params(values.to_string())]).collect();

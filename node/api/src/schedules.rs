@@ -61,7 +61,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
             next_cursor,
         })
     };
-    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
+    Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/schedules/{name}`.

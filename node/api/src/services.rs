@@ -48,7 +48,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         let services = names.iter().filter_map(|name| ServiceView::of(&backend.ledger(), name.as_str(), backend.now()));
         Response::json(&ServicePage { services: services.collect() })
     };
-    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
+    Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/services/{name}`.

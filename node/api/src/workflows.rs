@@ -24,7 +24,7 @@ use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleRow, ScheduleSet
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
-use relais_workflow::{Workflow, check_scan};
+use relais_workflow::{ValidWorkflow, Workflow, check_scan, sample_job};
 use view::{WorkflowPage, WorkflowView};
 
 /// Returns a stored workflow that the caller may use. The ledger should be current.
@@ -65,7 +65,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         let workflows = names.iter().filter_map(|name| Some(WorkflowView::read(&*backend, name)?.without_steps()));
         Response::json(&WorkflowPage { workflows: workflows.collect() })
     };
-    Ok(read::in_turn(api, page).await??.with_staleness(freshness.stale_ms))
+    Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/workflows/{name}`.
@@ -81,12 +81,12 @@ pub(crate) fn check(
     text: &[u8],
     name: Option<&str>,
     planned: &Planned,
-) -> Result<Workflow, Problem> {
-    let mut workflow = Workflow::parse(text, name)?;
+) -> Result<ValidWorkflow, Problem> {
+    let mut workflow = relais_workflow::check(text, name)?;
     check_feature(api, Feature::Workflows, "")?;
     let (now, mut warnings, mut problems) = (api.backend.now(), Vec::new(), Vec::new());
-    for step in &workflow.steps {
-        let authorized = step.sample().and_then(|mut valid| {
+    for step in &workflow.definition.steps {
+        let authorized = sample_job(step).and_then(|mut valid| {
             Access { ledger: &api.backend.ledger(), now, suggests: true, planned }
                 .check(&mut valid.spec)
                 .map(|()| valid)
@@ -110,7 +110,7 @@ pub(crate) fn check(
     let (schedule, ledger) = (&workflow.schedule, api.backend.ledger());
     let access = Access { ledger: &ledger, now, suggests: true, planned };
     let of_alert = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
-    let secret = workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret));
+    let secret = workflow.definition.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret));
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
     let of_files = schedule.fields.watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
     problems.extend([of_alert, of_hook, of_files].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
@@ -173,7 +173,7 @@ pub(crate) async fn pause(api: &Api, request: &Request, on: bool) -> HandlerResu
 }
 
 /// If this node has not applied a change yet, the response has only the name.
-fn result(api: &Api, name: &ScheduleName, status: StatusCode, checked: Option<Workflow>) -> HandlerResult {
+fn result(api: &Api, name: &ScheduleName, status: StatusCode, checked: Option<ValidWorkflow>) -> HandlerResult {
     match WorkflowView::read(&*api.backend, name) {
         Some(view) => Response::json_with_status(status, &view.with_warnings(checked.map(|checked| checked.warnings))),
         None => Response::json_with_status(status, &serde_json::json!({ "workflow": name.as_str() })),

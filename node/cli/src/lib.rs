@@ -58,6 +58,8 @@ mod top;
 mod workers;
 mod workflows;
 
+pub use project::readers;
+
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
 use jobs::{actions, delete, explain, list, result, show, wait};

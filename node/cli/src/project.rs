@@ -6,5 +6,6 @@ pub(crate) mod documents;
 pub(crate) mod export;
 pub(crate) mod import;
 mod positions;
+pub mod readers;
 pub(crate) mod schema;
 mod writer;

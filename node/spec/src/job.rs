@@ -21,13 +21,13 @@ pub use rules::{is_error_type, is_valid_kind, task_error};
 
 use crate::error::{Cause, FieldError, SpecError};
 use crate::fields::{FieldErrors, push};
+use crate::json::Outline;
 use crate::warning::Warning;
 use relais_protocol::codec;
 use relais_protocol::fields::Field;
 use relais_protocol::json_text::fields_of;
-use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
+use relais_protocol::spec::{COPY, JobSpec, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -203,7 +203,13 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
     let placeholder = placeholder_in(text).map_err(|error| push(errors, "/payload", &unreadable(&error))).ok()?;
     let kind = raw.kind.as_ref().map(|kind| &*kind.0)?;
     let built_in = relais_worker::executor::kind::named(kind);
-    let mut value = built_in.and_then(|_| serde_json::from_str::<Value>(text).ok()).unwrap_or_default();
+    let outline = built_in.map(|_| Outline::of(text));
+    // The check of a copy makes a tree of the whole text.
+    if kind == COPY && outline.as_ref().is_some_and(|outline| !outline.is_complete) {
+        push(errors, "/payload", "has far more lists and maps than a copy can have; check its fields");
+        return None;
+    }
+    let mut value = outline.map(|outline| outline.tree).unwrap_or_default();
     for named in relais_protocol::secret::references(kind, text) {
         let pointer = named.pointer();
         if named.reference.file && (kind, named.field.as_str()) != ("exec", "env") {

@@ -1,4 +1,12 @@
-//! Parsing of JSON bodies, with the JSON pointer of the first error.
+//! Parsing of JSON bodies, with the JSON pointer of the first error. [`Json`] holds the values that users choose.
+
+mod canonical;
+mod outline;
+mod value;
+
+pub use value::Json;
+
+pub(crate) use outline::Outline;
 
 use crate::error::{Cause, SpecError};
 use serde::de::value::MapAccessDeserializer;

@@ -4,7 +4,7 @@ use crate::alert::RawAlert;
 use crate::error::{Cause, FieldError, SpecError};
 use crate::fields::{FieldErrors, bounded, push};
 use crate::job::{self, RawFile, RawRequires};
-use crate::json::Object;
+use crate::json::{Json, Object};
 use crate::number::{number, text};
 use crate::schedule::ValidSchedule;
 use crate::schema;
@@ -14,7 +14,6 @@ use relais_protocol::service::{COUNT_MAX, HealthCheck, Probe, Service};
 use relais_protocol::spec::OnLost;
 use relais_protocol::time::{duration_text, parse_duration_ms};
 use serde::Deserialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
 use std::ops::RangeInclusive;
 use utoipa::ToSchema;
@@ -57,7 +56,7 @@ pub struct RawService<'a> {
     #[schema(value_type = Option<RawRequires>)]
     requires: Option<&'a RawValue>,
     #[schema(value_type = Option<schema::InstanceCount>)]
-    count: Option<Value>,
+    count: Option<Json>,
     /// The port on which it listens. No two instances with the same port run on one node.
     #[schema(minimum = 1, maximum = 65535)]
     #[serde(default, deserialize_with = "number")]
@@ -80,7 +79,7 @@ struct RawHealth {
     #[schema(pattern = "^/[!-~]*$", max_length = 1000)]
     http: Option<String>,
     #[schema(value_type = Option<schema::TcpCheck>)]
-    tcp: Option<Value>,
+    tcp: Option<Json>,
     /// A program with its arguments. It runs like the instance, and must exit with 0.
     #[schema(min_items = 1, max_items = 100)]
     command: Option<Vec<String>>,
@@ -165,10 +164,10 @@ impl RawService<'_> {
         let (Some(name), Ok(mut valid), true) = (parsed, valid, errors.is_empty()) else {
             return Err(SpecError::Fields(Cause::Invalid, errors));
         };
-        let requires = self.requires.and_then(|json| serde_json::from_str::<Value>(json.get()).ok());
+        let requires = self.requires.and_then(|json| Json::parse(json.get()).ok());
         let options = valid.spec.options.get_or_insert_default();
         options.retry.on_lost = OnLost::Fail;
-        if requires.is_none_or(|requires| requires["slots"].is_null()) {
+        if requires.is_none_or(|requires| requires.get("slots").is_null()) {
             options.requires.slots = 0;
         }
         let service = Service { count, with: self.with, port, health, version: Default::default() };
@@ -185,11 +184,11 @@ impl RawService<'_> {
     }
 }
 
-fn count(given: Option<Value>, errors: &mut FieldErrors) -> Option<u32> {
+fn count(given: Option<Json>, errors: &mut FieldErrors) -> Option<u32> {
     let Some(given) = given else { return Some(1) };
     let number =
         given.as_u64().and_then(|number| u32::try_from(number).ok()).filter(|number| (1..=COUNT_MAX).contains(number));
-    if number.is_none() && given != "every" {
+    if number.is_none() && given != "every".into() {
         let detail =
             format!("must be a number from 1 to {COUNT_MAX}, or `every`; `relais services stop` stops all instances");
         push(errors, "/count", &detail);
@@ -225,7 +224,7 @@ impl RawHealth {
                 port.map(|port| Probe::Http(port, path)).ok_or(no_port)
             }
             (Some(_), None, None) => Err(("/health/http", "must be a path like /ready, without spaces")),
-            (None, Some(Value::Bool(true)), None) => port.map(Probe::Tcp).ok_or(no_port),
+            (None, Some(tcp), None) if tcp.as_bool() == Some(true) => port.map(Probe::Tcp).ok_or(no_port),
             (None, Some(other), None) => {
                 let port = other.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
                 port.map(Probe::Tcp).ok_or(("/health/tcp", "must be a port, or `true` for the port of the service"))

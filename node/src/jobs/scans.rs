@@ -6,6 +6,7 @@
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use relais_copy_spec::{NewFile, Payload, ScanResult, ScanSpec, ScanTask};
+use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Ledger;
 use relais_host::entropy::new_job_id;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
@@ -16,8 +17,9 @@ use relais_protocol::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 use relais_protocol::watch::Watch;
 use relais_spec::access::authorize;
-use relais_spec::job::{check_single, hash};
+use relais_spec::job::{ValidSpec, check_single, hash};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +29,7 @@ const START_MS_MAX: u64 = 1_800_000;
 
 /// Runs as long as the node does.
 pub(crate) async fn submit_when_due(node: Arc<Node>) {
+    let mut troubles = BTreeMap::new();
     loop {
         node.next_check_if(INTERVAL, |view| view.is_dispatcher).await;
         if !node.election.view().is_dispatcher {
@@ -37,11 +40,46 @@ pub(crate) async fn submit_when_due(node: Arc<Node>) {
             let active = ledger.schedules().map(|(row, _)| row).filter(|row| !row.paused && !ledger.settings().paused);
             active.filter(|row| row.schedule.fields.watch().is_some()).map(|row| row.schedule.name.clone()).collect()
         };
+
+        let known = std::mem::take(&mut troubles);
         for name in watching {
-            let records = records_if_due(&node, &node.ledger.read(), &name);
-            // If this fails, the scan is still due at the next check.
-            drop(node.commit_here(records.unwrap_or_default()).await);
+            // If this fails, the scan is still due at the next check. So each trouble is logged only when it begins.
+            let Err(trouble) = submit_if_due(&node, &name).await else { continue };
+            if known.get(&name) != Some(&trouble) {
+                tracing::error!(workflow = %name, "its folder is not scanned, because {trouble}");
+            }
+            troubles.insert(name, trouble);
         }
+    }
+}
+
+/// Why a scan that is due was not submitted.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum NotSubmitted {
+    #[error("its `on.files` can't be read; apply the workflow again")]
+    Unreadable,
+    #[error("the job of the scan is too large; shorten `on.files`")]
+    TooLong,
+    #[error("some nodes can't read the job of the scan yet; finish the upgrade")]
+    TooNew,
+    #[error("the voters are low on disk space")]
+    Full,
+    #[error("the job of the scan was refused ({0:?}); apply the workflow again")]
+    Refused(Refusal),
+}
+
+async fn submit_if_due(node: &Node, name: &ScheduleName) -> Result<(), NotSubmitted> {
+    let Some(records) = records_if_due(node, &node.ledger.read(), name).transpose()? else { return Ok(()) };
+    match node.dispatcher.propose(records).await {
+        Ok(committed) => match committed.outcomes.each.first() {
+            Some(Outcome::Refused(why)) if *why != Refusal::StaleTerm => Err(NotSubmitted::Refused(why.clone())),
+            _ => Ok(()),
+        },
+        Err(Rejection::TooLong) => Err(NotSubmitted::TooLong),
+        Err(Rejection::TooNew) => Err(NotSubmitted::TooNew),
+        Err(Rejection::Full) => Err(NotSubmitted::Full),
+        // The next dispatcher goes on.
+        Err(Rejection::NotDispatcher | Rejection::Unknown) => Ok(()),
     }
 }
 
@@ -53,22 +91,22 @@ fn is_next_due(last: &Job, watch: &Watch, now: UnixMs) -> bool {
     last.finished_at.is_some_and(|end| is_behind || is_outdated || end.0.abs_diff(now.0) >= watch.every_ms)
 }
 
-fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<Vec<Record>> {
+fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<Result<Vec<Record>, NotSubmitted>> {
     let (schedule, now): (&Schedule, _) = (&ledger.schedule(name)?.0.schedule, node.clock.unix());
     let watch = schedule.fields.watch()?;
     if !ledger.scans(schedule).next().is_none_or(|last| is_next_due(&last, watch, now)) {
         return None;
     }
-    let checked = check_single(watch.job.as_bytes(), None);
-    let mut spec =
-        checked.inspect_err(|_| tracing::error!(workflow = %name, "its `on.files` can't be read")).ok()?.spec;
+    let Ok(ValidSpec { mut spec, .. }) = check_single(watch.job.as_bytes(), None) else {
+        return Some(Err(NotSubmitted::Unreadable));
+    };
     // If the connection is gone, the attempt fails with the same error, and that makes an alert.
     drop(authorize(ledger, now, &mut spec, false));
     spec.options.get_or_insert_default().expires_at = Some(now.plus(START_MS_MAX));
     spec.fields
         .extend([Field::Watch(watch.clone()), Field::Alert(schedule.fields.alert().cloned().unwrap_or_default())]);
     let scan = Submit { id: new_job_id(&node.clock), spec, body_hash: 0, submitted_by: format!("files/{name}") };
-    Some(ledger.next_scan(schedule, scan))
+    Some(Ok(ledger.next_scan(schedule, scan)))
 }
 
 /// Returns the document with the files that a workflow has taken from a connection.

@@ -4,25 +4,29 @@
 //! dispatcher whose records were lost.
 
 use crate::definition::{Workflow, summary};
-use crate::params;
 use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{JOBS_PER_READ, Progress, Source, StepState};
 use crate::versions::Versions;
 use crate::work::Decision;
-use relais_core::ledger::{Event, JobFilter};
+use crate::{failure, params};
+use relais_core::ledger::{Event, JobFilter, RunEntry};
 use relais_core::planted::is_planted;
+use relais_protocol::codec;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobError};
-use relais_protocol::record::Record;
+use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::record::{BATCH_BYTES_MAX, Record};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, RunRecord, Skip, Verdict, step_ids};
-use serde_json::Value;
+use relais_spec::json::Json;
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 /// One call returns about so many records at most, so that its journal entry holds up no submit for long.
 const RECORDS_MAX: usize = 64;
+/// One call ends after its decisions have read and made so many bytes, so that a run with large results holds up no other.
+const EFFORT_BYTES_MAX: usize = 8 << 20;
 
 /// Decides the steps of all runs.
 #[derive(Default)]
@@ -34,12 +38,43 @@ pub struct Driver {
     /// The runs to look at, in the order of their events, and the same as a set.
     line: VecDeque<JobId>,
     due: HashSet<JobId>,
+    /// The run that is being decided.
+    current: Option<JobId>,
 }
 
+/// The records of one call. Its limits are the budget for all runs together, since the driver decides one step at a time.
+#[derive(Default)]
+struct Decisions {
+    records: Vec<Record>,
+    record_bytes: usize,
+    effort: Cell<usize>,
+}
+
+impl Decisions {
+    fn push(&mut self, record: Record) {
+        self.record_bytes += codec::encoded_len(&record);
+        self.records.push(record);
+    }
+
+    fn is_full(&self) -> bool {
+        self.records.len() >= RECORDS_MAX
+            || self.record_bytes >= BATCH_BYTES_MAX
+            || self.effort.get() >= EFFORT_BYTES_MAX
+    }
+}
+
+/// What is left to do for a run.
+enum Next {
+    /// It waits for the end of a step.
+    Wait,
+    /// More of its steps may be due, but the call is full.
+    GoOn,
+    Ended,
+}
+
+/// A run that has not ended. It does not hold its version, since each of many runs can have another one.
 struct OpenRun {
     job: Job,
-    workflow: Arc<Workflow>,
-    params: Value,
     steps: Vec<Progress>,
     /// The positions of the steps, by the ids that they have as groups.
     positions: BTreeMap<GroupId, usize>,
@@ -80,63 +115,62 @@ impl Driver {
 
     /// Returns the next records. It takes them as committed.
     pub fn decide(&mut self, source: &impl Source) -> Vec<Record> {
-        let mut records = if self.has_begun { Vec::new() } else { cancel_stale_approvals(source) };
-        if !std::mem::replace(&mut self.has_begun, true) && !is_planted("open-runs-forgotten") {
-            let open: Vec<JobId> = source
-                .ledger()
-                .runs(None)
-                .filter(|(_, run)| run.state == StateName::Running)
-                .map(|(id, _)| id)
-                .collect();
-            open.into_iter().rev().for_each(|run| self.add_due(run));
+        let mut decisions = Decisions::default();
+        if !std::mem::replace(&mut self.has_begun, true) {
+            decisions.records = cancel_stale_approvals(source);
+            self.add_open_runs(source);
         }
-        while records.len() < RECORDS_MAX
+
+        while !decisions.is_full()
             && let Some(id) = self.line.pop_front()
         {
             self.due.remove(&id);
-            let Some(mut run) = self.runs.remove(&id).or_else(|| self.open(source, id, &mut records)) else { continue };
-            if run.advance(source, &mut records) {
-                self.runs.insert(id, run);
-            }
+            self.current = Some(id);
+            self.decide_run(source, id, &mut decisions);
         }
-        records
+        self.current = None;
+        decisions.records
     }
 
-    /// Reads a run that has not ended, and stops the steps of a cancelled one.
-    fn open(&self, source: &impl Source, id: JobId, records: &mut Vec<Record>) -> Option<OpenRun> {
-        let job = source.ledger().job(id).filter(|job| job.state.name() == StateName::Running)?;
+    /// After a panic in [`Driver::decide`]: returns the record that fails the run which has caused it.
+    #[must_use]
+    pub fn fail_current_run(self, source: &impl Source) -> Option<Record> {
+        let run = source.ledger().job(self.current?)?;
+        let why = "Relais has met an internal error while it decided the next step; the log of the dispatcher has the details";
+        Some(record(&run, RunChange::End(failure::verdict(why.to_owned()))))
+    }
+
+    fn add_open_runs(&mut self, source: &impl Source) {
+        if is_planted("open-runs-forgotten") {
+            return;
+        }
+        let is_open = |(id, run): (JobId, &RunEntry)| (run.state == StateName::Running).then_some(id);
+        let open: Vec<JobId> = source.ledger().runs(None).filter_map(is_open).collect();
+        open.into_iter().rev().for_each(|run| self.add_due(run));
+    }
+
+    fn decide_run(&mut self, source: &impl Source, id: JobId, decisions: &mut Decisions) {
+        let known = self.runs.remove(&id);
+        let job = known.as_ref().map(|run| run.job.clone()).or_else(|| source.ledger().job(id));
+        let Some(job) = job.filter(|job| job.state.name() == StateName::Running) else { return };
+
         let (workflow, params) = match self.definition(source, &job) {
             Ok(found) => found,
-            Err(message) => {
-                let error = Some(JobError { kind: ErrorKind::Spawn, message });
-                records.push(record(
-                    &job,
-                    RunChange::End(Verdict { state: StateName::Failed, error, output_tail: Vec::new() }),
-                ));
-                return None;
-            }
+            Err(why) => return decisions.push(record(&job, RunChange::End(failure::verdict(why)))),
         };
-        let (mut steps, mut positions) = (Vec::new(), BTreeMap::new());
-        for (at, step) in workflow.steps.iter().enumerate() {
-            let state = StepState::read(&source.ledger(), &job, step);
-            if state.progress == Progress::Open && job.cancels() > u8::from(step.cleans_up()) {
-                let reason = "its run was cancelled".to_owned();
-                records.push(match (&state.group, state.id()) {
-                    (None, Some(job)) => Record::Cancel { job, reason },
-                    (group, _) => Record::CancelGroup { group: group.as_ref()?.row.id, reason },
-                });
-            }
-            steps.push(state.progress);
-            positions.insert(step_ids(id, job.round_of(&step.name), &step.name).0, at);
+        let mut run = known.unwrap_or_else(|| OpenRun::read(source, job, &workflow, decisions));
+        match run.advance(source, &workflow, &params, decisions) {
+            Next::Wait => {}
+            Next::GoOn => self.add_due(id),
+            Next::Ended => return,
         }
-        Some(OpenRun { job, workflow, params, steps, positions, changed: Vec::new() })
+        self.runs.insert(id, run);
     }
 
     /// Returns the version of a run, and its parameters. The workflow may have changed just after its request was checked.
-    fn definition(&self, source: &impl Source, run: &Job) -> Result<(Arc<Workflow>, Value), String> {
+    fn definition(&self, source: &impl Source, run: &Job) -> Result<(Arc<Workflow>, Json), String> {
         let workflow = self.versions.of(source, &run.spec)?;
-        let given = run.spec.fields.params().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        let values = params::resolve(&workflow.params, &given).map_err(summary)?;
+        let values = params::complete(&workflow.params, &params::stored(&run.spec)).map_err(summary)?;
         Ok((workflow, values))
     }
 }
@@ -170,34 +204,59 @@ fn record(run: &Job, change: RunChange) -> Record {
 }
 
 impl OpenRun {
-    /// Adds the records that are due. Returns whether the run goes on.
-    fn advance(&mut self, source: &impl Source, records: &mut Vec<Record>) -> bool {
-        let (workflow, run) = (&*self.workflow, &self.job);
+    /// Reads a run, and stops the steps of a cancelled one.
+    fn read(source: &impl Source, job: Job, workflow: &Workflow, decisions: &mut Decisions) -> Self {
+        let mut steps = Vec::new();
+        let mut positions = BTreeMap::new();
+        for (at, step) in workflow.steps.iter().enumerate() {
+            let state = StepState::read(&source.ledger(), &job, step);
+            if state.progress == Progress::Open && job.cancels() > u8::from(step.cleans_up()) {
+                let reason = "its run was cancelled".to_owned();
+                match (&state.group, &state.job) {
+                    (Some(group), _) => decisions.push(Record::CancelGroup { group: group.row.id, reason }),
+                    (None, Some(job)) => decisions.push(Record::Cancel { job: job.id, reason }),
+                    (None, None) => {}
+                }
+            }
+            steps.push(state.progress);
+            positions.insert(step_ids(job.id, job.round_of(&step.name), &step.name).0, at);
+        }
+        Self { job, steps, positions, changed: Vec::new() }
+    }
+
+    /// Adds the records that are due.
+    fn advance(&mut self, source: &impl Source, workflow: &Workflow, params: &Json, decisions: &mut Decisions) -> Next {
+        let run = &self.job;
         for at in self.changed.drain(..) {
             self.steps[at] = StepState::read(&source.ledger(), run, &workflow.steps[at]).progress;
         }
+
         for (at, step) in workflow.steps.iter().enumerate() {
             if self.steps[at] != Progress::Pending {
                 continue;
             }
-            let decision = Decision { source, workflow, run, params: &self.params, all: &self.steps, step };
+            let decision =
+                Decision { source, workflow, run, params, all: &self.steps, step, effort: &decisions.effort };
             let change = match gate(workflow, step, &self.steps, run.cancels()) {
                 Gate::Wait => continue,
                 Gate::Start => decision.start(),
                 Gate::Skip(skip, why) => decision.skip(skip, &why),
             };
-            records.push(record(run, change));
+            decisions.push(record(run, change));
             self.steps[at] = Progress::Open;
+            if decisions.is_full() {
+                return Next::GoOn;
+            }
         }
-        let goes_on = !self.steps.iter().all(|progress| progress.has_ended());
-        if !goes_on {
-            records.push(record(run, RunChange::End(self.verdict(source))));
+
+        if !self.steps.iter().all(|progress| progress.has_ended()) {
+            return Next::Wait;
         }
-        goes_on
+        decisions.push(record(run, RunChange::End(self.verdict(source, workflow))));
+        Next::Ended
     }
 
-    fn verdict(&self, source: &impl Source) -> Verdict {
-        let workflow = &*self.workflow;
+    fn verdict(&self, source: &impl Source, workflow: &Workflow) -> Verdict {
         let unfinished: Vec<usize> =
             workflow.order.iter().copied().filter(|at| is_unfinished(workflow, *at, &self.steps)).collect();
         let is_by_cancel = |at: &&usize| {
@@ -211,7 +270,7 @@ impl OpenRun {
             };
             let message =
                 if cancel.reason.is_empty() { "cancelled".to_owned() } else { format!("cancelled: {}", cancel.reason) };
-            let error = Some(JobError { kind: ErrorKind::Cancelled, message });
+            let error = Some(failure::error(ErrorKind::Cancelled, message));
             return Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() };
         };
         let state = StepState::read(&source.ledger(), &self.job, step);
@@ -224,7 +283,7 @@ impl OpenRun {
         };
         message.extend((failed.len() > 1).then(|| format!(" ({} steps have failed in all)", failed.len())));
         let end = job.and_then(|mut job| job.attempts.pop()?.end);
-        let error = Some(JobError { kind: ErrorKind::Dependency, message });
+        let error = Some(failure::error(ErrorKind::Dependency, message));
         Verdict { state: StateName::Failed, error, output_tail: end.map(|end| end.output_tail).unwrap_or_default() }
     }
 }

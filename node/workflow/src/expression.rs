@@ -3,7 +3,6 @@
 //! Jinja's own rules forgive too much for work that nobody watches: `"7" > 50` is true there, and a misspelt field is empty.
 //! Here, values of different types don't mix, and a missing field is an error.
 
-mod check;
 mod eval;
 mod fuel;
 mod functions;
@@ -11,19 +10,21 @@ mod operators;
 mod parser;
 
 pub(crate) use crate::value_type::Type;
-pub(crate) use check::{Names, Uses};
 pub(crate) use eval::Scope;
-pub(crate) use fuel::Fuel;
+pub(crate) use fuel::{FUEL_BYTES, Fuel};
 pub(crate) use parser::parse;
 
 use functions::Function;
-use serde_json::Value;
+use relais_spec::json::Json;
+use std::borrow::Cow;
 
 /// A parsed expression.
 #[derive(Debug)]
 pub(crate) enum Expr {
-    Const(Value),
+    Const(Json),
     Name(String),
+    /// `steps.load.result`. It is no field of a map, since such a map would be a second copy of all results.
+    Step(StepField),
     /// `a.b` or `a[b]`.
     Field(Box<Expr>, Box<Expr>),
     Binary(Operator, Box<Expr>, Box<Expr>),
@@ -36,6 +37,52 @@ pub(crate) enum Expr {
     Call(&'static Function, Vec<Expr>),
     List(Vec<Expr>),
     Map(Vec<(String, Expr)>),
+}
+
+/// The state, the result or the results of a step.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StepField {
+    pub(crate) step: String,
+    pub(crate) field: String,
+}
+
+impl Expr {
+    /// Returns the name that it begins with and the fields that follow, if it has only those.
+    pub(crate) fn path(&self) -> Option<Vec<String>> {
+        match self {
+            Self::Name(name) => Some(vec![name.clone()]),
+            Self::Step(StepField { step, field }) => Some(vec!["steps".to_owned(), step.clone(), field.clone()]),
+            Self::Field(of, key) => {
+                let key = key.as_string()?;
+                Some([of.path()?, vec![key]].concat())
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns its value, if it is a string in quotes.
+    pub(crate) fn as_string(&self) -> Option<String> {
+        match self {
+            Self::Const(value) => value.as_str().map(Cow::into_owned),
+            _ => None,
+        }
+    }
+
+    /// Calls `visit` for it and for all expressions in it.
+    pub(crate) fn walk(&self, visit: &mut dyn FnMut(&Self)) {
+        visit(self);
+        match self {
+            Self::Const(_) | Self::Name(_) | Self::Step(_) => {}
+            Self::Field(one, other) | Self::Binary(_, one, other) | Self::Default(one, other) => {
+                one.walk(visit);
+                other.walk(visit);
+            }
+            Self::If(parts) => parts.iter().for_each(|part| part.walk(visit)),
+            Self::IsDefined(inner) => inner.walk(visit),
+            Self::Call(_, items) | Self::List(items) => items.iter().for_each(|item| item.walk(visit)),
+            Self::Map(entries) => entries.iter().for_each(|(_, value)| value.walk(visit)),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +106,7 @@ pub(crate) enum Operator {
 
 impl Operator {
     /// Returns the type of its result, or why it can't take values of these types.
-    fn result(self, left: Type, right: Type) -> Result<Type, String> {
+    pub(crate) fn result(self, left: Type, right: Type) -> Result<Type, String> {
         use Type::{Boolean, List, Map, Null, Number, String};
         let result = match (self, left, right) {
             (Self::Equal, ..) => (left == right || left == Null || right == Null).then_some(Boolean),
@@ -80,10 +127,9 @@ impl Operator {
 }
 
 /// Returns a value as it appears in a text. Lists and maps appear as JSON.
-pub(crate) fn text_of(value: &Value) -> Result<String, String> {
-    match value {
-        Value::Null => Err("its value is null; give it another one with `| default('')`".to_owned()),
-        Value::String(text) => Ok(text.clone()),
-        other => Ok(other.to_string()),
+pub(crate) fn text_of(value: &Json) -> Result<Cow<'_, str>, String> {
+    if value.is_null() {
+        return Err("its value is null; give it another one with `| default('')`".to_owned());
     }
+    Ok(value.as_str().unwrap_or(value.text().into()))
 }

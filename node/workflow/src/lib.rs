@@ -1,7 +1,8 @@
 //! Reads workflows, and decides the steps of their runs. It knows no HTTP and does no IO.
 //!
 //! ```text
-//!   JSON text ─► Workflow ─► a schedule, with the definition as a file
+//!   new JSON text ─► check ─► a schedule, with the definition as a file
+//!   stored text ───► Workflow, without those checks
 //!
 //!   events of the ledger ─► Driver ─► state: how each step stands
 //!                                     rules: which steps may start, and how the run ends
@@ -14,9 +15,11 @@ pub mod params;
 pub mod rounds;
 pub mod state;
 
+mod check;
 mod definition;
 mod driver;
 mod expression;
+mod failure;
 mod names;
 mod rules;
 mod template;
@@ -24,8 +27,10 @@ mod value_type;
 mod versions;
 mod work;
 
-pub use definition::{Hook, Need, Step, Workflow, check_scan};
+pub use check::{ValidWorkflow, check, check_scan, sample_job};
+pub use definition::{Hook, Need, Step, Workflow};
 pub use driver::Driver;
+pub use failure::failure_in_place_of;
 pub use versions::Versions;
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, fro
         let mut own = run.rounds_of(&step.name);
         if !is_repeated[at] {
             rounds.insert(step.name.clone(), own);
-        } else if step.for_each.is_some() && same.is_some_and(|known| before[known] != Progress::Broken) {
+        } else if step.has_list() && same.is_some_and(|known| before[known] != Progress::Broken) {
             own.push(run.rerun.saturating_add(1) ^ side);
             rounds.insert(step.name.clone(), own);
         }

@@ -54,7 +54,7 @@ pub(crate) fn is_unfinished(workflow: &Workflow, at: usize, all: &[Progress]) ->
     match all[at] {
         Progress::Succeeded => false,
         Progress::Failed => !step.allow_failure,
-        Progress::Skipped(Skip::Condition) if step.condition.is_some() => false,
+        Progress::Skipped(Skip::Condition) if step.has_condition() => false,
         // After a split, a step can have been skipped for a failure that the other side did not have.
         Progress::Skipped(Skip::Condition | Skip::Failure) => gate(workflow, step, all, 0) == Gate::Start,
         _ => true,

@@ -8,7 +8,7 @@ use relais_protocol::job::Job;
 use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{CONTESTED, ODD_SIDE, Skip, step_ids};
-use serde_json::Value;
+use relais_spec::json::Json;
 use std::ops::Deref;
 
 /// So many jobs are read at a time, because the node can't apply journal entries meanwhile.
@@ -196,33 +196,39 @@ pub(crate) fn each_success(
 
 /// Returns the result of a job, or null.
 #[must_use]
-pub fn result_of(job: &Job) -> Value {
-    job.result.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+pub fn result_of(job: &Job) -> Json {
+    job.result.as_deref().and_then(|text| Json::parse(text).ok()).unwrap_or_default()
 }
 
-/// Returns the results of a step's items, in their order. An item that has not succeeded has null.
+/// Returns the list of the results of a step's items, in their order. An item that has not succeeded has null.
 ///
 /// # Errors
 /// If they are too long together.
-pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Vec<Value>, String> {
+pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, String> {
     let groups = groups_of(source, run, step);
-    let mut results = vec![Value::Null; groups.iter().map(|group| group.row.count).max().unwrap_or(0) as usize];
+    let count = groups.iter().map(|group| group.row.count).max().unwrap_or(0) as usize;
+    let mut results: Vec<Option<Box<str>>> = vec![None; count];
+
     let mut bytes = 0;
     for group in groups {
-        each_success(source, group.row.id, |job| {
-            bytes += job.result.as_ref().map_or(0, String::len);
-            let position = item_of(&job).and_then(|(index, _)| index.checked_sub(group.spec.first));
-            if let Some(result) = position.and_then(|position| results.get_mut(position as usize)) {
-                *result = result_of(&job);
+        each_success(source, group.row.id, |mut job| {
+            let result = job.result.take();
+            bytes += result.as_ref().map_or(0, String::len);
+            if bytes > RESULTS_BYTES_MAX {
+                let name = &step.name;
+                return Err(format!(
+                    "the results of `{name}` have more than 16 MiB; let its items store their data elsewhere"
+                ));
             }
-            let too_long = || {
-                format!(
-                    "the results of `{}` have more than 16 MiB; let its items store their data elsewhere",
-                    step.name
-                )
-            };
-            (bytes <= RESULTS_BYTES_MAX).then_some(()).ok_or_else(too_long)
+
+            let position = item_of(&job).and_then(|(index, _)| index.checked_sub(group.spec.first));
+            if let Some(place) = position.and_then(|position| results.get_mut(position as usize)) {
+                *place = result.map(String::into_boxed_str);
+            }
+            Ok(())
         })?;
     }
-    Ok(results)
+
+    let parsed = |text: Option<Box<str>>| text.and_then(|text| Json::parse(&text).ok()).unwrap_or_default();
+    Ok(Json::list(results.into_iter().map(parsed)))
 }

@@ -1,11 +1,12 @@
 //! JSON values whose strings have expressions. A value is rendered once, and its place decides how it is escaped.
 
-use crate::expression::{self, Expr, Names, Scope, Type, Uses, text_of};
+use crate::expression::{self, Expr, Scope, text_of};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use relais_spec::fields::{FieldErrors, push};
-use relais_spec::json::escaped;
-use serde_json::Value;
+use relais_spec::json::Json;
 
+/// The most bytes that expressions may put into one template. No job takes half as many.
+const RENDERED_BYTES_MAX: usize = 8 << 20;
+const TOO_LONG: &str = "it makes more than 8 MiB; store the data elsewhere, and pass its location";
 /// How an expression begins.
 pub(crate) const OPEN: &str = "${{";
 /// All characters but those that mean nothing in a URL.
@@ -27,12 +28,12 @@ pub(crate) enum Place {
     Pattern,
 }
 
+/// A value, and its strings that have expressions.
 #[derive(Debug)]
-pub(crate) enum Template {
-    Fixed(Value),
-    Text(Text),
-    List(Vec<Template>),
-    Map(Vec<(String, Template)>),
+pub(crate) struct Template {
+    source: Json,
+    /// Each such string as a part of `source`, and parsed.
+    texts: Vec<(Json, Text)>,
 }
 
 /// A string with at least one expression.
@@ -42,68 +43,20 @@ pub(crate) struct Text {
     parts: Vec<(String, Expr, String)>,
     end: String,
     place: Place,
-    uses_item: bool,
-    /// The type of the last expression, if it is known.
-    known_type: Option<Type>,
 }
 
-/// Turns JSON values into templates.
-pub(crate) struct Compiler<'a> {
-    pub(crate) names: Names<'a>,
-    /// Returns the kind of the place with this path, or why it can't have an expression.
-    pub(crate) place: &'a dyn Fn(&[&str]) -> Result<Place, &'static str>,
-    pub(crate) uses: &'a mut Uses,
-    /// Their pointers are the paths.
-    pub(crate) errors: &'a mut FieldErrors,
-}
-
-impl Compiler<'_> {
-    pub(crate) fn compile(&mut self, value: &Value, path: &[&str]) -> Template {
-        let pointer = |path: &[&str]| path.iter().map(|key| format!("/{}", escaped(key))).collect::<String>();
-        match value {
-            Value::String(text) if text.contains(OPEN) => {
-                let text = (self.place)(path).map_err(str::to_owned).and_then(|place| self.text(text, place));
-                text.map(Template::Text).unwrap_or_else(|why| {
-                    push(self.errors, &pointer(path), &why);
-                    Template::Fixed(value.clone())
-                })
-            }
-            Value::Array(items) => {
-                let item = |(at, item): (usize, _)| self.compile(item, &[path, &[&at.to_string()]].concat());
-                Template::List(items.iter().enumerate().map(item).collect())
-            }
-            Value::Object(map) => {
-                let entry = |(key, value): (&String, _)| {
-                    let path = [path, &[key.as_str()]].concat();
-                    if key.contains(OPEN) {
-                        push(self.errors, &pointer(&path), "a key can't have an expression");
-                    }
-                    (key.clone(), self.compile(value, &path))
-                };
-                Template::Map(map.iter().map(entry).collect())
-            }
-            _ => Template::Fixed(value.clone()),
-        }
+/// Calls `visit` for each part of a value in which [`OPEN`] occurs, in the order of their text. `path` leads to the value.
+pub(crate) fn walk(value: &Json, path: &[&str], visit: &mut dyn FnMut(&[&str], &Json)) {
+    if !value.text().contains(OPEN) {
+        return;
     }
 
-    fn text(&mut self, mut rest: &str, place: Place) -> Result<Text, String> {
-        let (mut parts, mut known_type, items_before) = (Vec::new(), None, self.uses.item);
-        while let Some((before, after)) = rest.split_once(OPEN) {
-            let end = end_of_expression(after).ok_or("has `${{` without its `}}`")?;
-            let source = after[..end].trim();
-            let named = |why: String| format!("`{source:.80}`: {why}");
-            let parsed = expression::parse(source).map_err(named)?;
-            known_type = parsed.check(self.names, self.uses).map_err(named)?;
-            parts.push((before.to_owned(), parsed, source.to_owned()));
-            rest = &after[end + "}}".len()..];
-        }
-        let has_host = |start: &str| start.split_once("://").is_some_and(|(_, rest)| rest.find(['/', '?']) > Some(0));
-        if place == Place::Url && !has_host(&parts[0].0) {
-            return Err(
-                "an expression can't choose the host; it may stand behind the `/` or `?` that ends the host".to_owned()
-            );
-        }
-        Ok(Text { parts, end: rest.to_owned(), place, uses_item: self.uses.item > items_before, known_type })
+    visit(path, value);
+    for (position, item) in value.items().enumerate() {
+        walk(&item, &[path, &[&position.to_string()]].concat(), visit);
+    }
+    for (name, member) in value.members() {
+        walk(&member, &[path, &[&name]].concat(), visit);
     }
 }
 
@@ -124,25 +77,62 @@ fn end_of_expression(text: &str) -> Option<usize> {
     None
 }
 
+/// Puts an expression in front of its error.
+pub(crate) fn named(source: &str, why: &str) -> String {
+    format!("`{source:.80}`: {why}")
+}
+
 impl Text {
+    /// Parses a string in which [`OPEN`] occurs.
+    pub(crate) fn parse(mut rest: &str, place: Place) -> Result<Self, String> {
+        let mut parts = Vec::new();
+        while let Some((before, after)) = rest.split_once(OPEN) {
+            let end = end_of_expression(after).ok_or("has `${{` without its `}}`")?;
+            let source = after[..end].trim();
+            let parsed = expression::parse(source).map_err(|why| named(source, &why))?;
+            parts.push((before.to_owned(), parsed, source.to_owned()));
+            rest = &after[end + "}}".len()..];
+        }
+        Ok(Self { parts, end: rest.to_owned(), place })
+    }
+
+    /// Returns its expressions, each with its own text.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = (&Expr, &str)> {
+        self.parts.iter().map(|(_, expression, source)| (expression, source.as_str()))
+    }
+
     /// Returns whether it is one expression whose value keeps its type. YAML may add a line break to it.
-    fn keeps_type(&self) -> bool {
+    pub(crate) fn keeps_type(&self) -> bool {
         self.place == Place::Json && self.parts.len() == 1 && self.parts[0].0.is_empty() && self.end.trim().is_empty()
     }
 
+    fn uses_item(&self) -> bool {
+        let mut is_used = false;
+        for (expression, _) in self.expressions() {
+            expression
+                .walk(&mut |inner| is_used |= matches!(inner, Expr::Name(name) if name == "item" || name == "index"));
+        }
+        is_used
+    }
+
     /// Without a scope, each expression has a harmless value.
-    pub(crate) fn render(&self, scope: Option<Scope<'_>>) -> Result<Value, String> {
+    pub(crate) fn render(&self, scope: Option<Scope<'_>>) -> Result<Json, String> {
         let mut text = String::new();
         for (before, expression, source) in &self.parts {
-            let named = |why: String| format!("`{source:.80}`: {why}");
+            let named = |why: String| named(source, &why);
             let value = scope.map_or_else(|| Ok("x".into()), |scope| expression.value(scope)).map_err(named)?;
+            if text.len() + value.text().len() > RENDERED_BYTES_MAX {
+                return Err(named(TOO_LONG.to_owned()));
+            }
             if self.keeps_type() {
                 return Ok(value);
             }
+
             text += before;
-            text += &text_of(&value).and_then(|value| escape(self.place, value)).map_err(named)?;
+            text += &text_of(&value).and_then(|value| escape(self.place, &value)).map_err(named)?;
         }
         text += &self.end;
+
         let path = if self.place == Place::Url { text.split('?').next().unwrap_or_default() } else { &text };
         if matches!(self.place, Place::Url | Place::Path)
             && path.split(['/', '\\']).any(|part| part == ".." || part == ".")
@@ -153,15 +143,15 @@ impl Text {
     }
 }
 
-fn escape(place: Place, value: String) -> Result<String, String> {
+fn escape(place: Place, value: &str) -> Result<String, String> {
     let refused = |why: &str| Err(format!("its value `{value:.200}` {why}"));
     match place {
-        Place::Text | Place::Json => Ok(value),
-        Place::Url => Ok(utf8_percent_encode(&value, ENCODED).to_string()),
+        Place::Text | Place::Json => Ok(value.to_owned()),
+        Place::Url => Ok(utf8_percent_encode(value, ENCODED).to_string()),
         Place::Path if value.is_empty() => Err("its value is empty, so the path would be the folder above".to_owned()),
         Place::Path if value.starts_with(['/', '\\']) => refused("is an absolute path"),
         Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused("has a placeholder of copies"),
-        Place::Path => Ok(value),
+        Place::Path => Ok(value.to_owned()),
         Place::Pattern if value.contains('\\') => refused("has a backslash"),
         Place::Pattern => {
             Ok(value.chars().map(|c| if "*?[]{},".contains(c) { format!("[{c}]") } else { c.into() }).collect())
@@ -169,53 +159,71 @@ fn escape(place: Place, value: String) -> Result<String, String> {
     }
 }
 
-impl Template {
-    /// Returns the type of its value, if that is known before a run.
-    pub(crate) fn known_type(&self) -> Option<Type> {
-        match self {
-            Self::Fixed(value) => Some(Type::of(value)),
-            Self::Text(text) if text.keeps_type() => text.known_type,
-            Self::Text(_) => Some(Type::String),
-            Self::List(_) => Some(Type::List),
-            Self::Map(_) => Some(Type::Map),
+/// Renders some strings, which share one limit.
+pub(crate) fn render_all<'a>(
+    texts: impl IntoIterator<Item = &'a Text>,
+    scope: Option<Scope<'_>>,
+) -> Result<Vec<Json>, String> {
+    let mut values = Vec::new();
+    let mut bytes = 0;
+    for text in texts {
+        let value = text.render(scope)?;
+        bytes += value.text().len();
+        if bytes > RENDERED_BYTES_MAX {
+            return Err(TOO_LONG.to_owned());
         }
+        values.push(value);
+    }
+    Ok(values)
+}
+
+impl Template {
+    /// Parses the expressions in a value. `path` leads to it, and `place` returns the kind of the place with a path.
+    pub(crate) fn parse(source: Json, path: &[&str], place: &dyn Fn(&[&str]) -> Place) -> Result<Self, String> {
+        let mut texts = Vec::new();
+        walk(&source, path, &mut |path, part| {
+            let parsed = part.as_str().map(|string| Text::parse(&string, place(path)));
+            texts.extend(parsed.map(|parsed| parsed.map(|text| (part.clone(), text))));
+        });
+        Ok(Self { source, texts: texts.into_iter().collect::<Result<_, _>>()? })
+    }
+
+    /// Parses a value in which each expression that is a whole string keeps its type.
+    pub(crate) fn of_json(source: Json) -> Result<Self, String> {
+        Self::parse(source, &[], &|_| Place::Json)
+    }
+
+    /// Returns its expressions.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.texts.iter().flat_map(|(_, text)| text.expressions()).map(|(expression, _)| expression)
     }
 
     /// Returns its value. See [`Text::render`].
-    pub(crate) fn render(&self, scope: Option<Scope<'_>>) -> Result<Value, String> {
-        match self {
-            Self::Fixed(value) => Ok(value.clone()),
-            Self::Text(text) => text.render(scope),
-            Self::List(items) => items.iter().map(|item| item.render(scope)).collect(),
-            Self::Map(entries) => entries.iter().map(|(key, value)| Ok((key.clone(), value.render(scope)?))).collect(),
-        }
+    pub(crate) fn render(&self, scope: Option<Scope<'_>>) -> Result<Json, String> {
+        let values = render_all(self.texts.iter().map(|(_, text)| text), scope)?;
+        let changes: Vec<_> = self.texts.iter().map(|(part, _)| part).zip(values).collect();
+        Ok(self.source.replaced(&changes))
     }
 
-    /// Writes it as JSON text to `piece`. At a string that depends on the item, it moves both to `done`.
-    pub(crate) fn write<'a>(
-        &'a self,
-        scope: Scope<'_>,
-        piece: &mut String,
-        done: &mut Vec<(String, &'a Text)>,
-    ) -> Result<(), String> {
-        match self {
-            Self::Text(text) if text.uses_item => done.push((std::mem::take(piece), text)),
-            Self::List(items) if !items.is_empty() => {
-                for (at, item) in items.iter().enumerate() {
-                    piece.push(if at == 0 { '[' } else { ',' });
-                    item.write(scope, piece, done)?;
-                }
-                piece.push(']');
+    /// Renders all but the strings that depend on the item. Returns the JSON text around those, and those strings.
+    pub(crate) fn render_around_item(&self, scope: Scope<'_>) -> Result<(Vec<String>, Vec<&Text>), String> {
+        let texts = || self.texts.iter().map(|(_, text)| text);
+        let mut values = render_all(texts().filter(|text| !text.uses_item()), Some(scope))?.into_iter();
+        let around = self.source.text_around(self.texts.iter().map(|(part, _)| part));
+
+        let mut pieces = Vec::new();
+        let mut of_item = Vec::new();
+        let mut piece = around[0].to_owned();
+        for (text, after) in texts().zip(&around[1..]) {
+            if text.uses_item() {
+                pieces.push(std::mem::take(&mut piece));
+                of_item.push(text);
+            } else {
+                piece += values.next().unwrap_or_default().text();
             }
-            Self::Map(entries) if !entries.is_empty() => {
-                for (at, (key, value)) in entries.iter().enumerate() {
-                    *piece += &format!("{}{}:", if at == 0 { '{' } else { ',' }, Value::from(key.as_str()));
-                    value.write(scope, piece, done)?;
-                }
-                piece.push('}');
-            }
-            _ => *piece += &self.render(Some(scope))?.to_string(),
+            piece += after;
         }
-        Ok(())
+        pieces.push(piece);
+        Ok((pieces, of_item))
     }
 }

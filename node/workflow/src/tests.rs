@@ -4,7 +4,7 @@ mod definitions;
 mod expressions;
 mod rules;
 
-use crate::Workflow;
+use crate::{Workflow, check, sample_job};
 use serde_json::{Value, json};
 
 /// Reads a workflow with these steps and checks their jobs. Returns its mistakes, one in each line.
@@ -14,7 +14,7 @@ fn read(steps: &Value) -> Result<Workflow, String> {
     let lines = |error: relais_spec::SpecError| {
         error.errors_under("").iter().map(|one| format!("{}: {}\n", one.pointer, one.detail)).collect::<String>()
     };
-    let workflow = Workflow::parse(text.as_bytes(), None).map_err(lines)?;
-    workflow.steps.iter().try_for_each(|step| step.sample().map(drop).map_err(|error| lines(step.locate(error))))?;
+    let workflow = check(text.as_bytes(), None).map_err(lines)?.definition;
+    workflow.steps.iter().try_for_each(|step| sample_job(step).map(drop).map_err(|error| lines(step.locate(error))))?;
     Ok(workflow)
 }

@@ -1,6 +1,6 @@
 //! The types of parameters and of the values of expressions.
 
-use serde_json::Value;
+use relais_spec::json::Json;
 
 /// The type of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,14 +14,14 @@ pub(crate) enum Type {
 }
 
 impl Type {
-    pub(crate) fn of(value: &Value) -> Self {
-        match value {
-            Value::Null => Self::Null,
-            Value::Bool(_) => Self::Boolean,
-            Value::Number(_) => Self::Number,
-            Value::String(_) => Self::String,
-            Value::Array(_) => Self::List,
-            Value::Object(_) => Self::Map,
+    pub(crate) fn of(value: &Json) -> Self {
+        match value.text().as_bytes()[0] {
+            b'n' => Self::Null,
+            b't' | b'f' => Self::Boolean,
+            b'"' => Self::String,
+            b'[' => Self::List,
+            b'{' => Self::Map,
+            _ => Self::Number,
         }
     }
 

@@ -1,12 +1,14 @@
 //! Turns a step that may start into its job or its group. The job passes the same checks as a submit.
 
+use crate::definition::job::WrittenJob;
 use crate::definition::{Step, Workflow, summary};
-use crate::expression::{Fuel, Scope, Type};
+use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
+use crate::failure;
 use crate::state::{Progress, Source, StepState, each_success, groups_of, item_of, result_of, results_of};
+use crate::template::{Template, render_all};
 use relais_core::planted::is_planted;
-use relais_core::timetable::Timetable;
 use relais_protocol::fields::Field;
-use relais_protocol::file::JobFile;
+use relais_protocol::file::{FILES_MAX, JobFile};
 use relais_protocol::group::{GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
@@ -15,9 +17,11 @@ use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{self as stored, APPROVAL, RunChange, Skip, Verdict, fill, step_ids};
 use relais_spec::job::{Array, ValidSpec, check_single};
+use relais_spec::json::Json;
 use relais_spec::{SpecError, access};
-use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, HashMap};
+use serde_json::json;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest priority of a step in a backfill.
@@ -28,9 +32,11 @@ pub(crate) struct Decision<'a, S> {
     pub(crate) source: &'a S,
     pub(crate) workflow: &'a Workflow,
     pub(crate) run: &'a Job,
-    pub(crate) params: &'a Value,
+    pub(crate) params: &'a Json,
     pub(crate) all: &'a [Progress],
     pub(crate) step: &'a Step,
+    /// Counts the bytes that decisions have read and made.
+    pub(crate) effort: &'a Cell<usize>,
 }
 
 /// The items of a step as the ledger takes them. See [`fill`].
@@ -40,12 +46,34 @@ struct Items {
     first_payload: String,
 }
 
+/// What the expressions of a step need of their run, beside its parameters.
+#[derive(Default)]
+struct Uses {
+    steps: BTreeSet<StepField>,
+    run: bool,
+}
+
+impl Uses {
+    fn of<'a>(expressions: impl Iterator<Item = &'a Expr>) -> Self {
+        let mut uses = Self::default();
+        for expression in expressions {
+            expression.walk(&mut |inner| match inner {
+                Expr::Step(field) => drop(uses.steps.insert(field.clone())),
+                Expr::Name(name) => uses.run |= name == "run",
+                _ => {}
+            });
+        }
+        uses
+    }
+}
+
 impl<S: Source> Decision<'_, S> {
     /// Returns the change for a step whose needs are met. An error fails the step before it has a job.
     pub(crate) fn start(&self) -> RunChange {
-        self.try_start().unwrap_or_else(|message| {
-            self.no_work(StateName::Failed, Some(JobError { kind: ErrorKind::Spawn, message }), None)
-        })
+        let fuel = Fuel::default();
+        let started = self.try_start(&fuel);
+        self.effort.set(self.effort.get() + fuel.used());
+        started.unwrap_or_else(|why| self.no_work(StateName::Failed, Some(failure::error(ErrorKind::Spawn, why)), None))
     }
 
     pub(crate) fn skip(&self, skip: Skip, why: &str) -> RunChange {
@@ -55,7 +83,7 @@ impl<S: Source> Decision<'_, S> {
 
     fn no_work(&self, state: StateName, error: Option<JobError>, skip: Option<Skip>) -> RunChange {
         let (kind, payload) = ("noop".to_owned(), "{}".to_owned());
-        let queue = QueueName::parse(self.step.queue()).unwrap_or_default();
+        let queue = QueueName::parse(&self.step.queue()).unwrap_or_default();
         let spec = JobSpec {
             kind,
             queue,
@@ -80,16 +108,18 @@ impl<S: Source> Decision<'_, S> {
     }
 
     fn of_run(&self) -> Run {
-        let (run, schedule) = (self.run, &self.workflow.schedule);
+        let run = self.run;
         let time =
             run.spec.fields.run().map(|run| run.time).or(run.spec.fields.time().copied()).unwrap_or(run.created_at);
-        Run { schedule: schedule.name.to_string(), id: run.id, time, time_zone: schedule.time_zone.clone() }
+        Run { schedule: self.workflow.name.clone(), id: run.id, time, time_zone: self.workflow.times.time_zone() }
     }
 
     fn as_step(&self, mut spec: JobSpec, skip: Option<Skip>) -> JobSpec {
-        let (name, keep, is_approval) = (self.step.name.clone(), self.step.keep.clone(), spec.kind == APPROVAL);
+        let name = self.step.name.clone();
+        let keep = self.step.keep();
+        let is_approval = spec.kind == APPROVAL;
         if spec.name.is_empty() {
-            spec.name = format!("{}.{name}", self.workflow.schedule.name);
+            spec.name = format!("{}.{name}", self.workflow.name);
         }
         if self.run.spec.fields.backfill().is_some() {
             spec.priority = spec.priority.min(BACKFILL_PRIORITY);
@@ -98,71 +128,100 @@ impl<S: Source> Decision<'_, S> {
         spec
     }
 
-    /// Returns the values that the expressions of the step name.
-    fn names(&self) -> Result<Map<String, Value>, String> {
+    /// Returns the value of the name `run`.
+    fn run_fields(&self, has_previous_time: bool) -> Json {
         let Run { schedule, id, time, time_zone } = self.of_run();
-        let times = self.step.uses.previous_time.then(|| Timetable::of(&self.workflow.schedule).ok()).flatten();
-        let previous_time = times.and_then(|times| times.last_before(time)).map(|time| time.rfc3339());
-        let date = time.in_zone(&time_zone).date().to_string();
-        let run = json!({"id": id.to_string(), "workflow": schedule, "time": time.rfc3339(), "date": date, "previous_time": previous_time});
-        let mut steps = Map::new();
-        for &at in &self.step.uses.steps {
-            let (other, mut fields) = (&self.workflow.steps[at], json!({"state": self.all[at].as_str()}));
-            if self.step.uses.results.contains(&at) && other.has_items {
-                fields["results"] = results_of(self.source, self.run, other)?.into();
-            } else if self.step.uses.results.contains(&at) {
-                fields["result"] =
-                    StepState::read(&self.source.ledger(), self.run, other).job.as_ref().map(result_of).into();
-            }
-            steps.insert(other.name.clone(), fields);
-        }
-        Ok(["params", "run", "steps"]
-            .map(str::to_owned)
-            .into_iter()
-            .zip([self.params.clone(), run, steps.into()])
-            .collect())
+        let previous_time = if has_previous_time { self.workflow.times.last_before(time) } else { None };
+        Json::of(&json!({
+            "id": id.to_string(),
+            "workflow": schedule,
+            "time": time.rfc3339(),
+            "date": time.in_zone(&time_zone).date().to_string(),
+            "previous_time": previous_time.map(|time| time.rfc3339()),
+        }))
     }
 
-    fn try_start(&self) -> Result<RunChange, String> {
-        let (step, names, fuel) = (self.step, self.names()?, Fuel::default());
-        let scope = Scope { names: &names, item: None, fuel: &fuel };
-        if let Some(condition) = &step.condition {
-            let value =
-                condition.render(Some(scope)).and_then(|value| Type::of(&value).require(Type::Boolean).map(|()| value));
-            if value.map_err(|why| format!("if: {why}"))? == false {
+    /// Reads the states and results of other steps.
+    fn step_fields(&self, wanted: BTreeSet<StepField>) -> Result<BTreeMap<StepField, Json>, String> {
+        let mut values = BTreeMap::new();
+        let mut bytes = 0;
+        for wanted in wanted {
+            let position = self.workflow.position(&wanted.step)?;
+            let other = &self.workflow.steps[position];
+            let value = match wanted.field.as_str() {
+                "state" => self.all[position].as_str().into(),
+                "results" => results_of(self.source, self.run, other)?,
+                "result" => {
+                    let job = StepState::read(&self.source.ledger(), self.run, other).job;
+                    job.as_ref().map(result_of).unwrap_or_default()
+                }
+                _ => continue,
+            };
+
+            self.effort.set(self.effort.get() + value.text().len());
+            bytes += value.text().len();
+            if bytes > FUEL_BYTES {
+                return Err("the results that it reads have more than 96 MiB together; let the steps before it store \
+                            their data elsewhere"
+                    .to_owned());
+            }
+            values.insert(wanted, value);
+        }
+        Ok(values)
+    }
+
+    fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {
+        let step = self.step;
+        let condition = step.template("if")?;
+        let for_each = step.template("for_each")?;
+        let template = step.job_template()?;
+
+        let own_expressions = condition.iter().chain(&for_each).flat_map(Template::expressions);
+        let uses = Uses::of(own_expressions.chain(template.expressions()));
+        let names = [("params", self.params.clone()), ("run", self.run_fields(uses.run))];
+        let scope = Scope { names: &names, steps: &self.step_fields(uses.steps)?, item: None, fuel };
+
+        if let Some(condition) = condition {
+            let of_condition = |why: String| format!("if: {why}");
+            let value = condition.render(Some(scope)).map_err(of_condition)?;
+            Type::of(&value).require(Type::Boolean).map_err(of_condition)?;
+            if value.as_bool() == Some(false) {
                 return Ok(self.skip(Skip::Condition, "its `if` is false"));
             }
         }
-        let mut job = step.job.render(Some(scope))?;
+
+        let mut job = template.render_without_payload(Some(scope))?;
         self.add_kept_files(&mut job)?;
-        let items = match step
-            .for_each
-            .as_ref()
-            .map(|list| list.render(Some(scope)))
-            .transpose()
-            .map_err(|why| format!("for_each: {why}"))?
-        {
-            None => None,
-            Some(Value::Array(list)) => Some(self.items(&job["kind"], &list, scope)?),
-            Some(other) => {
-                return Err(format!("for_each: its value is {}, but must be a list", Type::of(&other).words()));
-            }
+        let Some(for_each) = for_each else {
+            job.payload = template.payload.render(Some(scope))?;
+            return self.work(job, None);
         };
-        job["payload"] = match &items {
-            None => step.payload.render(Some(scope))?,
-            Some(items) if items.lines.is_empty() => return Ok(self.no_work(StateName::Succeeded, None, None)),
-            Some(items) => {
-                job["array"] = json!({"count": 1, "max_failures": step.max_failures});
-                serde_json::from_str(&items.first_payload).map_err(|error| error.to_string())?
-            }
-        };
-        let text = job.to_string();
+
+        let list = for_each.render(Some(scope)).map_err(|why| format!("for_each: {why}"))?;
+        if !list.is_list() {
+            return Err(format!("for_each: its value is {}, but must be a list", Type::of(&list).words()));
+        }
+        let items = self.items(&job.rest.get("kind"), &template.payload, &list, scope)?;
+        if items.lines.is_empty() {
+            return Ok(self.no_work(StateName::Succeeded, None, None));
+        }
+        job.payload = Json::parse(&items.first_payload).map_err(|error| error.to_string())?;
+        job.rest = job.rest.with("array", Json::of(&json!({"count": 1, "max_failures": step.count("max_failures")})));
+        self.work(job, Some(items))
+    }
+
+    /// Returns the change that submits a job, or a group of such jobs.
+    fn work(&self, job: WrittenJob, items: Option<Items>) -> Result<RunChange, String> {
+        let step = self.step;
+        let job = job.into_json();
+        let text = job.text();
         let ValidSpec { mut spec, array, .. } =
             check_single(text.as_bytes(), None).map_err(|error| self.describe(error))?;
         if access::names_any(&spec) {
             let ledger = self.source.ledger();
             access::authorize(&ledger, ledger.now(), &mut spec, false).map_err(|error| self.describe(error))?;
         }
+
         let lines = items.as_ref().map_or("", |items| &items.lines);
         // Neither 0 nor the highest number, which have other meanings.
         let body_hash = (xxh3_64(text.as_bytes()) ^ xxh3_64(lines.as_bytes())) >> 1 | 1;
@@ -170,12 +229,13 @@ impl<S: Source> Decision<'_, S> {
         let Some(Array { mut size, first, max_failures }) = array else {
             return Ok(RunChange::Job(self.submit(spec, body_hash)));
         };
+
         let id = step_ids(self.run.id, self.run.round_of(&step.name), &step.name).0;
         if let Some(Items { pieces, lines, .. }) = items {
             size = GroupSize::Inputs(lines);
             spec.fields.set(Field::Pieces(pieces));
         }
-        if let Some(limit) = step.parallel {
+        if let Some(limit) = step.count("parallel") {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
         let (window, submitted_by) = (window_of(&spec), self.run.submitted_by.clone());
@@ -187,7 +247,7 @@ impl<S: Source> Decision<'_, S> {
     }
 
     /// Renders the items that have not succeeded in an earlier round.
-    fn items(&self, kind: &Value, list: &[Value], scope: Scope<'_>) -> Result<Items, String> {
+    fn items(&self, kind: &Json, payload: &Template, list: &Json, scope: Scope<'_>) -> Result<Items, String> {
         let mut succeeded = HashMap::new();
         for group in groups_of(self.source, self.run, self.step) {
             each_success(self.source, group.row.id, |job| {
@@ -195,22 +255,24 @@ impl<S: Source> Decision<'_, S> {
                 Ok(())
             })?;
         }
-        let (mut last, mut slots) = (String::new(), Vec::new());
-        self.step.payload.write(scope, &mut last, &mut slots)?;
-        let pieces = slots.iter().map(|(piece, _)| piece.clone()).chain([last]).collect();
+
+        let (pieces, texts) = payload.render_around_item(scope)?;
         let mut items = Items { pieces, lines: String::new(), first_payload: String::new() };
-        for (index, item) in
-            list.iter().enumerate().filter(|(index, item)| succeeded.get(index) != Some(&item.to_string()))
-        {
+        for (index, item) in list.items().enumerate() {
+            if succeeded.get(&index).is_some_and(|earlier| earlier == item.text()) {
+                continue;
+            }
+
             let of_item = |why: String| format!("item {index}: {why}");
-            let values = slots.iter().map(|(_, text)| text.render(Some(Scope { item: Some((index, item)), ..scope })));
-            let line = [Ok(index.into()), Ok(item.clone())].into_iter().chain(values).collect::<Result<Value, _>>();
-            let line = line.map_err(of_item)?.to_string();
+            let scope = Scope { item: Some((index, &item)), ..scope };
+            let values = render_all(texts.iter().copied(), Some(scope)).map_err(of_item)?;
+            let line = Json::list([(index as i64).into(), item.clone()].into_iter().chain(values)).to_string();
             let (.., payload) =
                 fill(&items.pieces, &line).ok_or_else(|| of_item("it is nested too deeply".to_owned()))?;
             scope.fuel.burn(payload.len()).map_err(of_item)?;
             let job = format!(r#"{{"kind":{kind},"payload":{payload},"array":{{"inputs":[{item}]}}}}"#);
             check_single(job.as_bytes(), None).map_err(|error| of_item(self.describe(error)))?;
+
             if items.lines.is_empty() {
                 items.first_payload = payload;
             }
@@ -226,10 +288,10 @@ impl<S: Source> Decision<'_, S> {
     }
 
     /// Adds the files that the steps before this one have kept. The file of a later step replaces that of an earlier one.
-    fn add_kept_files(&self, job: &mut Value) -> Result<(), String> {
+    fn add_kept_files(&self, job: &mut WrittenJob) -> Result<(), String> {
         let has_kept = |at: &&usize| {
             self.step.before[**at]
-                && !self.workflow.steps[**at].keep.is_empty()
+                && self.workflow.steps[**at].own.get("keep").item(0).is_some()
                 && self.all[**at] == Progress::Succeeded
         };
         let mut files = BTreeMap::new();
@@ -237,6 +299,7 @@ impl<S: Source> Decision<'_, S> {
             let (other, mut own) = (&self.workflow.steps[at], BTreeMap::<String, JobFile>::new());
             let mut add = |job: Job| {
                 job.spec.fields.kept().into_iter().flatten().try_for_each(|file| {
+                    check_count(&own)?;
                     match own.insert(file.path.clone(), file.clone()) {
                         Some(known) if known != *file => Err(format!(
                             "two items of `{}` keep different files `{}`; give each its own name",
@@ -252,12 +315,21 @@ impl<S: Source> Decision<'_, S> {
                 .iter()
                 .try_for_each(|group| each_success(self.source, group.row.id, &mut add))?;
             files.extend(own);
+            check_count(&files)?;
         }
         if !files.is_empty() {
-            let own = job["files"].as_array().into_iter().flatten();
-            let own = own.filter(|file| !files.contains_key(file["path"].as_str().unwrap_or_default())).cloned();
-            job["files"] = own.chain(files.values().map(|file| json!(file))).collect();
+            let own = job.files.take().unwrap_or_default();
+            let own = own.items().filter(|file| !files.contains_key(&*file.get("path").as_str().unwrap_or_default()));
+            job.files = Some(Json::list(own.chain(files.values().map(Json::of))));
         }
         Ok(())
     }
+}
+
+/// Each of a million items can keep a thousand files, so the check of the job would come too late.
+fn check_count(kept: &BTreeMap<String, JobFile>) -> Result<(), String> {
+    if kept.len() > FILES_MAX {
+        return Err(format!("the steps before it keep more than {FILES_MAX} files; move the data by `copy`"));
+    }
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use std::ops::Range;
 
 /// The limit of changes to one input.
 const CHANGES_MAX: u32 = 6;
@@ -9,6 +10,8 @@ const CHANGES_MAX: u32 = 6;
 const BYTES_MAX: usize = 64 << 10;
 /// One input in this many is made deep, instead of being changed in small ways.
 const DEEP_ONE_IN: u32 = 8;
+/// One input of a text in this many is changed without regard to its words.
+const WITHOUT_WORDS_ONE_IN: u32 = 4;
 /// Numbers at which readers often fail.
 const EDGE_VALUES: [u64; 9] = [0, 1, 0x7f, 0xff, 0xffff, 0x7fff_ffff, 0xffff_ffff, 1 << 40, u64::MAX];
 
@@ -30,6 +33,25 @@ impl Mutator {
         }
         for _ in 0..self.0.random_range(1..=CHANGES_MAX) {
             self.change(&mut bytes, corpus);
+        }
+        bytes.truncate(BYTES_MAX);
+        bytes
+    }
+
+    /// Like [`Mutator::next`], but most changes put one of `words` between two tokens, or in place of one.
+    pub fn next_with_words(&mut self, corpus: &[Vec<u8>], words: &[&str]) -> Vec<u8> {
+        if words.is_empty() || self.0.random_ratio(1, WITHOUT_WORDS_ONE_IN) {
+            return self.next(corpus);
+        }
+
+        let mut bytes = corpus.get(self.below(corpus.len())).cloned().unwrap_or_default();
+        for _ in 0..self.0.random_range(1..=2) {
+            let word = words[self.below(words.len())];
+            let mut place = token_at(&bytes, self.below(bytes.len() + 1));
+            if self.0.random_ratio(1, 3) {
+                place.start = place.end;
+            }
+            bytes.splice(place, word.bytes());
         }
         bytes.truncate(BYTES_MAX);
         bytes
@@ -97,6 +119,15 @@ impl Mutator {
             place.copy_from_slice(text);
         }
     }
+}
+
+/// Returns the part in brackets that begins at a position, or else the word around it, with its quotes.
+fn token_at(bytes: &[u8], at: usize) -> Range<usize> {
+    if let Some((start, end)) = bracketed(bytes).into_iter().find(|(start, _)| *start == at) {
+        return start..end;
+    }
+    let is_in_word = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_.\"'".contains(byte);
+    at - bytes[..at].iter().rev().take_while(is_in_word).count()..at + bytes[at..].iter().take_while(is_in_word).count()
 }
 
 /// Returns the start and the end of each part in brackets.

@@ -3,6 +3,7 @@
 //! With `RELAIS_FUZZ_WRITE=1`, the plain test writes the inputs that the corpus lacks. It never changes existing ones,
 //! since old formats must stay readable.
 
+use super::Seeds;
 use relais_node::membership::{Effect, Identity, Input, Membership};
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
@@ -21,8 +22,6 @@ use relais_protocol::schedule::{DueSchedule, Missed, Overlap, Schedule, Schedule
 use relais_protocol::spec::{JobOptions, JobSpec, OnDisconnect, Origin, QueueName};
 use relais_protocol::time::{Mono, UnixMs};
 use serde::Serialize;
-
-type Seeds = Vec<(&'static str, Vec<u8>)>;
 
 const DISPATCHER_TERM: DispatcherTerm = DispatcherTerm { generation: Generation(0), epoch: Epoch(1) };
 const LAST: LogPosition = LogPosition::new(3, 70);

@@ -4,6 +4,7 @@ mod apply;
 mod crontab;
 mod failover;
 mod files;
+mod memory;
 mod runs;
 mod starts;
 

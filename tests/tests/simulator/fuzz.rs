@@ -1,8 +1,9 @@
 //! Runs every fuzz target with the corpus in the tree and with seeded mutations of it.
 //!
-//! `RELAIS_FUZZ_CASES` sets the number of mutated inputs, `RELAIS_SEED` their seed. `RELAIS_FUZZ_WRITE=1` adds missing
-//! inputs to the corpus. To run a target with libFuzzer: `cargo fuzz run --fuzz-dir tests/fuzz records`, with `-s none`
-//! if there is no nightly toolchain.
+//! `RELAIS_FUZZ_CASES` sets the number of mutated inputs, `RELAIS_SEED` their seed. `RELAIS_FUZZ_TARGET` selects one target,
+//! and with `RELAIS_FUZZ_SECONDS` each runs for so long instead. `RELAIS_FUZZ_WRITE=1` adds missing inputs to the corpus.
+//! To run a target with libFuzzer: `cargo fuzz run --fuzz-dir tests/fuzz records`, with `-s none` if
+//! there is no nightly toolchain.
 
 use relais_tests::fuzz::{Mutator, Outcome, TARGETS, Target};
 use relais_tests::tier;
@@ -17,6 +18,10 @@ use tokio::time::Instant;
 const CHILD: &str = "RELAIS_FUZZ_CHILD";
 /// The size limit of the corpus in the tree.
 const CORPUS_BYTES_MAX: u64 = 200 << 10;
+
+/// So many mutations of a text that were taken are mutated further, if they have up to so many bytes.
+const GROWN_MAX: usize = 500;
+const GROWN_BYTES_MAX: usize = 2 << 10;
 
 /// The allocator of the program, wrapped to record the largest allocation.
 struct Watched;
@@ -123,7 +128,8 @@ fn fuzz_every_target() {
     let cases = tier::count("RELAIS_FUZZ_CASES", 1_500, 20_000);
     let seed = number("RELAIS_SEED").unwrap_or(1);
     let mut corpus_bytes = 0;
-    for target in TARGETS {
+    let only = std::env::var("RELAIS_FUZZ_TARGET").ok();
+    for target in TARGETS.into_iter().filter(|target| only.as_ref().is_none_or(|name| name == target.name)) {
         let corpus = corpus(&target);
         assert!(corpus.len() >= 4, "{} has a corpus of {}", target.name, corpus.len());
         let began = Instant::now();
@@ -133,18 +139,31 @@ fn fuzz_every_target() {
             taken += u64::from(give(&target, name, bytes) == Outcome::Taken);
         }
         assert!(taken > 0, "{} takes nothing of its corpus", target.name);
-        let inputs: Vec<Vec<u8>> = corpus.iter().map(|(_, bytes)| bytes.clone()).collect();
+
+        let mut inputs: Vec<Vec<u8>> = corpus.iter().map(|(_, bytes)| bytes.clone()).collect();
         let mut mutator = Mutator::new(seed);
-        let count = (cases * u64::from(target.share) / 100).max(1);
-        for case in 0..count {
-            let bytes = mutator.next(&inputs);
-            let name = format!("case {case} of RELAIS_SEED={seed}");
-            changed_taken += u64::from(give(&target, &name, &bytes) == Outcome::Taken);
+        let share = (cases * u64::from(target.share) / 100).max(1);
+        let seconds = number("RELAIS_FUZZ_SECONDS");
+        let mut count = 0;
+        while seconds.map_or(count < share, |seconds| began.elapsed().as_secs() < seconds) {
+            let bytes = mutator.next_with_words(&inputs, target.words);
+            let is_taken = give(&target, &format!("case {count} of RELAIS_SEED={seed}"), &bytes) == Outcome::Taken;
+            changed_taken += u64::from(is_taken);
+            count += 1;
+
+            // Without feedback on coverage, this is how the inputs get far from the corpus.
+            if is_taken && !target.words.is_empty() && bytes.len() <= GROWN_BYTES_MAX {
+                if inputs.len() == corpus.len() + GROWN_MAX {
+                    inputs.remove(corpus.len());
+                }
+                inputs.push(bytes);
+            }
         }
+
         let took = began.elapsed().as_secs_f64();
         let name = target.name;
         println!(
-            "{name:<10} {taken} of {} in the corpus taken, {changed_taken} of {count} changed, {took:.1} s",
+            "{name:<11} {taken} of {} in the corpus taken, {changed_taken} of {count} changed, {took:.1} s",
             corpus.len()
         );
     }

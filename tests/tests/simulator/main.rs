@@ -5,5 +5,6 @@ mod fuzz;
 mod model;
 mod reconciling;
 mod replicas;
+mod runs;
 mod tidy;
 mod world;

@@ -4,11 +4,10 @@
 //! folder is missing there.
 
 use super::origin;
+use relais_protocol::json_text::fields_of;
 use relais_protocol::time::parse_duration_ms;
 use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 /// An error in a payload, with its position.
@@ -292,13 +291,6 @@ impl ExecPayload {
     }
 }
 
-/// The body of an `http` payload as its author wrote it.
-#[derive(Deserialize)]
-struct BodyText<'a> {
-    #[serde(borrow)]
-    body: &'a RawValue,
-}
-
 impl HttpPayload {
     /// Parses and validates the JSON text of a payload. A JSON body is sent as it is written: a parsed number could lose
     /// digits.
@@ -306,11 +298,23 @@ impl HttpPayload {
     /// # Errors
     /// Returns the first error.
     pub fn parse_text(text: &str) -> Result<Self, PayloadError> {
-        let mut payload = Self::parse(&serde_json::from_str(text).unwrap_or_default())?;
-        if let Some(Body::Json(body)) = &mut payload.body
-            && let Ok(written) = serde_json::from_str::<BodyText<'_>>(text)
-        {
-            written.body.get().clone_into(body);
+        let Some(written) = fields_of(text) else { return Self::parse(&Value::Null) };
+
+        // The tree of a body could take a hundred times the memory of its text.
+        let mut fields = Map::new();
+        let mut json_body = None;
+        for (name, json) in written {
+            if name == "body" {
+                json_body = (json != "null" && !json.starts_with('"')).then_some(json);
+            }
+            if name != "body" || json_body.is_none() {
+                fields.insert(name.into_owned(), serde_json::from_str(json).unwrap_or_default());
+            }
+        }
+
+        let mut payload = Self::parse(&fields.into())?;
+        if let Some(json) = json_body {
+            payload.body = Some(Body::Json(json.to_owned()));
         }
         Ok(payload)
     }

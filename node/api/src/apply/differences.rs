@@ -1,8 +1,7 @@
 //! The differences between two versions of an object.
 
-use relais_spec::json::escaped;
+use relais_spec::json::{Json, escaped};
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
@@ -13,30 +12,38 @@ const SHOWN_MAX: usize = 100;
 #[derive(Serialize, ToSchema)]
 pub(super) struct Difference {
     pointer: String,
-    before: Value,
-    after: Value,
+    #[schema(value_type = Value)]
+    before: Json,
+    #[schema(value_type = Value)]
+    after: Json,
 }
 
-pub(super) fn between(before: &Value, after: &Value) -> Vec<Difference> {
+pub(super) fn between(before: &Json, after: &Json) -> Vec<Difference> {
     let mut found = Vec::new();
     add("", before, after, &mut found);
     found
 }
 
 /// Returns a list of files as a map from their paths, so that a new file does not change all others.
-fn by_path(pointer: &str, value: &Value) -> Option<Value> {
-    let files = value.as_array().filter(|_| pointer.ends_with("/files"))?;
-    let version = |file: &Value| Some(format!("{:.12} {}", file["sha256"].as_str()?, file["mode"].as_str()?));
-    files.iter().map(|file| Some((file["path"].as_str()?, version(file)?))).collect()
+fn by_path(pointer: &str, value: &Json) -> Option<Json> {
+    if !value.is_list() || !pointer.ends_with("/files") {
+        return None;
+    }
+    let entry = |file: Json| {
+        let version = format!("{:.12} {}", file.get("sha256").as_str()?, file.get("mode").as_str()?);
+        Some((file.get("path").as_str()?.into_owned(), version.into()))
+    };
+    value.items().map(entry).collect::<Option<Vec<_>>>().map(Json::map)
 }
 
-fn add(pointer: &str, before: &Value, after: &Value, found: &mut Vec<Difference>) {
+fn add(pointer: &str, before: &Json, after: &Json, found: &mut Vec<Difference>) {
     let files = by_path(pointer, before).zip(by_path(pointer, after));
     match files.as_ref().map_or((before, after), |(before, after)| (before, after)) {
         _ if before == after || found.len() == SHOWN_MAX => {}
-        (before @ Value::Object(one), after @ Value::Object(other)) => {
-            for key in one.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
-                add(&format!("{pointer}/{}", escaped(key)), &before[key], &after[key], found);
+        (before, after) if before.is_map() && after.is_map() => {
+            let names: BTreeSet<_> = before.members().chain(after.members()).map(|(name, _)| name).collect();
+            for name in names {
+                add(&format!("{pointer}/{}", escaped(&name)), &before.get(&name), &after.get(&name), found);
             }
         }
         _ => found.push(Difference { pointer: pointer.to_owned(), before: before.clone(), after: after.clone() }),

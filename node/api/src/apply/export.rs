@@ -82,5 +82,5 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
         }
         Response::json(&export)
     };
-    read::in_turn(api, export).await?
+    read::large_response(api, export).await
 }

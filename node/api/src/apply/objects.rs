@@ -19,9 +19,10 @@ use relais_protocol::spec::QueueName;
 use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::job::NewFile;
+use relais_spec::json::Json;
 use relais_spec::schedule::ValidSchedule;
-use relais_workflow::Workflow;
-use serde_json::{Value, json};
+use relais_workflow::{ValidWorkflow, Workflow};
+use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The kinds of objects. Each can name those before it.
@@ -69,8 +70,8 @@ pub(super) const DOCUMENTS: [(Kind, DocumentKind); 2] =
 pub(super) struct Object {
     pub(super) kind: Kind,
     pub(super) name: String,
-    pub(super) before: Option<Value>,
-    pub(super) after: Option<Value>,
+    pub(super) before: Option<Json>,
+    pub(super) after: Option<Json>,
     /// `None` if nothing changes.
     pub(super) record: Option<Record>,
     pub(super) files: Vec<NewFile>,
@@ -78,7 +79,7 @@ pub(super) struct Object {
 }
 
 impl Object {
-    fn new(kind: Kind, name: &str, before: Option<Value>, after: Option<Value>, record: Option<Record>) -> Self {
+    fn new(kind: Kind, name: &str, before: Option<Json>, after: Option<Json>, record: Option<Record>) -> Self {
         Self { kind, name: name.to_owned(), before, after, record, files: Vec::new(), warnings: Vec::new() }
     }
 }
@@ -92,19 +93,18 @@ pub(super) struct Planner<'a> {
 }
 
 /// Returns what a response shows of an object, with its project.
-fn shown<const LAYOUT: u8>(mut value: Value, fields: &Fields<LAYOUT>) -> Value {
-    value["project"] = json!(fields.project());
-    value
+fn shown<const LAYOUT: u8>(value: &Json, fields: &Fields<LAYOUT>) -> Json {
+    value.with("project", Json::of(&fields.project()))
 }
 
-fn shown_schedule(ledger: &Ledger, schedule: &Schedule, text: Option<&str>) -> Value {
+fn shown_schedule(ledger: &Ledger, schedule: &Schedule, text: Option<&str>) -> Json {
     let stored = || Workflow::stored_text(ledger, schedule.job.fields.workflow()?);
     let value = match text.map(|text| text.as_bytes().to_vec()).or_else(stored) {
-        Some(text) => serde_json::from_slice(&text),
-        None if schedule.fields.service().is_some() => Ok(services::view::definition(schedule)),
-        None => serde_json::to_value(SettingsView::of(schedule)),
+        Some(text) => serde_json::from_slice(&text).unwrap_or_default(),
+        None if schedule.fields.service().is_some() => Json::of(&services::view::definition(schedule)),
+        None => Json::of(&SettingsView::of(schedule)),
     };
-    shown(value.unwrap_or_default(), &schedule.fields)
+    shown(&value, &schedule.fields)
 }
 
 fn set_queue(queue: QueueName, config: QueueConfig) -> Record {
@@ -179,8 +179,8 @@ impl<'a> Planner<'a> {
         let ledger = self.api.backend.ledger();
         let stored = ledger.document(&id);
         let fields: Fields<3> = self.project_for(kind, stored.map(|(row, _)| &row.fields))?.into_iter().collect();
-        let before = stored.map(|(row, before)| shown(definitions::shown(before), &row.fields));
-        let now = shown(definitions::shown(&after), &fields);
+        let before = stored.map(|(row, before)| shown(&Json::of(&definitions::shown(before)), &row.fields));
+        let now = shown(&Json::of(&definitions::shown(&after)), &fields);
         let change =
             DocumentChange { id: id.clone(), version: ledger.next_version(&id), content: Some(after.clone()), fields };
         let record = (before.as_ref() != Some(&now)).then(|| Record::DocumentChanged(Box::new(change)));
@@ -196,7 +196,7 @@ impl<'a> Planner<'a> {
             ledger.queue_rows().find(|row| row.name == queue && !row.config.is_deleted()).map(|row| &row.config);
         config.fields.extend(self.project_for(Kind::Queue, before.map(|before| &before.fields))?);
         config.fields.alert().map_or(Ok(()), |rule| self.access(&ledger).check_alert(rule, &queue))?;
-        let view = |config: &QueueConfig| shown(queues::shown(config), &config.fields);
+        let view = |config: &QueueConfig| shown(&Json::of(&queues::shown(config)), &config.fields);
         let (after, is_changed) = (view(&config), before != Some(&config));
         Ok(Object::new(Kind::Queue, name, before.map(view), Some(after), is_changed.then(|| set_queue(queue, config))))
     }
@@ -239,7 +239,7 @@ impl<'a> Planner<'a> {
 
     fn workflow(&self, body: &str) -> Result<Object, Problem> {
         let checked = workflows::check(self.api, &self.request.caller, body.as_bytes(), None, &self.planned)?;
-        let Workflow { mut schedule, text, files, warnings, .. } = checked;
+        let ValidWorkflow { mut schedule, text, files, warnings, .. } = checked;
         let before = workflows::replaced(self.api, &self.request.caller, &schedule.name)?;
         schedule.fields.extend(self.project_for(Kind::Workflow, before.as_ref().map(|before| &before.fields))?);
         let is_same = before.as_ref() == Some(&schedule);
@@ -273,7 +273,7 @@ impl<'a> Planner<'a> {
             project == self.project.as_ref() && !is_named(kind, name)
         };
         let mut add =
-            |kind, name: &str, record| objects.push(Object::new(kind, name, Some(Value::Null), None, Some(record)));
+            |kind, name: &str, record| objects.push(Object::new(kind, name, Some(Json::default()), None, Some(record)));
         for schedule @ Schedule { name, job, fields, .. } in ledger.schedules().map(|(row, _)| &row.schedule) {
             let kind = Kind::of(schedule);
             if is_pruned(kind, name.as_str(), fields.project()) {

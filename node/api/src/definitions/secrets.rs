@@ -10,9 +10,9 @@ use relais_protocol::document::DocumentKind;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::secret::{Plaintext, SealedFor, VALUE_BYTES_MAX};
 use relais_protocol::spec::Labels;
+use relais_spec::json::Json;
 use relais_spec::json::{self, EmptyBody};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use utoipa::ToSchema;
 
 #[derive(Deserialize, ToSchema)]
@@ -22,7 +22,7 @@ pub(crate) struct RawSecret {
     /// Up to 64 KiB of text.
     // Any JSON is read, because the error for a wrong type would quote the value.
     #[schema(value_type = String, min_length = 1)]
-    value: Value,
+    value: Json,
     /// The queues whose jobs may use it; empty for all. If it is omitted, a secret keeps its queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, max_items = 64)]
     queues: Option<Vec<String>>,
@@ -49,14 +49,12 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     Ok(Response::json(&SecretPage { secrets })?.with_staleness(freshness.stale_ms))
 }
 
-fn check_value(value: Value) -> Result<Plaintext, &'static str> {
-    match value {
-        Value::String(text) if text.is_empty() => Err("is empty; is the variable or file from which it comes set?"),
-        Value::String(text) if text.len() > VALUE_BYTES_MAX => {
-            Err("is longer than 64 KiB; store only the key to the data")
-        }
-        Value::String(text) if text.contains('\0') => Err("contains a NUL character; write binary data in base64"),
-        Value::String(text) => Ok(Plaintext(text)),
+fn check_value(value: Json) -> Result<Plaintext, &'static str> {
+    match value.as_str() {
+        Some(text) if text.is_empty() => Err("is empty; is the variable or file from which it comes set?"),
+        Some(text) if text.len() > VALUE_BYTES_MAX => Err("is longer than 64 KiB; store only the key to the data"),
+        Some(text) if text.contains('\0') => Err("contains a NUL character; write binary data in base64"),
+        Some(text) => Ok(Plaintext(text.into_owned())),
         _ => Err("must be a string; write it in quotes"),
     }
 }

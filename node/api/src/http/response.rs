@@ -1,6 +1,7 @@
 //! Responses of handlers, before they become HTTP responses.
 
 use crate::http::problem::Problem;
+use crate::http::response_memory::Reservation;
 use actix_web::HttpResponse;
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::StatusCode;
@@ -16,7 +17,7 @@ use std::task::{Context, Poll};
 
 /// The maximum size of a body that is sent in one piece. Larger bodies are copied piece by piece, as the client reads
 /// them.
-const PIECE_BYTES: usize = 16 << 10;
+pub(crate) const PIECE_BYTES: usize = 16 << 10;
 
 /// A large body that is sent in pieces.
 struct ChunkedBody(Bytes);
@@ -46,6 +47,8 @@ pub(crate) struct Response {
     pub(crate) body: Body,
     /// The maximum age of the data in ms, if it was read from this node's ledger without asking the dispatcher.
     pub(crate) stale_ms: Option<u64>,
+    /// The memory for a large body.
+    pub(crate) reservation: Option<Reservation>,
 }
 
 /// A response body.
@@ -56,10 +59,21 @@ pub(crate) enum Body {
     Stream(BoxStream<'static, io::Result<Bytes>>),
 }
 
+impl Body {
+    /// Returns the body with the memory that was reserved for it. Call it last, since a compressed body is another one.
+    pub(crate) fn holding(self, reservation: Option<Reservation>) -> Self {
+        match (self, reservation) {
+            (Self::Complete(bytes), Some(reservation)) => Self::Complete(reservation.keep_for(bytes)),
+            (body, _) => body,
+        }
+    }
+}
+
 impl Response {
     /// A response with the given content type, which must be valid as a header value.
     pub(crate) fn new(status: StatusCode, content_type: &'static str, body: Body) -> Self {
-        Self { status, content_type: HeaderValue::from_static(content_type), headers: Vec::new(), body, stale_ms: None }
+        let content_type = HeaderValue::from_static(content_type);
+        Self { status, content_type, headers: Vec::new(), body, stale_ms: None, reservation: None }
     }
 
     /// Status 200 with `value` as JSON.
@@ -119,6 +133,11 @@ impl Response {
         self
     }
 
+    /// Keeps the memory reserved until the client has read the body.
+    pub(crate) fn with_reservation(self, reservation: Option<Reservation>) -> Self {
+        Self { reservation, ..self }
+    }
+
     /// Converts the response for actix. A streamed response keeps `guard` until the stream ends.
     pub(crate) fn into_http(self, guard: impl Sized + 'static) -> HttpResponse {
         let mut response = HttpResponse::build(self.status);
@@ -126,7 +145,7 @@ impl Response {
         for header in self.headers {
             response.insert_header(header);
         }
-        match self.body {
+        match self.body.holding(self.reservation) {
             Body::Complete(bytes) if bytes.len() <= PIECE_BYTES => response.body(bytes),
             Body::Complete(bytes) => response.body(ChunkedBody(bytes)),
             Body::Stream(stream) => response.streaming(stream.inspect(move |_| {

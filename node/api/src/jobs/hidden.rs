@@ -154,12 +154,12 @@ pub(crate) async fn ask_dispatcher(api: &Api, request: &Request) -> HandlerResul
 }
 
 fn has_placeholder(json: &str) -> bool {
-    match members::value(json) {
-        Some(Value::String(text)) => text == HIDDEN || has_hidden_password(&text),
-        Some(payload) => {
-            matches!(placeholder_in(json), Ok(Some(_))) || PRIVATE.iter().any(|field| payload[*field] == HIDDEN)
+    let Some(value) = members::value(json) else { return false };
+    match value.as_str() {
+        Some(text) => text == HIDDEN || has_hidden_password(&text),
+        None => {
+            matches!(placeholder_in(json), Ok(Some(_))) || PRIVATE.iter().any(|field| value.get(field) == HIDDEN.into())
         }
-        None => false,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use relais_protocol::json_text::{self, Token};
 use relais_protocol::spec::PAYLOAD_BYTES_MAX;
+use relais_spec::json::Json;
 use serde::Deserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde_json::Value;
@@ -69,7 +70,7 @@ pub(crate) fn merged(before: &str, changes: &str, pointer: &str, is_merged: &dyn
 }
 
 /// Parses a value that is short enough to be a part of a job.
-pub(crate) fn value(json: &str) -> Option<Value> {
+pub(crate) fn value(json: &str) -> Option<Json> {
     (json.len() <= 2 * PAYLOAD_BYTES_MAX).then(|| serde_json::from_str(json).ok())?
 }
 

@@ -19,7 +19,6 @@ use relais_protocol::state::StateName;
 use relais_spec::job::is_error_type;
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
@@ -82,7 +81,7 @@ fn check_fence(given: Option<u64>, fence: Fence) -> Result<(), Problem> {
 #[schema(as = Heartbeat)]
 pub(crate) struct RawHeartbeat {
     #[schema(value_type = Option<Value>)]
-    progress: Option<Value>,
+    progress: Option<json::Json>,
     /// Up to 4 KiB that the next attempt gets as `checkpoint` of its job. Other values than strings become JSON text.
     #[schema(value_type = Option<Value>)]
     checkpoint: Option<Box<RawValue>>,
@@ -151,11 +150,7 @@ pub(crate) struct HeartbeatResponse {
 pub(super) async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<HeartbeatResponse, Problem> {
     let raw: RawHeartbeat = json::read_optional(body)?;
     check_fence(raw.fence, fence)?;
-    let progress = match raw.progress {
-        None => None,
-        Some(Value::String(text)) => Some(text),
-        Some(other) => Some(other.to_string()),
-    };
+    let progress = raw.progress.map(|value| value.as_str().unwrap_or(value.text().into()).into_owned());
     if progress.as_ref().is_some_and(|text| text.len() > PROGRESS_BYTES_MAX) {
         return Err(Problem::invalid_field("/progress", "is longer than 1 KiB"));
     }

@@ -5,10 +5,10 @@ use crate::schema::{self, Id, Time};
 use relais_protocol::job::Job;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::APPROVAL;
+use relais_spec::json::Json;
 use relais_workflow::state::{Progress, StepState, groups_of, results_of};
-use relais_workflow::{Step, Versions, Workflow};
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::Value;
+use relais_workflow::{Step, Workflow, params};
+use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -16,7 +16,8 @@ use utoipa::ToSchema;
 /// The runs, newest first. Their steps have no results.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct RunPage {
-    pub(super) runs: Vec<WorkflowRun>,
+    #[schema(value_type = Vec<WorkflowRun>)]
+    pub(super) runs: Vec<Box<RawValue>>,
     pub(super) next_cursor: Option<String>,
 }
 
@@ -32,7 +33,7 @@ pub(crate) struct WorkflowRun {
     /// The time for which it runs.
     time: Time,
     #[schema(value_type = schema::Anything)]
-    params: Value,
+    params: Json,
     /// How often it was continued.
     round: u16,
     /// The name of a token, or `schedule/NAME` or `hook/NAME`.
@@ -54,7 +55,7 @@ fn in_order<S: Serializer>(steps: &[(String, RunStep)], to: S) -> Result<S::Ok, 
 
 /// A step of a run.
 #[derive(Serialize, ToSchema)]
-struct RunStep {
+pub(super) struct RunStep {
     /// Its place in an order in which each step follows those that it needs.
     position: usize,
     /// `run`, `command`, `http`, `copy`, `task` or `approval`.
@@ -74,7 +75,8 @@ struct RunStep {
     #[schema(value_type = Value)]
     result: Option<Box<RawValue>>,
     /// The results of its items, once it has ended, unless they have more than 16 MiB.
-    results: Option<Vec<Value>>,
+    #[schema(value_type = Option<Vec<Value>>)]
+    results: Option<Json>,
     /// Why it has failed, was cancelled or was skipped.
     reason: Option<String>,
     approval: Option<Approval>,
@@ -89,7 +91,7 @@ struct ItemCounts {
 }
 
 /// What an approval asks.
-#[derive(Default, Deserialize, Serialize, ToSchema)]
+#[derive(Serialize, ToSchema)]
 pub(super) struct Approval {
     text: String,
     /// The names of the tokens that may answer; empty for all.
@@ -98,22 +100,23 @@ pub(super) struct Approval {
 
 impl Approval {
     pub(super) fn of(job: &Job) -> Self {
-        let payload: Value = serde_json::from_str(&job.spec.payload).unwrap_or_default();
-        let by = Vec::deserialize(&payload["by"]).unwrap_or_default();
-        Self { text: payload["text"].as_str().unwrap_or_default().to_owned(), by }
+        let payload = Json::parse(&job.spec.payload).unwrap_or_default();
+        let by = payload.get("by").items().filter_map(|name| Some(name.as_str()?.into())).collect();
+        Self { text: payload.get("text").as_str().unwrap_or_default().into(), by }
     }
 }
 
 impl WorkflowRun {
-    pub(super) fn read(backend: &dyn Backend, versions: &Versions, run: &Job, has_results: bool) -> Self {
-        let (fields, workflow) = (&run.spec.fields, versions.of(&|| backend.ledger(), &run.spec).ok());
-        let steps = workflow.iter().flat_map(|workflow| {
-            let step = move |(position, at): (usize, &usize)| {
-                let step = &workflow.steps[*at];
-                (step.name.clone(), RunStep { position, ..RunStep::read(backend, workflow, run, step, has_results) })
-            };
-            workflow.order.iter().enumerate().map(step)
+    /// Reads a run with its steps, but without their results.
+    pub(super) fn read(backend: &dyn Backend, workflow: Option<&Workflow>, run: &Job) -> Self {
+        let steps = workflow.into_iter().flat_map(|workflow| {
+            (0..workflow.order.len()).map(move |position| RunStep::at(backend, workflow, run, position, false))
         });
+        Self { steps: steps.collect(), ..Self::without_steps(run) }
+    }
+
+    pub(super) fn without_steps(run: &Job) -> Self {
+        let fields = &run.spec.fields;
         let entry = relais_core::ledger::RunEntry::of(run);
         Self {
             id: Id(run.id),
@@ -121,22 +124,31 @@ impl WorkflowRun {
             version: fields.workflow().map(|version| version.name()).unwrap_or_default(),
             state: run.state.name().as_str(),
             time: Time(entry.map_or(run.created_at, |entry| entry.time)),
-            params: fields
-                .params()
-                .and_then(|text| serde_json::from_str(text).ok())
-                .unwrap_or_else(|| serde_json::json!({})),
+            params: params::stored(&run.spec),
             round: run.rerun,
             submitted_by: run.submitted_by.clone(),
             created_at: Time(run.created_at),
             finished_at: run.finished_at.map(Time),
             cancel_requested: run.cancel.is_some(),
             error: run.error.as_ref().map(|error| error.message.clone()),
-            steps: steps.collect(),
+            steps: Vec::new(),
         }
     }
 }
 
 impl RunStep {
+    /// Reads the step at a position in the order of a workflow. Also returns its name.
+    pub(super) fn at(
+        backend: &dyn Backend,
+        workflow: &Workflow,
+        run: &Job,
+        position: usize,
+        has_results: bool,
+    ) -> (String, Self) {
+        let step = &workflow.steps[workflow.order[position]];
+        (step.name.clone(), Self { position, ..Self::read(backend, workflow, run, step, has_results) })
+    }
+
     fn read(backend: &dyn Backend, workflow: &Workflow, run: &Job, step: &Step, has_results: bool) -> Self {
         let source = || backend.ledger();
         let state = StepState::read(&source(), run, step);

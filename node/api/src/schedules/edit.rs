@@ -28,10 +28,10 @@ use relais_protocol::redaction::replaced;
 use relais_protocol::schedule::{Overlap, Schedule};
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_spec::access::authorize_alert;
+use relais_spec::json::Json;
 use relais_spec::schedule::{self as spec, READ_ONLY, ValidSchedule};
 use relais_spec::{Warning, json};
 use serde::de::IgnoredAny;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The objects that a change replaces as a whole.
@@ -145,7 +145,7 @@ pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Wa
 
 /// Names the values that a schedule loses because `body` leaves them out.
 fn resets_warning(before: &Schedule, after: &Schedule, body: &str) -> Option<Warning> {
-    let shown = |schedule| serde_json::to_value(SettingsView::of(schedule)).unwrap_or_default();
+    let shown = |schedule| Json::of(&SettingsView::of(schedule));
     let mut resets = Vec::new();
     find_resets("", &shown(before), &shown(after), Some(body), &mut resets);
     let detail = format!(
@@ -155,19 +155,19 @@ fn resets_warning(before: &Schedule, after: &Schedule, body: &str) -> Option<War
     (!resets.is_empty()).then(|| Warning::new("", detail))
 }
 
-fn find_resets(path: &str, before: &Value, after: &Value, given: Option<&str>, resets: &mut Vec<String>) {
+fn find_resets(path: &str, before: &Json, after: &Json, given: Option<&str>, resets: &mut Vec<String>) {
     if before == after || before.is_null() || ["cron", "every"].contains(&path) {
         return;
     }
-    if let Some(fields) = before.as_object().filter(|_| after.is_object()) {
+    if before.is_map() && after.is_map() {
         let given = given.and_then(members::of).unwrap_or_default();
-        for (name, old) in fields {
-            let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+        for (name, old) in before.members() {
+            let path = if path.is_empty() { name.to_string() } else { format!("{path}.{name}") };
             // `null` says that a value should go.
-            find_resets(&path, old, &after[name], given.get(name).copied(), resets);
+            find_resets(&path, &old, &after.get(&name), given.get(&*name).copied(), resets);
         }
     } else if given.is_none() {
-        let text = before.as_str().map_or_else(|| before.to_string(), str::to_owned);
+        let text = before.as_str().unwrap_or(before.text().into());
         let more = if text.chars().count() > VALUE_CHARS_MAX { "…" } else { "" };
         resets.push(format!("{path} (was {text:.VALUE_CHARS_MAX$}{more})"));
     }

@@ -14,6 +14,7 @@ use relais_protocol::record::Outcome;
 use relais_protocol::secret::SealedFor;
 use relais_protocol::time::UnixMs;
 use relais_spec::job::check_key;
+use relais_spec::json::Json;
 use relais_spec::webhook_signature::{SigningKey, verifies_github};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -80,8 +81,7 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
             "the workflow is paused; send the request again when it is resumed",
         ));
     }
-    let body =
-        if request.body.is_empty() { Ok(serde_json::Value::Null) } else { serde_json::from_slice(&request.body) };
+    let body = if request.body.is_empty() { Ok(Json::default()) } else { serde_json::from_slice(&request.body) };
     let body = body.map_err(|error| Problem::new(ProblemKind::Malformed, format!("the body is not JSON: {error}")))?;
     let params = hook.params(body).map_err(|why| Problem::invalid_field("", why))?;
     let by = format!("hook/{}", row.schedule.name);

@@ -12,15 +12,14 @@ use actix_web::http::StatusCode;
 use relais_core::timetable::Timetable;
 use relais_protocol::fields::{Field, Fields};
 use relais_protocol::record::{Outcome, Record, Submit};
-use relais_protocol::schedule::{FiringOutcome, Schedule};
+use relais_protocol::schedule::{FiringOutcome, Schedule, ScheduleName};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::access::Planned;
-use relais_spec::json;
+use relais_spec::json::{self, Json, Object};
 use relais_workflow::{Workflow, params};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 use std::collections::HashSet;
 use utoipa::ToSchema;
 
@@ -29,7 +28,7 @@ const BACKFILL_MAX: usize = 1_000;
 /// The most times that it looks at.
 const TIMES_MAX: usize = 100_000;
 
-type Values = Option<Map<String, Value>>;
+type Values = Option<Object<Json>>;
 
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
@@ -55,10 +54,10 @@ pub(crate) struct TryBody {
 
 /// Returns the fields of a run with these values, and the hash of the request.
 fn fields(workflow: &Workflow, given: Values, time: Option<&str>) -> Result<(Vec<Field>, u64), Problem> {
-    let given = given.unwrap_or_default();
+    let given = given.map_or_else(|| Json::map::<&str>([]), |given| given.0);
     let values = params::resolve(&workflow.params, &given).map_err(Problem::invalid_fields)?;
     let time = time.map(UnixMs::parse_rfc3339).transpose().map_err(|why| Problem::invalid_field("/time", why))?;
-    let request = format!("{} {time:?} {}", workflow.schedule.name, Value::from(given));
+    let request = format!("{} {time:?} {given}", workflow.name);
     let hash = relais_spec::job::hash(request.as_bytes()).0.first_chunk().copied().unwrap_or_default();
     Ok((
         [Field::Params(values.to_string())].into_iter().chain(time.map(Field::Time)).collect(),
@@ -77,7 +76,8 @@ pub(super) async fn trigger(
 ) -> Result<(Outcome, relais_protocol::ids::Index), Problem> {
     let (fields, hash) = fields(workflow, body.params, body.time.as_deref())?;
     let fields = fields.into_iter().chain(key.map(|key| Field::Key((key, hash)))).collect();
-    let (name, job) = (workflow.schedule.name.clone(), request.job_id(api));
+    let name = ScheduleName::parse(&workflow.name).map_err(|why| Problem::new(ProblemKind::Conflict, why))?;
+    let job = request.job_id(api);
     let (mut outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;
     // The record may have been sent twice.
     if let Outcome::Submitted { id, deduplicated, .. } = &mut outcome {
@@ -87,8 +87,8 @@ pub(super) async fn trigger(
 }
 
 impl RunBody {
-    pub(super) fn of(params: Map<String, Value>) -> Self {
-        Self { params: Some(params), time: None }
+    pub(super) fn of(params: Json) -> Self {
+        Self { params: Some(Object(params)), time: None }
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) async fn try_out(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     let checked = check(api, &request.caller, body.definition.get().as_bytes(), None, &Planned::new());
     let workflow = checked.map_err(|problem| problem.with_pointer_prefix("/definition"))?;
-    let (fields, body_hash) = fields(&workflow, body.params, body.time.as_deref())?;
+    let (fields, body_hash) = fields(&workflow.definition, body.params, body.time.as_deref())?;
     let mut spec = workflow.schedule.job.clone();
     spec.fields.extend([Field::Time(api.backend.now())].into_iter().chain(fields));
     spec.options.get_or_insert_default().idempotency_key.clone_from(&request.key);
@@ -204,10 +204,9 @@ pub(crate) async fn backfill(api: &Api, request: &Request) -> HandlerResult {
             format!("makes more than {BACKFILL_MAX} runs; backfill fewer dates at a time"),
         ));
     }
-    let mut given: Map<String, Value> =
-        schedule.job.fields.params().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    given.extend(body.params.unwrap_or_default());
-    let (shared, _) = fields(&*runs::definition(api, &schedule.job)?, Some(given), None)?;
+    let of_schedule = params::stored(&schedule.job);
+    let given = Json::map(of_schedule.members().chain(body.params.iter().flat_map(|given| given.0.members())));
+    let (shared, _) = fields(&*runs::definition(api, &schedule.job)?, Some(Object(given)), None)?;
     let mut ids: Vec<_> = times.iter().map(|_| api.backend.new_job_id()).collect();
     ids.sort_unstable();
     let record = |(at, time): (usize, &UnixMs)| {

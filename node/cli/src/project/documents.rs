@@ -185,11 +185,6 @@ fn project_of(path: &Path) -> Result<Option<(String, bool)>, Failure> {
 
 fn read_file(path: &Path, sent: &mut BTreeSet<PathBuf>) -> Result<Vec<Document>, Failure> {
     let (file, nodes) = File::read(path)?;
-    let of_steps = TEXTS_OF_STEP
-        .iter()
-        .flat_map(|field| [format!("steps/*/{field}"), format!("defaults/{field}"), (*field).to_owned()]);
-    let texts: Vec<String> = of_steps.chain(TEXTS.map(str::to_owned)).collect();
-    let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
     let document = |(number, node): (usize, &Rc<Node>)| {
         let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(number, pointer, why));
         let mut read = |pointer: &str, item: &Node| {
@@ -197,10 +192,19 @@ fn read_file(path: &Path, sent: &mut BTreeSet<PathBuf>) -> Result<Vec<Document>,
             sent.insert(local.clone());
             files_of(&local, item.as_text()).map_err(|why| wrong(pointer, &why))
         };
-        let json = with_files(node, &mut Vec::new(), &mut read)?.to_json(&texts).map_err(|why| wrong("", &why))?;
+        let json = to_json(&*with_files(node, &mut Vec::new(), &mut read)?).map_err(|why| wrong("", &why))?;
         Ok(Document { json, file: file.clone(), number })
     };
     nodes.iter().enumerate().map(document).collect()
+}
+
+/// Returns the JSON text of a document.
+pub(super) fn to_json(document: &Node) -> Result<String, String> {
+    let of_steps = TEXTS_OF_STEP
+        .iter()
+        .flat_map(|field| [format!("steps/*/{field}"), format!("defaults/{field}"), (*field).to_owned()]);
+    let texts: Vec<String> = of_steps.chain(TEXTS.map(str::to_owned)).collect();
+    document.to_json(&texts.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Returns whether a document has a list of files at this path.

@@ -60,37 +60,98 @@ impl Import {
         let (origin, bytes) = crontab.read()?;
         let text =
             relais_protocol::text::decode(&bytes).map_err(|error| Failure::Usage(format!("{origin}: {error}")))?;
-        let wrong = |(line, why): (usize, String)| Failure::Usage(format!("{origin}:{line}: {why}"));
-        let entries = crontab::read(&text, crontab.system).map_err(wrong)?;
-        let (node, mut names, mut documents) = (crontab.node().await, BTreeSet::new(), Vec::new());
-        for entry in &entries {
-            let mut document = format!("# {}\n", one_line(text.lines().nth(entry.line - 1).unwrap_or_default()));
-            let mut warn = |what: &str| {
-                tell!("{origin}:{}: warning: {what}", entry.line);
-                document += &format!("# {}\n", one_line(what));
-            };
-            let Some(cron) = &entry.cron else {
-                warn(
-                    "not imported, because a cluster has no `@reboot`; leave this line in cron, or make it a systemd unit",
-                );
-                documents.push(document);
-                continue;
-            };
-            if let Some(address) = entry.variables.get("MAILTO").filter(|address| !address.is_empty()) {
-                warn(&format!(
-                    "cron mails the output to {address}; to hear of failures, add a channel, and `alert: {{to: [CHANNEL]}}`"
-                ));
-            }
-            let (name, zone) = (json!(name_for(&entry.command, &node, &mut names)), json!(time_zone(entry)));
-            let job = job(entry, &node).map_err(|why| wrong((entry.line, why)))?;
-            let json = format!(r#"{{"schedule":{name},"cron":{},"time_zone":{zone},"job":{job}}}"#, json!(cron));
-            documents.push(document + &writer::write(&yaml::read(&json).map_err(Failure::Local)?[0]));
-        }
-        if entries.is_empty() {
+        let machine = ThisMachine { node: crontab.node().await, origin: &origin };
+        let documents = convert(&text, crontab.system, &machine);
+        let documents = documents.map_err(|(line, why)| Failure::Usage(format!("{origin}:{line}: {why}")))?;
+        if documents.is_empty() {
             return Err(Failure::Usage(format!("{origin} has no line with a command")));
         }
         crontab.options.printer().bytes(documents.join("---\n").as_bytes()).map(|()| 0)
     }
+}
+
+/// What cron takes from its machine.
+pub trait Machine {
+    /// Returns the name of its node.
+    fn node(&self) -> &str;
+    /// Returns the name of its time zone, if that has one.
+    fn time_zone(&self) -> Option<String>;
+    /// Returns the name and the home folder of a user, or else those of the current user.
+    fn user(&self, name: Option<&str>) -> Option<(String, String)>;
+    /// Returns the variables that all commands get.
+    fn variables(&self) -> Vec<(String, String)>;
+    /// Tells the person at this machine about a line.
+    fn warn(&self, line: usize, what: &str);
+}
+
+struct ThisMachine<'a> {
+    node: String,
+    /// The name of the crontab.
+    origin: &'a str,
+}
+
+impl Machine for ThisMachine<'_> {
+    fn node(&self) -> &str {
+        &self.node
+    }
+
+    fn time_zone(&self) -> Option<String> {
+        jiff::tz::TimeZone::system().iana_name().map(str::to_owned)
+    }
+
+    fn user(&self, name: Option<&str>) -> Option<(String, String)> {
+        let user = name.map_or_else(|| User::from_uid(getuid()), User::from_name).ok()??;
+        Some((user.name, user.dir.to_string_lossy().into_owned()))
+    }
+
+    fn variables(&self) -> Vec<(String, String)> {
+        let texts: Vec<String> =
+            SYSTEM_VARIABLES.into_iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
+        let lines = texts.iter().flat_map(|text| text.lines()).filter(|line| !line.starts_with('#'));
+        lines.filter_map(crontab::variable).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    fn warn(&self, line: usize, what: &str) {
+        tell!("{}:{line}: warning: {what}", self.origin);
+    }
+}
+
+/// Returns a YAML document for each line of a crontab that has a command. With `has_users`, each line names its user.
+///
+/// # Errors
+/// The number of a wrong line, and what is wrong.
+pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Vec<String>, (usize, String)> {
+    let lines: Vec<&str> = text.lines().collect();
+    let mut names = BTreeSet::new();
+    let mut documents = Vec::new();
+
+    for entry in crontab::read(text, has_users)? {
+        let mut document = format!("# {}\n", one_line(lines[entry.line - 1]));
+        let mut warn = |what: &str| {
+            machine.warn(entry.line, what);
+            document += &format!("# {}\n", one_line(what));
+        };
+        let Some(cron) = &entry.cron else {
+            warn(
+                "not imported, because a cluster has no `@reboot`; leave this line in cron, or make it a systemd unit",
+            );
+            documents.push(document);
+            continue;
+        };
+        if let Some(address) = entry.variables.get("MAILTO").filter(|address| !address.is_empty()) {
+            warn(&format!(
+                "cron mails the output to {address}; to hear of failures, add a channel, and `alert: {{to: [CHANNEL]}}`"
+            ));
+        }
+
+        let wrong = |why: String| (entry.line, why);
+        let name = json!(name_for(&entry.command, machine.node(), &mut names));
+        let zone = json!(time_zone(&entry, machine));
+        let job = job(&entry, machine).map_err(wrong)?;
+        let json = format!(r#"{{"schedule":{name},"cron":{},"time_zone":{zone},"job":{job}}}"#, json!(cron));
+        documents.push(document + &writer::write(&yaml::read(&json).map_err(wrong)?[0]));
+    }
+    Ok(documents)
 }
 
 impl Crontab {
@@ -131,11 +192,10 @@ impl Crontab {
     }
 }
 
-fn time_zone(entry: &Entry) -> String {
-    let of_machine = || jiff::tz::TimeZone::system().iana_name().map(str::to_owned);
-    let zone = entry.variables.get("CRON_TZ").cloned().or_else(of_machine);
+fn time_zone(entry: &Entry, machine: &impl Machine) -> String {
+    let zone = entry.variables.get("CRON_TZ").cloned().or_else(|| machine.time_zone());
     zone.unwrap_or_else(|| {
-        tell!("relais: warning: the time zone of this machine has no name, so line {} gets UTC", entry.line);
+        machine.warn(entry.line, "the time zone of this machine has no name, so this line gets UTC");
         "UTC".to_owned()
     })
 }
@@ -161,28 +221,21 @@ fn name_for(command: &str, node: &str, taken: &mut BTreeSet<String>) -> String {
     names.find(|name| taken.insert(name.clone())).unwrap_or_default()
 }
 
-fn job(entry: &Entry, node: &str) -> Result<serde_json::Value, String> {
-    let user = entry.user.as_deref().map_or_else(|| User::from_uid(getuid()), User::from_name).ok().flatten();
-    let user =
+fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, String> {
+    let user = machine.user(entry.user.as_deref());
+    let (user, home) =
         user.ok_or_else(|| format!("this machine has no user `{}`", entry.user.as_deref().unwrap_or("with your id")))?;
     // Without `LANG`, the job would get that of its node. `C` is the locale of a process that has none.
     let defaults = [("SHELL", "/bin/sh"), ("PATH", "/usr/bin:/bin"), ("LANG", "C")];
     let mut env = std::collections::BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    env.insert("HOME".to_owned(), user.dir.to_string_lossy().into_owned());
-    for text in SYSTEM_VARIABLES.into_iter().filter_map(|path| std::fs::read_to_string(path).ok()) {
-        env.extend(
-            text.lines()
-                .filter(|line| !line.starts_with('#'))
-                .filter_map(crontab::variable)
-                .map(|(name, value)| (name.to_owned(), value.to_owned())),
-        );
-    }
+    env.insert("HOME".to_owned(), home);
+    env.extend(machine.variables());
     env.extend(entry.variables.clone());
-    env.insert("LOGNAME".to_owned(), user.name.clone());
-    let mut payload = json!({"command": [env["SHELL"], "-c", entry.command], "cwd": env["HOME"], "env": env, "user": user.name,
+    env.insert("LOGNAME".to_owned(), user.clone());
+    let mut payload = json!({"command": [env["SHELL"], "-c", entry.command], "cwd": env["HOME"], "env": env, "user": user,
         "umask": "022", "background": "keep"});
     if !entry.input.is_empty() {
         payload["stdin"] = entry.input.as_str().into();
     }
-    Ok(json!({"kind": "exec", "payload": payload, "requires": {"labels": {"node": node}}}))
+    Ok(json!({"kind": "exec", "payload": payload, "requires": {"labels": {"node": machine.node()}}}))
 }

@@ -2,12 +2,11 @@
 //! on the time and on the cluster.
 
 use crate::job::raw::{RawRequires, RawRetry, RawSpec};
+use crate::json::Json;
 use crate::warning::Warning;
 use relais_protocol::document::SecretRef;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
-use serde::Deserialize;
-use serde_json::Value;
 
 /// Less memory than this is reserved only by mistake.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
@@ -23,20 +22,17 @@ pub(super) fn of(raw: &RawSpec<'_>) -> Vec<Warning> {
 
 /// A body is sent as it is written, and some APIs have a field `secret` of their own. So this is no error.
 fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
-    fn has_reference(value: &Value) -> bool {
-        match value {
-            Value::Object(fields) => SecretRef::deserialize(value).is_ok() || fields.values().any(has_reference),
-            Value::Array(items) => items.iter().any(has_reference),
-            _ => false,
-        }
+    fn has_reference(value: Json) -> bool {
+        SecretRef::parse(value.text()).is_some()
+            || value.items().any(has_reference)
+            || value.members().any(|(_, member)| has_reference(member))
     }
     let payload = raw.payload?.get();
     if raw.kind.as_ref()?.0 != "http" {
         return None;
     }
     let detail = "has {\"secret\": …}, which is sent as that text; a secret can stand only in `headers` and `url`";
-    has_reference(serde_json::from_str::<Value>(payload).ok()?.get("body")?)
-        .then(|| Warning::new("/payload/body", detail))
+    has_reference(Json::parse(payload).ok()?.member("body")?).then(|| Warning::new("/payload/body", detail))
 }
 
 /// JavaScript counts in milliseconds.

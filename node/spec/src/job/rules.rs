@@ -3,6 +3,7 @@
 use crate::fields::{FieldErrors, bounded, labels, one_of, push};
 use crate::job::raw::{RawConcurrency, RawNotify, RawRequires, RawRetry, RawSpec, RawUnique};
 use crate::job::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
+use crate::json::Json;
 use crate::webhook_signature::SigningKey;
 use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Field, Fields};
@@ -18,7 +19,6 @@ use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::units::{self, RESOURCES_MAX, UNITS_MAX};
 use relais_protocol::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
 use relais_worker::executor::payload::parse_url;
-use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
@@ -237,9 +237,9 @@ fn metadata(metadata: Option<&RawValue>, errors: &mut FieldErrors) -> String {
         push(errors, "/metadata", "is longer than 64 KiB");
         return String::new();
     }
-    match serde_json::from_str::<Value>(text) {
-        Ok(Value::Object(object)) if object.is_empty() => return String::new(),
-        Ok(Value::Object(_)) => {}
+    match Json::parse(text) {
+        Ok(object) if object.text() == "{}" => return String::new(),
+        Ok(object) if object.is_map() => {}
         Ok(_) => push(errors, "/metadata", "must be an object"),
         Err(error) => push(errors, "/metadata", &unreadable(&error)),
     }

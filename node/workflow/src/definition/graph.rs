@@ -2,8 +2,7 @@
 
 use crate::names::unknown;
 use relais_spec::fields::{FieldErrors, push};
-use relais_spec::json::escaped;
-use serde_json::Value;
+use relais_spec::json::{Json, escaped};
 
 /// How a step must end so that another one starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,32 +34,32 @@ impl Need {
 }
 
 /// Reads the field `needs`: a name, a list of names, or a map from names to conditions.
-pub(super) fn read_needs(needs: &Value, pointer: &str, names: &[&str], errors: &mut FieldErrors) -> Vec<(usize, Need)> {
-    let plain = Some("succeeded");
-    let written: Vec<(String, Option<&str>, Option<&str>)> = match needs {
-        Value::Null => Vec::new(),
-        Value::Array(items) => {
-            items.iter().enumerate().map(|(at, name)| (format!("/{at}"), name.as_str(), plain)).collect()
-        }
-        Value::Object(map) => {
-            map.iter().map(|(name, on)| (format!("/{}", escaped(name)), Some(&**name), on.as_str())).collect()
-        }
-        one => vec![(String::new(), one.as_str(), plain)],
-    };
-    let read = |name: Option<&str>, on: Option<&str>| {
-        let name = name.ok_or("must name steps, like [fetch, list] or {fetch: finished}")?;
-        let position = names.iter().position(|known| *known == name);
-        let need = Need::ALL.into_iter().find(|need| Some(need.as_str()) == on);
-        let need = need.ok_or_else(|| unknown("condition", on.unwrap_or_default(), Need::ALL.map(Need::as_str)))?;
-        Ok::<_, String>((position.ok_or_else(|| unknown("step", name, names.iter().copied()))?, need))
-    };
-    if written.len() > names.len() {
+pub(super) fn read_needs(needs: &Json, pointer: &str, names: &[&str], errors: &mut FieldErrors) -> Vec<(usize, Need)> {
+    if needs.count() > names.len() {
         push(errors, pointer, "names more steps than there are");
         return Vec::new();
     }
+
+    let plain = || Json::from(Need::Succeeded.as_str());
+    let written: Vec<(String, Json, Json)> = if needs.is_list() {
+        needs.items().enumerate().map(|(at, name)| (format!("/{at}"), name, plain())).collect()
+    } else if needs.is_map() || needs.is_null() {
+        needs.members().map(|(name, on)| (format!("/{}", escaped(&name)), Json::from(&*name), on)).collect()
+    } else {
+        vec![(String::new(), needs.clone(), plain())]
+    };
+
+    let read = |name: &Json, on: &Json| {
+        let name = name.as_str().ok_or("must name steps, like [fetch, list] or {fetch: finished}")?;
+        let on = on.as_str().unwrap_or_default();
+        let need = Need::ALL.into_iter().find(|need| need.as_str() == on);
+        let need = need.ok_or_else(|| unknown("condition", &on, Need::ALL.map(Need::as_str)))?;
+        let position = names.iter().position(|known| *known == name);
+        Ok::<_, String>((position.ok_or_else(|| unknown("step", &name, names.iter().copied()))?, need))
+    };
     let found = written
         .into_iter()
-        .map(|(at, name, on)| read(name, on).map_err(|why| push(errors, &format!("{pointer}{at}"), &why)));
+        .map(|(at, name, on)| read(&name, &on).map_err(|why| push(errors, &format!("{pointer}{at}"), &why)));
     found.flatten().collect()
 }
 

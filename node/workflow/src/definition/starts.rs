@@ -1,106 +1,68 @@
 //! What starts a workflow without a person: the field `on`.
 
-use crate::expression::{Fuel, Names, Scope, Uses};
-use crate::names::{fields_of, unknown};
-use crate::params::{self, Param};
-use crate::template::{Compiler, Place, Template};
+use crate::expression::{Fuel, Scope};
+use crate::template::Template;
+use relais_core::timetable::Timetable;
 use relais_protocol::document::SecretRef;
 use relais_protocol::fields::Field;
-use relais_protocol::schedule::Schedule;
-use relais_protocol::time::UnixMs;
-use relais_spec::fields::{FieldErrors, push};
-use relais_spec::json::escaped;
-use relais_spec::{Cause, SpecError};
-use serde_json::{Map, Value, json};
-
-const OF_SCHEDULE: [&str; 9] =
-    ["cron", "every", "time_zone", "skip_dates", "missed", "overlap", "start_deadline", "random_delay", "params"];
+use relais_protocol::time::{UnixMs, parse_duration_ms};
+use relais_spec::json::Json;
+use std::collections::BTreeMap;
 
 /// A webhook that starts a workflow.
 #[derive(Debug)]
 pub struct Hook {
     /// The name of the secret that signs its requests.
     pub secret: String,
-    params: Template,
+    params: Json,
 }
 
 impl Hook {
-    /// Returns the parameters for the body of a request.
+    /// Reads the field `on.webhook`.
+    pub(super) fn read(fields: &Json) -> Option<Self> {
+        let secret = SecretRef::parse(fields.get("secret").text())?.secret;
+        Some(Self { secret, params: fields.given("params").unwrap_or_else(|| Json::map::<&str>([])) })
+    }
+
+    /// Returns the map of parameters for the body of a request.
     ///
     /// # Errors
     /// Says which expression fails.
-    pub fn params(&self, body: Value) -> Result<Map<String, Value>, String> {
-        let names = Map::from_iter([("body".to_owned(), body)]);
-        let values = self.params.render(Some(Scope { names: &names, item: None, fuel: &Fuel::default() }))?;
-        Ok(values.as_object().cloned().unwrap_or_default())
+    pub fn params(&self, body: Json) -> Result<Json, String> {
+        let scope = Scope { names: &[("body", body)], steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() };
+        Template::of_json(self.params.clone())?.render(Some(scope))
     }
 }
 
-/// Returns the schedule of a workflow, whose name and job are still to be set, and its webhook.
-pub(super) fn read(
-    on: &Value,
-    alert: &Value,
-    params: &[Param],
-    errors: &mut FieldErrors,
-) -> (Option<Schedule>, Option<Hook>) {
-    let on = fields_of(on, "/on", &["schedule", "webhook", "files"], errors);
-    let hook = on.get("webhook").and_then(|hook| read_hook(hook, params, errors));
-    (read_schedule(on.get("schedule"), alert, params, errors), hook)
-}
+/// The field `on.schedule`, as far as a run needs it. The ledger fires the schedule.
+#[derive(Debug)]
+pub(crate) struct Times(Json);
 
-fn read_schedule(given: Option<&Value>, alert: &Value, params: &[Param], errors: &mut FieldErrors) -> Option<Schedule> {
-    let mut body = match given {
-        None => Map::from_iter([("cron".to_owned(), "* * * * *".into())]),
-        Some(Value::String(cron)) => Map::from_iter([("cron".to_owned(), cron.as_str().into())]),
-        Some(fields) => fields_of(fields, "/on/schedule", &OF_SCHEDULE, errors),
-    };
-    let values = body.remove("params").unwrap_or_else(|| json!({}));
-    let values = values.as_object().map(|values| params::resolve(params, values));
-    body.extend([("alert".to_owned(), alert.clone()), ("job".to_owned(), json!({"kind": "noop", "payload": {}}))]);
-    // A stored definition stays readable when the last of its times has passed.
-    let checked = relais_spec::schedule::check(Value::from(body).to_string().as_bytes(), "a", UnixMs(0));
-    let mut schedule = match checked {
-        Ok(valid) => valid.set.schedule,
-        Err(error) => {
-            let (of_alert, of_times) =
-                error.errors_under("").into_iter().partition(|error| error.pointer.starts_with("/alert"));
-            errors.extend::<FieldErrors>(of_alert);
-            errors.extend(SpecError::Fields(Cause::Invalid, of_times).errors_under("/on/schedule"));
-            return None;
-        }
-    };
-    match (given, values) {
-        (None, _) => schedule.cron.clear(),
-        (_, Some(Ok(values))) => schedule.job.fields.set(Field::Params(values.to_string())),
-        (_, Some(Err(wrong))) => errors.extend(SpecError::Fields(Cause::Invalid, wrong).errors_under("/on/schedule")),
-        (_, None) => push(errors, "/on/schedule/params", "must be a map"),
+impl Times {
+    pub(crate) fn read(given: Json) -> Self {
+        Self(if given.is_string() { Json::map([("cron", given)]) } else { given })
     }
-    Some(schedule)
-}
 
-fn read_hook(value: &Value, params: &[Param], errors: &mut FieldErrors) -> Option<Hook> {
-    let fields = Value::from(fields_of(value, "/on/webhook", &["secret", "params"], errors));
-    let known: Vec<&str> = params.iter().map(|param| param.name.as_str()).collect();
-    let given = &fields["params"];
-    for name in given.as_object().into_iter().flat_map(Map::keys).filter(|name| !known.contains(&name.as_str())) {
-        push(
-            errors,
-            &format!("/on/webhook/params/{}", escaped(name)),
-            &unknown("parameter", name, known.iter().copied()),
-        );
+    pub(crate) fn fields(&self) -> &Json {
+        &self.0
     }
-    if !given.is_null() && !given.is_object() {
-        push(errors, "/on/webhook/params", "must be a map");
+
+    pub(crate) fn time_zone(&self) -> String {
+        self.0.get("time_zone").as_str().unwrap_or("UTC".into()).into_owned()
     }
-    for param in params.iter().filter(|param| param.default.is_none() && given[&param.name].is_null()) {
-        push(errors, "/on/webhook/params", &format!("needs `{}`, which has no default", param.name));
+
+    /// Returns the scheduled time before this one, if there is one.
+    pub(crate) fn last_before(&self, time: UnixMs) -> Option<UnixMs> {
+        // A plain number is in seconds.
+        let every = self.0.given("every").map(|every| every.as_str().unwrap_or(every.text().into()).into_owned());
+        let every = every.and_then(|text| parse_duration_ms(&text).ok()).map(Field::Every);
+
+        let mut dates: Vec<String> =
+            self.0.get("skip_dates").items().filter_map(|date| Some(date.as_str()?.into())).collect();
+        dates.sort_unstable();
+        let fields = every.into_iter().chain([Field::SkipDates(dates)]).collect();
+
+        let cron = self.0.get("cron");
+        Timetable::new(&cron.as_str().unwrap_or_default(), &self.time_zone(), &fields).ok()?.last_before(time)
     }
-    let names = Names { roots: &["body"], params, step: &|_| Err(String::new()) };
-    let mut compiler = Compiler { names, place: &|_| Ok(Place::Json), uses: &mut Uses::default(), errors };
-    let params = compiler.compile(given, &["on", "webhook", "params"]);
-    let secret = SecretRef::parse(&fields["secret"].to_string()).filter(|named| named.prefix.is_empty() && !named.file);
-    if secret.is_none() {
-        push(errors, "/on/webhook/secret", "must name the secret that signs the requests, like {secret: partner-hook}");
-    }
-    Some(Hook { secret: secret?.secret, params })
 }

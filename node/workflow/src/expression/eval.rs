@@ -2,17 +2,28 @@
 
 use super::fuel::{Fuel, VALUE_BYTES};
 use super::operators::{apply, field};
-use super::{Expr, Operator, Type};
-use serde_json::{Map, Value};
-use std::borrow::Cow;
+use super::{Expr, Operator, StepField, Type};
+use relais_spec::json::Json;
+use std::collections::BTreeMap;
 
 /// The values of names.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
-    pub(crate) names: &'a Map<String, Value>,
+    pub(crate) names: &'a [(&'a str, Json)],
+    pub(crate) steps: &'a BTreeMap<StepField, Json>,
     /// The index and the item.
-    pub(crate) item: Option<(usize, &'a Value)>,
+    pub(crate) item: Option<(usize, &'a Json)>,
     pub(crate) fuel: &'a Fuel,
+}
+
+impl Scope<'_> {
+    fn get(&self, name: &str) -> Option<Json> {
+        match (name, self.item) {
+            ("index", Some((index, _))) => Some((index as i64).into()),
+            ("item", Some((_, item))) => Some(item.clone()),
+            _ => self.names.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()),
+        }
+    }
 }
 
 enum Fault {
@@ -29,77 +40,74 @@ impl From<String> for Fault {
 
 impl Expr {
     /// Returns its value, or says what is wrong.
-    pub(crate) fn value(&self, scope: Scope<'_>) -> Result<Value, String> {
-        self.owned(scope).map_err(|(Fault::Missing(why) | Fault::Other(why))| why)
+    pub(crate) fn value(&self, scope: Scope<'_>) -> Result<Json, String> {
+        self.copied(scope).map_err(|(Fault::Missing(why) | Fault::Other(why))| why)
     }
 
-    fn owned(&self, scope: Scope<'_>) -> Result<Value, Fault> {
+    /// Returns a value that becomes a part of another one.
+    fn copied(&self, scope: Scope<'_>) -> Result<Json, Fault> {
         let value = self.eval(scope)?;
-        if let Cow::Borrowed(value) = value {
-            scope.fuel.read(value)?;
+        // Most other values were made by an operation that has paid for them.
+        if !matches!(self, Self::Binary(..) | Self::Call(..) | Self::List(_) | Self::Map(_)) {
+            scope.fuel.copy(&value)?;
         }
-        Ok(value.into_owned())
+        Ok(value)
     }
 
     fn is_true(&self, scope: Scope<'_>) -> Result<bool, Fault> {
         let value = self.eval(scope)?;
         Type::of(&value).require(Type::Boolean)?;
-        Ok(*value == true)
+        Ok(value.as_bool() == Some(true))
     }
 
-    fn eval<'a>(&'a self, scope: Scope<'a>) -> Result<Cow<'a, Value>, Fault> {
+    fn eval(&self, scope: Scope<'_>) -> Result<Json, Fault> {
         scope.fuel.burn(VALUE_BYTES)?;
-        Ok(Cow::Owned(match self {
-            Self::Const(value) => return Ok(Cow::Borrowed(value)),
-            Self::Name(name) => match (name.as_str(), scope.item) {
-                ("index", Some((index, _))) => index.into(),
-                ("item", Some((_, item))) => return Ok(Cow::Borrowed(item)),
-                _ => {
-                    return scope
-                        .names
-                        .get(name)
-                        .map(Cow::Borrowed)
-                        .ok_or_else(|| format!("`{name}` has no value").into());
-                }
-            },
+        Ok(match self {
+            Self::Const(value) => value.clone(),
+            Self::Name(name) => scope.get(name).ok_or_else(|| format!("`{name}` has no value"))?,
+            Self::Step(wanted) => {
+                let missing = || format!("`steps.{}.{}` has no value", wanted.step, wanted.field);
+                scope.steps.get(wanted).cloned().ok_or_else(missing)?
+            }
             Self::Field(of, key) => {
                 let key = key.eval(scope)?;
-                let missing = |why: &str| {
-                    Fault::Missing(of.path().map_or_else(String::new, |path| format!("`{}`: ", path.join("."))) + why)
+                let missing = |why: String| match of.path() {
+                    Some(path) => Fault::Missing(format!("`{}`: {why}", path.join("."))),
+                    None => Fault::Missing(why),
                 };
-                match of.eval(scope)? {
-                    Cow::Borrowed(value) => return field(value, &key).map(Cow::Borrowed).map_err(|why| missing(&why)),
-                    Cow::Owned(value) => field(&value, &key).map_err(|why| missing(&why))?.clone(),
-                }
+                scope.fuel.copy(&key)?;
+                field(&of.eval(scope)?, &key).map_err(missing)?
             }
             Self::Binary(Operator::And, left, right) => (left.is_true(scope)? && right.is_true(scope)?).into(),
             Self::Binary(Operator::Or, left, right) => (left.is_true(scope)? || right.is_true(scope)?).into(),
             Self::Binary(operator, left, right) => {
-                let (left, right) = (left.eval(scope)?, right.eval(scope)?);
-                scope.fuel.read(&left).and(scope.fuel.read(&right))?;
+                let left = left.eval(scope)?;
+                let right = right.eval(scope)?;
+                scope.fuel.read(&left)?;
+                scope.fuel.read(&right)?;
                 apply(*operator, &left, &right)?
             }
-            Self::If(parts) => return parts[if parts[0].is_true(scope)? { 1 } else { 2 }].eval(scope),
-            Self::Default(first, other) => {
-                return match first.eval(scope) {
-                    Err(Fault::Missing(_)) => other.eval(scope),
-                    Ok(value) if value.is_null() => other.eval(scope),
-                    result => result,
-                };
-            }
+            Self::If(parts) => parts[if parts[0].is_true(scope)? { 1 } else { 2 }].eval(scope)?,
+            Self::Default(first, other) => match first.eval(scope) {
+                Err(Fault::Missing(_)) => other.eval(scope)?,
+                Ok(value) if value.is_null() => other.eval(scope)?,
+                result => result?,
+            },
             Self::IsDefined(inner) => match inner.eval(scope) {
                 Err(Fault::Missing(_)) => false.into(),
                 result => result.map(|_| true)?.into(),
             },
             Self::Call(function, arguments) => {
                 let values = arguments.iter().map(|argument| argument.eval(scope)).collect::<Result<Vec<_>, _>>()?;
-                function.call(&values.iter().map(|value| &**value).collect::<Vec<_>>(), scope.fuel)?
+                function.call(&values, scope.fuel)?
             }
-            Self::List(items) => items.iter().map(|item| item.owned(scope)).collect::<Result<_, _>>()?,
+            Self::List(items) => {
+                Json::list(items.iter().map(|item| item.copied(scope)).collect::<Result<Vec<_>, _>>()?)
+            }
             Self::Map(entries) => {
-                let entry = |(key, value): &(String, Self)| Ok((key.clone(), value.owned(scope)?));
-                Value::Object(entries.iter().map(entry).collect::<Result<_, Fault>>()?)
+                let entry = |(key, value): &(String, Self)| Ok((key.clone(), value.copied(scope)?));
+                Json::map(entries.iter().map(entry).collect::<Result<Vec<_>, Fault>>()?)
             }
-        }))
+        })
     }
 }

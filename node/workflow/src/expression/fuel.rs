@@ -1,13 +1,14 @@
 //! The budget of expressions.
 
-use serde_json::Value;
+use relais_spec::json::Json;
 use std::cell::Cell;
 
-/// What all expressions of a step may read and make together. A value counts as [`VALUE_BYTES`], and its text.
-const FUEL_BYTES: usize = 96 << 20;
+/// What all expressions of a step may read and make together.
+pub(crate) const FUEL_BYTES: usize = 96 << 20;
+/// The least that a value costs, for the time to handle it.
 pub(super) const VALUE_BYTES: usize = 32;
 
-/// Limits the time and the memory of expressions.
+/// Limits the time and the memory of expressions. No operation makes much more than it has paid for.
 pub(crate) struct Fuel(Cell<usize>);
 
 impl Default for Fuel {
@@ -18,19 +19,23 @@ impl Default for Fuel {
 
 impl Fuel {
     pub(crate) fn burn(&self, bytes: usize) -> Result<(), String> {
-        let left =
-            self.0.get().checked_sub(bytes).ok_or("it needs too much time or memory; let a step do this work")?;
-        self.0.set(left);
-        Ok(())
+        let left = self.0.get().checked_sub(bytes);
+        self.0.set(left.unwrap_or(0));
+        left.map(drop).ok_or_else(|| "it needs too much time or memory; let a step do this work".to_owned())
     }
 
-    /// Pays for reading or copying a whole value.
-    pub(crate) fn read(&self, value: &Value) -> Result<(), String> {
-        self.burn(VALUE_BYTES + value.as_str().map_or(0, str::len))?;
-        match value {
-            Value::Array(items) => items.iter().try_for_each(|item| self.read(item)),
-            Value::Object(map) => map.iter().try_for_each(|(key, value)| self.burn(key.len()).and(self.read(value))),
-            _ => Ok(()),
-        }
+    /// Pays for copying a value.
+    pub(crate) fn copy(&self, value: &Json) -> Result<(), String> {
+        self.burn(value.text().len())
+    }
+
+    /// Pays for going through a value, item by item.
+    pub(crate) fn read(&self, value: &Json) -> Result<(), String> {
+        self.burn(value.text().len().max(value.count() * VALUE_BYTES))
+    }
+
+    /// Returns how much was burnt.
+    pub(crate) fn used(&self) -> usize {
+        FUEL_BYTES - self.0.get()
     }
 }

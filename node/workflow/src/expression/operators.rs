@@ -2,48 +2,57 @@
 
 use super::{Operator, Type, text_of};
 use crate::names::unknown;
-use serde_json::Value;
+use relais_spec::json::Json;
+use serde_json::Number;
 use std::cmp::Ordering;
 
 pub(super) const OUT_OF_RANGE: &str = "it divides by zero, or a number in it is too large";
+/// The error for a missing field looks for a similar name only in a map of up to so many bytes. An expression with
+/// `default` can miss a field for each of its items.
+const SEARCHED_BYTES_MAX: usize = 64 << 10;
 
 /// Returns a field of a map, or an item of a list. A negative index counts from the end.
-pub(super) fn field<'a>(of: &'a Value, key: &Value) -> Result<&'a Value, String> {
-    match (of, key) {
-        (Value::Object(map), Value::String(key)) => {
-            map.get(key).ok_or_else(|| unknown("field", key, map.keys().take(100).map(String::as_str)))
-        }
-        (Value::Array(items), Value::Number(_)) => {
-            let index = integer(key)?;
-            let found = usize::try_from(if index < 0 { index + items.len() as i64 } else { index }).ok();
-            found
-                .and_then(|index| items.get(index))
-                .ok_or_else(|| format!("a list of {} has no item {index}", items.len()))
-        }
-        _ => Err(format!("{} has no field {key}", Type::of(of).words())),
+pub(super) fn field(of: &Json, key: &Json) -> Result<Json, String> {
+    match (Type::of(of), key.as_str()) {
+        (Type::Map, Some(name)) => of.member(&name).ok_or_else(|| {
+            let searched = if of.text().len() <= SEARCHED_BYTES_MAX { 100 } else { 0 };
+            let known: Vec<_> = of.members().take(searched).map(|(known, _)| known).collect();
+            unknown("field", &name, known.iter().map(|known| &**known))
+        }),
+        (Type::List, None) if Type::of(key) == Type::Number => item(of, integer(key)?),
+        (found, _) => Err(format!("{} has no field {key:.80}", found.words())),
     }
 }
 
-pub(super) fn apply(operator: Operator, left: &Value, right: &Value) -> Result<Value, String> {
+/// Returns an item of a list. A negative index counts from the end.
+pub(super) fn item(list: &Json, index: i64) -> Result<Json, String> {
+    let count = list.count();
+    let position = usize::try_from(if index < 0 { index + count as i64 } else { index }).ok();
+    position.and_then(|position| list.item(position)).ok_or_else(|| format!("a list of {count} has no item {index}"))
+}
+
+pub(super) fn apply(operator: Operator, left: &Json, right: &Json) -> Result<Json, String> {
     operator.result(Type::of(left), Type::of(right))?;
-    Ok(match (operator, left, right) {
-        (Operator::Equal, ..) => is_equal(left, right).into(),
-        (Operator::Less, ..) => compare(left, right).is_lt().into(),
-        (Operator::LessOrEqual, ..) => compare(left, right).is_le().into(),
-        (Operator::Greater, ..) => compare(left, right).is_gt().into(),
-        (Operator::GreaterOrEqual, ..) => compare(left, right).is_ge().into(),
-        (Operator::In, _, Value::Array(items)) => items.iter().any(|item| is_equal(left, item)).into(),
-        (Operator::In, Value::String(key), Value::Object(map)) => map.contains_key(key).into(),
-        (Operator::In, Value::String(part), Value::String(whole)) => whole.contains(part).into(),
-        (Operator::Add, Value::Array(one), Value::Array(other)) => [&one[..], other].concat().into(),
-        (Operator::Concat, ..) | (Operator::Add, Value::String(_), _) => (text_of(left)? + &text_of(right)?).into(),
+    Ok(match (operator, Type::of(right)) {
+        (Operator::Equal, _) => is_equal(left, right).into(),
+        (Operator::Less, _) => compare(left, right).is_lt().into(),
+        (Operator::LessOrEqual, _) => compare(left, right).is_le().into(),
+        (Operator::Greater, _) => compare(left, right).is_gt().into(),
+        (Operator::GreaterOrEqual, _) => compare(left, right).is_ge().into(),
+        (Operator::In, Type::List) => right.items().any(|item| is_equal(left, &item)).into(),
+        (Operator::In, Type::Map) => right.member(&text_of(left)?).is_some().into(),
+        (Operator::In, _) => text_of(right)?.contains(&*text_of(left)?).into(),
+        (Operator::Add, Type::List) => Json::list(left.items().chain(right.items())),
+        (Operator::Concat, _) | (Operator::Add, Type::String) => [text_of(left)?, text_of(right)?].concat().into(),
         _ => calculate(operator, left, right)?,
     })
 }
 
-fn calculate(operator: Operator, left: &Value, right: &Value) -> Result<Value, String> {
-    if !left.is_f64() && !right.is_f64() && operator != Operator::Divide {
-        let (a, b) = (integer(left)?, integer(right)?);
+fn calculate(operator: Operator, left: &Json, right: &Json) -> Result<Json, String> {
+    let is_float = |value: &Json| value.as_number().is_some_and(|number| number.is_f64());
+    if !is_float(left) && !is_float(right) && operator != Operator::Divide {
+        let a = integer(left)?;
+        let b = integer(right)?;
         let floor = || Some(a.checked_div(b)? - i64::from(a % b != 0 && (a < 0) != (b < 0)));
         let result = match operator {
             Operator::Add => a.checked_add(b),
@@ -52,9 +61,10 @@ fn calculate(operator: Operator, left: &Value, right: &Value) -> Result<Value, S
             Operator::FloorDivide => floor(),
             _ => floor().and_then(|times| a.checked_sub(times.checked_mul(b)?)),
         };
-        return result.map(Value::from).ok_or_else(|| OUT_OF_RANGE.to_owned());
+        return result.map(Json::from).ok_or_else(|| OUT_OF_RANGE.to_owned());
     }
-    let [a, b] = [left, right].map(|number| number.as_f64().unwrap_or(f64::NAN));
+
+    let [a, b] = [left, right].map(float);
     finite(match operator {
         Operator::Add => a + b,
         Operator::Subtract => a - b,
@@ -65,22 +75,33 @@ fn calculate(operator: Operator, left: &Value, right: &Value) -> Result<Value, S
     })
 }
 
-pub(super) fn integer(value: &Value) -> Result<i64, String> {
-    value.as_i64().ok_or_else(|| format!("{:.40} is no integer of 64 bits", value.to_string()))
+pub(super) fn integer(value: &Json) -> Result<i64, String> {
+    value.text().parse().map_err(|_| format!("{value:.40} is no integer of 64 bits"))
 }
 
-pub(super) fn finite(number: f64) -> Result<Value, String> {
-    if number.is_finite() { Ok(number.into()) } else { Err(OUT_OF_RANGE.to_owned()) }
+pub(super) fn float(value: &Json) -> f64 {
+    value.as_number().and_then(|number| number.as_f64()).unwrap_or(f64::NAN)
+}
+
+pub(super) fn finite(number: f64) -> Result<Json, String> {
+    Number::from_f64(number).map(Json::from).ok_or_else(|| OUT_OF_RANGE.to_owned())
 }
 
 /// Compares two numbers or two strings.
-pub(super) fn compare(one: &Value, other: &Value) -> Ordering {
-    let whole = |value: &Value| value.as_number().and_then(serde_json::Number::as_i128);
-    let by_float = one.as_f64().partial_cmp(&other.as_f64()).unwrap_or(Ordering::Equal);
-    let exactly = whole(one).zip(whole(other)).map_or(Ordering::Equal, |(one, other)| one.cmp(&other));
-    by_float.then(exactly).then(one.as_str().cmp(&other.as_str()))
+fn compare(one: &Json, other: &Json) -> Ordering {
+    match one.as_number().zip(other.as_number()) {
+        Some((one, other)) => compare_numbers(&one, &other),
+        None => one.as_str().cmp(&other.as_str()),
+    }
 }
 
-pub(super) fn is_equal(one: &Value, other: &Value) -> bool {
-    if one.is_number() && other.is_number() { compare(one, other).is_eq() } else { one == other }
+pub(super) fn compare_numbers(one: &Number, other: &Number) -> Ordering {
+    let by_float = one.as_f64().partial_cmp(&other.as_f64()).unwrap_or(Ordering::Equal);
+    let exactly = one.as_i128().zip(other.as_i128()).map_or(Ordering::Equal, |(one, other)| one.cmp(&other));
+    by_float.then(exactly)
+}
+
+fn is_equal(one: &Json, other: &Json) -> bool {
+    let are_numbers = Type::of(one) == Type::Number && Type::of(other) == Type::Number;
+    if are_numbers { compare(one, other).is_eq() } else { one == other }
 }

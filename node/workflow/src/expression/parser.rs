@@ -1,12 +1,14 @@
 //! Parses an expression with MiniJinja, and refuses the parts of its language that workflows don't have.
 
 use super::functions::{self, Function};
-use super::{Expr, Operator};
+use super::{Expr, Operator, StepField};
 use crate::names::unknown;
 use minijinja::machinery::ast::{self, BinOpKind, CallArg, CompareOpKind, UnaryOpKind};
-use serde_json::Value;
+use relais_spec::json::Json;
+use serde_json::Number;
 
-/// The most characters of an expression, the most open brackets, and the most levels of its tree.
+/// The most characters of an expression, the most open brackets, and the most levels of its tree. Stored versions
+/// are read with these limits, so they must never shrink.
 const CHARS_MAX: usize = 1_000;
 const BRACKETS_MAX: usize = 16;
 const DEPTH_MAX: usize = 64;
@@ -31,20 +33,20 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
         return Err(TOO_LARGE.to_owned());
     }
     let inner = |tree: &ast::Expr<'_>| convert(tree, depth + 1);
-    let optional = |tree: &Option<ast::Expr<'_>>| tree.as_ref().map_or(Ok(Expr::Const(Value::Null)), inner);
+    let optional = |tree: &Option<ast::Expr<'_>>| tree.as_ref().map_or(Ok(Expr::Const(Json::default())), inner);
     Ok(match tree {
-        ast::Expr::Var(name) if name.id == "null" => Expr::Const(Value::Null),
+        ast::Expr::Var(name) if name.id == "null" => Expr::Const(Json::default()),
         ast::Expr::Var(name) => Expr::Name(name.id.to_owned()),
         ast::Expr::Const(constant) => Expr::Const(value_of(&constant.value)?),
-        ast::Expr::GetAttr(get) => Expr::Field(inner(&get.expr)?.into(), Expr::Const(get.name.into()).into()),
-        ast::Expr::GetItem(get) => Expr::Field(inner(&get.expr)?.into(), inner(&get.subscript_expr)?.into()),
+        ast::Expr::GetAttr(get) => field(inner(&get.expr)?, Expr::Const(get.name.into())),
+        ast::Expr::GetItem(get) => field(inner(&get.expr)?, inner(&get.subscript_expr)?),
         ast::Expr::Slice(slice) if slice.step.is_none() => {
             Expr::Call(&functions::SLICE, vec![inner(&slice.expr)?, optional(&slice.start)?, optional(&slice.stop)?])
         }
         ast::Expr::Slice(_) => return Err("a slice can't have a step".to_owned()),
         ast::Expr::UnaryOp(unary) => match unary.op {
             UnaryOpKind::Not => not(inner(&unary.expr)?),
-            UnaryOpKind::Neg => binary(Operator::Subtract, Expr::Const(0.into()), inner(&unary.expr)?),
+            UnaryOpKind::Neg => binary(Operator::Subtract, Expr::Const(0_i64.into()), inner(&unary.expr)?),
         },
         ast::Expr::BinOp(both) => of_operator(&both.op, inner(&both.left)?, inner(&both.right)?)?,
         ast::Expr::Compare(chain) => match &chain.ops[..] {
@@ -63,7 +65,7 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
         ast::Expr::Test(test) => match test.name {
             "defined" => Expr::IsDefined(inner(&test.expr)?.into()),
             "undefined" => not(Expr::IsDefined(inner(&test.expr)?.into())),
-            "none" | "null" => binary(Operator::Equal, inner(&test.expr)?, Expr::Const(Value::Null)),
+            "none" | "null" => binary(Operator::Equal, inner(&test.expr)?, Expr::Const(Json::default())),
             other => return Err(unknown("test", other, ["defined", "undefined", "none"])),
         },
         ast::Expr::Call(called) => match (&called.expr, &called.args[..]) {
@@ -75,24 +77,33 @@ fn convert(tree: &ast::Expr<'_>, depth: usize) -> Result<Expr, String> {
         ast::Expr::List(list) => Expr::List(list.items.iter().map(inner).collect::<Result<_, _>>()?),
         ast::Expr::Tuple(list) => Expr::List(list.items.iter().map(inner).collect::<Result<_, _>>()?),
         ast::Expr::Map(map) => {
-            let entry = |(key, value)| match inner(key)? {
-                Expr::Const(Value::String(key)) => Ok((key, inner(value)?)),
-                _ => Err("the keys of a map must be strings in quotes".to_owned()),
+            let entry = |(key, value)| match inner(key)?.as_string() {
+                Some(key) => Ok((key, inner(value)?)),
+                None => Err("the keys of a map must be strings in quotes".to_owned()),
             };
             Expr::Map(map.keys.iter().zip(&map.values).map(entry).collect::<Result<_, _>>()?)
         }
     })
 }
 
-fn value_of(constant: &minijinja::Value) -> Result<Value, String> {
+fn value_of(constant: &minijinja::Value) -> Result<Json, String> {
     match constant.kind() {
-        minijinja::value::ValueKind::String => Ok(constant.as_str().into()),
+        minijinja::value::ValueKind::String => Ok(constant.as_str().unwrap_or_default().into()),
         minijinja::value::ValueKind::Bool => Ok(constant.is_true().into()),
         minijinja::value::ValueKind::Number if constant.is_integer() => {
-            constant.as_i64().map(Value::from).ok_or_else(|| "a number in it is too large".to_owned())
+            constant.as_i64().map(Json::from).ok_or_else(|| "a number in it is too large".to_owned())
         }
-        minijinja::value::ValueKind::Number => Ok(f64::try_from(constant.clone()).ok().into()),
-        _ => Ok(Value::Null),
+        minijinja::value::ValueKind::Number => {
+            Ok(f64::try_from(constant.clone()).ok().and_then(Number::from_f64).map(Json::from).unwrap_or_default())
+        }
+        _ => Ok(Json::default()),
+    }
+}
+
+fn field(of: Expr, key: Expr) -> Expr {
+    match (of.path().as_deref(), key.as_string()) {
+        (Some([root, step]), Some(field)) if root == "steps" => Expr::Step(StepField { step: step.clone(), field }),
+        _ => Expr::Field(of.into(), key.into()),
     }
 }
 
@@ -160,6 +171,6 @@ fn call(function: &'static Function, first: Expr, given: &[CallArg<'_>], depth: 
     if arguments[..function.required].iter().any(Option::is_none) {
         return Err(wrong());
     }
-    let rest = arguments.into_iter().map(|argument| argument.unwrap_or(Expr::Const(Value::Null)));
+    let rest = arguments.into_iter().map(|argument| argument.unwrap_or(Expr::Const(Json::default())));
     Ok(Expr::Call(function, [first].into_iter().chain(rest).collect()))
 }

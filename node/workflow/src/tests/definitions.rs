@@ -75,7 +75,7 @@ fn a_value_chooses_no_code_host_or_right() {
 fn a_folder_to_watch_is_checked() {
     let errors = |params: &Value, files: &Value| {
         let text = json!({"workflow": "w", "params": params, "on": {"files": files}, "steps": {"a": {"run": "true"}}});
-        crate::Workflow::parse(text.to_string().as_bytes(), None)
+        crate::check(text.to_string().as_bytes(), None)
             .err()
             .map(|error| crate::definition::summary(error.errors_under("")))
     };

@@ -1,16 +1,16 @@
 //! The values of expressions, and how their places escape them.
 
-use crate::expression::{Fuel, Names, Scope, Uses};
-use crate::template::{Compiler, Place};
-use serde_json::{Map, Value, json};
+use crate::expression::{Fuel, Scope};
+use crate::template::{Place, Template};
+use relais_spec::json::Json;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 fn render(text: &str, place: Place, body: &Value) -> Result<Value, String> {
-    let (names, mut errors) = (Names { roots: &["body"], params: &[], step: &|_| Err(String::new()) }, Vec::new());
-    let mut compiler = Compiler { names, place: &|_| Ok(place), uses: &mut Uses::default(), errors: &mut errors };
-    let template = compiler.compile(&text.into(), &[]);
-    errors.pop().map_or(Ok(()), |error| Err(error.detail))?;
-    let names = Map::from_iter([("body".to_owned(), body.clone())]);
-    template.render(Some(Scope { names: &names, item: None, fuel: &Fuel::default() }))
+    let scope =
+        Scope { names: &[("body", Json::of(body))], steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() };
+    let value = Template::parse(text.into(), &[], &|_| place)?.render(Some(scope))?;
+    Ok(serde_json::from_str(value.text()).expect("JSON"))
 }
 
 fn value(expression: &str) -> Result<Value, String> {
@@ -29,6 +29,10 @@ fn expressions_have_the_values_of_json() {
         ("range(5) | batch(2) | last", json!([4])),
         ("{'a': {'b': '}}'}}", json!({"a": {"b": "}}"}})),
         ("body.missing is defined", json!(false)),
+        ("[10, 9.5, -1, 10] | unique | sort", json!([-1, 9.5, 10])),
+        (r#"['a#', 'a"', 'B'] | sort | join('\\')"#, json!(r#"B\a"\a#"#)),
+        ("([1] + [] + [[2]])[1:] == [[2]] and {'b': 1, 'a': 2} in [{'a': 2, 'b': 1}]", json!(true)),
+        ("[{'ok': true}, {'ok': false}] | rejectattr('ok') | tojson", json!(r#"[{"ok":false}]"#)),
     ] {
         assert_eq!(value(expression), Ok(expected), "{expression}");
     }

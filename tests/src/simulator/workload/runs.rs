@@ -17,7 +17,7 @@ use relais_protocol::record::{Record, Submit};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
 use relais_workflow::state::{Progress, StepState};
-use relais_workflow::{Workflow, rounds};
+use relais_workflow::{ValidWorkflow, check, rounds};
 use serde_json::{Map, Value, json};
 
 /// Makes these random numbers independent of all others.
@@ -34,7 +34,7 @@ pub(crate) struct PlannedRun {
     cancel_at: Option<u64>,
     /// The steps as they are written. The checkers read these, and not what the product makes of them.
     steps: Map<String, Value>,
-    workflow: Workflow,
+    workflow: ValidWorkflow,
 }
 
 /// Returns the runs of a seed.
@@ -50,7 +50,7 @@ fn any_run(rng: &mut Rng) -> PlannedRun {
         steps.insert(format!("s{number}"), step);
     }
     let text = json!({"workflow": "w", "defaults": {"retry": {"max_lost": 50}}, "steps": steps}).to_string();
-    let workflow = Workflow::parse(text.as_bytes(), None).unwrap_or_else(|error| panic!("{text}: {error:?}"));
+    let workflow = check(text.as_bytes(), None).unwrap_or_else(|error| panic!("{text}: {error:?}"));
     let at = rng.range(1_000, 7_000);
     let cancel_at = rng.chance(15).then(|| at + rng.range(0, 3_000));
     PlannedRun { id: JobId::v7(node::wall(at, 0).0, rng.next_u128()), at, cancel_at, steps, workflow }
@@ -89,7 +89,8 @@ impl PlannedRun {
         let source = || ledger;
         if run.state.is_terminal() {
             let goes_on = run.state.name() != StateName::Succeeded && run.rerun < ROUNDS_MAX && !is_healed;
-            let next = rounds::next(&source, &run, &self.workflow, &self.workflow, &[]).filter(|_| goes_on);
+            let definition = &self.workflow.definition;
+            let next = rounds::next(&source, &run, definition, definition, &[]).filter(|_| goes_on);
             let change = next.map(|rounds| RunChange::Continue([Field::Rounds(rounds)].into_iter().collect()));
             let record = |change| RunRecord { run: run.id, round: run.rerun, cancels: run.cancels(), change };
             return change.map(|change| Record::Run(Box::new(record(change)))).into_iter().collect();
@@ -97,7 +98,7 @@ impl PlannedRun {
         if run.rerun == 0 && run.cancel.is_none() && self.cancel_at.is_some_and(|at| at <= now) {
             return vec![Record::Cancel { job: run.id, reason: "enough".to_owned() }];
         }
-        let approvals = self.workflow.steps.iter().filter(|step| step.kind == APPROVAL);
+        let approvals = self.workflow.definition.steps.iter().filter(|step| step.kind == APPROVAL);
         let asking = approvals.map(|step| StepState::read(ledger, &run, step)).filter(|s| s.progress == Progress::Open);
         let answer = |job: Job| {
             let is_approved = !(now / 1_000).is_multiple_of(4);

@@ -1,0 +1,82 @@
+//! The places in a job that may have an expression. A value must not choose what runs, where, or with which rights.
+
+use crate::definition::job;
+use crate::template::{OPEN, Place};
+use relais_spec::json::Json;
+
+/// The programs whose first argument that is no option is code, or the name of a file with code.
+const INTERPRETERS: [&str; 14] =
+    ["sh", "bash", "dash", "zsh", "ksh", "ash", "fish", "pwsh", "python", "perl", "ruby", "node", "php", "awk"];
+/// The programs that may take any argument as code, or start it as a program.
+const TAKE_ANY_CODE: [&str; 7] = ["ssh", "su", "eval", "psql", "mysql", "mariadb", "sqlite"];
+/// The programs that start another one.
+const WRAPPERS: [&str; 7] = ["env", "sudo", "nice", "nohup", "timeout", "xargs", "exec"];
+
+const AS_CODE: &str = "a value here would become code; put the expression into `env`, and use the variable in quotes";
+
+/// The job of a step, as far as it decides where expressions may stand.
+pub(super) struct JobPlaces {
+    kind: &'static str,
+    /// For each position in the command and for the one after it: whether an argument there would be a program or code.
+    is_code_at: Vec<bool>,
+    has_json_text: bool,
+}
+
+impl JobPlaces {
+    pub(super) fn of(kind: &'static str, payload: &Json) -> Self {
+        let command: Vec<String> =
+            payload.get("command").items().map(|word| word.as_str().unwrap_or_default().into()).collect();
+        let has_json_text = payload.get("body").as_str().is_some_and(|text| text.trim_start().starts_with(['{', '[']));
+        Self { kind, is_code_at: code_positions(&command), has_json_text }
+    }
+
+    /// Returns the kind of a place in the job, or why it can't have an expression.
+    pub(super) fn allow(&self, path: &[&str]) -> Result<Place, &'static str> {
+        let is_code_at = |position: &str| {
+            position.parse().map_or(true, |position: usize| self.is_code_at.get(position) != Some(&false))
+        };
+        match (self.kind, path) {
+            ("run", ["payload", "command", ..]) => Err(
+                "a script can't have an expression, because its value would become code; put it into `env`, and use the variable in quotes",
+            ),
+            ("command", ["payload", "command", "0"]) => Err("an expression can't choose the program"),
+            ("command", ["payload", "command", position]) if is_code_at(position) => Err(AS_CODE),
+            ("command", ["payload", "stdin"]) if self.is_code_at.last() == Some(&true) => Err(AS_CODE),
+            ("http", ["payload", "headers", name]) if name.eq_ignore_ascii_case("host") => {
+                Err("an expression can't choose the host")
+            }
+            ("http", ["payload", "body"]) if self.has_json_text => {
+                Err("a value could break out of this JSON text; write the body as a map")
+            }
+            (_, ["payload", "env" | "headers" | "stdin" | "url", _, ..]) => {
+                job::place(self.kind, path).ok_or("an expression can't stand in the reference to a secret")
+            }
+            _ => job::place(self.kind, path).ok_or(
+                "can't have an expression, because a value must not choose what runs, where, or with which rights",
+            ),
+        }
+    }
+}
+
+/// Returns for each position in a command, and for the one after it, whether an argument there would be a program or code.
+fn code_positions(command: &[String]) -> Vec<bool> {
+    // Whether an earlier word is such a program, and still waits for its code.
+    let mut takes_any_code = false;
+    let mut interpreter_waits = false;
+    let mut wrapper_waits = false;
+
+    let mut positions = vec![true];
+    for word in command {
+        let file = word.rsplit('/').next().unwrap_or_default();
+        let program = file.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+        // The value of `-o` is the only one that shells commonly get before their code.
+        let is_option = word.starts_with(['-', '+']) || word.contains('=') || word == "pipefail";
+        let is_setting = is_option || word.contains(OPEN) || word.starts_with(|c: char| c.is_ascii_digit());
+
+        takes_any_code |= TAKE_ANY_CODE.contains(&program);
+        interpreter_waits = interpreter_waits && is_option || INTERPRETERS.contains(&program);
+        wrapper_waits = wrapper_waits && is_setting || WRAPPERS.contains(&program);
+        positions.push(takes_any_code || interpreter_waits || wrapper_waits);
+    }
+    positions
+}

@@ -1,0 +1,78 @@
+//! Checks the fields `on.schedule`, `on.webhook` and `alert`.
+
+use super::expressions::{Names, check_value};
+use super::fields::{ERRORS_MAX, check_fields, member_pointer, only};
+use crate::definition::Workflow;
+use crate::names::unknown;
+use crate::params::{self, Param};
+use crate::template::Place;
+use relais_protocol::document::SecretRef;
+use relais_protocol::fields::Field;
+use relais_protocol::schedule::Schedule;
+use relais_protocol::time::UnixMs;
+use relais_spec::fields::{FieldErrors, push};
+use relais_spec::json::Json;
+use relais_spec::{Cause, SpecError};
+
+/// The fields that a workflow shares with schedules.
+const OF_SCHEDULE: [&str; 8] =
+    ["cron", "every", "time_zone", "skip_dates", "missed", "overlap", "start_deadline", "random_delay"];
+
+/// Returns the schedule of a workflow, whose name and job are still to be set.
+pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut FieldErrors) -> Option<Schedule> {
+    let given = workflow.times.fields();
+    check_fields(given, "/on/schedule", &[&OF_SCHEDULE[..], &["params"]].concat(), errors);
+
+    let times = if given.is_null() { Json::map([("cron", "* * * * *".into())]) } else { only(given, &OF_SCHEDULE) };
+    let job = Json::map([("kind", "noop".into()), ("payload", Json::map::<&str>([]))]);
+    let body = times.with("alert", alert.clone()).with("job", job);
+
+    // A file can still be applied when the last of its times has passed.
+    let mut schedule = match relais_spec::schedule::check(body.text().as_bytes(), "a", UnixMs(0)) {
+        Ok(valid) => valid.set.schedule,
+        Err(error) => {
+            let (of_alert, of_times) =
+                error.errors_under("").into_iter().partition(|error| error.pointer.starts_with("/alert"));
+            errors.extend::<FieldErrors>(of_alert);
+            errors.extend(SpecError::Fields(Cause::Invalid, of_times).errors_under("/on/schedule"));
+            return None;
+        }
+    };
+
+    let values = given.get("params");
+    if given.is_null() {
+        schedule.cron.clear();
+    } else if !values.is_null() && !values.is_map() {
+        push(errors, "/on/schedule/params", "must be a map");
+    } else {
+        match params::resolve(&workflow.params, &values) {
+            Ok(values) => schedule.job.fields.set(Field::Params(values.to_string())),
+            Err(wrong) => errors.extend(SpecError::Fields(Cause::Invalid, wrong).errors_under("/on/schedule")),
+        }
+    }
+    Some(schedule)
+}
+
+pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErrors) {
+    const AT_PARAMS: &str = "/on/webhook/params";
+    check_fields(fields, "/on/webhook", &["secret", "params"], errors);
+
+    let given = fields.get("params");
+    let known = || params.iter().map(|param| param.name.as_str());
+    for (name, _) in given.members().filter(|(name, _)| !known().any(|known| known == name)).take(ERRORS_MAX) {
+        push(errors, &member_pointer(AT_PARAMS, &name), &unknown("parameter", &name, known()));
+    }
+    if !given.is_null() && !given.is_map() {
+        push(errors, AT_PARAMS, "must be a map");
+    }
+    for param in params.iter().filter(|param| param.default.is_none() && given.given(&param.name).is_none()) {
+        push(errors, AT_PARAMS, &format!("needs `{}`, which has no default", param.name));
+    }
+
+    let names = Names { roots: &["body"], params, step: &|_| Err(String::new()) };
+    errors.extend(check_value(&given, &["on", "webhook", "params"], names, &|_| Ok(Place::Json)));
+
+    if !SecretRef::parse(fields.get("secret").text()).is_some_and(|named| named.prefix.is_empty() && !named.file) {
+        push(errors, "/on/webhook/secret", "must name the secret that signs the requests, like {secret: partner-hook}");
+    }
+}

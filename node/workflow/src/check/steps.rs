@@ -1,0 +1,240 @@
+//! Checks the steps of a new definition, and their defaults.
+
+use super::expressions::{Names, check_value, known_type};
+use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
+use super::places::JobPlaces;
+use crate::definition::job::{KINDS, OF_JOB, OF_PROCESS, WrittenJob, fits};
+use crate::definition::{Need, Step, Workflow};
+use crate::expression::Type;
+use crate::names::unknown;
+use crate::template::Place;
+use relais_protocol::group::MEMBERS_MAX;
+use relais_protocol::spec::COPY;
+use relais_protocol::workflow::APPROVAL;
+use relais_spec::fields::{FieldErrors, push};
+use relais_spec::job::{ValidSpec, check_single, path_error};
+use relais_spec::json::Json;
+use relais_spec::{Cause, SpecError, Warning};
+use std::collections::BTreeSet;
+
+/// No further step is checked after so many errors, and none gets warnings after so many of those.
+const FINDINGS_MAX: usize = 2_000;
+/// The fields that only steps have.
+const OF_STEP: [&str; 8] =
+    ["description", "needs", "if", "for_each", "parallel", "max_failures", "allow_failure", "keep"];
+/// The fields of jobs that steps don't have, and what stands in their place.
+const REPLACED: [(&str, &str); 4] = [
+    ("depends_on", "only `needs` orders the steps"),
+    ("on_complete", "add a step with `needs: {NAME: finished}`"),
+    ("idempotency_key", "a step is submitted only once anyway; remove it"),
+    ("alert", "the workflow reports its steps; put it beside `steps`"),
+];
+/// A variable with one of these words in its name should be a secret.
+const PRIVATE_WORDS: [&str; 5] = ["PASSWORD", "SECRET", "TOKEN", "API_KEY", "AUTHORIZATION"];
+
+pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut FieldErrors) {
+    check_known_fields(defaults, "/defaults", &[&OF_PROCESS[..], &OF_JOB].concat(), errors);
+
+    // A mistake in the defaults is found with each step.
+    let mut seen = BTreeSet::new();
+    for step in &workflow.steps {
+        let mut found = Vec::new();
+        check(workflow, step, &mut found);
+        errors.extend(found.into_iter().filter(|error| seen.insert((error.pointer.clone(), error.detail.clone()))));
+        if errors.len() > FINDINGS_MAX {
+            return;
+        }
+    }
+}
+
+fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
+    let pointer = member_pointer("/steps", &step.name);
+    check_name(&step.name, &pointer, errors);
+
+    let errors_before = errors.len();
+    check_known_fields(&step.own, &pointer, &[&KINDS[..], &OF_STEP, &OF_PROCESS, &OF_JOB].concat(), errors);
+    if KINDS.into_iter().filter(|kind| step.own.given(kind).is_some()).count() != 1 {
+        // An unknown field is probably its misspelt kind.
+        if errors.len() == errors_before {
+            push(errors, &pointer, &format!("must have exactly one of {}", KINDS.join(", ")));
+        }
+        return;
+    }
+
+    let job = step.written_job();
+    check_work(step, &pointer, errors);
+    check_expressions(workflow, step, &job, &pointer, errors);
+    check_counts(step, &pointer, errors);
+    check_together(step, &job, &pointer, errors);
+}
+
+fn check_known_fields(value: &Json, pointer: &str, known: &[&str], errors: &mut FieldErrors) {
+    let mut found = Vec::new();
+    check_fields(value, pointer, known, &mut found);
+    for error in &mut found {
+        if let Some((_, advice)) = REPLACED.iter().find(|(field, _)| error.pointer == member_pointer(pointer, field)) {
+            error.detail = format!("is not for steps: {advice}");
+        }
+    }
+    errors.extend(found);
+}
+
+/// Checks the field that says what a step does, and refuses the fields that such a step can't have.
+fn check_work(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let kind = step.kind;
+    let work = step.own.get(kind);
+    let at_work = format!("{pointer}/{kind}");
+    match kind {
+        "run" if !work.is_string() => {
+            push(errors, &at_work, "must be a script; for a list of arguments, use `command`")
+        }
+        "run" | "command" => {}
+        APPROVAL => check_approval(&work, &at_work, errors),
+        "task" if work.is_string() => {}
+        _ if !work.is_map() => push(errors, &at_work, "must be a map"),
+        _ => {}
+    }
+
+    for field in OF_PROCESS.into_iter().chain(OF_JOB) {
+        if step.own.given(field).is_some() && !fits(kind, field) {
+            push(errors, &format!("{pointer}/{field}"), &format!("is not for a step with `{kind}`; remove it"));
+        }
+    }
+}
+
+fn check_approval(work: &Json, pointer: &str, errors: &mut FieldErrors) {
+    check_fields(work, pointer, &["text", "by", "timeout"], errors);
+    if !work.get("text").is_string() {
+        push(errors, &format!("{pointer}/text"), "must be the question that a person answers");
+    }
+
+    let are_names = |by: Json| by.item(0).is_some() && by.items().all(|name| name.is_string());
+    if !work.given("by").is_none_or(are_names) {
+        let why = "must be a list with the names of tokens; without it, any token may answer";
+        push(errors, &format!("{pointer}/by"), why);
+    }
+}
+
+fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer: &str, errors: &mut FieldErrors) {
+    let earlier_step = |name: &str| match workflow.steps.iter().position(|other| other.name == name) {
+        Some(other) if step.before[other] => Ok(workflow.steps[other].has_items),
+        Some(_) => Err(format!("the step `{name}` does not come before this one; add it to `needs`")),
+        None => Err(unknown("step", name, workflow.steps.iter().map(|other| other.name.as_str()))),
+    };
+    let names = Names { roots: &["params", "run", "steps"], params: &workflow.params, step: &earlier_step };
+
+    for (field, needed) in [("if", Type::Boolean), ("for_each", Type::List)] {
+        let Some(value) = step.own.given(field) else { continue };
+        let mut found = check_value(&value, &[field], names, &|_| Ok(Place::Json));
+        if found.is_empty()
+            && let Some(Err(why)) = known_type(&value, names).map(|known| known.require(needed))
+        {
+            push(&mut found, &format!("/{field}"), &format!("{why}; write the whole value as one `${{{{ … }}}}`"));
+        }
+        errors.extend(SpecError::Fields(Cause::Invalid, found).errors_under(pointer));
+    }
+
+    let places = JobPlaces::of(step.kind, &job.payload);
+    let with_item = Names { roots: &["params", "run", "steps", "item", "index"], ..names };
+    let in_payload = if step.has_list() { with_item } else { names };
+    let mut found = check_value(&job.rest, &[], names, &|path| places.allow(path));
+    found.extend(check_value(&job.payload, &["payload"], in_payload, &|path| places.allow(path)));
+    errors.extend(step.locate(SpecError::Fields(Cause::Invalid, found)).errors_under(""));
+}
+
+fn check_counts(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    for (field, least) in [("parallel", 1), ("max_failures", 0)] {
+        let is_valid = step.has_list() && step.count(field).is_some_and(|count| (least..=MEMBERS_MAX).contains(&count));
+        if step.own.given(field).is_some() && !is_valid {
+            let why = format!("must be an integer from {least} to {MEMBERS_MAX}, beside `for_each`");
+            push(errors, &format!("{pointer}/{field}"), &why);
+        }
+    }
+}
+
+/// Refuses fields that have the wrong type, or that contradict each other.
+fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut FieldErrors) {
+    let mut refuse = |field: &str, why: &str| push(errors, &format!("{pointer}/{field}"), why);
+    let keep = step.keep();
+
+    if step.own.given("allow_failure").is_some_and(|value| value.as_bool().is_none()) {
+        refuse("allow_failure", "must be true or false");
+    }
+    if step.own.given("keep").is_some_and(|value| !value.is_list()) {
+        refuse("keep", "must be a list of files and folders");
+    }
+    if !keep.is_empty() && !step.has_folder() {
+        refuse("keep", "is only for a step with `run` or `command`, and without `cwd`");
+    }
+    if step.has_list() && step.kind == APPROVAL {
+        refuse("for_each", "is not for an approval");
+    }
+    if step.has_list() && job.rest.given("array").is_some() {
+        refuse("for_each", "can't be combined with `array`");
+    }
+    if step.has_list() && step.count("parallel").is_some() && job.rest.given("concurrency").is_some() {
+        refuse("parallel", "can't be combined with `concurrency`");
+    }
+
+    let wrong_paths = keep.iter().enumerate().filter_map(|(at, path)| Some((at, kept_path_error(path)?)));
+    for (at, why) in wrong_paths.take(ERRORS_MAX) {
+        refuse(&format!("keep/{at}"), why);
+    }
+}
+
+fn kept_path_error(path: &str) -> Option<&'static str> {
+    if path.contains(['*', '$']) {
+        return Some("must be a plain name; to keep several files, keep their folder");
+    }
+    path_error(path.trim_end_matches('/'))
+}
+
+/// Returns the job of a step with a harmless value for each expression, checked like a submit.
+///
+/// # Errors
+/// The places in the job. See [`Step::locate`].
+pub fn sample_job(step: &Step) -> Result<ValidSpec, SpecError> {
+    let invalid = |why: String| SpecError::field(Cause::Invalid, "/payload", why);
+    let template = step.job_template().map_err(invalid)?;
+    let mut job = template.render_without_payload(None).map_err(invalid)?;
+    job.payload = template.payload.render(None).map_err(invalid)?;
+    if step.has_list() {
+        job.rest = job.rest.with("array", Json::map([("count", 1_i64.into())]));
+    }
+
+    let valid = check_single(job.into_json().text().as_bytes(), None)?;
+    if step.kind == COPY && relais_copy_spec::increments_identity(&valid.spec.payload).is_some() {
+        let why = "continues where its last run has ended, which only a schedule remembers; use `run.date` in its path";
+        return Err(invalid(why.to_owned()));
+    }
+    Ok(valid)
+}
+
+/// Returns the values that may be mistakes.
+pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for step in steps {
+        let may_fail = |(other, need): &&(usize, Need)| steps[*other].allow_failure && *need == Need::Succeeded;
+        if let Some((other, _)) = step.needs.iter().find(may_fail) {
+            let other = &steps[*other].name;
+            let detail = format!(
+                "if `{other}` fails, this step is skipped and the run still succeeds; to go on, write `needs: {{{other}: finished}}`"
+            );
+            warnings.push(Warning::new(&format!("/steps/{}/needs", step.name), detail));
+        }
+
+        let payload = step.written_job().payload;
+        for field in ["env", "headers"] {
+            for (name, value) in payload.get(field).members() {
+                let is_private = PRIVATE_WORDS.iter().any(|word| name.to_uppercase().contains(word));
+                if value.is_string() && is_private && warnings.len() < FINDINGS_MAX {
+                    let detail = "everybody who may read the workflow sees this value; write `{secret: NAME}`";
+                    let in_job = member_pointer(&format!("/payload/{field}"), &name);
+                    warnings.push(Warning::new(&step.pointer(&in_job), detail));
+                }
+            }
+        }
+    }
+    warnings.dedup_by(|one, other| one.pointer == other.pointer);
+    warnings
+}
