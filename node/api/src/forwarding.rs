@@ -8,6 +8,7 @@ use crate::backend::{ForwardedHead, ForwardedRequest};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{CallerDetails, Request};
 use crate::http::response::{Body, HandlerResult, Response};
+use crate::http::response_memory::Reservation;
 use crate::{Api, audit};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
@@ -17,14 +18,21 @@ use std::io;
 
 /// The maximum size of a forwarded response that is not a stream.
 const COMPLETE_BODY_BYTES_MAX: usize = 64 << 20;
+/// A longer one waits for memory.
+const UNRESERVED_BYTES_MAX: usize = 2 << 20;
 
 /// Forwards `request` to another node and returns its response.
 pub(crate) async fn forward(api: &Api, request: &Request) -> HandlerResult {
     let forwarded = api.backend.forward_request(forwarded_request(api, request)).await?;
     let ForwardedHead { status, content_type, headers, stale_ms, whole } = forwarded.head;
-    let body = if whole { read_complete_body(forwarded.body).await? } else { Body::Stream(forwarded.body) };
+    let (body, reservation) = if whole {
+        read_complete_body(api, request, forwarded.body).await?
+    } else {
+        (Body::Stream(forwarded.body), None)
+    };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
-    let mut response = Response::new(status, "application/json", body).with_staleness(stale_ms);
+    let mut response =
+        Response::new(status, "application/json", body).with_reservation(reservation).with_staleness(stale_ms);
     if let Ok(content_type) = HeaderValue::from_str(&content_type) {
         response.content_type = content_type;
     }
@@ -54,7 +62,11 @@ fn forwarded_request(api: &Api, request: &Request) -> ForwardedRequest {
     }
 }
 
-async fn read_complete_body(mut pieces: stream::BoxStream<'static, io::Result<Bytes>>) -> Result<Body, Problem> {
+async fn read_complete_body(
+    api: &Api,
+    request: &Request,
+    mut pieces: stream::BoxStream<'static, io::Result<Bytes>>,
+) -> Result<(Body, Option<Reservation>), Problem> {
     let broken = |error: io::Error| {
         Problem::new(
             ProblemKind::NotReady,
@@ -62,14 +74,19 @@ async fn read_complete_body(mut pieces: stream::BoxStream<'static, io::Result<By
         )
     };
     let mut whole = BytesMut::new();
+    let mut reservation = None;
     while let Some(piece) = pieces.try_next().await.map_err(broken)? {
         if whole.len() + piece.len() > COMPLETE_BODY_BYTES_MAX {
             let detail = "the response is too large to be forwarded. Request less data, or send the request to a voter";
             return Err(Problem::new(ProblemKind::TooLarge, detail));
         }
+        // Only a read may be refused for lack of memory. A change has already happened.
+        if whole.len() + piece.len() > UNRESERVED_BYTES_MAX && reservation.is_none() && request.method == "GET" {
+            reservation = Some(api.response_memory.reserve().await?);
+        }
         whole.extend_from_slice(&piece);
     }
-    Ok(Body::Complete(whole.freeze()))
+    Ok((Body::Complete(whole.freeze()), reservation))
 }
 
 impl Api {

@@ -7,8 +7,10 @@ use relais_protocol::record::{BATCH_BYTES_MAX, Record};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, step_ids};
 use relais_tests::runs_in_memory::RunsInMemory;
-use relais_workflow::{Workflow, check, failure_in_place_of, sample_job};
+use relais_workflow::{Driver, Workflow, check, failure_in_place_of, sample_job};
 use serde_json::{Value, json};
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 fn start(cluster: &mut RunsInMemory, steps: &Value) -> JobId {
     let text = json!({"workflow": "w", "steps": steps}).to_string();
@@ -99,7 +101,7 @@ fn a_failure_takes_the_place_of_a_refused_job_or_group() {
         }),
     );
 
-    let refused = relais_workflow::Driver::default().decide(&|| &cluster.ledger);
+    let refused = Driver::default().decide(&|| &cluster.ledger);
     cluster.apply(refused.iter().filter_map(|record| failure_in_place_of(record, "it is too long")).collect());
     cluster.settle(|_| "null".to_owned());
 
@@ -109,6 +111,26 @@ fn a_failure_takes_the_place_of_a_refused_job_or_group() {
     }
     assert_eq!(step(&cluster, run, "handler").state.name(), StateName::Succeeded);
     assert_eq!(job(&cluster, run).state.name(), StateName::Failed);
+}
+
+#[test]
+fn a_panic_fails_only_the_run_that_was_being_decided() {
+    let mut cluster = RunsInMemory::default();
+    let runs = [(); 2].map(|()| start(&mut cluster, &json!({"a": {"run": ":"}})));
+
+    // The first two reads find the open runs.
+    let reads = Cell::new(0);
+    let source = || {
+        assert!(reads.replace(reads.get() + 1) < 3, "a planted panic");
+        &cluster.ledger
+    };
+    let mut driver = Driver::default();
+    assert!(catch_unwind(AssertUnwindSafe(|| driver.decide(&source))).is_err());
+
+    let failure = driver.fail_current_run(&|| &cluster.ledger).expect("a record");
+    cluster.apply(vec![failure]);
+    cluster.settle(|_| "null".to_owned());
+    assert_eq!(runs.map(|run| job(&cluster, run).state.name()), [StateName::Failed, StateName::Succeeded]);
 }
 
 #[test]

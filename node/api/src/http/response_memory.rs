@@ -3,7 +3,9 @@
 
 use crate::http::problem::{Problem, ProblemKind};
 use bytes::Bytes;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -12,30 +14,45 @@ use tokio::time::timeout;
 const BUDGET_BYTES: u32 = 192 << 20;
 /// What a response reserves while its size is not known. Pages of jobs and of runs, and the parts of a run, are shorter.
 const RESERVED_BYTES: u32 = 64 << 20;
-/// How long a request waits for memory.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A request gives up if no other one has got memory for so long.
+const STALL_MAX: Duration = Duration::from_secs(60);
 
-/// The bytes that are free.
+/// The budget. Its clones share it.
 #[derive(Clone)]
-pub(crate) struct ResponseMemory(Arc<Semaphore>);
+pub(crate) struct ResponseMemory {
+    free: Arc<Semaphore>,
+    /// Counts the reservations.
+    granted: Arc<AtomicU64>,
+}
 
 /// Memory for one response. It is free again when this is dropped.
 pub(crate) struct Reservation(OwnedSemaphorePermit);
 
 impl Default for ResponseMemory {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(BUDGET_BYTES as usize)))
+        Self { free: Arc::new(Semaphore::new(BUDGET_BYTES as usize)), granted: Arc::default() }
     }
 }
 
 impl ResponseMemory {
     /// Waits for its turn to make a large response.
     pub(crate) async fn reserve(&self) -> Result<Reservation, Problem> {
-        let waited = timeout(WAIT_MAX, self.0.clone().acquire_many_owned(RESERVED_BYTES)).await;
-        waited.ok().and_then(Result::ok).map(Reservation).ok_or_else(|| {
-            let detail = "this node is sending too many large responses at once; send the request again in a moment";
-            Problem::new(ProblemKind::NotReady, detail).retry_after(1)
-        })
+        let mut turn = pin!(self.free.clone().acquire_many_owned(RESERVED_BYTES));
+        loop {
+            let granted = self.granted.load(Ordering::Relaxed);
+            match timeout(STALL_MAX, &mut turn).await {
+                Ok(Ok(permit)) => {
+                    self.granted.fetch_add(1, Ordering::Relaxed);
+                    return Ok(Reservation(permit));
+                }
+                Err(_) if self.granted.load(Ordering::Relaxed) != granted => {}
+                _ => {
+                    let detail =
+                        "this node is sending too many large responses at once; send the request again in a moment";
+                    return Err(Problem::new(ProblemKind::NotReady, detail).retry_after(1));
+                }
+            }
+        }
     }
 }
 

@@ -126,10 +126,10 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
     let mut documents = Vec::new();
 
     for entry in crontab::read(text, has_users)? {
-        let mut document = format!("# {}\n", one_line(lines[entry.line - 1]));
+        let mut document = comment(lines[entry.line - 1]);
         let mut warn = |what: &str| {
             machine.warn(entry.line, what);
-            document += &format!("# {}\n", one_line(what));
+            document += &comment(what);
         };
         let Some(cron) = &entry.cron else {
             warn(
@@ -152,6 +152,11 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
         documents.push(document + &writer::write(&yaml::read(&json).map_err(wrong)?[0]));
     }
     Ok(documents)
+}
+
+/// Returns a line with a YAML comment. A comment has no escapes, so it loses the characters that YAML forbids.
+fn comment(text: &str) -> String {
+    format!("# {}\n", one_line(text).replace(['\u{feff}', '\u{fffe}', '\u{ffff}'], ""))
 }
 
 impl Crontab {

@@ -3,12 +3,11 @@
 use super::Json;
 use serde_json::Value;
 
-/// The levels whose lists and maps are always complete: the value itself, and its fields.
-const COMPLETE_LEVELS: usize = 2;
-/// So many lists and maps below those levels keep their content.
+/// So many lists and maps directly in a value keep their content, and so many below those. They are counted apart, so that
+/// the maps in one field can't empty another field.
 const NESTED_MAX: usize = 2_000;
 
-/// The tree of a value, in which the lists and maps are empty that come after the first 2,000 nested ones.
+/// The tree of a value. If that has very many lists and maps, the later ones are empty.
 pub(crate) struct Outline {
     /// The tree.
     pub(crate) tree: Value,
@@ -24,21 +23,22 @@ impl Outline {
             return Self { tree: serde_json::from_str(text).unwrap_or_default(), is_complete: true };
         }
 
-        let mut nested = 0;
-        let tree = tree_of(&Json::parse(text).unwrap_or_default(), 0, &mut nested);
-        Self { tree, is_complete: nested <= NESTED_MAX }
+        let mut counts = [0; 2];
+        let tree = tree_of(&Json::parse(text).unwrap_or_default(), 0, &mut counts);
+        Self { tree, is_complete: counts.iter().all(|count| *count <= NESTED_MAX) }
     }
 }
 
-/// `nested` counts the lists and maps below the complete levels.
-fn tree_of(value: &Json, level: usize, nested: &mut usize) -> Value {
+/// `counts` has the number of lists and maps so far: at the levels 0 and 1, and below those.
+fn tree_of(value: &Json, level: usize, counts: &mut [usize; 2]) -> Value {
     if !value.is_list() && !value.is_map() {
         return serde_json::from_str(value.text()).unwrap_or_default();
     }
 
-    *nested += usize::from(level >= COMPLETE_LEVELS);
-    let kept = if level < COMPLETE_LEVELS || *nested <= NESTED_MAX { usize::MAX } else { 0 };
-    let mut inner = |value: Json| tree_of(&value, level + 1, nested);
+    let count = &mut counts[usize::from(level > 1)];
+    *count += 1;
+    let kept = if *count <= NESTED_MAX { usize::MAX } else { 0 };
+    let mut inner = |value: Json| tree_of(&value, level + 1, counts);
 
     if value.is_list() {
         value.items().take(kept).map(inner).collect()
@@ -61,6 +61,7 @@ mod tests {
         assert_eq!(filled.count(), NESTED_MAX);
         assert_eq!(outline.tree["headers"], json!({"a": "b"}));
         assert!(!outline.is_complete);
+        assert!(!Outline::of(&json!(rows).to_string()).is_complete);
     }
 
     #[test]

@@ -150,6 +150,11 @@ impl Json {
         self.entry_starts(self.is_list()).map(|start| self.value_at(start))
     }
 
+    /// Like [`Json::items`], but returns their JSON texts.
+    pub fn item_texts(&self) -> impl Iterator<Item = &str> {
+        self.items().map(|item| &self.shared.text[item.range])
+    }
+
     /// Returns the members of a map, in the order of their names. Any other value has none.
     pub fn members(&self) -> impl Iterator<Item = (Cow<'_, str>, Self)> {
         self.entry_starts(self.is_map()).map(|start| {
@@ -351,12 +356,6 @@ impl PartialEq for Json {
 }
 
 impl Eq for Json {}
-
-impl std::hash::Hash for Json {
-    fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
-        self.text().hash(hasher);
-    }
-}
 
 impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -72,7 +72,8 @@ pub(super) static FILTERS: [Function; 23] = [
     function("max", LIST, None, |v, _| item(&sorted(&v[0])?, -1)),
     function("unique", LIST, TO_LIST, |v, _| {
         let mut seen = HashSet::new();
-        Ok(Json::list(v[0].items().filter(|item| seen.insert(item.clone()))))
+        let items = v[0].items().zip(v[0].item_texts());
+        Ok(Json::list(items.filter_map(|(item, text)| seen.insert(text).then_some(item))))
     }),
     function("batch", LIST, TO_LIST, batch).with(&["size"], 1),
     function("join", LIST, TO_STRING, join).with(&["separator"], 0),
