@@ -7,8 +7,9 @@ use crate::failure;
 use crate::state::{Progress, Source, StepState, each_success, groups_of, item_of, result_of, results_of};
 use crate::template::{Template, render_all};
 use relais_core::planted::is_planted;
+use relais_protocol::codec;
 use relais_protocol::fields::Field;
-use relais_protocol::file::{FILES_MAX, JobFile};
+use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX};
 use relais_protocol::group::{GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
@@ -26,6 +27,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest priority of a step in a backfill.
 const BACKFILL_PRIORITY: u8 = 10;
+/// Each item has a copy of `keep`. The items that are queued at one time have about so many bytes in those copies at most.
+const QUEUED_KEEP_BYTES_MAX: usize = 4 << 20;
 
 /// A step of a run, with all that its decision depends on.
 pub(crate) struct Decision<'a, S> {
@@ -114,9 +117,18 @@ impl<S: Source> Decision<'_, S> {
         Run { schedule: self.workflow.name.clone(), id: run.id, time, time_zone: self.workflow.times.time_zone() }
     }
 
+    /// Returns the paths that the step keeps, unless they are more than any job can keep.
+    fn keep(&self) -> Result<Vec<String>, String> {
+        let written = self.step.own.get("keep");
+        if written.count() > FILES_MAX || written.text().len() > LIST_BYTES_MAX {
+            return Err(format!("keep: it has more than {FILES_MAX} paths or 256 KiB; keep their folder instead"));
+        }
+        Ok(self.step.keep())
+    }
+
     fn as_step(&self, mut spec: JobSpec, skip: Option<Skip>) -> JobSpec {
         let name = self.step.name.clone();
-        let keep = self.step.keep();
+        let keep = self.keep().unwrap_or_default();
         let is_approval = spec.kind == APPROVAL;
         if spec.name.is_empty() {
             spec.name = format!("{}.{name}", self.workflow.name);
@@ -213,6 +225,7 @@ impl<S: Source> Decision<'_, S> {
     /// Returns the change that submits a job, or a group of such jobs.
     fn work(&self, job: WrittenJob, items: Option<Items>) -> Result<RunChange, String> {
         let step = self.step;
+        let keep_bytes = codec::encoded_len(&self.keep()?);
         let job = job.into_json();
         let text = job.text();
         let ValidSpec { mut spec, array, .. } =
@@ -238,7 +251,8 @@ impl<S: Source> Decision<'_, S> {
         if let Some(limit) = step.count("parallel") {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
-        let (window, submitted_by) = (window_of(&spec), self.run.submitted_by.clone());
+        let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);
+        let submitted_by = self.run.submitted_by.clone();
         Ok(RunChange::Group(GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by }))
     }
 

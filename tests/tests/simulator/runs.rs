@@ -114,6 +114,22 @@ fn a_failure_takes_the_place_of_a_refused_job_or_group() {
 }
 
 #[test]
+fn a_long_keep_is_not_copied_into_a_thousand_jobs_at_once() {
+    let with_paths = |count: usize| {
+        let keep: Vec<String> = (0..count).map(|number| format!("{number:0200}")).collect();
+        json!({"for_each": "${{ range(1000) }}", "run": ":", "keep": keep})
+    };
+    let mut cluster = RunsInMemory::default();
+    let run = start(&mut cluster, &json!({"long": with_paths(1_000), "too_long": with_paths(1_001)}));
+    cluster.decide();
+
+    let group = cluster.ledger.group(step_ids(run, 0, "long").0).expect("a group");
+    assert!((1..=25).contains(&group.row.window), "{} items are queued at once", group.row.window);
+    let error = step(&cluster, run, "too_long").error.expect("an error");
+    assert!(error.message.contains("keep their folder"), "{error:?}");
+}
+
+#[test]
 fn a_panic_fails_only_the_run_that_was_being_decided() {
     let mut cluster = RunsInMemory::default();
     let runs = [(); 2].map(|()| start(&mut cluster, &json!({"a": {"run": ":"}})));
