@@ -12,6 +12,10 @@ const NICKNAMES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
 ];
 const BLANKS: [char; 2] = [' ', '\t'];
+/// Each entry gets a copy of the variables before it. All those copies may have so many bytes.
+const COPIED_BYTES_MAX: usize = 4 << 20;
+/// What a variable counts beside its text.
+const VARIABLE_BYTES: usize = 32;
 
 /// A line with a command.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,7 +36,8 @@ pub(super) struct Entry {
 /// # Errors
 /// The number of a wrong line, and what is wrong.
 pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, String)> {
-    let (mut entries, mut variables) = (Vec::new(), BTreeMap::new());
+    let (mut entries, mut variables) = (Vec::new(), BTreeMap::<String, String>::new());
+    let mut copied_bytes = 0;
     for (line, text) in (1..).zip(text.lines().map(|line| line.trim_start_matches(BLANKS))) {
         if text.is_empty() || text.starts_with('#') {
             continue;
@@ -61,6 +66,12 @@ pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, St
         let (command, input) = split_input(rest);
         if command.trim().is_empty() {
             return Err((line, "it has no command".to_owned()));
+        }
+
+        copied_bytes += variables.iter().map(|(name, value)| VARIABLE_BYTES + name.len() + value.len()).sum::<usize>();
+        if copied_bytes > COPIED_BYTES_MAX {
+            let why = "each line gets all variables before it, which makes more than 4 MiB; split the crontab";
+            return Err((line, why.to_owned()));
         }
         entries.push(Entry { line, cron, user, command, input, variables: variables.clone() });
     }
@@ -108,6 +119,12 @@ mod tests {
         assert_eq!(parts(0), (Some("0 0 * * *"), "date +%F", "one\ntwo % \\n\n", " b"));
         assert_eq!(parts(1), (Some("*/5 1 * * mon"), "X=1 y", "", "$HOME"));
         assert_eq!((parts(2).0, entries[1].user.as_deref(), entries[2].line), (None, Some("me"), 6));
+    }
+
+    #[test]
+    fn long_variables_are_not_copied_without_end() {
+        let text = format!("A={}\n{}", "x".repeat(100_000), "@daily y\n".repeat(100));
+        assert!(read(&text, false).expect_err("too long").1.contains("split"));
     }
 
     #[test]

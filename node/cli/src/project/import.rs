@@ -12,7 +12,7 @@ use relais_client::Request;
 use relais_client::types::Node;
 use relais_host::config::NodeName;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -122,7 +122,7 @@ impl Machine for ThisMachine<'_> {
 /// The number of a wrong line, and what is wrong.
 pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Vec<String>, (usize, String)> {
     let lines: Vec<&str> = text.lines().collect();
-    let mut names = BTreeSet::new();
+    let mut names = BTreeMap::new();
     let mut documents = Vec::new();
 
     for entry in crontab::read(text, has_users)? {
@@ -206,7 +206,8 @@ fn time_zone(entry: &Entry, machine: &impl Machine) -> String {
 }
 
 /// Returns a new name after the node and the program, so that the crontabs of several machines don't replace each other.
-fn name_for(command: &str, node: &str, taken: &mut BTreeSet<String>) -> String {
+/// `taken` has each name with the last number that was put behind it.
+fn name_for(command: &str, node: &str, taken: &mut BTreeMap<String, usize>) -> String {
     let mut words = command
         .split([' ', '\t', ';', '&', '|', '('])
         .filter(|word| !word.is_empty() && !word.contains('=') && !word.starts_with('-'));
@@ -222,8 +223,14 @@ fn name_for(command: &str, node: &str, taken: &mut BTreeSet<String>) -> String {
         }
     }
     let base = format!("{node:.28}.{}", if program.is_empty() { "cron" } else { &program });
-    let mut names = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}-{number}")));
-    names.find(|name| taken.insert(name.clone())).unwrap_or_default()
+    let mut name = base.clone();
+    while taken.contains_key(&name) {
+        let number = taken.entry(base.clone()).or_default();
+        *number += 1;
+        name = format!("{base}-{number}");
+    }
+    taken.insert(name.clone(), 1);
+    name
 }
 
 fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, String> {
@@ -232,7 +239,7 @@ fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, Strin
         user.ok_or_else(|| format!("this machine has no user `{}`", entry.user.as_deref().unwrap_or("with your id")))?;
     // Without `LANG`, the job would get that of its node. `C` is the locale of a process that has none.
     let defaults = [("SHELL", "/bin/sh"), ("PATH", "/usr/bin:/bin"), ("LANG", "C")];
-    let mut env = std::collections::BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut env = BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
     env.insert("HOME".to_owned(), home);
     env.extend(machine.variables());
     env.extend(entry.variables.clone());

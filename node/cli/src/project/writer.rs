@@ -3,6 +3,9 @@
 use crate::submit::input::tree::Node;
 use crate::submit::input::yaml;
 
+/// YAML finds the colon of a key only within 1,024 characters. A longer key must be announced with `?`.
+const PLAIN_KEY_BYTES_MAX: usize = 1_000;
+
 /// Returns a document, with a line break at its end.
 pub(super) fn write(document: &Node) -> String {
     let mut text = String::new();
@@ -17,7 +20,12 @@ fn add(node: &Node, indent: usize, text: &mut String) {
         Node::Map(entries) if !entries.is_empty() => {
             text.push('\n');
             for (key, value) in entries {
-                *text += &format!("{margin}{}:", scalar(key));
+                let key = scalar(key);
+                if key.len() > PLAIN_KEY_BYTES_MAX {
+                    *text += &format!("{margin}? {key}\n{margin}:");
+                } else {
+                    *text += &format!("{margin}{key}:");
+                }
                 add(value, indent + 2, text);
             }
         }
@@ -69,6 +77,9 @@ fn scalar(text: &str) -> String {
     let is_special =
         |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}');
     let quoted = serde_json::Value::from(text).to_string();
+    if !quoted.contains(is_special) {
+        return quoted;
+    }
     quoted.chars().map(|c| if is_special(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() }).collect()
 }
 
@@ -79,9 +90,10 @@ mod tests {
 
     #[test]
     fn what_is_written_reads_back_the_same() {
+        let long = "k".repeat(2_000);
         let texts = [
             "a b", "true", "1.10", "", " x", "a: b", "#", "a\nb\n", "a\n\nb", " a\nb", "a\n\n", "${{ x }}", "ü\t\"",
-            "<<", "null",
+            "<<", "null", &long,
         ];
         let value = json!({"texts": texts, "each": texts.map(|text| json!({text: text})), "more": [[1, null], [], {}, [{"a": [true]}]]});
         let text = write(&yaml::read(&value.to_string()).expect("JSON is YAML")[0]);
