@@ -30,6 +30,7 @@ pub mod machine;
 pub mod network_namespaces;
 pub mod network_proxy;
 pub(crate) mod rng;
+pub mod runs_in_memory;
 pub mod simulator;
 pub mod tier;
 pub mod wide_network;
