@@ -202,7 +202,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
         .and_then(|row| row.config.fields.project().cloned());
     config.fields.extend(project.map(Field::Project));
     if let Some(rule) = config.fields.alert() {
-        authorize_alert(&api.backend.ledger(), api.backend.now(), rule, &name)?;
+        authorize_alert(&api.backend.ledger(), rule, &name)?;
     }
     change(api, name, QueueCommand::Set(config), Vec::new()).await
 }

@@ -6,7 +6,7 @@ pub(crate) mod hooks;
 pub(crate) mod start;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
+use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -17,7 +17,6 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleRow, ScheduleSet};
@@ -83,13 +82,11 @@ pub(crate) fn check(
     planned: &Planned,
 ) -> Result<ValidWorkflow, Problem> {
     let mut workflow = relais_workflow::check(text, name)?;
-    check_feature(api, Feature::Workflows, "")?;
-    let (now, mut warnings, mut problems) = (api.backend.now(), Vec::new(), Vec::new());
+    let mut warnings = Vec::new();
+    let mut problems = Vec::new();
     for step in &workflow.definition.steps {
         let authorized = sample_job(step).and_then(|mut valid| {
-            Access { ledger: &api.backend.ledger(), now, suggests: true, planned }
-                .check(&mut valid.spec)
-                .map(|()| valid)
+            Access { ledger: &api.backend.ledger(), suggests: true, planned }.check(&mut valid.spec).map(|()| valid)
         });
         let mut valid = match authorized {
             Ok(valid) => valid,
@@ -108,7 +105,7 @@ pub(crate) fn check(
         warnings.extend(valid.warnings);
     }
     let (schedule, ledger) = (&workflow.schedule, api.backend.ledger());
-    let access = Access { ledger: &ledger, now, suggests: true, planned };
+    let access = Access { ledger: &ledger, suggests: true, planned };
     let of_alert = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
     let secret = workflow.definition.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret));
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));

@@ -9,7 +9,6 @@ use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::fields::Field;
 use relais_protocol::secret::references;
 use relais_protocol::spec::{COPY, JobSpec, QueueName};
-use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 
 /// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].
@@ -30,16 +29,16 @@ pub fn names_any(spec: &JobSpec) -> bool {
 ///
 /// # Errors
 /// The first name that is unknown or not allowed.
-pub fn authorize(ledger: &Ledger, now: UnixMs, spec: &mut JobSpec, suggests: bool) -> Result<(), SpecError> {
-    Access { ledger, now, suggests, planned: &Planned::new() }.check(spec)
+pub fn authorize(ledger: &Ledger, spec: &mut JobSpec, suggests: bool) -> Result<(), SpecError> {
+    Access { ledger, suggests, planned: &Planned::new() }.check(spec)
 }
 
 /// Checks that the jobs of a queue may use the channels of a rule. The pointers of errors begin with `/alert`.
 ///
 /// # Errors
 /// The first channel that is unknown or not allowed.
-pub fn authorize_alert(ledger: &Ledger, now: UnixMs, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
-    Access { ledger, now, suggests: true, planned: &Planned::new() }.check_alert(rule, queue)
+pub fn authorize_alert(ledger: &Ledger, rule: &AlertRule, queue: &QueueName) -> Result<(), SpecError> {
+    Access { ledger, suggests: true, planned: &Planned::new() }.check_alert(rule, queue)
 }
 
 /// The documents that will be set, or with `None` deleted, together with a job.
@@ -49,8 +48,6 @@ pub type Planned = BTreeMap<DocumentId, Option<Document>>;
 pub struct Access<'a> {
     /// The ledger.
     pub ledger: &'a Ledger,
-    /// The time.
-    pub now: UnixMs,
     /// Whether the error for an unknown name has the nearest known one.
     pub suggests: bool,
     /// The documents that count in place of those of the ledger.

@@ -101,7 +101,7 @@ fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<R
         return Some(Err(NotSubmitted::Unreadable));
     };
     // If the connection is gone, the attempt fails with the same error, and that makes an alert.
-    drop(authorize(ledger, now, &mut spec, false));
+    drop(authorize(ledger, &mut spec, false));
     spec.options.get_or_insert_default().expires_at = Some(now.plus(START_MS_MAX));
     spec.fields
         .extend([Field::Watch(watch.clone()), Field::Alert(schedule.fields.alert().cloned().unwrap_or_default())]);

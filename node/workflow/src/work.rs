@@ -232,7 +232,7 @@ impl<S: Source> Decision<'_, S> {
             check_single(text.as_bytes(), None).map_err(|error| self.describe(error))?;
         if access::names_any(&spec) {
             let ledger = self.source.ledger();
-            access::authorize(&ledger, ledger.now(), &mut spec, false).map_err(|error| self.describe(error))?;
+            access::authorize(&ledger, &mut spec, false).map_err(|error| self.describe(error))?;
         }
 
         let lines = items.as_ref().map_or("", |items| &items.lines);

@@ -202,7 +202,7 @@ impl<'a> Planner<'a> {
     }
 
     fn access<'l>(&'l self, ledger: &'l Ledger) -> Access<'l> {
-        Access { ledger, now: self.api.backend.now(), suggests: true, planned: &self.planned }
+        Access { ledger, suggests: true, planned: &self.planned }
     }
 
     async fn schedule(&self, name: &str, body: &str) -> Result<Object, NotRestored> {

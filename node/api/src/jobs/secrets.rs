@@ -32,7 +32,7 @@ impl Authorizer {
             None => *self.freshness.insert(read::refresh(api, false).await),
         };
         let suggests = self.unknown_names < UNKNOWN_NAMES_MAX;
-        match access::authorize(&api.backend.ledger(), api.backend.now(), spec, suggests) {
+        match access::authorize(&api.backend.ledger(), spec, suggests) {
             Err(error @ SpecError::Fields(Cause::Missing, _)) => {
                 self.unknown_names += 1;
                 Err(freshness.not_found(error.into()))

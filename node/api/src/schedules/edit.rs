@@ -119,7 +119,7 @@ fn check_fields(api: &Api, schedule: &Schedule) -> Result<(), Problem> {
         check_feature(api, field.feature(), &format!("{parent}/{}", field.name()))?;
     }
     let Some(rule) = schedule.fields.alert() else { return Ok(()) };
-    Ok(authorize_alert(&api.backend.ledger(), api.backend.now(), rule, &schedule.job.queue)?)
+    Ok(authorize_alert(&api.backend.ledger(), rule, &schedule.job.queue)?)
 }
 
 /// Returns the warnings that a submit of the job would get, and that about the schedule's own rule.

@@ -124,7 +124,7 @@ pub(crate) async fn check(
     queue_access::check_spec(api, caller, &schedule.job)?;
     {
         let ledger = api.backend.ledger();
-        let access = Access { ledger: &ledger, now: api.backend.now(), suggests: true, planned };
+        let access = Access { ledger: &ledger, suggests: true, planned };
         access.check(&mut schedule.job).map_err(|error| of_service(error.into()))?;
         let rule = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
         rule.transpose().map_err(Problem::from)?;
