@@ -210,7 +210,7 @@ impl Client {
         for offset in 0..self.addresses.len() {
             let index = (first + offset) % self.addresses.len();
             // For a stream, the timeout covers only the head of the response.
-            let attempt = timeout(request.response_timeout, self.try_node(request, index, last_event)).await;
+            let attempt = timeout(request.time_limit(), self.try_node(request, index, last_event)).await;
             match attempt.unwrap_or_else(|_| Err(Disconnected { unsent: false, cause: TIMED_OUT.to_owned() })) {
                 Ok(Attempt::Refused { retryable: true, failure }) => no_dispatcher = Some(failure),
                 Ok(Attempt::Refused { retryable: false, failure }) => return Err(RoundError::Final(failure)),

@@ -12,6 +12,8 @@ use std::time::Duration;
 /// The time that a long poll asks the server to wait.
 pub const LONG_POLL: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A large body is acknowledged when it has reached the voters. Even a slow link carries this much in a second.
+const SLOW_LINK_BYTES_PER_SECOND: u64 = 32 << 10;
 
 /// The way in which a request is repeated if the connection fails after it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +117,12 @@ impl Request {
         Self::new(Method::DELETE, path, RetryPolicy::OncePerNode)
     }
 
+    /// Returns the time limit for the response of one node.
+    pub(crate) fn time_limit(&self) -> Duration {
+        let body_bytes = self.body.as_ref().map_or(0, Bytes::len) as u64;
+        self.response_timeout + Duration::from_secs(body_bytes / SLOW_LINK_BYTES_PER_SECOND)
+    }
+
     /// Adds an `Idempotency-Key`, which makes the request safe to repeat.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         Self { idempotency_key: Some(key.into()), retry: RetryPolicy::UntilTimeout, ..self }
@@ -162,6 +170,12 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_body_gets_more_time() {
+        assert_eq!(Request::post("/v1/jobs", "{}").time_limit(), RESPONSE_TIMEOUT);
+        assert_eq!(Request::post("/v1/jobs", vec![0; 10 << 20]).time_limit(), Duration::from_secs(340));
+    }
 
     #[test]
     fn a_deeply_nested_result_does_not_spoil_a_list() {

@@ -19,6 +19,6 @@ pub use address_book::AddressBook;
 pub use lease_extension::LeaseExtension;
 pub use links::{LOSS_PERCENT_MAX, Links, Reach};
 pub use meter::{Meter, Sample};
-pub use problems::{LastingProblems, Problem, problems};
+pub use problems::{LastingProblems, Problem, is_reported, problems};
 pub use round_trip::RoundTrip;
 pub use survival::{Survival, SurvivalNode, survival};

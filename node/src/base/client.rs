@@ -60,6 +60,8 @@ impl DispatcherClient {
 
 /// How long a request is held while there is no dispatcher, on a local network.
 const HOLD_LIMIT: Duration = Duration::from_secs(3);
+/// The line of an office can be slow although its round trip is short. This is about half a megabit a second.
+const SLOW_UPLOAD_BYTES_PER_MS: u64 = 64;
 /// The pause before it is tried again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 /// Time for a read to learn the commit index, and to apply the entries up to it.
@@ -87,6 +89,15 @@ fn is_stale(outcomes: &Outcomes) -> bool {
     outcomes.each.contains(&Outcome::Refused(Refusal::StaleTerm))
 }
 
+/// A node without a vote can't tell whether the cluster is down or its own line is. So it must not suggest a recovery.
+fn why_non_voter_hears_none(silent_voters: &[String]) -> String {
+    let cause = match silent_voters {
+        [] => "this node hears no dispatcher".to_owned(),
+        names => format!("this node hears no dispatcher, and has no connection to {}", names.join(" and ")),
+    };
+    format!("{cause}; check its network, and run `relais cluster status` at a voter to see whether the cluster is well")
+}
+
 impl DispatcherClient {
     /// Returns until when a request is held that comes now, while there is no dispatcher.
     pub(crate) fn hold_until(&self) -> Instant {
@@ -96,10 +107,13 @@ impl DispatcherClient {
     /// Returns the time that records need to get to the dispatcher, and from there to the voters.
     fn transfer_time(&self, records: &[Record]) -> Duration {
         let round_trip = self.node.network.round_trip();
-        if round_trip.ms() == 0 {
+        if round_trip.ms() == 0 && !self.node.is_worker_only {
             return Duration::ZERO;
         }
-        Duration::from_millis(2 * round_trip.transfer_ms(codec::encoded_len(records)))
+
+        let bytes = codec::encoded_len(records);
+        let upload_ms = if self.node.is_worker_only { bytes as u64 / SLOW_UPLOAD_BYTES_PER_MS } else { 0 };
+        Duration::from_millis(upload_ms + 2 * round_trip.transfer_ms(bytes))
     }
 
     /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
@@ -272,14 +286,24 @@ impl DispatcherClient {
         if let Some(lost) = self.lost_journals.why_no_majority() {
             return lost;
         }
-        let heard = view.heard_voters + usize::from(view.is_voter);
-        if heard * 2 > voters {
-            return format!("{heard} of {voters} voters hear each other; an election is under way");
-        }
+
         let is_silent = |voter: &&NodeId| {
             **voter != self.node.id && self.node.transport().is_some_and(|net| !net.is_connected(**voter))
         };
         let silent: Vec<String> = view.voters.iter().filter(is_silent).map(|voter| self.node.name_of(*voter)).collect();
+        if view.is_non_voter() {
+            return why_non_voter_hears_none(&silent);
+        }
+
+        let heard = view.heard_voters + usize::from(view.is_voter);
+        if heard * 2 > voters {
+            let or_cut_off = if silent.is_empty() {
+                String::new()
+            } else {
+                format!(", unless only this node is cut off from {}", silent.join(" and "))
+            };
+            return format!("{heard} of {voters} voters hear each other; an election is under way{or_cut_off}");
+        }
         let next = match silent.is_empty() {
             true => "start the others, or repair the network between them".to_owned(),
             false => format!(

@@ -5,7 +5,7 @@ use crate::base::node::Node;
 use crate::base::replica::Replica;
 use bytes::Bytes;
 use relais_core::election::Input;
-use relais_core::network::{LastingProblems, LeaseExtension, Meter, Sample, problems};
+use relais_core::network::{LastingProblems, LeaseExtension, Meter, Sample, is_reported, problems};
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::Datagram;
@@ -98,11 +98,8 @@ fn find_problems(node: &Node, lasting: &mut LastingProblems) {
     let view = node.election.view();
     let links = node.network.links.read().clone();
 
-    // A node that the dispatcher does not reach is not online, but its report shows that it runs.
-    let is_up = |row: &NodeRow| match links.of(row.id) {
-        Some(_) => true,
-        None => row.node_state == NodeState::Online && view.dispatcher.is_some(),
-    };
+    let is_online = |row: &NodeRow| row.node_state == NodeState::Online && view.dispatcher.is_some();
+    let is_up = |row: &NodeRow| is_online(row) || is_reported(&links, row.id, &view.voters);
     let up: Vec<NodeRow> = rows.into_iter().filter(is_up).collect();
 
     *node.network.problems.lock() = lasting.update(node.clock.mono(), problems(&links, &up, &view.voters));

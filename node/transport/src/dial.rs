@@ -5,8 +5,8 @@
 //! completes the TLS handshake is used; only then does the node send its hello.
 
 use crate::connections::activate;
-use crate::credentials::Credentials;
 use crate::dial_check;
+use crate::dialler::{Dialler, connect};
 use crate::handshake::{self, HandshakeError};
 use crate::inbound::Peer;
 use crate::link::Link;
@@ -17,14 +17,14 @@ use crate::tls;
 use futures::future::join;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use quinn::{ClientConfig, ConnectError, Connection, Endpoint, VarInt};
-use relais_protocol::ids::{ClusterId, NodeId};
+use quinn::{Connection, VarInt};
+use relais_protocol::ids::NodeId;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(30);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -32,21 +32,12 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// overload each other with handshakes.
 const FAR_FIRST_PAUSE: Duration = Duration::from_secs(2);
 const FAR_LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// Time limit for the TLS handshake of one attempt. It is long enough for slow links, since attempts overlap.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this time without an answer, an `urgent` peer gets these longer pauses. The line may be a metered one.
+const LONG_OUTAGE: Duration = Duration::from_secs(15);
+const LONG_OUTAGE_PAUSE: Duration = Duration::from_secs(3);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the node with the higher id leaves dialling to the other one.
 const HIGHER_ID_DELAY: Duration = Duration::from_secs(1);
-
-/// Everything that the dialling tasks share.
-#[derive(Clone)]
-pub(super) struct Dialler {
-    pub(super) shared: Arc<Shared>,
-    pub(super) endpoint: Endpoint,
-    pub(super) credentials: watch::Receiver<Credentials>,
-    pub(super) cluster: ClusterId,
-    pub(super) has_just_joined: bool,
-}
 
 /// The task that keeps one peer connected.
 struct PeerTask {
@@ -150,6 +141,7 @@ async fn first_connected(
     pause: &mut Duration,
 ) -> Connection {
     let mut attempts = FuturesUnordered::new();
+    let began = Instant::now();
     loop {
         let Peer { addrs, near, .. } = settings.borrow_and_update().clone();
         for addr in addrs {
@@ -158,7 +150,8 @@ async fn first_connected(
             attempts.push(connect(dialler, peer, addr, tls).map(move |result| (addr, result)));
         }
 
-        let next = tokio::time::sleep(*pause);
+        let is_long_outage = !near && began.elapsed() >= LONG_OUTAGE;
+        let next = tokio::time::sleep(if is_long_outage { LONG_OUTAGE_PAUSE.max(*pause) } else { *pause });
         tokio::pin!(next);
         loop {
             tokio::select! {
@@ -171,29 +164,6 @@ async fn first_connected(
             }
         }
         *pause = (*pause * 2).min(pause_range(&settings.borrow()).1);
-    }
-}
-
-/// Dials `addr`, and makes the TLS handshake.
-pub(super) async fn connect(
-    dialler: &Dialler,
-    peer: NodeId,
-    addr: SocketAddr,
-    tls: ClientConfig,
-) -> Result<Connection, HandshakeError> {
-    let name = tls::name_of(dialler.cluster, peer);
-    let connecting = dialler.endpoint.connect_with(tls, addr, &name).map_err(|error| match error {
-        ConnectError::InvalidRemoteAddress(_) if addr.is_ipv6() => HandshakeError::other(
-            "--listen is an IPv4 address, and the peer has an IPv6 one; --listen [::]:PORT serves both",
-        ),
-        other => HandshakeError::other(other),
-    })?;
-    match tokio::time::timeout(ATTEMPT_TIMEOUT, connecting).await {
-        Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(HandshakeError { refusal: Refusal::of(&error), reason: error.to_string() }),
-        Err(_) => {
-            Err(HandshakeError { refusal: Refusal::NoAnswer, reason: "the peer did not answer in time".to_owned() })
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! A check is a TLS handshake with the peer's advertised address, and nothing more. The peer notes it, and reports it with
 //! its links.
 
-use crate::dial::{Dialler, connect};
+use crate::dialler::{Dialler, connect};
 use crate::handshake::HANDSHAKE_TIMEOUT;
 use crate::inbound::Peer;
 use crate::link::Link;

@@ -3,7 +3,8 @@
 //! That finds the cluster behind a name that stands for any node, and after machines have swapped their addresses. The
 //! certificate says who has answered.
 
-use crate::dial::{Dialler, connect, use_or_close};
+use crate::dial::use_or_close;
+use crate::dialler::{Dialler, connect};
 use crate::quic::CLOSE_DUPLICATE;
 use crate::tls;
 use futures::future::join_all;

@@ -3,7 +3,7 @@
 //! Each tunnel is a QUIC connection of its own. So it takes no share of the windows that the journal and the heartbeats
 //! use, and its lost packets don't slow them. It uses the nodes' usual ports, so firewalls need no further rule.
 
-use crate::dial::Dialler;
+use crate::dialler::Dialler;
 use crate::handshake::HANDSHAKE_TIMEOUT;
 use crate::inbound::Tunnel;
 use crate::quic::{self, CLOSE_REFUSED};

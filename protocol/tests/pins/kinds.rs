@@ -24,8 +24,8 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
          instance healthy_at",
     ),
-    ("NodeFacts", "units images unhealthy worker_only"),
-    ("NodeRow", "deadline"),
+    ("NodeFacts", "units images unhealthy"),
+    ("NodeRow", "deadline worker_only"),
     ("QueueConfig", "alert project deleted"),
     ("QueueRow", "set_at"),
     ("Requires", "resources image task"),

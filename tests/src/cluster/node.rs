@@ -61,6 +61,11 @@ impl Node {
         self.child = Some(self.command().spawn().expect("relais can be started"));
     }
 
+    /// Makes it start with `--worker-only`.
+    pub fn set_worker_only(&mut self) {
+        self.env.push(("RELAIS_WORKER_ONLY".to_owned(), "true".to_owned()));
+    }
+
     /// Returns a copy of the node with other ports and another data directory. The copy is not started.
     #[must_use]
     pub fn copy_with(&self, data_dir: PathBuf) -> Self {

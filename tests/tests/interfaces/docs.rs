@@ -53,6 +53,7 @@ pages! {
     handlers: "docs/handlers.md",
     jobs: "docs/jobs.md",
     monitoring: "docs/monitoring.md",
+    networks: "docs/networks.md",
     python: "docs/python.md",
     from_celery: "docs/from-celery.md",
     queues: "docs/queues.md",

@@ -239,12 +239,14 @@ fn copies_spare_the_voter_unless_it_must_relay() {
     });
     // As behind a firewall: these nodes dial the voter, but nothing answers at the address that they advertise.
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
-    for (number, connection) in cluster.others(voter).into_iter().zip(["from", "to"]) {
-        cluster.nodes[number].kill();
-        cluster.nodes[number].advertise = silent.local_addr().expect("an address");
-        cluster.nodes[number].start();
-        cluster.until("its return", |cluster| cluster.nodes[number].read("/v1/connections"));
-        show_to(&cluster, connection, &cluster.nodes[number].name);
+    for connection in ["from", "to"] {
+        let mut worker = cluster.plan(cluster.nodes.len());
+        worker.advertise = silent.local_addr().expect("an address");
+        worker.set_worker_only();
+        worker.start();
+        cluster.until("its start", |_| worker.read("/v1/connections"));
+        show_to(&cluster, connection, &worker.name);
+        cluster.nodes.push(worker);
     }
     cluster.until("a relayed copy", |cluster| {
         expect(cluster, "copy from: to:b/ --existing overwrite", true, "1 copied");

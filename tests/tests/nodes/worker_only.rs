@@ -19,13 +19,9 @@ fn plan_with_limited_token(cluster: &Cluster) -> Node {
     node
 }
 
-fn set_flag(node: &mut Node) {
-    node.env.push(("RELAIS_WORKER_ONLY".to_owned(), "true".to_owned()));
-}
-
 fn add_worker(cluster: &mut Cluster) {
     let mut worker = plan_with_limited_token(cluster);
-    set_flag(&mut worker);
+    worker.set_worker_only();
     worker.start();
     cluster.nodes.push(worker);
     await_online(cluster, cluster.nodes.len() - 1);
@@ -124,7 +120,7 @@ fn a_voter_does_not_start_as_worker_only() {
     let node = &mut cluster.nodes[0];
     node.kill();
 
-    set_flag(node);
+    node.set_worker_only();
     node.start();
 
     assert!(!node.reap(EXIT_LIMIT).success());

@@ -1,4 +1,5 @@
-//! Nodes that only work. They keep connections only to the voters, and reach each other through a voter.
+//! Nodes that only work. They keep connections to the voters, and reach each other through a voter. Only the two that follow
+//! the journal also connect to each other.
 
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
@@ -19,26 +20,33 @@ fn seen(cluster: &Cluster, at: usize, of: usize) -> Option<Value> {
     cluster.nodes[at].read(&format!("/v1/nodes/{}", cluster.nodes[of].name))
 }
 
-/// Starts five nodes, three of which vote, and returns the other two.
-fn three_of_five() -> (Cluster, usize, usize) {
-    let cluster = Cluster::start(5, Options::labelled(5, 4));
+/// The number of the node that has no journal.
+const WORKER_ONLY: usize = 5;
+
+/// Starts three voters, two nodes that follow the journal, and a worker-only node. Returns the two followers.
+fn three_of_six() -> (Cluster, usize, usize) {
+    let mut options = Options::labelled(6, 4);
+    options.env.push((WORKER_ONLY, "RELAIS_WORKER_ONLY", "true".to_owned()));
+    let cluster = Cluster::start(6, options);
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"voters": 3}));
     let seats = cluster.until("three voters, in everybody's sight", |cluster| {
         let seats = voters(cluster, 0).filter(|seats| seats.len() == 3)?;
-        (1..5).all(|at| voters(cluster, at).as_ref() == Some(&seats)).then_some(seats)
+        (1..6).all(|at| voters(cluster, at).as_ref() == Some(&seats)).then_some(seats)
     });
     let mut workers = (0..5).filter(|number| !seats.contains(number));
     let (one, other) = (workers.next().expect("a worker"), workers.next().expect("a second one"));
-    cluster.until("links to the voters alone", |cluster| {
-        let between_voters = seats.iter().all(|at| links(cluster, *at) == Some(4));
-        (between_voters && [one, other].iter().all(|at| links(cluster, *at) == Some(3))).then_some(())
+    cluster.until("no links but the needed ones", |cluster| {
+        let of_voters = seats.iter().all(|at| links(cluster, *at) == Some(5));
+        let of_followers = [one, other].iter().all(|at| links(cluster, *at) == Some(4));
+        (of_voters && of_followers && links(cluster, WORKER_ONLY) == Some(3)).then_some(())
     });
     (cluster, one, other)
 }
 
 #[test]
 fn workers_reach_each_other_through_a_voter() {
-    let (mut cluster, one, other) = three_of_five();
+    let (mut cluster, other, _) = three_of_six();
+    let one = WORKER_ONLY;
     let spec =
         json!({"kind": "exec", "payload": {"command": ["echo", "from afar"]}, "requires": cluster.requires_node(one)});
     let id = cluster.nodes[other].submit(&spec);
@@ -56,17 +64,17 @@ fn workers_reach_each_other_through_a_voter() {
         seen(cluster, other, one).filter(|row| row["journal_index"].as_u64() > Some(index))
     });
     let cluster_seen = cluster.nodes[other].read("/v1/cluster?consistency=local").expect("a cluster");
-    assert_eq!(cluster_seen["nodes"]["online"], 5, "{cluster_seen}");
+    assert_eq!(cluster_seen["nodes"]["online"], 6, "{cluster_seen}");
 
     cluster.nodes[one].kill();
     cluster.until("the other worker to know", |cluster| {
-        (cluster.nodes[other].read("/v1/cluster?consistency=local")?["nodes"]["online"] == 4).then_some(())
+        (cluster.nodes[other].read("/v1/cluster?consistency=local")?["nodes"]["online"] == 5).then_some(())
     });
 }
 
 #[test]
 fn workers_follow_the_dispatcher_and_can_become_voters() {
-    let (mut cluster, one, other) = three_of_five();
+    let (mut cluster, one, other) = three_of_six();
     cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"replace_after": "2s"}));
     let (old, epoch) = cluster.dispatcher();
     cluster.nodes[old].kill();
@@ -80,9 +88,9 @@ fn workers_follow_the_dispatcher_and_can_become_voters() {
         voters(cluster, next).filter(|seats| seats.len() == 3 && !seats.contains(&old))
     });
     let promoted = if seats.contains(&one) { one } else { other };
-    cluster.until("its links to all", |cluster| (links(cluster, promoted) == Some(3)).then_some(()));
+    cluster.until("its links to all", |cluster| (links(cluster, promoted) == Some(4)).then_some(()));
     cluster.nodes[old].start();
     cluster.until("links of the node that works now", |cluster| {
-        (links(cluster, old) == Some(3) && links(cluster, promoted) == Some(4)).then_some(())
+        (links(cluster, old) == Some(4) && links(cluster, promoted) == Some(5)).then_some(())
     });
 }

@@ -96,6 +96,12 @@ impl Links {
         self.of(from)?.iter().copied().find(|link| link.to == to)
     }
 
+    /// Returns whether the report of `from` shows that it has no link to `to`. A full report may have left that link out.
+    #[must_use]
+    pub fn lacks(&self, from: NodeId, to: NodeId) -> bool {
+        self.of(from).is_some_and(|links| links.len() != REPORTED_LINKS_MAX) && self.link(from, to).is_none()
+    }
+
     /// Returns whether two members of the journal reach each other. If their reports differ, the worse one counts.
     #[must_use]
     pub fn between(&self, one: NodeId, other: NodeId) -> Reach {

@@ -26,6 +26,12 @@ pub enum Problem {
     NotDialled(NodeId, NodeId),
 }
 
+/// Returns whether a node runs, by its own report or that of a voter. The dispatcher may be unable to reach it.
+#[must_use]
+pub fn is_reported(links: &Links, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+    links.of(node).is_some() || voters.iter().any(|voter| links.link(*voter, node).is_some())
+}
+
 /// Returns the problems between the nodes that are up.
 #[must_use]
 pub fn problems(links: &Links, up: &[NodeRow], voters: &BTreeSet<NodeId>) -> BTreeSet<Problem> {
@@ -56,9 +62,13 @@ fn problem_of_voters(links: &Links, one: NodeId, other: NodeId) -> Option<Proble
     }
 }
 
-/// Only the worker's report counts, since that of a voter leaves out most workers of a large cluster.
+/// The worker's report counts first, since that of a voter leaves out most workers of a large cluster. But it does not reach
+/// the voter from which the worker is cut off.
 fn problem_of_worker(links: &Links, worker: NodeId, voter: NodeId) -> Option<Problem> {
-    links.of(worker)?;
+    if links.of(worker).is_none() {
+        return links.lacks(voter, worker).then_some(Problem::WorkerCut(worker, voter));
+    }
+
     match Reach::over(links.link(worker, voter)) {
         Reach::Cut => Some(Problem::WorkerCut(worker, voter)),
         reach => problem_of_quality(reach, worker, voter),
@@ -193,6 +203,17 @@ mod tests {
         assert_eq!(found, [cut[0], cut[1], slow].into());
         let text = slow.describe(&links, |node| format!("n{node}"), |_| String::new());
         assert!(text.starts_with("a round trip between `n1` and `n2` takes 900 ms"), "{text}");
+    }
+
+    #[test]
+    fn a_voter_learns_from_another_one_that_a_node_runs_without_a_link_to_it() {
+        let voters = [NodeId(1), NodeId(2)].into();
+        let mut links = connected(&[(1, 2, 5)]);
+        assert!(!is_reported(&links, NodeId(3), &voters));
+
+        links.reported(Mono(0), NodeId(2), vec![link(1, 5), link(3, 5)]);
+        assert!(is_reported(&links, NodeId(3), &voters));
+        assert_eq!(problems(&links, &rows(3), &voters), [Problem::WorkerCut(NodeId(3), NodeId(1))].into());
     }
 
     #[test]

@@ -168,7 +168,10 @@ impl From<OutputFailed> for Problem {
             OutputFailed::OutOfReach(_) => ProblemKind::OutOfReach,
             OutputFailed::Gone(_) | OutputFailed::NotCaptured(_) => ProblemKind::NotFound,
         };
-        Self::new(kind, format!("{failed}. The last 4 KiB are in `attempts[].output_tail` of the job"))
+        Self::new(
+            kind,
+            format!("{failed}. If the attempt has reported its end, its last 4 KiB are in `attempts[].output_tail`"),
+        )
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::args::ClientOptions;
 use crate::doctor::credentials::{check_certificates, check_open_nodes, check_tokens};
 use crate::doctor::nodes::check_nodes;
-use crate::doctor::{DAY_MS, Finding, Level, PROBE_TIMEOUT, connections, schedules};
+use crate::doctor::{DAY_MS, Finding, Level, connections, schedules};
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
 use relais_client::url::Address;
@@ -11,6 +11,7 @@ use relais_client::{Client, Request, Response, types};
 use relais_protocol::time::UnixMs;
 use serde::de::DeserializeOwned;
 use std::path::Path;
+use std::time::Duration;
 
 /// The subject of all checks that need a cluster that responds.
 const ALL_OF_THE_CLUSTER: &str = "nodes, clocks, queues, schedules, certificates and tokens";
@@ -20,6 +21,8 @@ const PLANNED_CAUSES: [&str; 2] = ["start", "handover"];
 const MANY_FAILOVERS: usize = 3;
 /// A job that waits longer than this in a queue that is not paused is a warning.
 const LONG_WAIT_MS: u64 = 3_600_000;
+/// A node without a journal holds even this request while it reaches no voter. Its refusal then says why.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs all checks. If no node responds, only the addresses are checked.
 ///
@@ -30,7 +33,7 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
     let mut responding = 0;
     for address in &options.addresses()? {
         let client = options.client_of(address.clone())?;
-        let version = client.send(&Request::probe("/v1/version", PROBE_TIMEOUT)).await;
+        let version = client.send(&Request::probe("/v1/version", VERSION_TIMEOUT)).await;
         responding += usize::from(version.is_ok());
         findings.push(check_address(address, version.map_err(Failure::from)));
     }
@@ -82,6 +85,10 @@ fn check_address(address: &Address, response: Result<Response, Failure>) -> Find
             "requires an API token",
             "set one in RELAIS_TOKEN; create it on a node with `relais token create --role read`",
         ),
+        Ok(response) if response.status == 503 => {
+            let problem = response.json::<types::Problem>().unwrap_or_default();
+            Finding::bad(subject, format!("responds, but can't serve requests: {}", problem.detail), "fix this first")
+        }
         Ok(response) if response.status >= 400 => Finding::bad(
             subject,
             format!("responds with status {}", response.status),

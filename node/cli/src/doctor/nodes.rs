@@ -38,8 +38,9 @@ pub(super) async fn check_nodes(
     let differences: Vec<_> = probes.iter().filter_map(|(name, _, ms)| Some((name.clone(), (*ms)?))).collect();
     let uncompared: Vec<&str> = probes.iter().filter(|(.., ms)| ms.is_none()).map(|(name, ..)| name.as_str()).collect();
     let skipped_clocks = (!uncompared.is_empty() && !differences.is_empty()).then(|| {
-        let why = format!("this machine can't ask {} for the time", uncompared.join(", "));
-        Finding::skipped("clocks", why, "the nodes compare their clocks, too: `relais nodes` names a wrong one")
+        let subject = format!("clock of {}", uncompared.join(", "));
+        let next = "the nodes compare their clocks, too: `relais nodes` names a wrong one";
+        Finding::skipped(subject, "this machine can't ask for the time there", next)
     });
 
     let is_new = |finding: &Finding| !known.contains(&finding.detail);

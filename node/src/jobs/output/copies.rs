@@ -197,11 +197,10 @@ impl Copying {
     /// Waits until there may be something to do.
     async fn wait(&self) {
         let (node, store) = (&self.output.node, &self.output.store);
-        let is_idle = store.uncopied() == 0 && store.writing().is_empty();
         tokio::select! {
             () = store.wait_for_end() => node.next_tick(GROUP_INTERVAL).await,
-            () = node.next_check(RUNNING_INTERVAL), if is_idle => {}
-            () = node.next_tick(RUNNING_INTERVAL), if !is_idle => {}
+            // An idle node must look as often, because nothing tells it that a job has begun to write.
+            () = node.next_tick(RUNNING_INTERVAL) => {}
         }
     }
 
