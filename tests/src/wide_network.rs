@@ -22,6 +22,8 @@ const NAT_RULES: &str = "table ip office {
     chain in { type filter hook input priority 0; iifname wan ct state new drop; }
 }
 ";
+/// What each office calls its machine. The router drops packets to it.
+const PRIVATE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 200, 255, 1);
 const POWER_OFF_RULES: &str = "table ip off {
     chain in { type filter hook input priority 0; iifname wan drop; }
     chain out { type filter hook output priority 0; oifname wan drop; }
@@ -90,9 +92,10 @@ impl WideNetwork {
         node.advertise = node.quic;
     }
 
-    /// Puts a machine behind NAT: it can dial out, but can't be dialled.
-    pub fn put_behind_nat(&self, number: usize) {
+    /// Puts a machine behind NAT: it can dial out, but its node advertises an address that leads nowhere.
+    pub fn put_behind_nat(&self, number: usize, node: &mut Node) {
         self.run(number, "nft -f -", NAT_RULES);
+        node.advertise.set_ip(PRIVATE_ADDRESS.into());
     }
 
     /// Makes a machine silent, as without power. The others don't even hear that its port is closed.

@@ -244,7 +244,8 @@ fn copies_spare_the_voter_unless_it_must_relay() {
         worker.advertise = silent.local_addr().expect("an address");
         worker.set_worker_only();
         worker.start();
-        cluster.until("its start", |_| worker.read("/v1/connections"));
+        let row = format!("/v1/nodes/{}", worker.name);
+        cluster.until("its start", |cluster| cluster.nodes[voter].read(&row).filter(|row| row["status"] == "online"));
         show_to(&cluster, connection, &worker.name);
         cluster.nodes.push(worker);
     }

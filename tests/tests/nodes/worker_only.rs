@@ -19,11 +19,15 @@ fn plan_with_limited_token(cluster: &Cluster) -> Node {
     node
 }
 
-fn add_worker(cluster: &mut Cluster) {
+fn plan_worker(cluster: &Cluster) -> Node {
     let mut worker = plan_with_limited_token(cluster);
     worker.set_worker_only();
-    worker.start();
-    cluster.nodes.push(worker);
+    worker
+}
+
+fn add(cluster: &mut Cluster, mut node: Node) {
+    node.start();
+    cluster.nodes.push(node);
     await_online(cluster, cluster.nodes.len() - 1);
 }
 
@@ -55,16 +59,30 @@ fn assert_runs_whole_job(cluster: &Cluster, worker: usize, reader: usize) {
     assert_eq!(output, "6\n200000\n");
 }
 
-fn assert_copies_files(cluster: &Cluster, worker: usize) {
-    let source = cluster.folder().join("export");
-    let target = cluster.folder().join("mirror");
-    std::fs::create_dir(&source).expect("a folder");
-    std::fs::write(source.join("orders.csv"), "id\n1\n").expect("a file");
+/// Copies a file from a folder that only one node may use to a folder that only another one may use.
+fn assert_copies_between(cluster: &Cluster, source: usize, target: usize) {
+    let run = |args: &[&str]| {
+        let output = cluster.nodes[0].relais(args);
+        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    for (connection, number) in [("export", source), ("mirror", target)] {
+        let folder = cluster.folder().join(connection);
+        std::fs::create_dir(&folder).expect("a folder");
+        let path = format!("path={}", folder.display());
+        run(&[
+            "connections",
+            "set",
+            connection,
+            "file",
+            &path,
+            "--node",
+            &format!("node={}", cluster.nodes[number].name),
+        ]);
+    }
+    std::fs::write(cluster.folder().join("export/orders.csv"), "id\n1\n").expect("a file");
 
-    let paths = [&source, &target].map(|path| path.display().to_string());
-    let copied = cluster.nodes[0].relais(&["copy", &paths[0], &paths[1], "--node", &cluster.nodes[worker].name]);
-    assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
-    assert_eq!(std::fs::read_to_string(target.join("orders.csv")).expect("the copy"), "id\n1\n");
+    run(&["copy", "export:", "mirror:"]);
+    assert_eq!(std::fs::read_to_string(cluster.folder().join("mirror/orders.csv")).expect("the copy"), "id\n1\n");
 }
 
 /// Returns the names of the files in a node's folder of keys and certificates.
@@ -95,8 +113,10 @@ fn worker_only_nodes_run_jobs_and_never_vote() {
     assert!(!without_flag.reap(EXIT_LIMIT).success());
     assert!(without_flag.log().contains("add --worker-only"), "{}", without_flag.log());
 
-    add_worker(&mut cluster);
-    add_worker(&mut cluster);
+    for _ in 0..2 {
+        let worker = plan_worker(&cluster);
+        add(&mut cluster, worker);
+    }
     assert_runs_whole_job(&cluster, 1, 2);
 
     // The node stays what it has joined as.
@@ -127,25 +147,26 @@ fn a_voter_does_not_start_as_worker_only() {
     assert!(node.log().contains("omit --worker-only"), "{}", node.log());
 }
 
-/// Starts `voters` nodes that all can dial, and leaves two more machines behind NAT.
-fn with_two_offices(voters: usize) -> (WideNetwork, Cluster) {
+/// Starts `voters` nodes that all can dial, and two more behind NAT, each as `plan` makes it.
+fn with_two_offices(voters: usize, plan: impl Fn(&Cluster) -> Node) -> (WideNetwork, Cluster) {
     let _permit = TestPermit::shared();
     let network = WideNetwork::lay(voters + 2, Duration::from_millis(20), 0.0);
-    network.put_behind_nat(voters);
-    network.put_behind_nat(voters + 1);
+    let mut cluster = Cluster::start(voters, Options { places: network.places(), ..Options::default() });
 
-    let cluster = Cluster::start(voters, Options { places: network.places(), ..Options::default() });
+    for number in voters..voters + 2 {
+        let mut node = plan(&cluster);
+        network.put_behind_nat(number, &mut node);
+        add(&mut cluster, node);
+    }
     (network, cluster)
 }
 
 #[test]
 #[ignore = "needs root and nftables"]
 fn workers_behind_nat_run_jobs_through_a_failover() {
-    let (_network, mut cluster) = with_two_offices(3);
-    add_worker(&mut cluster);
-    add_worker(&mut cluster);
+    let (_network, mut cluster) = with_two_offices(3, plan_worker);
     assert_runs_whole_job(&cluster, 3, 4);
-    assert_copies_files(&cluster, 3);
+    assert_copies_between(&cluster, 3, 4);
 
     let gate = cluster.gate("office");
     let spec = json!({"kind": "exec", "payload": gate.payload("true"), "requires": cluster.requires_node(4)});
@@ -162,13 +183,7 @@ fn workers_behind_nat_run_jobs_through_a_failover() {
 #[test]
 #[ignore = "needs root and nftables"]
 fn nodes_that_cannot_be_dialled_do_not_vote() {
-    let (_network, mut cluster) = with_two_offices(1);
-    for number in [1, 2] {
-        let mut node = cluster.plan(number);
-        node.start();
-        cluster.nodes.push(node);
-        await_online(&cluster, number);
-    }
+    let (_network, mut cluster) = with_two_offices(1, |cluster| cluster.plan(cluster.nodes.len()));
 
     let status = cluster.until("a warning that names the flag", |cluster| {
         cluster.nodes[0].read("/v1/cluster").filter(|status| status["warnings"].to_string().contains("--worker-only"))

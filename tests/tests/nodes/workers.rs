@@ -56,13 +56,9 @@ fn workers_reach_each_other_through_a_voter() {
     let row = seen(&cluster, other, one).expect("a node");
     assert!(row["actors"].as_array().is_some_and(|actors| !actors.is_empty()), "it was asked itself: {row}");
 
-    let index = cluster
-        .until("figures by gossip", |cluster| seen(cluster, other, one).and_then(|row| row["journal_index"].as_u64()));
-    let more = cluster.submit_all(&[json!({"kind": "noop", "payload": {}})]);
-    cluster.await_state(&more[0], "succeeded");
-    cluster.until("newer figures by gossip", |cluster| {
-        seen(cluster, other, one).filter(|row| row["journal_index"].as_u64() > Some(index))
-    });
+    let traffic = |cluster: &Cluster| seen(cluster, other, one)?["net_in_bytes_per_second"].as_u64();
+    let first = cluster.until("figures by gossip", traffic);
+    cluster.until("newer figures by gossip", |cluster| traffic(cluster).filter(|later| *later != first));
     let cluster_seen = cluster.nodes[other].read("/v1/cluster?consistency=local").expect("a cluster");
     assert_eq!(cluster_seen["nodes"]["online"], 6, "{cluster_seen}");
 
