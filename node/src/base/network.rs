@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What this node knows of the network.
+/// The state of the network, as this node sees it.
 #[derive(Default)]
 pub(crate) struct Network {
     /// The links of all nodes.

@@ -87,10 +87,10 @@ impl JobInputs {
 
     async fn ask_once(&self, call: &Call) -> Option<Reply> {
         let dispatcher = self.node.election.view().dispatcher?;
-        match dispatcher == self.node.id {
-            true => timeout(self.node.network.limit(ANSWER_LIMIT), self.answer(dispatcher, call.clone())).await.ok(),
-            false => self.node.call(dispatcher, call, ANSWER_LIMIT).await,
+        if dispatcher != self.node.id {
+            return self.node.call(dispatcher, call, ANSWER_LIMIT).await;
         }
+        timeout(self.node.network.limit(ANSWER_LIMIT), self.answer(dispatcher, call.clone())).await.ok()
     }
 
     /// Answers a call of the node `from`.

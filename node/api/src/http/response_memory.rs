@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// What all large responses may take together.
+/// All large responses together may take this much memory.
 const BUDGET_BYTES: u32 = 192 << 20;
-/// What a response reserves while its size is not known. Pages of jobs and of runs, and the parts of a run, are shorter.
+/// A response reserves this much while its size is not known. Pages of jobs and of runs, and the parts of a run, are shorter.
 const RESERVED_BYTES: u32 = 64 << 20;
 /// A request gives up if no other one has got memory for so long.
 const STALL_MAX: Duration = Duration::from_secs(60);

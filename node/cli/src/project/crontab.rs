@@ -14,7 +14,7 @@ const NICKNAMES: [(&str, &str); 7] = [
 const BLANKS: [char; 2] = [' ', '\t'];
 /// Each entry gets a copy of the variables before it. All those copies may have so many bytes.
 const COPIED_BYTES_MAX: usize = 4 << 20;
-/// What a variable counts beside its text.
+/// Each variable counts as this many bytes more than its text.
 const VARIABLE_BYTES: usize = 32;
 
 /// A line with a command.
@@ -36,7 +36,8 @@ pub(super) struct Entry {
 /// # Errors
 /// The number of a wrong line, and what is wrong.
 pub(super) fn read(text: &str, has_users: bool) -> Result<Vec<Entry>, (usize, String)> {
-    let (mut entries, mut variables) = (Vec::new(), BTreeMap::<String, String>::new());
+    let mut entries = Vec::new();
+    let mut variables = BTreeMap::<String, String>::new();
     let mut copied_bytes = 0;
     for (line, text) in (1..).zip(text.lines().map(|line| line.trim_start_matches(BLANKS))) {
         if text.is_empty() || text.starts_with('#') {

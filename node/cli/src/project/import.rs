@@ -70,7 +70,7 @@ impl Import {
     }
 }
 
-/// What cron takes from its machine.
+/// The facts that cron takes from its machine.
 pub trait Machine {
     /// Returns the name of its node.
     fn node(&self) -> &str;

@@ -5,7 +5,7 @@ use crate::submit::input::yaml;
 
 pub use super::import::{Machine, convert as import_crontab};
 
-/// What the commands make of one document in a YAML file.
+/// One document of a YAML file, as the commands read it.
 pub struct YamlDocument {
     /// Its JSON text for `relais apply`.
     pub for_apply: Result<String, String>,

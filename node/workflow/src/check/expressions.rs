@@ -94,8 +94,9 @@ fn check_expression(expression: &Expr, names: Names<'_>) -> Result<Option<Type>,
         }
         Expr::If(parts) => {
             check(&parts[0])?.map_or(Ok(()), |found| found.require(Type::Boolean))?;
-            let (one, other) = (check(&parts[1])?, check(&parts[2])?);
-            one.filter(|_| one == other)
+            let if_true = check(&parts[1])?;
+            let if_false = check(&parts[2])?;
+            if if_true == if_false { if_true } else { None }
         }
         Expr::Default(one, other) => check(one).and(check(other)).map(|_| None)?,
         Expr::IsDefined(inner) => check(inner).map(|_| Some(Type::Boolean))?,
