@@ -56,9 +56,12 @@ fn workers_reach_each_other_through_a_voter() {
     let row = seen(&cluster, other, one).expect("a node");
     assert!(row["actors"].as_array().is_some_and(|actors| !actors.is_empty()), "it was asked itself: {row}");
 
-    let traffic = |cluster: &Cluster| seen(cluster, other, one)?["net_in_bytes_per_second"].as_u64();
-    let first = cluster.until("figures by gossip", traffic);
-    cluster.until("newer figures by gossip", |cluster| traffic(cluster).filter(|later| *later != first));
+    cluster.until("figures by gossip", |cluster| seen(cluster, other, one)?["memory_available_bytes"].as_u64());
+    let mut last_silence_ms = 0;
+    cluster.until("newer figures by gossip", |cluster| {
+        let silence_ms = seen(cluster, other, one)?["last_heard_ms"].as_u64()?;
+        (silence_ms < std::mem::replace(&mut last_silence_ms, silence_ms)).then_some(())
+    });
     let cluster_seen = cluster.nodes[other].read("/v1/cluster?consistency=local").expect("a cluster");
     assert_eq!(cluster_seen["nodes"]["online"], 6, "{cluster_seen}");
 
