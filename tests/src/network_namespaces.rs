@@ -74,9 +74,9 @@ impl Namespaces {
         done(&format!("ip link add {tag}o{number} type veth peer name {tag}i{number}"), "")?;
         done(&format!("ip link set {tag}i{number} netns {space}"), "")?;
         done(&format!("ip link set {tag}o{number} master {tag}b up"), "")?;
-        done(&format!("ip -n {space} addr add {own}/24 dev {tag}i{number}"), "")?;
-        done(&format!("ip -n {space} link set {tag}i{number} up"), "")?;
-        done(&format!("ip -n {space} link set lo up"), "")
+        self.run(number, &format!("ip addr add {own}/24 dev {tag}i{number}"), "")?;
+        self.run(number, &format!("ip link set {tag}i{number} up"), "")?;
+        self.run(number, "ip link set lo up", "")
     }
 
     /// Returns the name of a namespace.
@@ -88,9 +88,15 @@ impl Namespaces {
         Ipv4Addr::new(10, 64 + (self.subnet >> 8 & 0x3f) as u8, (self.subnet & 0xff) as u8, last)
     }
 
+    /// Returns the words that start a command in a namespace. Unlike `ip netns exec`, they copy no mounts. A copy would keep
+    /// another test from unmounting its [disk](crate::loop_disk).
+    pub(crate) fn enter(&self, number: usize) -> [String; 2] {
+        ["nsenter".to_owned(), format!("--net=/run/netns/{}", self.space(number))]
+    }
+
     /// Runs a command in a namespace, and returns its error output if it failed.
     pub(crate) fn run(&self, number: usize, command: &str, input: &str) -> Result<(), String> {
-        done(&format!("ip netns exec {} {command}", self.space(number)), input)
+        done(&format!("{} {command}", self.enter(number).join(" ")), input)
     }
 
     /// Blocks the QUIC port of a node. Its API stays reachable.

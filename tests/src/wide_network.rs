@@ -4,7 +4,7 @@
 //! [`Namespaces`], without delay. Nodes reach each other through `wan`, whose packets `wide_network/router.py` carries.
 //! It needs root, `ip`, `nft`, Python and `/dev/net/tun`.
 
-use crate::cluster::{Node, NodeLocation};
+use crate::cluster::{Node, NodeLocation, TestPermit};
 use crate::network_namespaces::Namespaces;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 const ROUTER: &str = include_str!("wide_network/router.py");
-/// Starts a program with the file `$0` as its `/etc/hosts`. `ip netns exec` keeps the mount from all other processes.
+/// Starts a program with the file `$0` as its `/etc/hosts`.
 const WITH_OWN_HOSTS: &str = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
 /// Lets only answers in. It translates no address: if a machine does that to its own packets, Linux can give batches of UDP
 /// packets wrong checksums on a device like `wan`.
@@ -68,9 +68,24 @@ impl WideNetwork {
     #[must_use]
     pub fn places(&self) -> Vec<NodeLocation> {
         let mut places = self.namespaces.places();
-        for (place, address) in places.iter_mut().zip(&self.addresses) {
-            place.quic.set_ip((*address).into());
-            place.under.extend(["sh", "-c", WITH_OWN_HOSTS].map(str::to_owned));
+        for (number, place) in places.iter_mut().enumerate() {
+            place.quic.set_ip(self.addresses[number].into());
+            place.under = self.namespaces.enter(number).into();
+        }
+        places
+    }
+
+    /// Like [`WideNetwork::places`], but the nodes can resolve the [names](WideNetwork::host_name) of the machines.
+    ///
+    /// # Panics
+    /// Unless the test has the whole machine. Each node has a copy of all mounts, also of the disks of other tests.
+    #[must_use]
+    pub fn places_with_names(&self) -> Vec<NodeLocation> {
+        assert!(TestPermit::shared().is_exclusive(), "a test with host names needs `TestPermit::exclusive`");
+
+        let mut places = self.places();
+        for place in &mut places {
+            place.under.extend(["unshare", "--mount", "sh", "-c", WITH_OWN_HOSTS].map(str::to_owned));
             place.under.push(self.hosts_file().display().to_string());
         }
         places

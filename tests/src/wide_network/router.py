@@ -68,7 +68,7 @@ def main() -> None:
     round_trip_ms, loss, *namespaces = sys.argv[1:]
     devices = [create_device(namespace) for namespace in namespaces]
     for namespace in namespaces:
-        subprocess.run(["ip", "-n", namespace, "link", "set", "wan", "up"], check=True)
+        subprocess.run(["nsenter", f"--net=/run/netns/{namespace}", "ip", "link", "set", "wan", "up"], check=True)
 
     print("ready", flush=True)
     route(devices, float(round_trip_ms) / 2000, float(loss))

@@ -7,9 +7,9 @@ use serde_json::json;
 use std::time::Duration;
 
 fn start() -> (WideNetwork, Cluster) {
-    let _permit = TestPermit::shared();
+    let _permit = TestPermit::exclusive();
     let network = WideNetwork::lay(3, Duration::from_millis(2), 0.0);
-    let cluster = Cluster::start(3, Options { places: network.places(), ..Options::default() });
+    let cluster = Cluster::start(3, Options { places: network.places_with_names(), ..Options::default() });
     (network, cluster)
 }
 
