@@ -3,7 +3,7 @@
 //! Openraft uses `heartbeat_interval` as the timeout of appends and read barriers, and `election_timeout_min` as the
 //! timeout of vote requests. Both settings are short here, because they also control how long followers refuse votes.
 //! As timeouts they would be too short: with a slow disk or a slow network, nothing would ever be committed. So
-//! they never end here, and [`crate::raft::network`] gives each request a timeout that suits its size and its peer.
+//! they never end here, and `raft/network.rs` gives each request a timeout that suits its size and its peer.
 //!
 //! Openraft also wakes up every one and a half heartbeat intervals for a tick, even if ticks are disabled, as they are
 //! here. In an idle cluster of sixty nodes that would be a thousand wake-ups per second. The tick is the only thing
