@@ -59,14 +59,18 @@ pub(crate) fn plan(rng: &mut Rng) -> Plan {
     let founders = if rng.chance(30) { 1 } else { voters as u32 };
     let topology = topology(rng, nodes);
 
+    // The clients must be done soon after the network has healed, or they would count as stuck.
+    let heal_at = topology.loss_at + topology.recovery_limit_ms() + 1_000;
+    let pace_ms = rng.range(1_000, 2_500).min(heal_at / 20);
+
     Plan {
         nodes,
         founders,
         voters,
         joins: BTreeMap::new(),
         slots: vec![4; nodes as usize],
-        pace_ms: rng.range(1_000, 2_500),
-        heal_at: topology.loss_at + topology.recovery_limit_ms() + 1_000,
+        pace_ms,
+        heal_at,
         faults: Vec::new(),
         crash_in_change: false,
         long_jobs: true,
