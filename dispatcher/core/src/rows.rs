@@ -4,6 +4,7 @@
 //! them with [`Overlay::kept`].
 
 mod changes;
+pub(crate) mod tables;
 
 pub use changes::{Change, Changes};
 pub(crate) use changes::{Place, RowBuffer};

@@ -176,6 +176,21 @@ fn replaceable_libraries_are_used_in_one_place() {
     assert_none("outside of its place", &found);
 }
 
+/// A newcomer should see at a glance where a feature of the ledger is.
+#[test]
+fn the_ledger_has_few_folders_and_the_architecture_names_each() {
+    const FOLDER: &str = "dispatcher/core/src/ledger";
+    const ENTRIES_MAX: usize = 14;
+
+    let entries = fs::read_dir(root().join(FOLDER)).unwrap();
+    let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    assert!(names.len() <= ENTRIES_MAX, "{FOLDER} has more than {ENTRIES_MAX} entries: {names:?}");
+
+    let architecture = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
+    names.retain(|name| !architecture.contains(&format!("| [{name}](../{FOLDER}/{name}")));
+    assert_none("entries of the ledger's folder without a row in docs/architecture.md", &names);
+}
+
 /// Modules import each other in one direction; only a parent and its children may import each other. So one can read
 /// a package from its lowest module upwards.
 #[test]
@@ -203,7 +218,7 @@ fn modules_have_no_import_cycles() {
 fn module_of(path: &Path, package: &str) -> Module {
     let path = path.strip_prefix(root().join(package)).unwrap().with_extension("");
     let names: Module = path.iter().map(|name| name.to_string_lossy().into_owned()).collect();
-    names.into_iter().filter(|name| name != "lib" && name != "main").collect()
+    names.into_iter().filter(|name| !["lib", "main", "mod"].contains(&name.as_str())).collect()
 }
 
 /// For each module with children: which child imports which other one, itself or by a module inside it.

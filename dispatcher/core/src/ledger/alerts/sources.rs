@@ -1,7 +1,8 @@
 //! Decides what counts as trouble of a schedule, a job, a group, a node or the cluster, and whose rule applies.
 
-use super::super::dependencies::start_at;
-use super::super::{JobFilter, Ledger};
+use crate::ledger::Ledger;
+use crate::ledger::cluster::start_at;
+use crate::ledger::jobs::JobFilter;
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Incident, Subject};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::feature::Feature;
@@ -57,7 +58,7 @@ fn subject_of(spec: &JobSpec, id: JobId) -> Subject {
 impl Ledger {
     /// Returns the rules for a job, the most specific first. The default of the cluster follows them.
     fn rules_for<'a>(&'a self, own: Option<&'a AlertRule>, spec: &'a JobSpec) -> impl Iterator<Item = &'a AlertRule> {
-        let of_queue = self.ready_queues.queue(&spec.queue).and_then(|queue| queue.config().fields.alert());
+        let of_queue = self.queues.alert_rule(&spec.queue);
         [own, spec.fields.alert(), of_queue].into_iter().flatten()
     }
 
@@ -78,7 +79,7 @@ impl Ledger {
     /// Gives a new job or group the time at which it becomes late. For the job of a run, its schedule watches that.
     pub(in crate::ledger) fn set_late_at(&self, spec: &mut JobSpec) {
         if let Some(ms) = self.late_ms_for(None, spec).filter(|_| !is_spoken_for(spec)) {
-            let start = start_at(spec.options().start, self.head.now).max(self.head.now);
+            let start = start_at(spec.options().start, self.now()).max(self.now());
             spec.fields.set(Field::LateAt(start.plus(ms)));
         }
     }
@@ -208,7 +209,7 @@ impl Ledger {
 
     /// Each voter that has seen the outage says so. Only the first one makes a message.
     pub(in crate::ledger) fn note_lost_majority(&mut self, ms: u64) -> Outcome {
-        let (now, to) = (self.head.now, self.settings().alert_to.clone());
+        let (now, to) = (self.now(), self.settings().alert_to.clone());
         let is_told = self.incident(&Subject::Majority).is_some_and(|known| now.since(known.told_at) < ms);
         if !is_told && !to.is_empty() && self.entry_has(Feature::Alerts) {
             let text = format!(

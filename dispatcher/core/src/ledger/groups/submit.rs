@@ -1,9 +1,8 @@
-//! Adds groups to the ledger, from a submit or from the other side of a split.
+//! Adds groups to the ledger, with what their members are made from.
 
-use super::super::Ledger;
-use super::super::merge::join::join_groups;
-use super::super::tables;
 use super::{Entry, inputs_key, spec_key};
+use crate::ledger::Ledger;
+use crate::rows::tables;
 use relais_protocol::codec;
 use relais_protocol::group::{
     GroupId, GroupInputs, GroupRow, GroupSize, GroupSpec, GroupSubmit, MEMBERS_MAX, WINDOW_MAX,
@@ -76,7 +75,7 @@ impl Ledger {
             count,
             made: 0,
             place: position,
-            created_at: self.head.now,
+            created_at: self.now(),
             body_hash: submit.body_hash,
             keyed: submit.spec.options().idempotency_key.is_some(),
             max_failures: submit.max_failures,
@@ -114,48 +113,6 @@ impl Ledger {
 
     pub(in crate::ledger) fn store_group_inputs(&mut self, row: &GroupInputs) {
         self.overlay.write(inputs_key(row.id, row.first), Some(codec::encode(codec::FORMAT, row)));
-    }
-
-    /// Merges a group from the other side of a split. Its members follow later.
-    pub(in crate::ledger) fn merge_group(&mut self, row: GroupRow) {
-        let id = row.id;
-        let (changed, own) = (self.stamp(), self.groups.entries.get(&id));
-        let mut entry = match own {
-            Some(own) => {
-                let joined = GroupRow { changed: own.row.changed, ..join_groups(&own.row, &row) };
-                if joined == own.row {
-                    return;
-                }
-                Entry { row: joined, ..own.clone() }
-            }
-            None => {
-                let mut entry = Entry::new(row);
-                self.jobs.oldest_first(&self.overlay, id.as_job(), id.last(), |job| {
-                    entry.add_member(job.id, job.state.name());
-                    true
-                });
-                entry
-            }
-        };
-        entry.row.changed = changed;
-        entry.row.healing = true;
-        self.groups.insert(entry);
-        self.group_state_changed(id);
-    }
-
-    /// Ends the merge of all groups, after the last row has arrived.
-    pub(in crate::ledger) fn finish_healing(&mut self) {
-        let healing = self.groups.rows().filter(|row| row.healing).map(|row| row.id);
-        let stamp = self.stamp();
-        for id in healing.collect::<Vec<_>>() {
-            let Some(entry) = self.groups.entries.get(&id) else { continue };
-            let ended = entry.row.ended.filter(|_| entry.has_ended()).map(|(at, _)| (at, entry.final_state()));
-            self.groups.change(id, stamp, |row| {
-                row.healing = false;
-                row.ended = ended;
-            });
-            self.group_state_changed(id);
-        }
     }
 
     /// Returns the inputs of up to `count` members, beginning with the member `from`.

@@ -1,8 +1,8 @@
 //! The tasks of a group: create members, abort, cancel members, end, and be removed.
 
-use super::super::jobs::blocked_job;
-use super::super::{Event, Ledger};
 use super::{Completion, Entry, inputs_key, row_key, spec_key};
+use crate::ledger::jobs::blocked_job;
+use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::fields::Field;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
@@ -13,6 +13,7 @@ use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::workflow::fill;
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// The maximum number of members that an entry creates or cancels.
 const MEMBERS_PER_ENTRY: u32 = 1_000;
@@ -74,7 +75,7 @@ impl Ledger {
             self.release_dependents();
             let done = self.run_group_tasks(&mut left);
             let submitted = self.submit_completions(&mut position);
-            if !(self.follow_runs() || submitted || done) {
+            if !(self.follow_scheduled_runs() || submitted || done) {
                 self.forget_parent_states();
                 return;
             }
@@ -96,7 +97,7 @@ impl Ledger {
     }
 
     fn run_group_task(&mut self, id: GroupId, left: &mut u32) -> bool {
-        let (now, stamp) = (self.head.now, self.stamp());
+        let (now, stamp) = (self.now(), self.stamp());
         let Some(task) = self.groups.entries.get(&id).and_then(Entry::next_task) else {
             self.groups.due.remove(&id);
             return false;
@@ -115,7 +116,7 @@ impl Ledger {
                 self.group_state_changed(id);
                 let spec = self.group_spec(id).map(|row| row.spec);
                 match spec.as_ref().map(|spec| (spec, spec.fields.run())) {
-                    Some((_, Some(run))) => self.changed_runs.push((run.clone(), id.as_job())),
+                    Some((_, Some(run))) => self.schedules.run_changed(run.clone(), id.as_job()),
                     Some((spec, None)) => self.alert_on_group_end(spec, id.as_job(), state),
                     None => {}
                 }
@@ -134,7 +135,7 @@ impl Ledger {
     /// Tells the jobs that depend on a group about its state.
     pub(super) fn group_state_changed(&mut self, id: GroupId) {
         if let Some(state) = self.groups.state(id.as_job()) {
-            self.dependencies.state_changed(id.as_job(), state);
+            self.groups.dependencies.state_changed(id.as_job(), state);
         }
     }
 
@@ -150,7 +151,9 @@ impl Ledger {
         self.groups.change(id, stamp, |row| row.ended = None);
         self.group_state_changed(id);
         let run = self.group_spec(id).and_then(|row| row.spec.fields.run().cloned());
-        self.changed_runs.extend(run.map(|run| (run, id.as_job())));
+        if let Some(run) = run {
+            self.schedules.run_changed(run, id.as_job());
+        }
     }
 
     /// Submits the pending `on_complete` jobs. Returns whether there were any.
@@ -176,7 +179,7 @@ impl Ledger {
     }
 
     fn halt(&mut self, id: GroupId, reason: String, aborted: bool) {
-        let halt = GroupCancellation { wish: Cancel { at: self.head.now, reason }, aborted };
+        let halt = GroupCancellation { wish: Cancel { at: self.now(), reason }, aborted };
         let stamp = self.stamp();
         self.groups.change(id, stamp, |row| row.halt = Some(halt));
         self.events.push(Event::Group(id));
@@ -190,7 +193,6 @@ impl Ledger {
 
     /// Cancels the next members of a stopped group.
     fn cancel_members(&mut self, id: GroupId, left: &mut u32) {
-        use std::ops::Bound::{Excluded, Unbounded};
         let Some(entry) = self.groups.entries.get(&id) else { return };
         let reason = entry.row.halt.as_ref().map(halt_text).unwrap_or_default();
         let rest = entry.unfinished.range((Excluded(entry.row.swept), Unbounded));
@@ -237,7 +239,7 @@ impl Ledger {
                 options.depends_on.clone_from(&of_template.depends_on);
             }
             self.use_files(&job.spec);
-            self.metrics.job_created(self.head.now);
+            self.metrics.job_created(self.now());
             self.enter_state(job, state.clone());
         }
         *left -= count;
@@ -289,10 +291,10 @@ impl Ledger {
     fn remove_group(&mut self, id: GroupId) {
         self.groups.entries.remove(&id);
         // Only a merge removes a group for which jobs wait.
-        if self.dependencies.has_children(id.as_job()) {
+        if self.groups.dependencies.has_children(id.as_job()) {
             self.add_tombstone(TombstoneId::Job { job: id.as_job(), rerun: 0 });
         }
-        self.dependencies.job_deleted(id.as_job());
+        self.groups.dependencies.job_deleted(id.as_job());
         self.groups.due.remove(&id);
         self.groups.changed.remove(&id);
         self.overlay.write(row_key(id), None);

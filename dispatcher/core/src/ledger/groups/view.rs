@@ -1,11 +1,13 @@
 //! Read access to groups, and their consistency check.
 
-use super::super::{Ledger, tables};
 use super::{Entry, Groups, spec_key};
+use crate::ledger::Ledger;
+use crate::rows::tables;
 use relais_protocol::group::{GroupId, GroupRow, GroupSpec};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
+use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
 
 /// A group with its statistics.
@@ -109,5 +111,13 @@ impl Ledger {
             (!(is_ended && made))
                 .then(|| format!("the row {row:?} contradicts the members by state: {:?}", entry.counts))
         })
+    }
+
+    /// Visits what the members of each group are made from.
+    pub(in crate::ledger) fn each_group_spec(&self, mut visit: impl FnMut(&JobSpec)) {
+        self.overlay.scan(&[tables::GROUP_SPEC], &[tables::GROUP_SPEC + 1], false, |key, row| {
+            tables::decode_row::<GroupSpec>(key, row).iter().for_each(|row| visit(&row.spec));
+            true
+        });
     }
 }

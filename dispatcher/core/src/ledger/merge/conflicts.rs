@@ -15,7 +15,7 @@ impl Ledger {
         let mut fields = before.cloned().unwrap_or_default();
         if self.entry_has(Feature::MergeByTime) {
             // A change beats the one that it replaces, even if the clock was set back in between.
-            let at = fields.set_at().map_or(self.head.now, |last| self.head.now.max(last.plus(1)));
+            let at = fields.set_at().map_or(self.now(), |last| self.now().max(last.plus(1)));
             fields.set(Field::SetAt(at));
         }
         fields

@@ -1,9 +1,8 @@
 //! Decides which instances a service should have, and on which nodes they start.
 
-use super::super::Ledger;
-use super::super::nodes::is_match;
-use super::super::resources::Resources;
 use super::Open;
+use crate::ledger::Ledger;
+use crate::ledger::nodes::{Resources, is_match};
 use crate::planted::is_planted;
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::ids::{Fence, NodeId};
@@ -68,7 +67,7 @@ impl Ledger {
                 false => (Some(row.id) != past.node, 0),
             };
             let own = self.services.of(&instance.service).filter(|other| other.node == Some(row.id)).count();
-            let others = self.nodes.running(row.id).filter(|(_, attempt)| attempt.is_instance).count();
+            let others = self.nodes.instances_on(row.id);
             (unsuited, order, own, others, self.nodes.used(row.id).fullness(Resources::capacity_of(row)), row.id)
         });
         self.nodes.row(id?.id)
@@ -99,13 +98,13 @@ impl Ledger {
     /// Returns the number for the attempt of an instance. The attempts of all services count on through an epoch, so the
     /// fencing token of an instance grows from one job to the next. If the numbers run out, the next epoch begins.
     pub(in crate::ledger) fn next_attempt_of_services(&mut self) -> u16 {
-        let (id, epoch) = (DocumentKind::CopyMark.named("service_fence"), self.head.dispatcher_term.epoch);
+        let (id, epoch) = (DocumentKind::CopyMark.named("service_fence"), self.dispatcher_term().epoch);
         let last = self.own_document(&id).and_then(|text| text.parse().ok()).map(Fence);
         let number = last.filter(|last| last.epoch() == epoch).map_or(Some(1), |last| last.number().checked_add(1));
         if number.is_none() {
             self.raise_epoch(epoch);
         }
-        let fence = Fence::new(self.head.dispatcher_term.epoch, number.unwrap_or(1));
+        let fence = Fence::new(self.dispatcher_term().epoch, number.unwrap_or(1));
         self.change_document(DocumentChange::put(id, fence.0.to_string(), None));
         fence.number()
     }

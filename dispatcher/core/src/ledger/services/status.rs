@@ -1,7 +1,7 @@
 //! Says how a service and its instances fare, and why an instance waits.
 
-use super::super::Ledger;
 use super::Open;
+use crate::ledger::Ledger;
 use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
 use relais_protocol::service::STABLE_MS;

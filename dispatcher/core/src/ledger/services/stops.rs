@@ -1,7 +1,7 @@
 //! Stops the instances that a service no longer wants, and those that must be replaced. Healthy ones take turns.
 
-use super::super::Ledger;
 use super::Open;
+use crate::ledger::Ledger;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;

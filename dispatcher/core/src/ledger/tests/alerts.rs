@@ -57,7 +57,7 @@ fn repeats_become_a_count_with_one_reminder_a_day() {
     assert_eq!(fixture.after(HOUR_MS), ["schedule s has failed, 3 times"]);
     assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
     assert_eq!([fixture.run(Succeeded), fixture.after(48 * HOUR_MS)].concat(), NOTHING);
-    assert_eq!((fixture.ledger.next_due(), fixture.ledger.documents.len()), (None, 0));
+    assert_eq!((fixture.ledger.next_due(), fixture.ledger.documents.all_rows().len()), (None, 0));
 }
 
 #[test]

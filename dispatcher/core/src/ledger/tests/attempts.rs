@@ -130,12 +130,11 @@ fn jitter_applies_after_many_attempts() {
 fn with_last_attempt_number() -> Fixture {
     let mut fixture = Fixture::running_with(policy(9, 9));
     fixture.lose_attempt();
-    let Ledger { jobs, overlay, .. } = &mut fixture.ledger;
-    let mut job = jobs.take(overlay, JobId(1)).unwrap();
+    let mut job = fixture.ledger.take_job(JobId(1)).unwrap();
     let last = job.attempts.last_mut().unwrap();
     last.number = u16::MAX - 1;
     last.fence = Fence::new(last.epoch, last.number);
-    jobs.put(job);
+    fixture.ledger.jobs.put(job);
     fixture.restart_after(0);
     assert_eq!(fixture.fence(1).number(), u16::MAX);
     fixture

@@ -117,7 +117,10 @@ fn merges_keep_the_entries_and_limited_tokens_of_both_sides() {
     winner.merge_with(&loser);
     let tokens: Vec<u64> = winner.ledger.tokens().map(|token| token.id).collect();
     assert_eq!(tokens, [2, 3, 4]);
-    assert_eq!(winner.ledger.tokens[&3].token.queues(), [QueuePattern::parse("loser").unwrap()]);
+    assert_eq!(
+        winner.ledger.tokens().find(|token| token.id == 3).unwrap().queues(),
+        [QueuePattern::parse("loser").unwrap()]
+    );
     assert_eq!(winner.trail().iter().map(|row| row.entry.id.unix_ms()).collect::<Vec<_>>(), [1_001, 1_000, 900]);
     let before = winner.trail();
     winner.merge_with(&loser);

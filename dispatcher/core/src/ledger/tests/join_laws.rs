@@ -2,7 +2,7 @@
 
 use super::super::merge::join::*;
 use super::*;
-use crate::ledger::queries::JobFilter;
+use crate::ledger::JobFilter;
 use relais_protocol::history::{Side, Takeover, TakeoverCause};
 use relais_protocol::job::Job;
 use relais_protocol::spec::{Concurrency, OnConflict, OnLost, Requires, Unique};
@@ -192,8 +192,8 @@ proptest! {
             prop_assert_eq!(join_nodes(&join_nodes(row, b), c), join_nodes(row, &join_nodes(b, c)));
             prop_assert_eq!(&join_nodes(row, row), row);
         }
-        for (key, row) in &a.ledger.settings {
-            let (Some(b), Some(c)) = (b.ledger.settings.get(key), c.ledger.settings.get(key)) else { continue };
+        for row in a.ledger.setting_rows() { let key = &row.key;
+            let (Some(b), Some(c)) = (b.ledger.setting_row(key), c.ledger.setting_row(key)) else { continue };
             prop_assert_eq!(join_settings(row, b), join_settings(b, row));
             prop_assert_eq!(join_settings(&join_settings(row, b), c), join_settings(row, &join_settings(b, c)));
         }

@@ -80,7 +80,7 @@ impl Fixture {
         let nodes: Vec<_> = self.ledger.nodes().map(|row| (row.id, row.incarnation, row.draining)).collect();
         let tokens: Vec<_> = self.ledger.tokens().map(|token| (token.id, &token.name)).collect();
         let trail: Vec<_> = self.ledger.audit_entries(None, 99).iter().map(|row| (row.entry.id, row.count)).collect();
-        let settings: Vec<_> = self.ledger.settings.values().map(|row| (&row.key, &row.value)).collect();
+        let settings: Vec<_> = self.ledger.setting_rows().map(|row| (&row.key, &row.value)).collect();
         // The key of a deleted job is free, even if its row still exists.
         let holder =
             |key| self.ledger.idempotency_key_row(&format!("k{key}")).filter(|row| !self.ledger.is_key_free(row));

@@ -24,7 +24,8 @@ fn removal(name: &str) -> Record {
 
 /// Returns the texts of all marks that have a row.
 fn marks(fixture: &mut Fixture) -> Vec<String> {
-    let rows = fixture.load_snapshot().documents.into_values().filter(|row| row.id.kind == DocumentKind::CopyMark);
+    let rows =
+        fixture.load_snapshot().documents.all_rows().into_iter().filter(|row| row.id.kind == DocumentKind::CopyMark);
     let mut texts: Vec<String> = rows.map(|row| row.content.unwrap_or_default().text).collect();
     texts.sort();
     texts
@@ -90,12 +91,12 @@ fn old_settings_become_documents_with_the_first_entry_of_later_rules() {
         assert_eq!([ledger, &without_replica].map(|ledger| ledger.current_key().map(|key| key.id)), [Some(7); 2]);
     };
     assert_readable(&fixture.load_snapshot());
-    assert!(fixture.ledger.documents.is_empty(), "the rows are those that version 0.5.0 had");
+    assert!(fixture.ledger.documents.all_rows().is_empty(), "the rows are those that version 0.5.0 had");
 
     fixture.apply(fixture.ledger.begin_upgrade().unwrap());
     let loaded = fixture.load_snapshot();
     assert_readable(&loaded);
-    assert_eq!(loaded.settings.keys().collect::<Vec<_>>(), ["upgrade_rules"]);
+    assert_eq!(loaded.setting_rows().map(|row| &row.key).collect::<Vec<_>>(), ["upgrade_rules"]);
     fixture.apply(removal("a"));
     assert_eq!(marks(&mut fixture), ["of another payload"]);
 }

@@ -232,7 +232,7 @@ fn audits_remove_unused_queues() {
         fixture.apply(Record::Delete { job: JobId(id) });
     }
     assert!(fixture.ledger.queue(&name("a")).is_none() && fixture.ledger.queues().count() == 0);
-    let flows = |fixture: &Fixture| fixture.ledger.ready_queues.queues().count();
+    let flows = |fixture: &Fixture| fixture.ledger.queues.queues_in_memory();
     let before = flows(&fixture);
     fixture.apply(Record::HashRows);
     assert!(before > 0 && flows(&fixture) < before, "{before} before, {} after", flows(&fixture));

@@ -15,24 +15,18 @@ pub(super) fn tables(ledger: &Ledger) -> Vec<String> {
     let groups: Vec<_> = ledger.groups().map(|id| ledger.group(id)).collect();
     let tombstones: Vec<_> = ledger.tombstones.after(None).collect();
     let schedules: Vec<_> = ledger.schedules().collect();
-    let waiting: Vec<_> = ledger.dependencies.states().collect();
     let places = ledger.nodes().map(|row| row.id).chain([NodeId::EXTERNAL_WORKER]);
     let running: Vec<_> = places.map(|id| (id, ledger.running_on(id).collect::<Vec<_>>())).collect();
     vec![
-        format!("{:?}", ledger.head),
+        ledger.cluster.describe(),
         format!("nodes {:?} {:?}", ledger.nodes().collect::<Vec<_>>(), ledger.removed_nodes()),
         format!("running {running:?}"),
-        format!("tokens {:?}", ledger.tokens),
-        format!("audit trail {:?}", ledger.audit_trail),
-        format!("settings {:?} {:?}", ledger.settings, ledger.typed_settings),
         format!("tombstones {tombstones:?}"),
         format!("schedules {schedules:?}"),
         format!("groups {groups:?} {}", ledger.groups.has_due()),
-        format!("failovers {:?} {:?}", ledger.failovers, ledger.failover_reports),
-        format!("lineage {:?}", ledger.lineage),
         format!("notices {:?}", ledger.pending_webhooks().collect::<Vec<_>>()),
-        format!("deadlines {:?}", ledger.deadlines),
-        format!("blocked {:?} {waiting:?} {}", ledger.dependencies.all_counts(), ledger.dependencies.has_ready()),
+        ledger.jobs.describe_deadlines(),
+        ledger.groups.describe_dependencies(),
     ]
 }
 
@@ -226,7 +220,8 @@ fn snapshots_and_exports_contain_all_tables() {
     let installed = fixture.load_snapshot();
     assert_eq!(tables(&installed), tables(&fixture.ledger));
     let oldest = installed.failovers().next().unwrap().epoch;
-    assert_eq!((oldest, installed.failovers.len(), installed.failover_reports.len()), (Epoch(31), 200, 50));
+    let reports = installed.failovers().filter_map(|failover| installed.failover_report(failover.epoch));
+    assert_eq!((oldest, installed.failovers().count(), reports.count()), (Epoch(31), 200, 50));
     assert_exports_all(&mut fixture);
 }
 

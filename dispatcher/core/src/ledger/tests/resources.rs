@@ -312,7 +312,7 @@ proptest! {
             fixture.finish_job(id);
         }
         for node in (1..4).map(NodeId) {
-            prop_assert_eq!(fixture.ledger.nodes.used(node), super::super::resources::Resources::default());
+            prop_assert_eq!(fixture.ledger.nodes.used(node), Resources::default());
         }
     }
 }

@@ -1,10 +1,14 @@
 //! The state rows of jobs that have waited.
 
 use super::*;
-use crate::ledger::job_rows::WAITED_MS;
+use crate::ledger::jobs::WAITED_MS;
 
 fn held() -> JobOptions {
     JobOptions { start: StartTime::After(WAITED_MS), ..JobOptions::default() }
+}
+
+fn job_key(table: u8, id: JobId) -> Vec<u8> {
+    tables::key(table, &id.0.to_be_bytes())
 }
 
 impl Fixture {
@@ -40,18 +44,15 @@ fn a_job_that_has_waited_writes_only_its_state() {
     fixture.apply(finish(1, fixture.fence(1), AttemptOutcome::Succeeded));
     let ended = fixture.ledger.job(JobId(1)).unwrap();
     assert_eq!(fixture.write_job_rows(), [tables::JOB_STATE]);
-    assert!(fixture.rows.read(&tables::job_key(tables::JOB_STATE, JobId(1))).unwrap().len() < 256);
+    assert!(fixture.rows.read(&job_key(tables::JOB_STATE, JobId(1))).unwrap().len() < 256);
     assert_eq!(fixture.stored().job(JobId(1)), Some(ended));
 
-    let key = tables::job_key(tables::JOB, JobId(1));
+    let key = job_key(tables::JOB, JobId(1));
     let shown = dump::dump(&*fixture.rows, &key, &fixture.rows.read(&key).unwrap()).unwrap();
     assert!(format!("{shown:?}").contains("state: Succeeded"), "an export has the newest state");
     fixture.apply(Record::Delete { job: JobId(1) });
     fixture.write_job_rows();
-    assert_eq!(
-        (fixture.rows.read(&key), fixture.rows.read(&tables::job_key(tables::JOB_STATE, JobId(1)))),
-        (None, None)
-    );
+    assert_eq!((fixture.rows.read(&key), fixture.rows.read(&job_key(tables::JOB_STATE, JobId(1)))), (None, None));
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! Turns the ledger of a backup into the first state of a new cluster.
+//!
+//! No node of the old cluster can join the new one, because the new one has an id of its own. So all of them have left,
+//! and their running attempts are lost. What the old cluster did after the backup is like the other side of a split
+//! from which no changes will come.
+
+use super::upgrade::allow_rules;
+use crate::ledger::Ledger;
+use relais_protocol::feature::RULES;
+use relais_protocol::history::TakeoverCause;
+use relais_protocol::ids::{ClusterId, DispatcherTerm, Epoch, Incarnation, Index, NodeId};
+use relais_protocol::merge::Merge;
+use relais_protocol::node::NodeState;
+use relais_protocol::record::{Batch, Record};
+use relais_protocol::time::UnixMs;
+
+/// A restored cluster begins at an epoch that follows from the time since then: 2026-01-01.
+const EPOCHS_FROM: UnixMs = UnixMs(1_767_225_600_000);
+/// No cluster changes its dispatcher that often. Fencing tokens stay below 2^53 for four centuries.
+const MS_PER_EPOCH: u64 = 100;
+
+/// The first node of a restored cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoredNode {
+    /// Its id.
+    pub id: NodeId,
+    /// The last run of its process that the ledger knows. The next one must be higher.
+    pub incarnation: Incarnation,
+}
+
+impl Ledger {
+    /// Makes this ledger the first state of `cluster`, as if an entry at `index` had done so. The first node takes the
+    /// place of the old node with the same name, if there is one. `time` is the wall-clock time.
+    pub fn restore(&mut self, index: Index, cluster: ClusterId, name: &str, time: UnixMs) -> RestoredNode {
+        let DispatcherTerm { generation, epoch } = self.cluster.head.dispatcher_term;
+        // The old cluster may have had more dispatchers since, and so may clusters that were restored before this one.
+        // Their fencing tokens must not repeat. Nothing here knows of those clusters, but the clock has moved on since.
+        let by_clock = Epoch(time.since(EPOCHS_FROM) / MS_PER_EPOCH);
+        let from = DispatcherTerm { generation, epoch: epoch.max(by_clock).after(TakeoverCause::Recovery) };
+        let (since, now) = ((generation, self.applied), self.now());
+        let end_of_split = Record::Merge(Box::new(Merge { from, since, rows: Vec::new(), last: true, now }));
+        let nodes: Vec<(NodeId, Incarnation)> = self.nodes().map(|row| (row.id, row.incarnation)).collect();
+        let left = |(node, incarnation)| Record::NodeStateChanged { node, incarnation, node_state: NodeState::Left };
+        let records = std::iter::once(end_of_split).chain(nodes.iter().copied().map(left)).collect();
+        self.apply_batch(index, Batch { rules: RULES, generation, epoch, stamp: now, records });
+
+        self.cluster.head.cluster = Some(cluster);
+        self.cluster.head.dispatcher = None;
+        self.forget_machines();
+        let node = self.restored_node(name);
+        self.write_head();
+        self.events.clear();
+        node
+    }
+
+    /// Pauses a cluster that is being restored, before any job can start. Earlier versions would ignore that, so there is no way
+    /// back to them.
+    pub fn restore_paused(&mut self) {
+        let DispatcherTerm { generation, epoch } = self.cluster.head.dispatcher_term;
+        let records = vec![Record::Setting { key: "paused".to_owned(), value: true.to_string() }, allow_rules(RULES)];
+        self.apply_batch(self.applied, Batch { rules: RULES, generation, epoch, stamp: self.now(), records });
+    }
+
+    fn restored_node(&mut self, name: &str) -> RestoredNode {
+        if let Some(row) = self.reuse_node(name) {
+            return RestoredNode { id: row.id, incarnation: row.incarnation };
+        }
+        let id = NodeId(self.cluster.head.next_node);
+        self.cluster.head.next_node += 1;
+        self.admit(id, name.to_owned(), [0; 32]);
+        RestoredNode { id, incarnation: Incarnation(0) }
+    }
+}

@@ -1,0 +1,85 @@
+//! The tokens of clients and of joining nodes.
+
+use crate::ledger::Ledger;
+use crate::ledger::merge::join::join_tokens;
+use crate::ledger::merge::{ChunkBuilder, parse_key};
+use crate::rows::tables;
+use relais_protocol::codec;
+use relais_protocol::feature::Feature;
+use relais_protocol::history::Stamp;
+use relais_protocol::merge::{MergeRow, Merged, TombstoneId};
+use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::token::{Token, TokenRow};
+use std::ops::Bound::{Excluded, Unbounded};
+
+impl Ledger {
+    /// Returns all tokens that were not revoked.
+    pub fn tokens(&self) -> impl Iterator<Item = &Token> {
+        self.cluster.tokens.values().map(|row| &row.token)
+    }
+
+    pub(in crate::ledger) fn create_token(&mut self, token: Token) -> Outcome {
+        // Token ids are never reused, so this is a repeated record of a token that was revoked since.
+        if self.tombstones.has_token(token.id) {
+            return Outcome::Refused(Refusal::TokenUnknown);
+        }
+        let changed = self.stamp();
+        self.store_token(TokenRow { token, changed });
+        Outcome::Done
+    }
+
+    fn store_token(&mut self, row: TokenRow) {
+        self.remove_token(row.token.id);
+        let (table, bytes) =
+            self.old_token_row(&row).unwrap_or_else(|| (tables::TOKEN, codec::encode(codec::FORMAT, &row)));
+        self.overlay.write(tables::key(table, &row.token.id.to_be_bytes()), Some(bytes));
+        self.cluster.tokens.insert(row.token.id, row);
+    }
+
+    pub(in crate::ledger) fn revoke_token(&mut self, id: u64) -> Outcome {
+        if !self.remove_token(id) {
+            return Outcome::Refused(Refusal::TokenUnknown);
+        }
+        self.add_tombstone(TombstoneId::Token(id));
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn remove_token(&mut self, id: u64) -> bool {
+        for table in [tables::TOKEN, tables::LIMITED_TOKEN] {
+            self.overlay.write(tables::key(table, &id.to_be_bytes()), None);
+        }
+        self.cluster.tokens.remove(&id).is_some()
+    }
+
+    /// Returns the table and the bytes of a token's row, if the entry must write it in the old form.
+    fn old_token_row(&self, row: &TokenRow) -> Option<(u8, Vec<u8>)> {
+        let old = row.in_old_form().filter(|_| !self.entry_has(Feature::AddedFields))?;
+        Some((tables::LIMITED_TOKEN, codec::encode(codec::FORMAT, &old)))
+    }
+
+    pub(in crate::ledger) fn merge_token(&mut self, row: TokenRow, since: Stamp, merged: &mut Merged) {
+        if self.tombstones.has_token(row.token.id) {
+            return;
+        }
+        let own = self.cluster.tokens.get(&row.token.id);
+        if own.is_some_and(|own| own.token == row.token) {
+            return;
+        }
+        merged.conflicts += u32::from(own.is_some_and(|own| own.changed > since));
+        let joined = own.map_or_else(|| row.clone(), |own| join_tokens(own, &row));
+        if own != Some(&joined) {
+            self.store_token(TokenRow { changed: self.stamp(), ..joined });
+        }
+    }
+
+    pub(in crate::ledger) fn export_tokens(
+        &self,
+        since: Stamp,
+        after: Option<&[u8]>,
+        chunk: &mut ChunkBuilder,
+    ) -> bool {
+        let from = parse_key(after).map_or(Unbounded, |bytes| Excluded(u64::from_be_bytes(bytes)));
+        let rows = self.cluster.tokens.range((from, Unbounded)).filter(|(_, row)| row.changed > since);
+        rows.into_iter().all(|(id, row)| chunk.push(id.to_be_bytes().to_vec(), MergeRow::Token(row.clone())))
+    }
+}

@@ -1,0 +1,210 @@
+//! Leases of external workers, which are not part of a node and ask for jobs themselves.
+//!
+//! A lease is granted when its record is applied, by the same order, limits and rates as the placement on nodes. The
+//! dispatcher keeps the time of each lease. The ledger only learns that a lease has ended.
+
+use crate::ledger::{Event, Ledger};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
+use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
+use relais_protocol::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
+use relais_protocol::lease::{EXTERNAL, EndDetails, LeaseEnd, LeaseOutcome};
+use relais_protocol::record::{Finish, Outcome, Refusal};
+use relais_protocol::spec::BUILT_IN_KINDS;
+use relais_protocol::state::JobState;
+use relais_protocol::time::{UnixMs, duration_text};
+use std::collections::BTreeSet;
+
+/// The time that an external attempt gets in addition to its time-out, in ms. The worker stops the attempt by its own
+/// clock, and may have to report it to a new dispatcher with yet another clock.
+const TIMEOUT_GRACE_MS: u64 = 1_000;
+
+/// The time-outs of external attempts. Nodes enforce the time-outs of their attempts themselves.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Deadlines(BTreeSet<(UnixMs, JobId)>);
+
+/// Returns the time-out of the running attempt if it is external.
+fn deadline(job: &Job) -> Option<(UnixMs, JobId)> {
+    let JobState::Running { node: NodeId::EXTERNAL_WORKER, .. } = job.state else { return None };
+    let timeout_ms = job.spec.options().timeout_ms?;
+    Some((job.attempts.last()?.started_at.plus(timeout_ms).plus(TIMEOUT_GRACE_MS), job.id))
+}
+
+impl Deadlines {
+    pub(super) fn add(&mut self, job: &Job) {
+        self.0.extend(deadline(job));
+    }
+
+    pub(super) fn remove(&mut self, job: &Job) {
+        deadline(job).map(|at| self.0.remove(&at));
+    }
+
+    pub(super) fn next(&self) -> Option<UnixMs> {
+        self.0.first().map(|(at, _)| *at)
+    }
+
+    fn pop_expired(&mut self, now: UnixMs) -> Option<JobId> {
+        let first = *self.0.first().filter(|(at, _)| *at <= now)?;
+        self.0.remove(&first);
+        Some(first.1)
+    }
+}
+
+impl Ledger {
+    /// Ends an external attempt. The result is accepted only while the attempt runs. A repeated report gets the same
+    /// answer as the first one.
+    pub(in crate::ledger) fn end_lease(&mut self, end: LeaseEnd, details: EndDetails) -> Outcome {
+        let Some(mut job) = self.take_job(end.job) else { return Outcome::Refused(Refusal::NoSuchJob) };
+        let runs = matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence)
+            && !job.spec.takes_no_slot();
+        if !runs {
+            let outcome = match is_repeated(&job, &end) {
+                true => Outcome::LeaseEnded(job.state.name()),
+                false => {
+                    self.metrics.end_refused(self.now());
+                    Outcome::Refused(Refusal::LeaseOver)
+                }
+            };
+            self.jobs.put_back(job);
+            return outcome;
+        }
+        let id = job.id;
+        let finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end) };
+        match finish.outcome {
+            AttemptOutcome::Cancelled => {
+                self.end_attempt(&mut job, &finish);
+                let later = details.delay_ms.map(|ms| JobState::Retrying { at: self.now().plus(ms) });
+                match job.cancel {
+                    Some(_) => self.end_cancelled(job),
+                    None => self.change_state(job, later.unwrap_or(JobState::Queued)),
+                }
+            }
+            outcome => {
+                if outcome == AttemptOutcome::Lost {
+                    self.metrics.outside_lease_ended(self.now());
+                    self.events.push(Event::AttemptLost {
+                        job: id,
+                        node: NodeId::EXTERNAL_WORKER,
+                        fence: finish.fence,
+                    });
+                }
+                self.jobs.put_back(job);
+                self.finish_with_delay(finish, details.delay_ms);
+            }
+        }
+        self.jobs.read(&self.overlay, id).map_or(Outcome::Done, |job| Outcome::LeaseEnded(job.state.name()))
+    }
+
+    pub(in crate::ledger) fn note_output_node(&mut self, id: JobId, fence: Fence, node: NodeId) -> Outcome {
+        let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
+        let Some(attempt) = job.attempts.iter_mut().find(|attempt| attempt.fence == fence) else {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::LeaseOver);
+        };
+        attempt.fields.set(Field::OutputAt(node));
+        job.changed = self.stamp();
+        self.jobs.put(job);
+        Outcome::Done
+    }
+
+    /// Ends the external attempts that have timed out.
+    pub(in crate::ledger) fn time_out_leases(&mut self) {
+        while self.transitions_left > 0
+            && let Some(id) = self.jobs.deadlines.pop_expired(self.now())
+        {
+            self.use_transition();
+            let Some(job) = self.jobs.read(&self.overlay, id) else { continue };
+            let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
+                continue;
+            };
+            let what = if job.spec.takes_no_slot() { "answered" } else { "done" };
+            let message = format!("not {what} within its timeout of {}", duration_text(ms));
+            let error = JobError { kind: ErrorKind::Timeout, message };
+            self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });
+        }
+    }
+
+    /// Returns how long an external worker may go on with the attempt that has just ended, in ms.
+    ///
+    /// If a time-out is found late, the cluster's clock may have jumped ahead. By its own clock, the worker then still has
+    /// time, and only the end of its lease stops it.
+    pub(super) fn may_still_run_ms(&self, job: &Job) -> u64 {
+        let is_late = deadline(job).is_some_and(|(at, _)| self.now().since(at) > TIMEOUT_GRACE_MS);
+        let attempt = job.attempts.last().filter(|_| is_late && self.entry_has(Feature::Tasks));
+        let timed_out =
+            attempt.filter(|last| last.end.as_ref().is_some_and(|end| end.outcome == AttemptOutcome::TimedOut));
+        timed_out.and_then(|last| last.external_worker.as_ref()).map_or(0, |worker| worker.lease_ms + TIMEOUT_GRACE_MS)
+    }
+
+    /// Returns whether jobs of this kind can run: on any node, on an external worker, or on a known node that offers
+    /// the kind, even if it is offline.
+    #[must_use]
+    pub fn is_known_kind(&self, kind: &str) -> bool {
+        let is_offered = || self.nodes.rows().any(|row| row.facts.kinds.iter().any(|offered| offered == kind));
+        BUILT_IN_KINDS.contains(&kind) || kind == EXTERNAL || is_offered()
+    }
+
+    /// Returns the lease of a running external attempt, and whether its cancellation was requested.
+    #[must_use]
+    pub fn external_worker(&self, job: JobId, fence: Fence) -> Option<(&ExternalWorker, bool)> {
+        let job = self.jobs.in_memory(job)?;
+        let attempt = job.attempts.last().filter(|last| last.fence == fence && last.end.is_none())?;
+        Some((attempt.external_worker.as_deref()?, job.cancel.is_some()))
+    }
+
+    /// Returns the running attempts that were granted to a request.
+    #[must_use]
+    pub fn granted_to(&self, ask: LeaseRequestId) -> Vec<(JobId, Fence)> {
+        let is_of =
+            |(job, fence): &(JobId, Fence)| self.external_worker(*job, *fence).is_some_and(|(own, _)| own.ask == ask);
+        self.running_on(NodeId::EXTERNAL_WORKER).filter(is_of).collect()
+    }
+
+    pub(in crate::ledger) fn check_deadlines(&self, jobs: &[Job]) -> Option<String> {
+        let mut expected = Deadlines::default();
+        jobs.iter().for_each(|job| expected.add(job));
+        let indexed = &self.jobs.deadlines;
+        (*indexed != expected).then(|| format!("the time-outs of external attempts are wrong: {indexed:?}"))
+    }
+}
+
+const RELEASED_MESSAGE: &str = "given back by its worker";
+const EXPIRED_MESSAGE: &str = "its lease was over: its worker was not heard of in time";
+
+fn new_finish(job: JobId, fence: Fence, outcome: AttemptOutcome) -> Finish {
+    Finish {
+        progress: None,
+        job,
+        fence,
+        node: NodeId::EXTERNAL_WORKER,
+        outcome,
+        exit_code: None,
+        signal: None,
+        error: None,
+        result: None,
+        output_tail: Vec::new(),
+    }
+}
+
+fn finish_from_lease(end: LeaseEnd) -> Finish {
+    let new_error = |kind, message: &str| Some(JobError { kind, message: message.to_owned() });
+    let (outcome, error, result) = match end.how {
+        LeaseOutcome::Completed { result } => (AttemptOutcome::Succeeded, None, result),
+        LeaseOutcome::Failed(error) => (AttemptOutcome::Failed, Some(error), None),
+        LeaseOutcome::Released => (AttemptOutcome::Cancelled, new_error(ErrorKind::Cancelled, RELEASED_MESSAGE), None),
+        LeaseOutcome::Expired => (AttemptOutcome::Lost, new_error(ErrorKind::Lost, EXPIRED_MESSAGE), None),
+    };
+    Finish { error, result, ..new_finish(end.job, end.fence, outcome) }
+}
+
+/// Returns whether the job's row already contains exactly this result.
+fn is_repeated(job: &Job, end: &LeaseEnd) -> bool {
+    let attempt = job.attempts.iter().find(|attempt| attempt.fence == end.fence && attempt.external_worker.is_some());
+    let Some(known) = attempt.and_then(|attempt| attempt.end.as_ref()) else { return false };
+    let reported = finish_from_lease(end.clone());
+    let is_same_result = match end.how {
+        LeaseOutcome::Completed { .. } => job.ended_by == Some(end.fence) && job.result == reported.result,
+        _ => true,
+    };
+    known.outcome == reported.outcome && known.error == reported.error && is_same_result
+}

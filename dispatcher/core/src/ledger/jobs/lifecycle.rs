@@ -1,0 +1,344 @@
+//! The life of a job: submit, cancel, retry and delete.
+//!
+//! All state changes go through [`Ledger::change_state`], which keeps the indexes up to date. The start of an attempt
+//! is in [`Ledger::place_jobs`], and its end in [`attempts`](super::attempts).
+
+use super::webhooks::PendingWebhooks;
+use super::{Jobs, rows};
+use crate::ledger::{Event, Ledger, LoadError};
+use crate::planted::is_planted;
+use crate::rows::Rows;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
+use relais_protocol::history::Stamp;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::merge::TombstoneId;
+use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
+
+/// Returns the first row of a job.
+pub(in crate::ledger) fn blocked_job(submit: Submit, place: JobPosition, created_at: UnixMs, stamp: Stamp) -> Job {
+    Job {
+        id: submit.id,
+        spec: submit.spec.into(),
+        place,
+        submitted_by: submit.submitted_by,
+        body_hash: submit.body_hash,
+        created_at,
+        queued_at: None,
+        finished_at: None,
+        state: JobState::Blocked,
+        attempts: Vec::new(),
+        failures: 0,
+        losses: 0,
+        cancel: None,
+        error: None,
+        result: None,
+        changed: stamp,
+        submit_stamp: stamp,
+        state_stamp: stamp,
+        ended_by: None,
+        rerun: 0,
+        endings: Vec::new(),
+        alias_of: None,
+        replaced_by: None,
+        notice: None,
+    }
+}
+
+impl Ledger {
+    /// Sets the number of queued jobs from which on new ones are encoded at once, so that small tests reach it. It may differ
+    /// between replicas.
+    #[doc(hidden)]
+    pub fn set_long_queue(&mut self, jobs: u64) {
+        self.jobs.table.long_queue = Some(jobs);
+    }
+
+    pub(in crate::ledger) fn submit(&mut self, position: JobPosition, mut submit: Submit) -> Outcome {
+        if let Some(known) = self.jobs.read(&self.overlay, submit.id) {
+            return Outcome::Submitted { id: known.id, deduplicated: true, state: known.state.name() };
+        }
+        if let Some(known) = self.find_by_idempotency_key(&submit.spec, submit.body_hash) {
+            return known;
+        }
+        if !submit.spec.takes_no_slot() && !self.is_known_kind(&submit.spec.kind) {
+            return Outcome::Refused(Refusal::UnknownKind(submit.spec.kind));
+        }
+        if let Some(refusal) = self.unknown_parent(&submit.spec.options().depends_on) {
+            return Outcome::Refused(refusal);
+        }
+        if self.lacks_file(&submit.spec) {
+            return Outcome::Refused(Refusal::FileMissing);
+        }
+        let replaced = match self.unique_conflict(&submit) {
+            Ok(replaced) => replaced,
+            Err(answer) => return answer,
+        };
+        self.store_idempotency_key(&submit.spec, submit.id, submit.body_hash);
+        self.set_late_at(&mut submit.spec);
+        let job = self.new_job(position, submit);
+        if let Some(replaced) = replaced {
+            self.replace_key_holder(replaced, job.id);
+        }
+        self.acquire_unique_key(&job);
+        self.use_files(&job.spec);
+        let must_wait = self.has_unfinished_parent(&job) || self.failed_parent(&job).is_some();
+        let state = if must_wait { JobState::Blocked } else { self.unblocked_state(&job) };
+        let id = job.id;
+        let name = state.name();
+        self.metrics.job_created(self.now());
+        self.enter_state(job, state);
+        Outcome::Submitted { id, deduplicated: false, state: name }
+    }
+
+    /// Returns the row of a job that is submitted now, in the state `Blocked`.
+    pub(in crate::ledger) fn new_job(&self, position: JobPosition, submit: Submit) -> Job {
+        let rerun = self.tombstones.first_retry_number(submit.id);
+        Job { rerun, ..blocked_job(submit, position, self.now(), self.stamp()) }
+    }
+
+    /// Returns why a submit would be refused now. The parents in `coming` will be submitted before it.
+    #[must_use]
+    pub fn would_refuse(&self, submit: &Submit, coming: impl Fn(JobId) -> bool) -> Option<Refusal> {
+        let mut parents = submit.spec.options().depends_on.iter().map(|parent| parent.job);
+        let answer = self.find_by_idempotency_key(&submit.spec, submit.body_hash).or_else(|| {
+            if !self.is_known_kind(&submit.spec.kind) {
+                return Some(Outcome::Refused(Refusal::UnknownKind(submit.spec.kind.clone())));
+            }
+            let unknown = parents.find(|id| !coming(*id) && self.state_of_work(*id).is_none());
+            unknown.map(|id| Outcome::Refused(Refusal::NoSuchParent(id))).or_else(|| self.unique_conflict(submit).err())
+        });
+        if let Some(Outcome::Refused(refusal)) = answer { Some(refusal) } else { None }
+    }
+
+    pub(in crate::ledger) fn cancel(&mut self, id: JobId, reason: String) -> Outcome {
+        let Some(mut job) = self.take_job(id) else { return self.missing_job(id) };
+        let request = Cancel { at: self.now(), reason };
+        match job.state {
+            JobState::Running { node, fence, .. } => {
+                let takes_no_slot = job.spec.takes_no_slot();
+                if job.cancel.is_none() {
+                    job.cancel = Some(request);
+                    self.services.add(&job);
+                    job.changed = self.stamp();
+                    if is_planted("cancel-not-kept") {
+                        self.jobs.put_back(job);
+                    } else {
+                        self.jobs.put(job);
+                    }
+                } else {
+                    self.jobs.put_back(job);
+                }
+                if takes_no_slot {
+                    return self.cancel_without_slot(id);
+                }
+                self.events.push(Event::CancelRequested { job: id, node, fence });
+                Outcome::Cancelled { now: false }
+            }
+            ref ended if ended.is_terminal() => {
+                let state = ended.name();
+                self.jobs.put_back(job);
+                Outcome::Refused(Refusal::JobEnded(state))
+            }
+            _ => {
+                job.cancel = Some(request);
+                self.end_cancelled(job);
+                Outcome::Cancelled { now: true }
+            }
+        }
+    }
+
+    pub(in crate::ledger) fn end_cancelled(&mut self, mut job: Job) {
+        let reason = job.cancel.as_ref().map_or("", |request| &request.reason);
+        let message = if reason.is_empty() { "cancelled".to_owned() } else { format!("cancelled: {reason}") };
+        job.error = Some(JobError { kind: ErrorKind::Cancelled, message });
+        self.change_state(job, JobState::Cancelled);
+    }
+
+    pub(in crate::ledger) fn retry(&mut self, id: JobId) -> Outcome {
+        let Some(job) = self.take_job(id) else { return self.missing_job(id) };
+        if let Some(run) = self.run_of(&job).or(job.spec.fields.step().map(|step| step.run.id)) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::PartOfRun(run));
+        }
+        if let Some(service) = job.spec.fields.instance().map(|instance| instance.service.clone()) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::PartOfService(service));
+        }
+        if !job.state.is_terminal() || job.state == JobState::Succeeded {
+            let state = job.state.name();
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::JobNotEnded(state));
+        }
+        if let Some((parent, state)) = self.failed_parent(&job) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::ParentEnded(parent, state));
+        }
+        if let Some(holder) = self.conflicting_key_holder(&job) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::UniqueHeld(holder));
+        }
+        self.run_again(job);
+        // The next record may retry a job that depends on the group.
+        if self.entry_has(Feature::GroupParents) {
+            self.reopen_group_of(id);
+        }
+        Outcome::Done
+    }
+
+    /// Lets a job that has ended begin anew.
+    pub(in crate::ledger) fn run_again(&mut self, mut job: Job) {
+        job.endings.extend(job.ending());
+        job.replaced_by = None;
+        job.rerun = job.rerun.saturating_add(1);
+        job.failures = 0;
+        job.losses = 0;
+        job.cancel = None;
+        job.error = None;
+        job.finished_at = None;
+        let now = self.now();
+        if let Some(options) = job.spec_mut().options.as_mut()
+            && options.expires_at.is_some_and(|end| end <= now)
+        {
+            options.expires_at = None;
+        }
+        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        self.acquire_unique_key(&job);
+        self.forget_deleted_parents(&mut job);
+        let state = if self.has_unfinished_parent(&job) { JobState::Blocked } else { JobState::Queued };
+        self.change_state(job, state);
+    }
+
+    pub(in crate::ledger) fn delete(&mut self, id: JobId) -> Outcome {
+        let Some(job) = self.take_job(id) else { return self.missing_job(id) };
+        let state = job.state.name();
+        if !state.is_terminal() {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::JobNotEnded(state));
+        }
+        if let Some(group) = self.groups.retaining_group(id, self.now()) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::GroupNotEnded(group));
+        }
+        if let Some(run) = self.run_of(&job).filter(|run| *run != id) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::PartOfRun(run));
+        }
+        if let Some(child) = self.waiting_child_of(id) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(Refusal::JobNeeded(child));
+        }
+        self.queues.count(&job.spec.queue, Some(state), None);
+        self.groups.remove_member(id, state);
+        self.remove_unique_key(&job);
+        self.jobs.pending_webhooks.remove(id);
+        self.workflows.job_deleted(id);
+        self.jobs.table.delete(id);
+        self.delete_job_checkpoint(id);
+        self.release_files(&job.spec);
+        self.groups.forget_parent(id);
+        self.add_tombstone(TombstoneId::Job { job: id, rerun: job.rerun });
+        self.events.push(Event::Forgotten(id));
+        Outcome::Done
+    }
+
+    /// Moves a job to another state. There is no other way to change the state of a stored job.
+    pub(in crate::ledger) fn change_state(&mut self, job: Job, state: JobState) {
+        self.unindex(&job);
+        self.queues.count(&job.spec.queue, Some(job.state.name()), None);
+        self.enter_state(job, state);
+    }
+
+    pub(in crate::ledger) fn enter_state(&mut self, mut job: Job, state: JobState) {
+        let state = self.fail_if_out_of_attempts(&mut job, state);
+        let state = self.fail_if_node_is_removed(&mut job, state);
+        let state = self.start_without_slot(&mut job, state);
+        job.changed = self.stamp();
+        job.state_stamp = job.changed;
+        job.state = state;
+        if job.state == JobState::Queued {
+            job.queued_at = Some(self.now());
+        }
+        self.metrics.job_entered(self.now(), job.state.name());
+        if job.state.is_terminal() {
+            job.finished_at = Some(self.now());
+            self.release_unique_key(&job);
+            self.groups.job_ended(&job);
+            self.alert_on_end(&job);
+            self.services.note_end(&job);
+        } else {
+            job.ended_by = None;
+        }
+        // The deadline of a run is for its start, not for further attempts.
+        if matches!(job.state, JobState::Running { .. })
+            && job.spec.fields.run().is_some()
+            && let Some(options) = job.spec_mut().options.as_mut()
+        {
+            options.expires_at = None;
+        }
+        self.note_scheduled_run(&job);
+        self.create_webhook(&mut job);
+        self.index_and_store(job);
+    }
+
+    /// Stores a job that is already in its new state, and adds it to all indexes.
+    pub(super) fn index_and_store(&mut self, job: Job) {
+        let name = job.state.name();
+        self.queues.count(&job.spec.queue, None, Some(name));
+        self.groups.add_member(job.id, name);
+        self.index(&job);
+        if job.state == JobState::Blocked {
+            self.block(&job);
+        }
+        self.groups.parent_changed(job.id, name);
+        self.events.push(Event::State { job: job.id, state: name });
+        self.note_step(&job);
+        self.jobs.put(job);
+    }
+
+    fn index(&mut self, job: &Job) {
+        self.queues.add(job);
+        self.jobs.deadlines.add(job);
+        self.jobs.pending_webhooks.add(job);
+        self.alerts.add_job(job);
+        self.services.add(job);
+        self.workflows.add_job(job);
+        self.nodes.add_job(job);
+    }
+
+    pub(super) fn unindex(&mut self, job: &Job) {
+        self.queues.remove(job);
+        self.jobs.deadlines.remove(job);
+        self.jobs.pending_webhooks.remove(job.id);
+        self.alerts.remove_job(job);
+        self.services.remove(job);
+        self.groups.remove_member(job.id, job.state.name());
+        if job.state == JobState::Blocked {
+            self.groups.remove_dependent(job.id);
+        }
+        self.nodes.remove_job(job);
+    }
+
+    /// Indexes all stored jobs. Returns the blocked ones, for [`Ledger::load_blocked`].
+    pub(in crate::ledger) fn load_jobs(&mut self, rows: &dyn Rows) -> Result<Vec<Job>, LoadError> {
+        let mut blocked = Vec::new();
+        self.jobs = Jobs::load(rows)?;
+        rows::each_job(rows, |job| {
+            self.jobs.table.note_stored(&job);
+            self.queues.count(&job.spec.queue, None, Some(job.state.name()));
+            self.groups.add_member(job.id, job.state.name());
+            self.index(&job);
+            match job.state {
+                JobState::Running { .. } => self.jobs.put_back(job),
+                JobState::Blocked => blocked.push(job),
+                _ => {}
+            }
+        })?;
+        if is_planted("notices-in-memory") {
+            self.jobs.pending_webhooks = PendingWebhooks::default();
+        }
+        Ok(blocked)
+    }
+}

@@ -1,0 +1,160 @@
+//! Jobs, with their attempts, keys, checkpoints and webhooks.
+//!
+//! [`lifecycle`] has the submit and the changes of state, [`attempts`] the start and the end of an attempt. To change a
+//! job, take it out with [`Ledger::take_job`]. Then give it a new state, or return it with [`Jobs::put`] or
+//! [`Jobs::put_back`].
+
+mod attempts;
+mod checkpoints;
+mod idempotency;
+mod leases;
+mod lifecycle;
+mod merge;
+mod queries;
+mod retention;
+mod rows;
+mod search;
+mod table;
+mod unique_keys;
+mod webhooks;
+
+pub(in crate::ledger) use idempotency::KEY_KEPT_MS;
+pub(in crate::ledger) use lifecycle::blocked_job;
+pub use queries::JobFilter;
+#[cfg(test)]
+pub(in crate::ledger) use rows::WAITED_MS;
+pub(in crate::ledger) use rows::decode_stored_job;
+pub use search::JobSearch;
+pub(in crate::ledger) use unique_keys::UniqueRow;
+
+use crate::ledger::{Ledger, LoadError};
+use crate::rows::{Overlay, Rows, tables};
+use leases::Deadlines;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::Job;
+use relais_protocol::job_checkpoint::JobCheckpointRow;
+use relais_protocol::state::{JobState, StateName};
+use relais_protocol::time::UnixMs;
+use std::collections::BTreeSet;
+use table::JobTable;
+use webhooks::PendingWebhooks;
+
+/// The tables of jobs. Their idempotency keys and unique keys are only in rows.
+#[derive(Default)]
+pub(in crate::ledger) struct Jobs {
+    table: JobTable,
+    deadlines: Deadlines,
+    pending_webhooks: PendingWebhooks,
+    /// The jobs that have a checkpoint.
+    checkpoints: BTreeSet<JobId>,
+}
+
+impl Jobs {
+    /// Returns the tables before [`Ledger::load_jobs`] indexes each job.
+    fn load(rows: &dyn Rows) -> Result<Self, LoadError> {
+        let mut checkpoints = BTreeSet::new();
+        tables::each_row(rows, tables::JOB_CHECKPOINT, |row: JobCheckpointRow| {
+            checkpoints.insert(row.job);
+        })?;
+        Ok(Self { table: JobTable::over(rows), checkpoints, ..Self::default() })
+    }
+
+    pub(in crate::ledger) fn write_changed(&mut self, overlay: &mut Overlay) {
+        overlay.write_all(self.table.take_changes());
+    }
+
+    /// Returns when the next attempt outside of a node times out.
+    pub(in crate::ledger) fn next_deadline(&self) -> Option<UnixMs> {
+        self.deadlines.next()
+    }
+
+    #[cfg(test)]
+    pub(in crate::ledger) fn describe_deadlines(&self) -> String {
+        format!("deadlines {:?}", self.deadlines)
+    }
+
+    /// Begins an entry at the time `now`, with `queued` jobs in all queues.
+    pub(in crate::ledger) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool, queued: u64) {
+        self.table.begin_entry(now, has_state_rows, queued);
+    }
+
+    /// Returns a copy of the job.
+    pub(in crate::ledger) fn read(&self, overlay: &Overlay, id: JobId) -> Option<Job> {
+        self.table.read(overlay, id)
+    }
+
+    /// Returns the state of the job.
+    pub(in crate::ledger) fn state(&self, overlay: &Overlay, id: JobId) -> Option<StateName> {
+        self.table.state(overlay, id)
+    }
+
+    /// Returns the job if it is in memory and not encoded. Running jobs always are.
+    pub(in crate::ledger) fn in_memory(&self, id: JobId) -> Option<&Job> {
+        self.table.in_memory(id)
+    }
+
+    /// Stores a new or changed job.
+    pub(in crate::ledger) fn put(&mut self, job: Job) {
+        self.table.put(job);
+    }
+
+    /// Gives back a job that did not change.
+    pub(in crate::ledger) fn put_back(&mut self, job: Job) {
+        self.table.put_back(job);
+    }
+
+    /// Calls `visit` for each job with `from <= id <= to`, newest first, until it returns `false`.
+    pub(in crate::ledger) fn newest_first(
+        &self,
+        overlay: &Overlay,
+        from: JobId,
+        to: JobId,
+        visit: impl FnMut(&Job) -> bool,
+    ) {
+        self.table.newest_first(overlay, from, to, visit);
+    }
+
+    /// Like [`Jobs::newest_first`], but oldest first.
+    pub(in crate::ledger) fn oldest_first(
+        &self,
+        overlay: &Overlay,
+        from: JobId,
+        to: JobId,
+        visit: impl FnMut(&Job) -> bool,
+    ) {
+        self.table.oldest_first(overlay, from, to, visit);
+    }
+
+    /// Returns the approximate size of all changed rows, in bytes.
+    pub(in crate::ledger) fn changed_bytes(&self) -> usize {
+        self.table.changed_bytes()
+    }
+}
+
+impl Ledger {
+    /// Takes a job out to change it, and corrects its times first if necessary.
+    pub(in crate::ledger) fn take_job(&mut self, id: JobId) -> Option<Job> {
+        self.correct_job_if_pending(id);
+        self.jobs.table.take(&self.overlay, id)
+    }
+
+    /// Replaces a job by the copy with other times that `corrected` returns, if any.
+    pub(in crate::ledger) fn correct_job_times(&mut self, id: JobId, corrected: impl FnOnce(&Job) -> Option<Job>) {
+        let Some(wrong) = self.jobs.table.take(&self.overlay, id) else { return };
+        let Some(mut job) = corrected(&wrong) else {
+            self.jobs.put_back(wrong);
+            return;
+        };
+
+        job.changed = self.stamp();
+        self.jobs.deadlines.remove(&wrong);
+        self.jobs.deadlines.add(&job);
+        // The index has no times of running jobs.
+        if !matches!(job.state, JobState::Running { .. }) {
+            self.queues.remove(&wrong);
+            self.queues.add(&job);
+        }
+        self.correct_unique_key(&wrong, &job);
+        self.jobs.put(job);
+    }
+}

@@ -1,0 +1,95 @@
+//! Merges the other side of a split into this ledger.
+//!
+//! The dispatcher of the winning side proposes the rows of the other side in chunks, and every replica applies them.
+//! [`export`] selects the rows, [`join`] combines two versions of a row, and each subject updates everything that
+//! depends on them.
+//!
+//! The first chunk raises the epoch above that of both sides. So every new fencing token is higher than all tokens that
+//! the other side has issued. The dispatcher continues in the new epoch and gives every worker a full lease, including
+//! those of the other side.
+
+mod conflicts;
+pub(in crate::ledger) mod export;
+pub(in crate::ledger) mod join;
+mod tombstones;
+
+pub(in crate::ledger) use export::{ChunkBuilder, parse_key};
+pub(in crate::ledger) use tombstones::Tombstones;
+
+use crate::ledger::{Event, Ledger};
+use relais_protocol::history::Stamp;
+use relais_protocol::merge::{Merge, MergeRow, Merged, Tombstone, TombstoneId};
+use relais_protocol::record::{Outcome, Refusal};
+
+impl Ledger {
+    pub(in crate::ledger) fn merge(&mut self, merge: Merge) -> Outcome {
+        if merge.from.generation > self.dispatcher_term().generation {
+            return Outcome::Refused(Refusal::StaleTerm);
+        }
+        if merge.from.epoch >= self.dispatcher_term().epoch {
+            self.raise_epoch(merge.from.epoch);
+        }
+        let mut merged = Merged::default();
+        // If the clock of the other side was ahead, its rows are corrected to the time of this side. If the difference
+        // is small, or by earlier rules, the time continues from the later of the two.
+        let error = self.clock_error_of(merge.from, merge.now);
+        if error.is_none() {
+            self.advance_time(merge.now);
+        }
+        for mut row in merge.rows {
+            if let Some(error) = error {
+                error.correct_merged_row(&mut row, merge.since);
+            }
+            self.merge_row(row, merge.since, &mut merged);
+        }
+        if merge.last {
+            self.resolve_contested_keys(&mut merged);
+            self.finish_healing();
+            self.give_turns();
+            self.delete_documents_without_owner();
+        }
+        self.count_duplicates(merged.duplicates);
+        if merge.last {
+            self.end_split(merge.from);
+        }
+        self.events.push(Event::Merged { merged, last: merge.last });
+        Outcome::Merged(merged)
+    }
+
+    fn merge_row(&mut self, row: MergeRow, since: Stamp, merged: &mut Merged) {
+        match row {
+            MergeRow::Node(row) => self.merge_node(*row, since, merged),
+            MergeRow::Setting(row) => self.merge_setting(row, since, merged),
+            MergeRow::Token(row) => self.merge_token(row, since, merged),
+            MergeRow::Failover(row) => self.merge_failover(*row),
+            MergeRow::Tombstone(tombstone) => self.merge_tombstone(tombstone, merged),
+            MergeRow::Key(key, row) => self.merge_key(&key, row, merged),
+            MergeRow::Job(job) => self.merge_job(*job, merged),
+            MergeRow::Queue(row) => self.merge_queue(*row, since, merged),
+            MergeRow::Schedule(row, log) => self.merge_schedule(*row, *log, since, merged),
+            MergeRow::GroupSpec(row) => self.store_group_spec(&row),
+            MergeRow::GroupInputs(row) => self.store_group_inputs(&row),
+            MergeRow::Group(row) => self.merge_group(*row),
+            MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),
+            MergeRow::RemovedNode(row) => self.merge_removed_node(row),
+            MergeRow::AuditEntry(row) => self.merge_audit_row(*row),
+            MergeRow::Document(row) => self.merge_document(*row, since, merged),
+            MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
+            MergeRow::LimitedToken(row) => self.merge_token(row.into(), since, merged),
+        }
+    }
+
+    fn merge_tombstone(&mut self, tombstone: Tombstone, merged: &mut Merged) {
+        if crate::planted::is_planted("merge-drops-tombstones") {
+            return;
+        }
+        if !self.store_tombstone(Tombstone { changed: self.stamp(), ..tombstone }) {
+            return;
+        }
+        match tombstone.id {
+            TombstoneId::Token(id) => drop(self.remove_token(id)),
+            TombstoneId::Schedule { number, up_to } => self.merge_schedule_removal(number, up_to),
+            TombstoneId::Job { job, rerun } => self.merge_job_removal(job, rerun, merged),
+        }
+    }
+}

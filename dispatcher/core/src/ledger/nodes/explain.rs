@@ -1,0 +1,191 @@
+//! Explains why a job is not placed.
+
+use super::is_match;
+use super::resources::Resources;
+use crate::ledger::Ledger;
+use relais_protocol::job::Job;
+use relais_protocol::node::{NodeRow, NodeState};
+use relais_protocol::size::{cores_text, rough_bytes_text};
+use relais_protocol::spec::Requires;
+
+/// A resource that a node has a limited amount of.
+struct ResourceKind {
+    amount: fn(&Resources) -> u64,
+    format: fn(u64) -> String,
+    /// Follows the amount if its unit does not name the resource.
+    suffix: &'static str,
+}
+
+fn slots_text(slots: u64) -> String {
+    if slots == 1 { "1 slot".to_owned() } else { format!("{slots} slots") }
+}
+
+fn cpu_text(millis: u64) -> String {
+    let cores = cores_text(u32::try_from(millis).unwrap_or(u32::MAX));
+    if millis == 1_000 { "1 core".to_owned() } else { format!("{cores} cores") }
+}
+
+const RESOURCE_KINDS: [ResourceKind; 3] = [
+    ResourceKind { amount: |resources| u64::from(resources.slots), format: slots_text, suffix: "" },
+    ResourceKind { amount: |resources| resources.cpu_millis, format: cpu_text, suffix: "" },
+    ResourceKind { amount: |resources| resources.memory_bytes, format: rough_bytes_text, suffix: " of memory" },
+];
+
+/// Describes the required resources, such as `2 slots and 1.5 cores`.
+fn describe(requires: &Requires) -> String {
+    let demand = &Resources::required_by(requires);
+    let named = RESOURCE_KINDS.iter().filter(|kind| (kind.amount)(demand) > 0);
+    let named = named.map(|kind| format!("{}{}", (kind.format)((kind.amount)(demand)), kind.suffix));
+    let counted = requires.resources().map(|(name, amount)| format!("{amount} of the resource `{name}`"));
+    named.chain(counted).collect::<Vec<_>>().join(" and ")
+}
+
+impl Ledger {
+    /// Returns whether an available node could run a job if it were idle.
+    pub(in crate::ledger) fn fits_on_a_node(&self, requires: &Requires) -> bool {
+        self.nodes.matching(requires).any(|row| self.nodes.is_large_enough(row, requires))
+    }
+
+    /// Explains why no available node could run a job even if it were idle. Returns `None` if one could.
+    #[must_use]
+    pub fn why_no_node_fits(&self, requires: &Requires) -> Option<String> {
+        if self.fits_on_a_node(requires) {
+            return None;
+        }
+        let accepting_work: Vec<&NodeRow> = self.nodes.accepting_work().collect();
+        let why = if accepting_work.is_empty() {
+            "no online node accepts work".to_owned()
+        } else {
+            self.why_no_node_matches(requires, &accepting_work)
+                .unwrap_or_else(|| self.why_nodes_are_too_small(requires, &Resources::required_by(requires)))
+        };
+        let could_run = |row: &&NodeRow| is_match(row, requires) && self.nodes.is_large_enough(row, requires);
+        let unavailable = self.nodes().filter(could_run).find(|row| may_accept_work_later(row));
+        Some(match unavailable {
+            Some(row) => format!("{why}; {} could run it, but {}", row.name, why_unavailable(row)),
+            None => why,
+        })
+    }
+
+    fn why_no_node_matches(&self, requires: &Requires, accepting_work: &[&NodeRow]) -> Option<String> {
+        if self.nodes.matching(requires).next().is_some() {
+            return None;
+        }
+        if let Some(node) = requires.node {
+            let name = self.node(node).map_or_else(|| node.to_string(), |row| row.name.clone());
+            return Some(format!(
+                "it can only run on node {name}, which accepts no work or no longer meets its requirements"
+            ));
+        }
+        let offers = |kind: &String| accepting_work.iter().any(|row| row.facts.kinds.contains(kind));
+        if let Some(kind) = requires.kind.as_ref().filter(|kind| !offers(kind)) {
+            return Some(format!("no online node offers kind `{kind}`"));
+        }
+        let is_allowed = |image: &&String| accepting_work.iter().any(|row| row.allows_image(image));
+        if let Some(image) = requires.fields.image().filter(|image| !is_allowed(image)) {
+            return Some(format!("no online node allows the image {image}; see `relais start --images`"));
+        }
+        let offered = |key: &str, value: &str| accepting_work.iter().any(|row| row.label(key) == Some(value));
+        let missing = requires.labels.iter().find(|(key, value)| !offered(key, value));
+        Some(match missing {
+            Some((key, value)) => format!("no online node has label {key}={value}"),
+            None if requires.fields.image().is_some() => {
+                format!("no online node with {} allows its image", labels(requires))
+            }
+            None => format!("no online node has all of the labels {}", labels(requires)),
+        })
+    }
+
+    fn why_nodes_are_too_small(&self, requires: &Requires, demand: &Resources) -> String {
+        let which = if requires.labels.is_empty() { String::new() } else { format!(" with {}", labels(requires)) };
+        let largest = |kind: &ResourceKind| {
+            self.nodes.matching(requires).map(|row| (kind.amount)(&Resources::capacity_of(row))).max()
+        };
+        for kind in &RESOURCE_KINDS {
+            let (required, largest) = ((kind.amount)(demand), largest(kind).unwrap_or(0));
+            if required > largest {
+                let (required, largest) = ((kind.format)(required), (kind.format)(largest));
+                return format!("no online node{which} has {required}{}; the largest has {largest}", kind.suffix);
+            }
+        }
+        for (name, amount) in requires.resources() {
+            let most =
+                self.nodes.matching(requires).map(|row| self.nodes.units.all(row, name).len()).max().unwrap_or(0);
+            match self.nodes.units.pools.contains_key(name) {
+                _ if amount as usize <= most => {}
+                true => {
+                    return format!("it needs {amount} of the resource `{name}`, but the cluster's pool has {most}");
+                }
+                false if most == 0 => {
+                    return format!("no online node{which} has the resource `{name}`; see `relais start --resource`");
+                }
+                false => {
+                    return format!("no online node{which} has {amount} of the resource `{name}`; the most is {most}");
+                }
+            }
+        }
+        format!("no single online node{which} has {}", describe(requires))
+    }
+
+    /// Explains why a job can't start now although some node could run it if it were idle.
+    pub(in crate::ledger) fn why_no_node_is_free(&self, job: &Job) -> String {
+        let requires = &job.spec.options().requires;
+        let kept = self.nodes.matching(requires).find_map(|row| Some((row, self.nodes.kept_free.get(&row.id)?.0)));
+        let has_room = |row: &NodeRow| {
+            self.nodes.used(row.id).has_room(Resources::capacity_of(row), Resources::required_by(requires))
+        };
+        let free =
+            |name| self.nodes.matching(requires).map(|row| self.nodes.units.unused(row, name)).max().unwrap_or(0);
+        if let Some((name, amount)) = requires.resources().find(|(name, amount)| *amount > free(name)) {
+            return format!("it waits for {amount} of the resource `{name}`, of which {} can be had now", free(name));
+        }
+        match kept {
+            Some((row, waits)) if waits == job.id => {
+                format!("{}; node {} is kept free for it", self.what_nodes_lack(requires), row.name)
+            }
+            Some((row, _)) if has_room(row) => {
+                format!("node {} is kept free for a larger job that is ahead of it", row.name)
+            }
+            _ => self.what_nodes_lack(requires),
+        }
+    }
+
+    fn what_nodes_lack(&self, requires: &Requires) -> String {
+        let demand = Resources::required_by(requires);
+        let free = |row: &NodeRow| self.nodes.used(row.id).remaining_of(Resources::capacity_of(row));
+        let most =
+            |kind: &ResourceKind| self.nodes.matching(requires).map(|row| (kind.amount)(&free(row))).max().unwrap_or(0);
+        match RESOURCE_KINDS.iter().find(|kind| (kind.amount)(&demand) > most(kind)) {
+            Some(_) if most(&RESOURCE_KINDS[0]) == 0 => "all suitable slots are in use".to_owned(),
+            Some(kind) => {
+                let (required, most) = ((kind.format)((kind.amount)(&demand)), (kind.format)(most(kind)));
+                format!("no suitable node has {required}{} free; the most is {most}", kind.suffix)
+            }
+            None if self.nodes.has_room(requires) => "a suitable node has room for it".to_owned(),
+            None if requires.fields.resources().is_some() && !self.nodes.units.kept_free.is_empty() => {
+                format!("no suitable node has {} free, besides what is kept for jobs that wait", describe(requires))
+            }
+            None => format!("no single suitable node has {} free", describe(requires)),
+        }
+    }
+}
+
+fn labels(requires: &Requires) -> String {
+    let labels: Vec<String> = requires.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    labels.join(", ")
+}
+
+/// Returns whether a node that accepts no work now may accept it later.
+fn may_accept_work_later(row: &NodeRow) -> bool {
+    !row.accepts_work() && !row.facts.witness && row.node_state != NodeState::Left
+}
+
+fn why_unavailable(row: &NodeRow) -> &'static str {
+    match row.node_state {
+        NodeState::Online if row.draining => "is draining",
+        NodeState::Online => "its health command fails",
+        NodeState::Suspect => "is unreachable",
+        NodeState::Leaving => "is leaving the cluster",
+        NodeState::Joining | NodeState::Offline | NodeState::Left => "is offline",
+    }
+}

@@ -1,0 +1,518 @@
+//! The nodes of the cluster: their state, the attempts that they run, and the resources in use.
+
+mod explain;
+mod merge;
+mod recovery;
+mod removed;
+mod resources;
+mod units;
+
+pub use removed::RemovedNodes;
+pub use resources::Resources;
+
+use crate::ledger::cluster::ClockError;
+use crate::ledger::{Event, Ledger, LoadError};
+use crate::planted::is_planted;
+use crate::rows::{Overlay, Rows, tables};
+use relais_protocol::codec;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::history::Stamp;
+use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
+use relais_protocol::job::Job;
+use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
+use relais_protocol::record::{Join, Outcome, Refusal};
+use relais_protocol::spec::{OnDisconnect, Placement, Requires};
+use relais_protocol::state::JobState;
+use relais_protocol::time::UnixMs;
+use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::units::Units;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use units::UnitTable;
+
+/// An attempt that runs on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct RunningAttempt {
+    fence: Fence,
+    demand: Resources,
+    on_disconnect: OnDisconnect,
+    /// Whether it is the instance of a service, which does not end by itself.
+    is_instance: bool,
+}
+
+/// All nodes and the attempts that they run.
+#[derive(Default)]
+pub(in crate::ledger) struct Nodes {
+    rows: BTreeMap<NodeId, NodeRow>,
+    removed: RemovedNodes,
+    running: BTreeMap<NodeId, BTreeMap<JobId, RunningAttempt>>,
+    used: BTreeMap<NodeId, Resources>,
+    changed: BTreeSet<NodeId>,
+    /// The nodes that are kept free in the current placement, each with the job that waits for it and what that needs.
+    kept_free: BTreeMap<NodeId, (JobId, Resources)>,
+    units: UnitTable,
+    /// The resources that the instances of services have reserved. They are part of `used`.
+    used_by_services: BTreeMap<NodeId, Resources>,
+}
+
+impl Nodes {
+    pub(in crate::ledger) fn load(rows: &dyn Rows) -> Result<Self, LoadError> {
+        let removed = removed::load(rows)?;
+        let rows = tables::load_table(rows, tables::NODE, |row: &NodeRow| row.id)?;
+        Ok(Self { rows, removed, ..Self::default() })
+    }
+
+    pub(in crate::ledger) fn row(&self, id: NodeId) -> Option<&NodeRow> {
+        self.rows.get(&id)
+    }
+
+    pub(in crate::ledger) fn rows(&self) -> impl Iterator<Item = &NodeRow> {
+        self.rows.values()
+    }
+
+    /// Returns the row for a change. `stamp` marks the row as changed.
+    fn change(&mut self, id: NodeId, stamp: Stamp) -> Option<&mut NodeRow> {
+        self.changed.insert(id);
+        let row = self.rows.get_mut(&id)?;
+        row.changed = stamp;
+        Some(row)
+    }
+
+    /// Corrects the times at which nodes came into their state, after the clock was ahead.
+    pub(in crate::ledger) fn correct_times(&mut self, error: ClockError, stamp: Stamp) {
+        let wrong = self.rows.values().filter(|row| row.since >= error.since).map(|row| row.id);
+        for id in wrong.collect::<Vec<_>>() {
+            if let Some(row) = self.change(id, stamp) {
+                row.since = error.correct(row.since, UnixMs(0));
+            }
+        }
+    }
+
+    fn insert(&mut self, row: NodeRow) {
+        self.changed.insert(row.id);
+        self.rows.insert(row.id, row);
+    }
+
+    /// Removes a node, which runs nothing any more.
+    fn remove(&mut self, id: NodeId) {
+        self.changed.insert(id);
+        self.rows.remove(&id);
+        self.running.remove(&id);
+        self.used.remove(&id);
+        self.used_by_services.remove(&id);
+    }
+
+    pub(in crate::ledger) fn write_changed(&mut self, overlay: &mut Overlay) {
+        for id in std::mem::take(&mut self.changed) {
+            let row = self.rows.get(&id).map(|row| codec::encode(codec::FORMAT, row));
+            overlay.write(tables::key(tables::NODE, &id.0.to_be_bytes()), row);
+        }
+    }
+
+    /// Reserves the resources of an attempt.
+    fn occupy(&mut self, node: NodeId, job: JobId, attempt: RunningAttempt) {
+        self.used.entry(node).or_default().add(attempt.demand);
+        if attempt.is_instance {
+            self.used_by_services.entry(node).or_default().add(attempt.demand);
+        }
+        self.running.entry(node).or_default().insert(job, attempt);
+    }
+
+    /// Releases the resources of an attempt.
+    fn release(&mut self, node: NodeId, job: JobId) {
+        let Some(attempt) = self.running.get_mut(&node).and_then(|jobs| jobs.remove(&job)) else { return };
+        if let Some(used) = self.used.get_mut(&node) {
+            used.subtract(attempt.demand);
+        }
+        if let Some(used) = self.used_by_services.get_mut(&node).filter(|_| attempt.is_instance) {
+            used.subtract(attempt.demand);
+        }
+        self.units.release(node, job);
+    }
+
+    /// Returns the attempts that run on `node`, by job id.
+    fn running(&self, node: NodeId) -> impl Iterator<Item = (JobId, RunningAttempt)> {
+        self.running.get(&node).into_iter().flatten().map(|(job, attempt)| (*job, *attempt))
+    }
+
+    /// Returns the resources in use on `node`.
+    pub(in crate::ledger) fn used(&self, node: NodeId) -> Resources {
+        self.used.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Returns whether a matching node has enough free resources now.
+    pub(in crate::ledger) fn has_room(&self, requires: &Requires) -> bool {
+        self.with_room(requires).next().is_some()
+    }
+
+    /// Returns the matching nodes that have room for a job, besides what is kept free for another one.
+    pub(in crate::ledger) fn with_room(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
+        let demand = Resources::required_by(requires);
+        self.matching(requires).filter(move |row| {
+            let mut taken = self.used(row.id);
+            taken.add(self.kept_free.get(&row.id).map(|(_, kept)| *kept).unwrap_or_default());
+            taken.has_room(Resources::capacity_of(row), demand) && self.units.lack(row, requires) == 0
+        })
+    }
+
+    /// Returns whether an idle node has the required resources.
+    pub(in crate::ledger) fn is_large_enough(&self, row: &NodeRow, requires: &Requires) -> bool {
+        Resources::default().has_room(Resources::capacity_of(row), Resources::required_by(requires))
+            && self.units.has_enough(row, requires)
+    }
+
+    /// Returns the matching nodes that have room for a job once their other jobs have ended.
+    fn with_room_later(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
+        self.matching(requires).filter(|row| {
+            let stays = self.used_by_services.get(&row.id).copied().unwrap_or_default();
+            stays.has_room(Resources::capacity_of(row), Resources::required_by(requires))
+                && self.units.will_have_enough(row, requires)
+        })
+    }
+
+    /// Returns the node to keep free for a job that has no room: the one that lacks least. There is none if no other job could
+    /// start on its nodes anyway, or if one of them is kept free already. No slot is kept free while units are lacking.
+    pub(in crate::ledger) fn to_keep_free(&self, requires: &Requires) -> Option<NodeId> {
+        let demand = Resources::required_by(requires);
+        let nodes = || self.with_room_later(requires).filter(|row| self.units.lack(row, requires) == 0);
+        if nodes().all(|row| self.used(row.id).slots >= row.slots())
+            || nodes().any(|row| self.kept_free.contains_key(&row.id))
+        {
+            return None;
+        }
+        let lack = |row: &NodeRow| self.used(row.id).lack(Resources::capacity_of(row), demand);
+        nodes().min_by_key(|row| (lack(row), row.id)).map(|row| row.id)
+    }
+
+    /// Keeps `node` and the units free for a job that has no room, until the end of this placement.
+    pub(in crate::ledger) fn keep_free(&mut self, node: Option<NodeId>, job: JobId, requires: &Requires) {
+        if requires.fields.resources().is_some() {
+            let nearest = || self.with_room_later(requires).min_by_key(|row| (self.units.lack(row, requires), row.id));
+            if let Some(node) = node.or_else(|| nearest().map(|row| row.id)) {
+                self.units.kept_free.extend(requires.resources().map(|(name, amount)| (name.to_owned(), node, amount)));
+            }
+        }
+        self.kept_free.extend(node.map(|node| (node, (job, Resources::required_by(requires)))));
+    }
+
+    /// Ends a placement.
+    pub(in crate::ledger) fn keep_nothing_free(&mut self) {
+        self.kept_free.clear();
+        self.units.kept_free.clear();
+    }
+
+    /// Returns the best matching node with enough free resources. Prefers any other node to `avoid`, then those
+    /// not in `spare`, then the least loaded node (`Spread`) or the most loaded node (`Pack`), then the lowest id.
+    pub(in crate::ledger) fn best_node(
+        &self,
+        requires: &Requires,
+        placement: Placement,
+        avoid: Option<NodeId>,
+        spare: &[NodeId],
+    ) -> Option<(NodeId, Incarnation)> {
+        let fit = self.with_room(requires).map(|row| (row, self.used(row.id).fullness(Resources::capacity_of(row))));
+        let avoided = |row: &NodeRow| (avoid == Some(row.id), spare.contains(&row.id));
+        let best_node = match placement {
+            Placement::Spread => fit.min_by_key(|(row, fullness)| (avoided(row), *fullness, row.id)),
+            Placement::Pack => fit.min_by_key(|(row, fullness)| (avoided(row), Reverse(*fullness), row.id)),
+        };
+        best_node.map(|(row, _)| (row.id, row.incarnation))
+    }
+
+    /// Returns the nodes that accept work and match the requirements, no matter how busy they are.
+    fn matching(&self, requires: &Requires) -> impl Iterator<Item = &NodeRow> {
+        self.accepting_work().filter(|row| is_match(row, requires))
+    }
+
+    /// Returns the nodes that accept work.
+    pub(in crate::ledger) fn accepting_work(&self) -> impl Iterator<Item = &NodeRow> {
+        self.rows.values().filter(|row| row.accepts_work())
+    }
+
+    /// Returns all nodes that could run the job if they were idle.
+    pub(in crate::ledger) fn all_suitable(&self, requires: &Requires) -> Vec<NodeId> {
+        if is_planted("every-node-unlabelled") {
+            return self.accepting_work().map(|row| row.id).collect();
+        }
+        self.matching(requires).filter(|row| self.is_large_enough(row, requires)).map(|row| row.id).collect()
+    }
+
+    /// Returns whether a node that accepts work has a free slot.
+    pub(in crate::ledger) fn has_free_slot(&self) -> bool {
+        self.accepting_work().any(|row| row.slots() > self.used(row.id).slots)
+    }
+
+    /// Occupies what a job needs on its node, if it runs.
+    pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
+        if let JobState::Running { node, fence, .. } = job.state
+            && !job.spec.takes_no_slot()
+        {
+            let options = job.spec.options();
+            let demand = Resources::required_by(&options.requires);
+            let is_instance = job.spec.fields.instance().is_some();
+            let attempt = RunningAttempt { fence, demand, on_disconnect: options.on_disconnect, is_instance };
+            self.occupy(node, job.id, attempt);
+            if let Some(units) = job.attempts.last().and_then(|last| last.fields.units()) {
+                self.units.occupy(node, job.id, units, is_instance);
+            }
+        }
+    }
+
+    pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
+        if let JobState::Running { node, .. } = job.state
+            && !job.spec.takes_no_slot()
+        {
+            self.release(node, job.id);
+        }
+    }
+
+    /// Fills the table of a node without a replica.
+    pub(in crate::ledger) fn load_metadata(&mut self, rows: &[NodeRow]) {
+        rows.iter().for_each(|row| self.insert(row.clone()));
+    }
+
+    /// Sets the resources that all nodes share.
+    pub(in crate::ledger) fn set_pools(&mut self, pools: &Units) {
+        self.units.pools.clone_from(pools);
+    }
+
+    /// Returns the units that a new attempt on a node gets.
+    pub(in crate::ledger) fn choose_units(&self, node: NodeId, requires: &Requires) -> Option<Units> {
+        self.row(node).map(|row| self.units.choose(row, requires))
+    }
+
+    /// Returns the jobs that run on a node, each with what it does if the node is cut off.
+    pub(in crate::ledger) fn jobs_on(&self, node: NodeId) -> impl Iterator<Item = (JobId, OnDisconnect)> {
+        self.running(node).map(|(job, attempt)| (job, attempt.on_disconnect))
+    }
+
+    /// Counts the instances of services that run on a node.
+    pub(in crate::ledger) fn instances_on(&self, node: NodeId) -> usize {
+        self.running(node).filter(|(_, attempt)| attempt.is_instance).count()
+    }
+}
+
+/// Returns whether a node matches the required node, kind, image and labels.
+pub(in crate::ledger) fn is_match(row: &NodeRow, requires: &Requires) -> bool {
+    if requires.kind.as_ref().is_some_and(|kind| !row.facts.kinds.contains(kind)) {
+        return false;
+    }
+    requires.node.is_none_or(|node| node == row.id)
+        && requires.fields.image().is_none_or(|image| row.allows_image(image))
+        && requires
+            .labels
+            .iter()
+            .filter(|_| !is_planted("labels-ignored"))
+            .all(|(key, value)| row.label(key) == Some(value))
+}
+
+impl Ledger {
+    pub(in crate::ledger) fn admit(&mut self, id: NodeId, name: String, key_hash: [u8; 32]) {
+        self.nodes.insert(NodeRow {
+            id,
+            name,
+            facts: NodeFacts::default(),
+            set: NodeSet::default(),
+            incarnation: Incarnation(0),
+            node_state: NodeState::Joining,
+            draining: false,
+            key_hash,
+            since: self.now(),
+            changed: self.stamp(),
+            fields: Fields::default(),
+        });
+        self.events.push(Event::Node(id));
+    }
+
+    pub(in crate::ledger) fn join(&mut self, join: Join) -> Outcome {
+        if self.valid_join_token(&join).is_some_and(|token| token.fields.worker_only().is_some()) {
+            return Outcome::Refused(Refusal::WorkerOnlyToken);
+        }
+        self.admit_with_token(join)
+    }
+
+    pub(in crate::ledger) fn join_worker_only(&mut self, join: Join) -> Outcome {
+        let outcome = self.admit_with_token(join);
+
+        let stamp = self.stamp();
+        if let Outcome::Joined { node } = outcome
+            && let Some(row) = self.nodes.change(node, stamp)
+        {
+            row.fields.set(Field::WorkerOnly(()));
+        }
+        outcome
+    }
+
+    fn valid_join_token(&self, join: &Join) -> Option<&Token> {
+        let token = self.tokens().find(|token| token.role == TokenRole::Join && token.hash == join.secret_hash);
+        token.filter(|token| token.expires_at.is_none_or(|end| end > self.now()))
+    }
+
+    fn admit_with_token(&mut self, join: Join) -> Outcome {
+        if self.cluster().is_none() {
+            return Outcome::Refused(Refusal::NotBootstrapped);
+        }
+        if self.valid_join_token(&join).is_none() {
+            return Outcome::Refused(Refusal::TokenUnknown);
+        }
+        if self.removed_nodes().values().any(|row| row.key_hash == join.key_hash) {
+            return Outcome::Refused(Refusal::KeyRemoved);
+        }
+        let namesake = self.nodes.rows().find(|row| row.name == join.name).map(|row| (row.id, row.key_hash));
+        match namesake {
+            Some((node, key_hash)) if key_hash == join.key_hash => Outcome::Joined { node },
+            Some(_) => Outcome::Refused(Refusal::NameTaken),
+            None => {
+                // The two sides of a split use odd and even ids, so they never give the same id to two machines.
+                let node = self.take_node_id();
+                self.admit(node, join.name, join.key_hash);
+                Outcome::Joined { node }
+            }
+        }
+    }
+
+    pub(in crate::ledger) fn node_up(&mut self, node: NodeId, incarnation: Incarnation, facts: NodeFacts) -> Outcome {
+        let Some(row) = self.nodes.row(node) else { return Outcome::Refused(Refusal::NoSuchNode) };
+        let known = row.incarnation;
+        if incarnation < known {
+            return Outcome::Refused(Refusal::StaleIncarnation);
+        }
+        let (now, stamp) = (self.now(), self.stamp());
+        if let Some(row) = self.nodes.change(node, stamp) {
+            row.incarnation = incarnation;
+            row.facts = facts;
+            row.node_state = NodeState::Online;
+            row.since = now;
+        }
+        if incarnation > known && !is_planted("restart-not-noticed") {
+            self.lose_attempts_on(node, true);
+        }
+        self.alert_on_node(node, false);
+        self.events.push(Event::Node(node));
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn set_node_state(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        node_state: NodeState,
+    ) -> Outcome {
+        let Some(row) = self.nodes.row(node) else { return Outcome::Refused(Refusal::NoSuchNode) };
+        if row.incarnation != incarnation {
+            return Outcome::Refused(Refusal::StaleIncarnation);
+        }
+        let has_changed = row.node_state != node_state;
+        let (now, stamp) = (self.now(), self.stamp());
+        if let Some(row) = self.nodes.change(node, stamp) {
+            row.node_state = node_state;
+            row.since = now;
+        }
+        match node_state {
+            NodeState::Left => self.lose_attempts_on(node, true),
+            NodeState::Offline => {
+                if has_changed {
+                    self.metrics.lease_ended(now);
+                    self.alert_on_node(node, true);
+                }
+                self.lose_attempts_on(node, false);
+            }
+            NodeState::Online => self.alert_on_node(node, false),
+            NodeState::Joining | NodeState::Suspect | NodeState::Leaving => {}
+        }
+        self.events.push(Event::Node(node));
+        Outcome::Done
+    }
+
+    /// Says why an attempt is lost that this run of a node had.
+    pub(in crate::ledger) fn why_lost(&self, node: NodeId, incarnation: Incarnation) -> &'static str {
+        match self.nodes.row(node).filter(|_| self.entry_has(Feature::LossReasons)) {
+            Some(row) if row.incarnation > incarnation => "its node was started again",
+            Some(row) if row.node_state == NodeState::Left => "its node was stopped before the attempt had ended",
+            _ => "its node was not heard of for a lease",
+        }
+    }
+
+    /// The dispatcher stops the attempts that still run there after `within_ms`.
+    pub(in crate::ledger) fn drain_node(&mut self, node: NodeId, on: bool, within_ms: Option<u64>) -> Outcome {
+        let (stamp, now) = (self.stamp(), self.now());
+        let Some(row) = self.nodes.change(node, stamp) else { return Outcome::Refused(Refusal::NoSuchNode) };
+        row.draining = on;
+        row.fields.retain(|field| on || !matches!(field, Field::Deadline(_)));
+        row.fields.extend(within_ms.map(|ms| Field::Deadline(now.plus(ms))));
+        self.events.push(Event::Node(node));
+        Outcome::Done
+    }
+
+    /// Changes the overrides of a node. They take precedence over its own configuration, also after a restart.
+    pub(in crate::ledger) fn set_node(&mut self, change: NodeChange) -> Outcome {
+        let (node, stamp) = (change.node, self.stamp());
+        let Some(row) = self.nodes.change(node, stamp) else { return Outcome::Refused(Refusal::NoSuchNode) };
+        row.change(change, stamp);
+        self.events.push(Event::Node(node));
+        Outcome::Done
+    }
+
+    /// Returns all nodes that have joined and were not removed, by id.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeRow> {
+        self.nodes.rows()
+    }
+
+    /// Returns a node.
+    #[must_use]
+    pub fn node(&self, id: NodeId) -> Option<&NodeRow> {
+        self.nodes.row(id)
+    }
+
+    /// Returns the attempts that run on a node.
+    pub fn running_on(&self, node: NodeId) -> impl Iterator<Item = (JobId, Fence)> {
+        self.nodes.running(node).map(|(job, attempt)| (job, attempt.fence))
+    }
+
+    /// Returns the resources in use on a node.
+    #[must_use]
+    pub fn in_use(&self, node: NodeId) -> Resources {
+        self.nodes.used(node)
+    }
+
+    /// Returns how many units of a resource the jobs on a node have. For a pool, it counts those of all nodes.
+    #[must_use]
+    pub fn units_in_use(&self, node: NodeId, resource: &str) -> u32 {
+        self.nodes.units.used(node, resource)
+    }
+
+    pub(in crate::ledger) fn check_nodes(&self, jobs: &[Job]) -> Option<String> {
+        let mut expected = BTreeMap::new();
+        for job in jobs {
+            if let JobState::Running { node, fence, .. } = job.state
+                && !job.spec.takes_no_slot()
+            {
+                expected.insert((node, job.id), fence);
+            }
+        }
+
+        let nodes = self.nodes().map(|row| row.id).chain([NodeId::EXTERNAL_WORKER]);
+        let running: BTreeMap<_, _> = nodes
+            .flat_map(|node| self.nodes.running(node).map(move |(job, attempt)| ((node, job), attempt.fence)))
+            .collect();
+        if running != expected {
+            return Some("the attempts in the node index differ from the running jobs".to_owned());
+        }
+        let wrong = self.nodes().find(|row| {
+            let mut used = Resources::default();
+            self.nodes.running(row.id).for_each(|(_, attempt)| used.add(attempt.demand));
+            used != self.nodes.used(row.id)
+        });
+        wrong.map(|row| format!("the resources in use on node {} are wrong", row.name))
+    }
+}
+
+#[cfg(test)]
+impl Ledger {
+    pub(in crate::ledger) fn admit_for_test(&mut self, id: NodeId) {
+        self.admit(id, format!("n{id}"), [0; 32]);
+        self.reserve_node_id(id);
+        self.write_head();
+    }
+}

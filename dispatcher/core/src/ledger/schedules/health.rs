@@ -1,0 +1,166 @@
+//! Follows how the runs of a schedule end, and whether the schedule is late.
+//!
+//! Each scheduled time is *owed* until its own run or a later one has succeeded. The first such time decides when the schedule is
+//! late. So one rule covers runs that wait, hang, are skipped or were missed.
+
+use crate::ledger::Ledger;
+use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::Field;
+use relais_protocol::group::completion_of;
+use relais_protocol::ids::JobId;
+use relais_protocol::run::{Health, Run, RunEnd};
+use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleName};
+use relais_protocol::spec::Origin;
+use relais_protocol::state::StateName;
+use relais_protocol::time::UnixMs;
+
+/// Returns the first scheduled time after `time` that the log knows.
+fn first_time_after(log: &FiringLog, time: UnixMs) -> Option<UnixMs> {
+    let scheduled = log.firings.iter().filter(|firing| firing.by_hand.is_none());
+    let times = scheduled.flat_map(|firing| firing.fields.time().copied().into_iter().chain([firing.scheduled_at]));
+    // A long line of runs is older than the firings that are kept.
+    let waiting = log.waiting().iter().map(|id| UnixMs(id.unix_ms()));
+    let waiting = waiting.filter(|at| log.firings.first().is_some_and(|first| *at < first.scheduled_at));
+    times.chain(waiting).filter(|later| *later > time).min()
+}
+
+impl Ledger {
+    /// Changes the health of a schedule, and works out when it becomes late.
+    fn change_health(&mut self, name: &ScheduleName, change: impl FnOnce(&mut Health, &FiringLog)) -> Option<Health> {
+        let (row, log) = self.schedules.find(name).filter(|_| self.entry_has(Feature::ScheduleRuns))?;
+        let (now, before) = (self.now(), log.health());
+        let mut health = before;
+        change(&mut health, log);
+        let late_at = health.owed.zip(self.late_ms_of(&row.schedule)).map(|(owed, ms)| owed.plus(ms));
+        health.is_late &= late_at.is_some_and(|at| at <= now);
+        health.late_at = late_at.filter(|_| !health.is_late);
+        if health != before {
+            let stamp = self.stamp();
+            self.schedules.set_health(name, Health { changed_at: now, ..health }, stamp);
+        }
+        Some(health)
+    }
+
+    /// Notes a scheduled time, whatever has become of it.
+    pub(super) fn owe(&mut self, name: &ScheduleName, time: UnixMs) {
+        self.change_health(name, |health, _| health.owed = Some(health.owed.map_or(time, |owed| owed.min(time))));
+    }
+
+    /// Follows a change of a schedule. One that is paused owes nothing.
+    pub(in crate::ledger) fn review_health(&mut self, name: &ScheduleName) {
+        let is_paused = self.schedules.find(name).is_some_and(|(row, _)| row.paused);
+        let now = self.now();
+        // A time in the future comes from a clock that was wrong.
+        self.change_health(name, |health, _| health.owed = health.owed.filter(|owed| !is_paused && *owed <= now));
+    }
+
+    /// Follows a change of a rule that schedules may inherit.
+    pub(in crate::ledger) fn update_late_times(&mut self) {
+        let owing = self.schedules.all().filter(|(_, log)| log.health().owed.is_some());
+        for name in owing.map(|(_, log)| log.name.clone()).collect::<Vec<_>>() {
+            self.review_health(&name);
+        }
+    }
+
+    pub(in crate::ledger) fn schedule_became_late(&mut self, name: &ScheduleName) {
+        let Some((_, log)) = self.schedules.find(name) else { return };
+        let (health, stamp) = (log.health(), self.stamp());
+        let owed = health.owed.unwrap_or_default();
+        let firing = log.firings.iter().find(|firing| firing.by_hand.is_none() && firing.scheduled_at >= owed);
+        let (what, job) = match firing.map(|firing| &firing.outcome) {
+            Some(FiringOutcome::Job(id)) => {
+                (self.state_of_work(*id).map(|state| format!("its job is {}", state.as_str())), Some(*id))
+            }
+            Some(FiringOutcome::Skipped(id)) => {
+                (Some("it was skipped, because an earlier run had not ended".into()), Some(*id))
+            }
+            Some(FiringOutcome::Missed(_)) => {
+                (Some("it was missed, because no node could submit its job".into()), None)
+            }
+            Some(FiringOutcome::Refused) | None => (None, None),
+        };
+        let mut text = format!("the run for {owed} has not succeeded in time");
+        text.extend(what.map(|what| format!("; {what}")));
+        self.schedules.set_health(
+            name,
+            Health { changed_at: self.now(), late_at: None, is_late: true, ..health },
+            stamp,
+        );
+        self.raise_for_schedule(name, AlertEvent::Late, Cause { text, output: String::new(), job });
+    }
+
+    fn end_of_work(&self, id: JobId) -> Option<RunEnd> {
+        if let Some(row) = self.group_with_id(id).and_then(|group| self.groups.row(group)) {
+            return row.ended.map(|(finished_at, state)| RunEnd {
+                finished_at,
+                started_at: Some(row.created_at),
+                state,
+            });
+        }
+        let job = self.jobs.read(&self.overlay, id)?;
+        let started_at = job.attempts.first().map(|first| first.started_at);
+        Some(RunEnd { finished_at: job.finished_at?, started_at, state: job.state.name() })
+    }
+
+    /// Follows a run whose job, group or `on_complete` job `part` has ended or was retried.
+    pub(super) fn note_outcome(&mut self, name: &ScheduleName, run: &Run, part: JobId) {
+        let follows = completion_of(run.id);
+        // Retention may have deleted the first job while the second one ran. Only its state was passed on.
+        let (end, decided_by) = match self.end_of_work(run.id).or_else(|| self.end_before(follows)) {
+            Some(first) if first.state != StateName::Succeeded && part == follows => return,
+            Some(first) if first.state == StateName::Succeeded && self.state_of_work(follows).is_some() => {
+                let whole = |last: RunEnd| RunEnd {
+                    finished_at: last.finished_at.max(first.finished_at),
+                    started_at: first.started_at,
+                    ..last
+                };
+                (self.end_of_work(follows).map(whole), follows)
+            }
+            first => (first, run.id),
+        };
+        let (stamp, is_of_run) = (self.stamp(), |firing: &&mut Firing| firing.outcome == FiringOutcome::Job(run.id));
+        if let Some(firing) = self.schedules.log(name, stamp).and_then(|log| log.firings.iter_mut().rfind(is_of_run)) {
+            firing.fields.retain(|field| !matches!(field, Field::Ended(_)));
+            firing.fields.extend(end.map(Field::Ended));
+        }
+        match end.map(|end| end.state) {
+            Some(StateName::Succeeded) => self.run_succeeded(name, run),
+            Some(StateName::Failed | StateName::Expired) => {
+                self.run_failed(name, run.time, self.cause_of_failure(decided_by))
+            }
+            _ => {}
+        }
+    }
+
+    fn end_before(&self, follows: JobId) -> Option<RunEnd> {
+        let job = self.jobs.read(&self.overlay, follows)?;
+        let Some(Origin::Completion { of, state }) = job.spec.options().origin else { return None };
+        self.state_of_work(of).is_none().then_some(RunEnd { finished_at: job.created_at, started_at: None, state })
+    }
+
+    pub(super) fn run_failed(&mut self, name: &ScheduleName, time: UnixMs, cause: Cause) {
+        let time = time.min(self.now());
+        self.change_health(name, |health, _| {
+            health.failed_time = if health.failures == 0 { time } else { health.failed_time.max(time) };
+            health.failures = health.failures.saturating_add(1);
+        });
+        self.raise_for_schedule(name, AlertEvent::Failed, cause);
+    }
+
+    fn run_succeeded(&mut self, name: &ScheduleName, run: &Run) {
+        let now = self.now();
+        let health = self.change_health(name, |health, log| {
+            health.succeeded_at = Some(now);
+            if run.time >= health.failed_time {
+                health.failures = 0;
+            }
+            if health.owed.is_some_and(|owed| owed <= run.time) {
+                health.owed = first_time_after(log, run.time);
+            }
+        });
+        if health.is_some_and(|health| health.failures == 0 && !health.is_late) {
+            self.resolve_for_schedule(name, run.id);
+        }
+    }
+}

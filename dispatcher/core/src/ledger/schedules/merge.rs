@@ -1,0 +1,77 @@
+//! Exports and merges schedules after a split.
+
+use super::Entry;
+use crate::ledger::merge::ChunkBuilder;
+use crate::ledger::merge::join::{join_logs, join_schedules};
+use crate::ledger::{Event, Ledger};
+use relais_protocol::history::Stamp;
+use relais_protocol::merge::{MergeRow, Merged};
+use relais_protocol::schedule::{FiringLog, ScheduleRow};
+
+impl Ledger {
+    pub(in crate::ledger) fn merge_schedule(
+        &mut self,
+        row: ScheduleRow,
+        log: FiringLog,
+        since: Stamp,
+        merged: &mut Merged,
+    ) {
+        let name = row.schedule.name.clone();
+        if self.tombstones.has_schedule(&name, row.defined) {
+            return;
+        }
+        let stamp = self.stamp();
+        let joined = match self.schedules.entries.get(&name) {
+            None => Entry { row, log },
+            Some(own) => {
+                let both_changed = own.row.defined > since && row.defined > since && own.row.defined != row.defined;
+                let mut joined = Entry { row: join_schedules(&own.row, &row), log: join_logs(&own.log, &log) };
+                (joined.row.changed, joined.log.changed) = (own.row.changed, own.log.changed);
+                let is_news = joined.row != own.row || joined.log != own.log;
+                if both_changed {
+                    self.note_conflict(format_args!("schedule `{name}`"), &joined.row.fields, merged);
+                }
+                if !is_news {
+                    return;
+                }
+                joined
+            }
+        };
+        let Entry { row, log } = joined;
+        let row = ScheduleRow { changed: stamp, ..row };
+        self.store_schedule(Entry { row, log: FiringLog { changed: stamp, ..log } });
+    }
+
+    /// Lets the runs go on that wait for one which has ended on the other side of a split.
+    pub(in crate::ledger) fn give_turns(&mut self) {
+        let with_line = self.schedules.all().filter(|(_, log)| !log.waiting().is_empty());
+        for name in with_line.map(|(_, log)| log.name.clone()).collect::<Vec<_>>() {
+            self.give_turn(&name);
+        }
+    }
+
+    /// Removes a schedule that the other side of a split removed, unless it was changed here later.
+    pub(in crate::ledger) fn merge_schedule_removal(&mut self, number: u128, up_to: Stamp) {
+        let removed = |entry: &&Entry| entry.row.schedule.name.number() == number && entry.row.defined <= up_to;
+        let name = self.schedules.entries.values().find(removed).map(|entry| entry.row.schedule.name.clone());
+        if let Some(removed) = name.and_then(|name| self.schedules.remove(&name)) {
+            self.release_files(&removed.row.schedule.job);
+            self.cancel_waiting_runs(removed.log.waiting());
+            self.events.push(Event::Schedule(removed.row.schedule.name));
+        }
+    }
+
+    pub(in crate::ledger) fn export_schedules(
+        &self,
+        since: Stamp,
+        after: Option<&[u8]>,
+        chunk: &mut ChunkBuilder,
+    ) -> bool {
+        let rest = self.schedules.all().filter(|(row, _)| Some(row.schedule.name.as_str().as_bytes()) > after);
+        let mut rows = rest.filter(|(row, log)| row.changed > since || log.changed > since);
+        rows.all(|(row, log)| {
+            let key = row.schedule.name.as_str().as_bytes().to_vec();
+            chunk.push(key, MergeRow::Schedule(Box::new(row.clone()), Box::new(log.clone())))
+        })
+    }
+}

@@ -1,0 +1,491 @@
+//! Schedules: create, change, pause and remove them, and create their jobs.
+//!
+//! The ledger never parses a cron expression, because two releases could interpret it differently. Instead, the
+//! dispatcher proposes a record for each scheduled time
+//! ([`Record::ScheduleFired`](relais_protocol::record::Record::ScheduleFired)). Applying it marks the time as
+//! *settled*. Records for settled or earlier times are ignored. So no job is created twice if a record is repeated, if
+//! two dispatchers propose the same time, or if the clock is set back.
+//!
+//! The record also names the version of the schedule from which the time was calculated. If the schedule has changed
+//! since, the record is ignored, and the dispatcher calculates the time again.
+
+mod health;
+mod merge;
+mod scans;
+mod scheduled_runs;
+mod status;
+
+pub use status::ScheduleStatus;
+
+use crate::ledger::cluster::ClockError;
+use crate::ledger::{Event, Ledger, LoadError};
+use crate::planted::is_planted;
+use crate::rows::{Overlay, Rows, tables};
+use relais_protocol::alert::Cause;
+use relais_protocol::codec;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::history::Stamp;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::JobPosition;
+use relais_protocol::merge::TombstoneId;
+use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::run::{Health, Run};
+use relais_protocol::schedule::{
+    DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, SCHEDULES_MAX, Schedule, ScheduleName,
+    ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
+};
+use relais_protocol::service::Service;
+use relais_protocol::time::UnixMs;
+use scheduled_runs::{NewRun, run_id};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The approximate size of a schedule's log, in bytes.
+const LOG_BYTES: usize = 4_000;
+
+/// A schedule and the log of its scheduled times. They are separate rows, because the log changes much more often.
+#[derive(Clone, Debug)]
+struct Entry {
+    row: ScheduleRow,
+    log: FiringLog,
+}
+
+impl Entry {
+    fn late_key(&self) -> Option<(UnixMs, ScheduleName)> {
+        Some((self.log.health().late_at?, self.log.name.clone()))
+    }
+
+    fn correct_times(&mut self, error: ClockError, now: UnixMs) {
+        self.row.created_at = error.correct(self.row.created_at, UnixMs(0));
+        self.log.settled = self.log.settled.min(now);
+    }
+}
+
+/// All schedules.
+#[derive(Default)]
+pub(in crate::ledger) struct Schedules {
+    entries: BTreeMap<ScheduleName, Entry>,
+    changed_rows: BTreeSet<ScheduleName>,
+    changed_logs: BTreeSet<ScheduleName>,
+    /// The schedules by the time at which they become late.
+    late: BTreeSet<(UnixMs, ScheduleName)>,
+    /// The runs of which a job or group has ended or was retried in this entry, with the id of that.
+    changed_runs: Vec<(Run, JobId)>,
+}
+
+impl Schedules {
+    pub(in crate::ledger) fn load(rows: &dyn Rows) -> Result<Self, LoadError> {
+        let name = |row: &ScheduleRow| row.schedule.name.clone();
+        let schedules = tables::load_table(rows, tables::SCHEDULE, name)?;
+        let mut logs = tables::load_table(rows, tables::FIRINGS, |log: &FiringLog| log.name.clone())?;
+        // Both rows are always written together, so a schedule without a log is invalid.
+        let entry = |(name, row)| logs.remove(&name).map(|log| (name, Entry { row, log }));
+        let entries: BTreeMap<_, _> = schedules.into_iter().filter_map(entry).collect();
+        Ok(Self { late: entries.values().filter_map(Entry::late_key).collect(), entries, ..Self::default() })
+    }
+
+    /// Returns the schedule that becomes late first, with that time.
+    pub(in crate::ledger) fn next_late(&self) -> Option<&(UnixMs, ScheduleName)> {
+        self.late.first()
+    }
+
+    fn set_health(&mut self, name: &ScheduleName, health: Health, stamp: Stamp) {
+        self.unindex(name);
+        if let Some(log) = self.log(name, stamp) {
+            log.fields.set(Field::Health(health));
+            self.late.extend(health.late_at.map(|at| (at, name.clone())));
+        }
+    }
+
+    fn unindex(&mut self, name: &ScheduleName) {
+        if let Some(key) = self.entries.get(name).and_then(Entry::late_key) {
+            self.late.remove(&key);
+        }
+    }
+
+    pub(in crate::ledger) fn all(&self) -> impl Iterator<Item = (&ScheduleRow, &FiringLog)> {
+        self.entries.values().map(|entry| (&entry.row, &entry.log))
+    }
+
+    fn find(&self, name: &ScheduleName) -> Option<(&ScheduleRow, &FiringLog)> {
+        self.entries.get(name).map(|entry| (&entry.row, &entry.log))
+    }
+
+    pub(in crate::ledger) fn changed_bytes(&self) -> usize {
+        let specs = self.changed_rows.iter().filter_map(|name| self.entries.get(name));
+        specs.map(|entry| LOG_BYTES + entry.row.schedule.job.input_bytes()).sum::<usize>()
+            + self.changed_logs.len() * LOG_BYTES
+    }
+
+    pub(in crate::ledger) fn write_changed(&mut self, overlay: &mut Overlay) {
+        for name in std::mem::take(&mut self.changed_rows) {
+            let row = self.entries.get(&name).map(|entry| codec::encode(codec::FORMAT, &entry.row));
+            overlay.write(tables::key(tables::SCHEDULE, name.as_str().as_bytes()), row);
+        }
+        for name in std::mem::take(&mut self.changed_logs) {
+            let log = self.entries.get(&name).map(|entry| codec::encode(codec::FORMAT, &entry.log));
+            overlay.write(tables::key(tables::FIRINGS, name.as_str().as_bytes()), log);
+        }
+    }
+
+    /// Corrects the times of schedules after the clock was ahead. Scheduled times after `now` are no longer settled.
+    /// Returns the names of the schedules that changed.
+    pub(in crate::ledger) fn correct_times(
+        &mut self,
+        error: ClockError,
+        now: UnixMs,
+        stamp: Stamp,
+    ) -> Vec<ScheduleName> {
+        let mut corrected = Vec::new();
+        for (name, entry) in &mut self.entries {
+            if entry.log.settled > now || entry.row.created_at >= error.since {
+                entry.correct_times(error, now);
+                (entry.row.changed, entry.log.changed) = (stamp, stamp);
+                corrected.push(name.clone());
+            }
+        }
+        self.changed_rows.extend(corrected.iter().cloned());
+        self.changed_logs.extend(corrected.iter().cloned());
+        corrected
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        let name = entry.row.schedule.name.clone();
+        self.changed_rows.insert(name.clone());
+        self.changed_logs.insert(name.clone());
+        self.unindex(&name);
+        self.late.extend(entry.late_key());
+        self.entries.insert(name, entry);
+    }
+
+    fn remove(&mut self, name: &ScheduleName) -> Option<Entry> {
+        self.changed_rows.insert(name.clone());
+        self.changed_logs.insert(name.clone());
+        self.unindex(name);
+        self.entries.remove(name)
+    }
+
+    /// Returns the log for a change. `stamp` marks it as changed.
+    fn log(&mut self, name: &ScheduleName, stamp: Stamp) -> Option<&mut FiringLog> {
+        let log = &mut self.entries.get_mut(name)?.log;
+        self.changed_logs.insert(name.clone());
+        log.changed = stamp;
+        Some(log)
+    }
+
+    /// Checks the logs. Returns a description of the violation. Because of a wrong clock, scheduled times up to
+    /// `fired_until` may have created their jobs too early.
+    pub(in crate::ledger) fn check(&self, fired_until: UnixMs) -> Option<String> {
+        let wrong = |entry: &&Entry| {
+            let log = &entry.log;
+            let in_order = log.firings.windows(2).all(|pair| pair[0].key() < pair[1].key());
+            let settled =
+                log.firings.iter().all(|f| f.by_hand.is_some() || f.scheduled_at <= log.settled.max(fired_until));
+            let open = log.open.windows(2).all(|pair| pair[0] < pair[1]) && log.open.len() <= UNFINISHED_JOBS_MAX;
+            !(in_order && settled && open && log.firings.len() <= FIRINGS_KEPT)
+        };
+        let entry = self.entries.values().find(wrong)?;
+        Some(format!("the log of schedule {} is inconsistent: {:?}", entry.log.name, entry.log))
+    }
+
+    /// Notes that `part`, a job or group of a run, has ended or was retried.
+    pub(in crate::ledger) fn run_changed(&mut self, run: Run, part: JobId) {
+        self.changed_runs.push((run, part));
+    }
+}
+
+impl Ledger {
+    /// Creates or changes a schedule. A new schedule begins with the next scheduled time. If the times of an existing
+    /// schedule stay the same, none of them is lost. Setting equal values changes nothing.
+    pub(in crate::ledger) fn set_schedule(&mut self, set: ScheduleSet) -> Outcome {
+        let (now, stamp) = (self.now(), self.stamp());
+        let ScheduleSet { mut schedule, paused } = set;
+        self.set_service_version(&mut schedule);
+        if !schedule.job.takes_no_slot() && !self.is_known_kind(&schedule.job.kind) {
+            return Outcome::Refused(Refusal::UnknownKind(schedule.job.kind));
+        }
+        if self.lacks_file(&schedule.job) {
+            return Outcome::Refused(Refusal::FileMissing);
+        }
+        let Some(mut entry) = self.schedules.entries.get(&schedule.name).cloned() else {
+            if self.schedules.entries.len() >= SCHEDULES_MAX {
+                return Outcome::Refused(Refusal::TooManySchedules);
+            }
+            let name = schedule.name.clone();
+            let paused = paused.unwrap_or(false);
+            let fields = self.set_now(None);
+            let row = ScheduleRow { schedule, paused, created_at: now, defined: stamp, changed: stamp, fields };
+            self.store_schedule(Entry { row, log: empty_log(name, now, stamp) });
+            return Outcome::Done;
+        };
+        let paused = paused.unwrap_or(entry.row.paused);
+        let (old, new) = (&entry.row.schedule, &schedule);
+        if old == new && paused == entry.row.paused {
+            return Outcome::Done;
+        }
+        let times = |one: &Schedule| {
+            (one.cron.clone(), one.time_zone.clone(), one.fields.every().copied(), one.fields.skip_dates().cloned())
+        };
+        let (times_changed, name) = (times(old) != times(new), new.name.clone());
+        if times_changed || entry.row.paused {
+            entry.log.settled = entry.log.settled.max(now);
+        }
+        let fields = self.set_now(Some(&entry.row.fields));
+        entry.row = ScheduleRow { schedule, paused, defined: stamp, changed: stamp, fields, ..entry.row };
+        entry.log.changed = stamp;
+        self.store_schedule(entry);
+        self.review_health(&name);
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn remove_schedule(&mut self, name: &ScheduleName) -> Outcome {
+        let Some(removed) = self.schedules.remove(name) else {
+            return Outcome::Refused(Refusal::NoSuchSchedule);
+        };
+        self.release_files(&removed.row.schedule.job);
+        self.cancel_waiting_runs(removed.log.waiting());
+        self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
+        self.delete_documents_without_owner();
+        self.events.push(Event::Schedule(name.clone()));
+        Outcome::Done
+    }
+
+    /// Pauses or resumes a schedule. Scheduled times during a pause are skipped and do not count as missed.
+    pub(in crate::ledger) fn pause_schedule(&mut self, name: &ScheduleName, on: bool) -> Outcome {
+        let (now, stamp) = (self.now(), self.stamp());
+        let Some(mut entry) = self.schedules.entries.get(name).cloned() else {
+            return Outcome::Refused(Refusal::NoSuchSchedule);
+        };
+        if entry.row.paused == on {
+            return Outcome::Done;
+        }
+        if entry.row.paused {
+            entry.log.settled = entry.log.settled.max(now);
+        }
+        (entry.row.paused, entry.row.defined, entry.row.changed, entry.log.changed) = (on, stamp, stamp, stamp);
+        entry.row.fields = self.set_now(Some(&entry.row.fields));
+        self.store_schedule(entry);
+        self.review_health(name);
+        Outcome::Done
+    }
+
+    /// Gives a service a new version, although nothing in it has changed.
+    pub(in crate::ledger) fn restart_service(&mut self, name: &ScheduleName) -> Outcome {
+        let (stamp, entry) = (self.stamp(), self.schedules.entries.get(name).cloned());
+        let Some((service, mut entry)) =
+            entry.and_then(|entry| Some((entry.row.schedule.fields.service()?.clone(), entry)))
+        else {
+            return Outcome::Refused(Refusal::NoSuchSchedule);
+        };
+        entry.row.schedule.fields.set(Field::Service(Box::new(Service { version: stamp, ..*service })));
+        (entry.row.defined, entry.row.changed, entry.log.changed) = (stamp, stamp, stamp);
+        entry.row.fields = self.set_now(Some(&entry.row.fields));
+        self.store_schedule(entry);
+        Outcome::Done
+    }
+
+    /// Creates a job of the schedule at once, by request. This works for paused schedules, too. The overlap policy
+    /// still applies.
+    pub(in crate::ledger) fn trigger_schedule(
+        &mut self,
+        position: JobPosition,
+        name: &ScheduleName,
+        job: JobId,
+        by: String,
+        given: &Fields<4>,
+    ) -> Outcome {
+        let found = self.schedules.find(name).map(|(row, _)| row.schedule.clone());
+        let Some(mut schedule) = found.filter(|schedule| schedule.fields.service().is_none()) else {
+            return Outcome::Refused(Refusal::NoSuchSchedule);
+        };
+        let (id, now, time) = (run_id(&schedule, job), self.now(), given.time().copied());
+        let body_hash = self.adapt_to_trigger(&mut schedule, given);
+        if let Some(known) = self.jobs.read(&self.overlay, id) {
+            return Outcome::Submitted { id, deduplicated: true, state: known.state.name() };
+        }
+        if let Some(known) =
+            self.groups.find_submitted(id).or_else(|| self.find_by_idempotency_key(&schedule.job, body_hash))
+        {
+            return known;
+        }
+        if let Some(open) = self.resolve_overlap(name, schedule.overlap) {
+            return Outcome::Refused(Refusal::Overlaps(open));
+        }
+        let new = NewRun { id, time: time.unwrap_or(now), by: Some(by), body_hash };
+        let answer = self.create_scheduled_run(position, &schedule, &new);
+        // A backfill would push all other runs out of the log, and would count as an earlier run of the next one.
+        if let Some(outcome) = created(&answer).filter(|_| given.backfill().is_none()) {
+            let fields = time.map(Field::Time).into_iter().collect();
+            self.log_firing(name, Firing { scheduled_at: now, by_hand: new.by, at: now, outcome, fields });
+        }
+        answer
+    }
+
+    /// Creates the job of a scheduled time.
+    pub(in crate::ledger) fn fire_schedule(&mut self, position: JobPosition, fire: DueSchedule) -> Outcome {
+        let Some(schedule) = self.schedule_if_due(&fire).cloned() else {
+            return Outcome::Refused(Refusal::ScheduledTimeHandled);
+        };
+        let (name, time) = (&fire.name, fire.scheduled_at);
+        self.mark_settled(&fire);
+        let id = run_id(&schedule, self.job_of(&fire));
+        if self.was_fired_early(&fire, id) {
+            return Outcome::Refused(Refusal::ScheduledTimeHandled);
+        }
+        self.owe(name, time);
+        let (answer, outcome) = match self.resolve_overlap(name, schedule.overlap) {
+            Some(open) => (Outcome::Done, FiringOutcome::Skipped(open)),
+            None => {
+                let answer =
+                    self.create_scheduled_run(position, &schedule, &NewRun { id, time, by: None, body_hash: 0 });
+                let outcome = created(&answer).unwrap_or(FiringOutcome::Refused);
+                (answer, outcome)
+            }
+        };
+        let (at, fields) = (self.now(), Fields::default());
+        self.log_firing(name, Firing { scheduled_at: time, by_hand: None, at, outcome, fields });
+        match answer {
+            Outcome::Submitted { id, state, .. } => Outcome::Submitted { id, deduplicated: false, state },
+            Outcome::Refused(refusal) if self.entry_has(Feature::ScheduleRuns) => {
+                self.run_failed(name, time, Cause { text: why_refused(&refusal), ..Cause::default() });
+                Outcome::Done
+            }
+            _ => Outcome::Done,
+        }
+    }
+
+    /// Records that `count` scheduled times, up to this one, were missed because there was no dispatcher.
+    pub(in crate::ledger) fn record_missed(&mut self, fire: DueSchedule, count: u64) -> Outcome {
+        if self.schedule_if_due(&fire).is_none() {
+            return Outcome::Refused(Refusal::ScheduledTimeHandled);
+        }
+        self.mark_settled(&fire);
+        let DueSchedule { name, scheduled_at, fields, .. } = fire;
+        self.owe(&name, fields.time().copied().unwrap_or(scheduled_at));
+        let (at, outcome) = (self.now(), FiringOutcome::Missed(count));
+        self.log_firing(&name, Firing { scheduled_at, by_hand: None, at, outcome, fields });
+        Outcome::Done
+    }
+
+    /// Returns the schedule of a scheduled time, unless that is settled or the schedule has changed.
+    fn schedule_if_due(&self, fire: &DueSchedule) -> Option<&Schedule> {
+        let (row, log) = self.schedules.find(&fire.name)?;
+        // The dispatcher proposed this record before its clock was corrected.
+        let is_future =
+            self.corrects_time() && fire.scheduled_at > self.now() && fire.scheduled_at <= self.ahead_until();
+        let is_due = !row.paused && row.defined == fire.of && fire.scheduled_at > log.settled && !is_future;
+        is_due.then_some(&row.schedule)
+    }
+
+    /// Returns whether the job of this time was already created too early because of a wrong clock.
+    fn was_fired_early(&self, fire: &DueSchedule, id: JobId) -> bool {
+        if fire.scheduled_at > self.ahead_until() || !self.corrects_time() {
+            return false;
+        }
+        let has_job = |firing: &Firing| {
+            firing.scheduled_at == fire.scheduled_at
+                && firing.by_hand.is_none()
+                && matches!(firing.outcome, FiringOutcome::Job(_))
+        };
+        let is_logged = self.schedules.find(&fire.name).is_some_and(|(_, log)| log.firings.iter().any(has_job));
+        is_logged || self.state_of_work(id).is_some()
+    }
+
+    fn mark_settled(&mut self, fire: &DueSchedule) {
+        if is_planted("cron-slot-in-memory") {
+            return;
+        }
+        let stamp = self.stamp();
+        if let Some(log) = self.schedules.log(&fire.name, stamp) {
+            log.settled = fire.scheduled_at;
+        }
+    }
+
+    fn job_of(&self, fire: &DueSchedule) -> JobId {
+        let job = fire.name.job_of(fire.scheduled_at);
+        // Simulates a bug: an id that does not follow from the scheduled time.
+        if is_planted("cron-slot-in-memory") { JobId(job.0 ^ u128::from(self.dispatcher_term().epoch.0)) } else { job }
+    }
+
+    /// Adds an event to the log of a schedule.
+    fn log_firing(&mut self, name: &ScheduleName, firing: Firing) {
+        let stamp = self.stamp();
+        let Some(log) = self.schedules.log(name, stamp) else { return };
+        let counts = &mut log.counts;
+        match (&firing.outcome, &firing.by_hand) {
+            (FiringOutcome::Job(_), None) => counts.fired += 1,
+            (FiringOutcome::Job(_), Some(_)) => counts.by_hand += 1,
+            (FiringOutcome::Skipped(_), _) => counts.skipped += 1,
+            (FiringOutcome::Missed(count), _) => counts.missed = counts.missed.saturating_add(*count),
+            (FiringOutcome::Refused, _) => counts.refused += 1,
+        }
+        if let FiringOutcome::Job(id) = firing.outcome
+            && !log.waiting().contains(&id)
+            && let Err(position) = log.open.binary_search(&id)
+        {
+            log.open.insert(position, id);
+            let surplus = log.open.len().saturating_sub(UNFINISHED_JOBS_MAX);
+            log.open.drain(..surplus);
+        }
+        match log.firings.binary_search_by_key(&firing.key(), Firing::key) {
+            Ok(position) => log.firings[position] = firing,
+            Err(position) => log.firings.insert(position, firing),
+        }
+        let surplus = log.firings.len().saturating_sub(FIRINGS_KEPT);
+        log.firings.drain(..surplus);
+    }
+
+    fn store_schedule(&mut self, entry: Entry) {
+        let name = &entry.row.schedule.name;
+        self.events.push(Event::Schedule(name.clone()));
+        self.use_files(&entry.row.schedule.job);
+        if let Some(before) = self.schedules.entries.get(name).filter(|before| before.row.schedule.job.needs_files()) {
+            let before = before.row.schedule.job.clone();
+            self.release_files(&before);
+        }
+        self.schedules.insert(entry);
+    }
+
+    /// Returns all schedules and their logs, by name.
+    pub fn schedules(&self) -> impl Iterator<Item = (&ScheduleRow, &FiringLog)> {
+        self.schedules.all()
+    }
+
+    /// Returns a schedule and its log.
+    #[must_use]
+    pub fn schedule(&self, name: &ScheduleName) -> Option<(&ScheduleRow, &FiringLog)> {
+        self.schedules.find(name)
+    }
+}
+
+/// Returns the outcome of a firing whose submit has this answer, unless that was refused.
+fn created(answer: &Outcome) -> Option<FiringOutcome> {
+    match answer {
+        Outcome::Submitted { id, .. } => Some(FiringOutcome::Job(*id)),
+        Outcome::Grouped { id, .. } => Some(FiringOutcome::Job(id.as_job())),
+        _ => None,
+    }
+}
+
+fn why_refused(refusal: &Refusal) -> String {
+    let why = match refusal {
+        Refusal::UniqueHeld(_) => "another job has its unique key",
+        Refusal::NoNodeMatches => "no online node meets its requirements",
+        Refusal::UnknownKind(_) => "no node offers its kind",
+        Refusal::FileMissing => "one of its files is missing; set the schedule again",
+        _ => "another job has its id",
+    };
+    format!("its job was refused: {why}")
+}
+
+fn empty_log(name: ScheduleName, settled: UnixMs, changed: Stamp) -> FiringLog {
+    FiringLog {
+        name,
+        settled,
+        open: Vec::new(),
+        counts: FiringCounts::default(),
+        firings: Vec::new(),
+        changed,
+        fields: Fields::default(),
+    }
+}

@@ -1,0 +1,105 @@
+//! Says in one word how a schedule fares. The API, the metrics and the page all show this word.
+
+use crate::ledger::Ledger;
+use relais_protocol::group::completion_of;
+use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
+use relais_protocol::state::StateName;
+
+/// How a schedule fares. The first one that applies counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScheduleStatus {
+    /// Somebody has paused it.
+    Paused,
+    /// Its last run has failed, or its last scan for files.
+    Failing,
+    /// No run has succeeded in the time that its alert rule allows.
+    Late,
+    /// Its last time was skipped, because an earlier run had not ended.
+    Skipping,
+    /// Its last time was missed.
+    Missed,
+    /// The run before its newest one has not started.
+    Waiting,
+    /// Its last run was cancelled.
+    Cancelled,
+    /// Its last run has succeeded.
+    Ok,
+    /// No run is known to have ended.
+    New,
+}
+
+impl ScheduleStatus {
+    /// All values.
+    pub const ALL: [Self; 9] = [
+        Self::Paused,
+        Self::Failing,
+        Self::Late,
+        Self::Skipping,
+        Self::Missed,
+        Self::Waiting,
+        Self::Cancelled,
+        Self::Ok,
+        Self::New,
+    ];
+
+    /// Returns the name that the API uses.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Paused => "paused",
+            Self::Failing => "failing",
+            Self::Late => "late",
+            Self::Skipping => "skipping",
+            Self::Missed => "missed",
+            Self::Waiting => "waiting",
+            Self::Cancelled => "cancelled",
+            Self::Ok => "ok",
+            Self::New => "new",
+        }
+    }
+
+    /// Returns whether somebody should look at the schedule.
+    #[must_use]
+    pub fn needs_attention(self) -> bool {
+        !matches!(self, Self::Paused | Self::Ok | Self::New)
+    }
+}
+
+impl Ledger {
+    /// Returns the state of a firing's run. It is unknown if there was no run, or if an earlier version has deleted its job.
+    #[must_use]
+    pub fn state_of_run(&self, firing: &Firing) -> Option<StateName> {
+        let FiringOutcome::Job(id) = firing.outcome else { return None };
+        firing.fields.ended().map(|end| end.state).or_else(|| match self.state_of_work(id) {
+            first @ (None | Some(StateName::Succeeded)) => self.state_of_work(completion_of(id)).or(first),
+            first => first,
+        })
+    }
+
+    /// Returns how a schedule fares.
+    #[must_use]
+    pub fn schedule_status(&self, row: &ScheduleRow, log: &FiringLog) -> ScheduleStatus {
+        let health = log.health();
+        let states = || log.firings.iter().rev().filter_map(|firing| self.state_of_run(firing));
+        // A success since then makes up for a time without a run.
+        let unpaid = log.firings.iter().rfind(|firing| firing.by_hand.is_none());
+        let unpaid = unpaid.filter(|firing| health.owed.is_some_and(|owed| owed <= firing.scheduled_at));
+        match unpaid.map(|firing| &firing.outcome) {
+            _ if row.paused => ScheduleStatus::Paused,
+            _ if health.failures > 0 || self.failed_scan(&row.schedule).is_some() => ScheduleStatus::Failing,
+            _ if health.is_late => ScheduleStatus::Late,
+            Some(FiringOutcome::Skipped(_)) => ScheduleStatus::Skipping,
+            Some(FiringOutcome::Missed(_)) => ScheduleStatus::Missed,
+            _ if matches!(states().nth(1), Some(StateName::Queued | StateName::Blocked)) => ScheduleStatus::Waiting,
+            _ => match states().find(|state| state.is_terminal()) {
+                Some(StateName::Succeeded) => ScheduleStatus::Ok,
+                Some(StateName::Cancelled) => ScheduleStatus::Cancelled,
+                // Earlier versions did not count failures.
+                Some(_) if health.succeeded_at.is_none() => ScheduleStatus::Failing,
+                Some(_) => ScheduleStatus::Ok,
+                None if health.succeeded_at.is_some() => ScheduleStatus::Ok,
+                None => ScheduleStatus::New,
+            },
+        }
+    }
+}

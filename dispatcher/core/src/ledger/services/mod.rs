@@ -1,0 +1,295 @@
+//! Keeps the instances of [services](relais_protocol::service) running.
+//!
+//! ```text
+//!   an instance has no job ─► a job is created ─► its pause ─► it starts on a node ─► healthy
+//!            ▲                                                        │                  │
+//!            └──────────── it ends, is lost, or is stopped ◄──────────┴──────────────────┘
+//! ```
+//!
+//! The next job of an instance is created only when the last one has ended, so the two never run at once. Each entry reviews
+//! the services for which something may have changed. A review follows from the rows alone, and a second one changes nothing.
+//! So a replica that was just loaded makes the same changes as the others. [`starts`] chooses the nodes, [`stops`] the
+//! instances that must go, and [`status`] describes them.
+
+mod starts;
+mod status;
+mod stops;
+
+pub use status::{InstanceState, ServiceStatus};
+
+use crate::ledger::nodes::Resources;
+use crate::ledger::{Event, Ledger};
+use crate::planted::is_planted;
+use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::fields::Field;
+use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleRow};
+use relais_protocol::service::{Instance, Past, STABLE_MS, Service};
+use relais_protocol::spec::Requires;
+use relais_protocol::state::JobState;
+use std::collections::{BTreeMap, BTreeSet};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The pause after the second failure in a row, which doubles with each further one, and the longest pause, in ms.
+const PAUSE_MS: u64 = 250;
+const PAUSE_MS_MAX: u64 = 30_000;
+/// An instance is down if it is not healthy so many ms after the end of its last job, unless its service says otherwise.
+const LATE_MS: u64 = 60_000;
+/// The position of new instances in their entry: after all records.
+const POSITION: usize = 3 << 18;
+
+/// What the reviews need to know of an instance's job that has not ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Open {
+    job: JobId,
+    instance: Instance,
+    requires: Requires,
+    /// `None` until it has started.
+    node: Option<NodeId>,
+    /// Whether it waits for a node, and no longer for the end of its pause.
+    is_queued: bool,
+    is_healthy: bool,
+    is_stopping: bool,
+}
+
+impl Open {
+    fn of(job: &Job) -> Option<Self> {
+        let instance = job.spec.fields.instance().filter(|_| !job.state.is_terminal())?;
+        Some(Self {
+            job: job.id,
+            instance: (**instance).clone(),
+            requires: job.spec.options().requires.clone(),
+            node: if let JobState::Running { node, .. } = job.state { Some(node) } else { None },
+            is_queued: job.state == JobState::Queued,
+            is_healthy: job.spec.fields.healthy_at().is_some(),
+            is_stopping: job.cancel.is_some(),
+        })
+    }
+
+    /// Returns whether the end of any job can make room for it.
+    fn waits_for_room(&self) -> bool {
+        let needs_units = self.requires.fields.resources().is_some();
+        self.is_queued && (needs_units || Resources::required_by(&self.requires) != Resources::default())
+    }
+}
+
+/// The index of services and their instances.
+#[derive(Default)]
+pub(in crate::ledger) struct Services {
+    /// The jobs that have not ended, by the name of their service. A service that is stored is here even without any.
+    open: BTreeMap<String, BTreeMap<JobId, Open>>,
+    /// Those of them that wait for room, each with its service.
+    short_of_room: BTreeMap<JobId, String>,
+    /// The services that this entry has yet to review.
+    due: BTreeSet<String>,
+    /// The jobs that have ended in this entry.
+    ended: Vec<Job>,
+}
+
+impl Services {
+    /// Adds a job, or follows a change of it.
+    pub(in crate::ledger) fn add(&mut self, job: &Job) {
+        let Some(open) = Open::of(job) else { return };
+        let name = open.instance.service.clone();
+        self.short_of_room.extend(open.waits_for_room().then(|| (job.id, name.clone())));
+        self.open.entry(name.clone()).or_default().insert(job.id, open);
+        self.due.insert(name);
+    }
+
+    pub(in crate::ledger) fn remove(&mut self, job: &Job) {
+        let Some(instance) = job.spec.fields.instance() else { return };
+        self.open.get_mut(&instance.service).map(|open| open.remove(&job.id));
+        self.short_of_room.remove(&job.id);
+        self.due.insert(instance.service.clone());
+    }
+
+    pub(in crate::ledger) fn note_end(&mut self, job: &Job) {
+        self.ended.extend(job.spec.fields.instance().map(|_| job.clone()));
+    }
+
+    pub(in crate::ledger) fn review_all(&mut self) {
+        self.due.extend(self.open.keys().cloned());
+    }
+
+    fn of(&self, service: &str) -> impl Iterator<Item = &Open> + Clone {
+        self.open.get(service).into_iter().flat_map(BTreeMap::values)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Open> {
+        self.open.values().flat_map(BTreeMap::values)
+    }
+
+    /// Compares the index with the rows.
+    pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
+        let mut expected = Self::default();
+        jobs.iter().for_each(|job| expected.add(job));
+        let is_right = self.all().eq(expected.all()) && self.short_of_room == expected.short_of_room;
+        (!is_right).then(|| format!("the instances are {:?}, but the index has {:?}", expected.open, self.open))
+    }
+}
+
+/// Returns why the job of an instance has failed. A job that was stopped, or lost with its node, has not.
+fn failure_of(job: &Job) -> Option<String> {
+    let end = job.attempts.last()?.end.as_ref().filter(|_| job.cancel.is_none())?;
+    match &end.error {
+        Some(error) => (error.kind != ErrorKind::Lost).then(|| error.message.chars().take(500).collect()),
+        None => Some("it has ended with exit code 0".to_owned()),
+    }
+}
+
+/// Returns what the next job of an instance takes over from one that has ended.
+fn past_after(job: &Job, instance: &Instance, version_is_new: bool) -> Past {
+    let (before, node) = (&instance.past, job.attempts.last().map(|attempt| attempt.node));
+    let healthy_at = job.spec.fields.healthy_at();
+    let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(*from) >= STABLE_MS);
+    let error = failure_of(job).filter(|_| !version_is_new);
+    let failures = if error.is_none() { 0 } else { 1 + if was_stable { 0 } else { before.failures.min(u32::MAX - 1) } };
+    let healthy_on = healthy_at.and(node).or(before.healthy_on);
+    Past { failures, error, node, moves: failures > 0 && failures % 2 == 0, healthy_on }
+}
+
+fn pause_ms(failures: u32) -> u64 {
+    failures.checked_sub(2).map_or(0, |doublings| (PAUSE_MS << doublings.min(16)).min(PAUSE_MS_MAX))
+}
+
+impl Ledger {
+    /// Returns a service with its row.
+    #[must_use]
+    pub fn service(&self, name: &str) -> Option<(&ScheduleRow, &Service)> {
+        let (row, _) = self.schedule(&ScheduleName::parse(name).ok()?)?;
+        Some((row, row.schedule.fields.service()?))
+    }
+
+    /// Returns all services with their rows, by name.
+    pub fn services(&self) -> impl Iterator<Item = (&ScheduleRow, &Service)> {
+        self.services.open.keys().filter_map(|name| self.service(name))
+    }
+
+    pub(in crate::ledger) fn load_services(&mut self) {
+        for (row, _) in self.schedules.all().filter(|(row, _)| row.schedule.fields.service().is_some()) {
+            self.services.open.entry(row.schedule.name.to_string()).or_default();
+        }
+        self.services.due.clear();
+    }
+
+    /// Gives a service that is about to be stored its version. It keeps the old one if its instances can stay.
+    pub(in crate::ledger) fn set_service_version(&self, schedule: &mut Schedule) {
+        let Some(new) = schedule.fields.service() else { return };
+        let stays = self.service(schedule.name.as_str()).filter(|(row, old)| {
+            row.schedule.job == schedule.job && (old.port, &old.health) == (new.port, &new.health)
+        });
+        let version = stays.map_or(self.stamp(), |(_, old)| old.version);
+        schedule.fields.set(Field::Service(Box::new(Service { version, ..(**new).clone() })));
+    }
+
+    pub(in crate::ledger) fn note_healthy(&mut self, id: JobId, fence: Fence) -> Outcome {
+        let running = self.running_job(id, fence);
+        let Some((instance, node)) = running.and_then(|(job, node)| Some((job.spec.fields.instance()?.clone(), node)))
+        else {
+            return Outcome::Refused(Refusal::StaleFence);
+        };
+        let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
+        if job.spec.fields.healthy_at().is_some() {
+            self.jobs.put_back(job);
+            return Outcome::Done;
+        }
+        self.alerts.remove_job(&job);
+        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        job.spec_mut().fields.set(Field::HealthyAt(self.now()));
+        job.changed = self.stamp();
+        self.services.add(&job);
+        self.jobs.put(job);
+        if instance.past.healthy_on != Some(node) {
+            self.events.push(Event::ServiceMoved { service: instance.service, job: id, node });
+        }
+        Outcome::Done
+    }
+
+    /// Stops, creates and starts instances.
+    pub(in crate::ledger) fn supervise_services(&mut self) {
+        let mut is_any_changed = !self.services.due.is_empty();
+        for event in &self.events {
+            match event {
+                Event::Schedule(name) if self.service(name.as_str()).is_some() => {
+                    self.services.open.entry(name.to_string()).or_default();
+                    is_any_changed = true;
+                }
+                Event::Schedule(name) => is_any_changed |= self.services.open.contains_key(name.as_str()),
+                Event::Node(_) | Event::NodeRemoved(_) => is_any_changed = true,
+                _ => {}
+            }
+        }
+        // The change of one service can free a port, or move the services that run with it.
+        if is_any_changed {
+            self.services.review_all();
+        }
+        self.services.due.extend(self.services.short_of_room.values().cloned());
+        self.nodes.keep_nothing_free();
+        while !self.services.due.is_empty() {
+            let (due, events) = (std::mem::take(&mut self.services.due), self.events.len());
+            due.iter().for_each(|name| self.review_service(name));
+            if self.events.len() > events {
+                self.services.review_all();
+            }
+        }
+    }
+
+    fn review_service(&mut self, name: &str) {
+        let wanted = self.wanted_instances(name);
+        let is_own = |job: &mut Job| job.spec.fields.instance().is_some_and(|instance| instance.service == name);
+        let ended: Vec<Job> = self.services.ended.extract_if(.., is_own).collect();
+        ended.iter().for_each(|job| self.report_failure(name, job));
+        for number in &wanted {
+            let is_taken = |open: &Open| {
+                open.instance.number == *number && !(open.is_stopping && is_planted("next-instance-starts-early"))
+            };
+            if !self.services.of(name).any(is_taken) {
+                let is_last = |job: &&Job| job.spec.fields.instance().is_some_and(|last| last.number == *number);
+                self.create_instance(name, *number, ended.iter().rfind(is_last));
+            }
+        }
+        // Only now can the others see that the successor of an ended instance is not healthy yet.
+        self.stop_instances(name, &wanted);
+        self.start_instances(name);
+        let is_well = |open: &Open| open.is_healthy && !open.is_stopping;
+        match (self.service(name), self.services.of(name).last()) {
+            (Some((row, _)), Some(last)) if self.services.of(name).all(is_well) => {
+                self.resolve_for_schedule(&row.schedule.name.clone(), last.job);
+            }
+            (None, None) => drop(self.services.open.remove(name)),
+            _ => {}
+        }
+    }
+
+    fn report_failure(&mut self, name: &str, job: &Job) {
+        if let Some((text, name)) = failure_of(job).zip(self.service(name).map(|(row, _)| row.schedule.name.clone())) {
+            self.raise_for_schedule(&name, AlertEvent::Failed, Cause { text, ..self.cause_of_failure(job.id) });
+        }
+    }
+
+    fn create_instance(&mut self, name: &str, number: u32, last: Option<&Job>) {
+        let Some((row, service)) = self.service(name) else { return };
+        let last = last.and_then(|job| Some((job, job.spec.fields.instance()?)));
+        let mut past =
+            last.map_or_else(Past::default, |(job, last)| past_after(job, last, last.of.version != service.version));
+        past.moves |= last.is_some_and(|(job, _)| stops::was_stopped_to_move(job));
+        let (now, pause_ms, mut spec) = (self.now(), pause_ms(past.failures), row.schedule.job.clone());
+        let start_ms = service.health.as_ref().map_or(0, |health| health.start_period_ms);
+        let late_ms = row.schedule.fields.alert().and_then(|rule| rule.late_ms).unwrap_or(LATE_MS + start_ms);
+        let instance = Instance { service: name.to_owned(), number, of: service.clone(), past };
+        let id =
+            JobId::v7(now.0, xxh3_128(format!("{name} {number} {:?} {}", self.stamp(), self.events.len()).as_bytes()));
+        spec.name = name.to_owned();
+        spec.fields.extend([Field::Instance(Box::new(instance)), Field::LateAt(now.plus(late_ms))]);
+        self.use_files(&spec);
+        let submit = Submit { id, spec, body_hash: 0, submitted_by: format!("service/{name}") };
+        let job = self.new_job(JobPosition::new(self.applied, POSITION), submit);
+        self.metrics.job_created(now);
+        self.enter_state(
+            job,
+            if pause_ms == 0 { JobState::Queued } else { JobState::Scheduled { at: now.plus(pause_ms) } },
+        );
+    }
+}

@@ -1,0 +1,53 @@
+//! The consistency check of the ledger. It runs in tests and after each step of the simulator.
+
+use crate::ledger::Ledger;
+use relais_protocol::job::Job;
+use relais_protocol::state::JobState;
+
+/// A description of the first violation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation(pub String);
+
+impl Ledger {
+    /// Checks every index against the rows. This reads all jobs into memory.
+    ///
+    /// # Errors
+    /// If an index does not match the rows.
+    pub fn check_invariants(&self) -> Result<(), Violation> {
+        let mut jobs = Vec::new();
+        self.each_job(|job| jobs.push(job.clone()));
+
+        let violation = jobs
+            .iter()
+            .find_map(|job| check_job(job).or_else(|| self.check_unique_key(job)))
+            .or_else(|| self.check_dependencies(&jobs))
+            .or_else(|| self.schedules.check(self.ahead_until()))
+            .or_else(|| self.check_groups(&jobs))
+            .or_else(|| self.check_files(&jobs))
+            .or_else(|| self.workflows.check(&jobs))
+            .or_else(|| self.services.check(&jobs))
+            .or_else(|| self.check_queues(&jobs))
+            .or_else(|| self.check_deadlines(&jobs))
+            .or_else(|| self.check_nodes(&jobs));
+        violation.map_or(Ok(()), |text| Err(Violation(text)))
+    }
+}
+
+fn check_job(job: &Job) -> Option<String> {
+    let last = job.attempts.last();
+    let runs = last.is_some_and(|attempt| attempt.end.is_none());
+    match job.state {
+        JobState::Running { fence, .. } if !runs || last.is_none_or(|attempt| attempt.fence != fence) => {
+            return Some(format!("job {} is running, but its last attempt is not", job.id));
+        }
+        JobState::Running { .. } => {}
+        _ if runs => return Some(format!("job {} is not running, but its last attempt is", job.id)),
+        _ => {}
+    }
+    if job.attempts.windows(2).any(|pair| pair[0].fence >= pair[1].fence) {
+        return Some(format!("the fencing tokens of job {} do not increase", job.id));
+    }
+    let has_end_time = job.finished_at.is_some();
+    (job.state.is_terminal() != has_end_time)
+        .then(|| format!("job {} is {:?}, but its end time is {:?}", job.id, job.state, job.finished_at))
+}

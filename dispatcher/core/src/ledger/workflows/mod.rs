@@ -1,0 +1,280 @@
+//! The runs of workflows, their steps and their approvals. See [`relais_protocol::workflow`].
+//!
+//! The ledger evaluates no expression, because two releases could disagree. The dispatcher's node decides each step and
+//! proposes a record. The first one for a step counts, because all of them give its job the same id.
+
+use crate::ledger::{Event, Ledger};
+use crate::planted::is_planted;
+use relais_protocol::fields::{Field, Fields};
+use relais_protocol::file::JobFile;
+use relais_protocol::group::GroupId;
+use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
+use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::spec::Origin;
+use relais_protocol::state::{JobState, StateName};
+use relais_protocol::time::UnixMs;
+use relais_protocol::workflow::{Answer, RunChange, RunRecord, Verdict};
+use std::collections::BTreeMap;
+
+/// What memory holds of each run that is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunEntry {
+    /// The name of its workflow.
+    pub workflow: String,
+    /// Whether its workflow was stored, and not only tried.
+    pub is_stored: bool,
+    /// The time for which it runs.
+    pub time: UnixMs,
+    /// Its state.
+    pub state: StateName,
+}
+
+impl RunEntry {
+    /// Returns the entry of a job, if it is a run.
+    #[must_use]
+    pub fn of(job: &Job) -> Option<Self> {
+        let (fields, state) = (&job.spec.fields, job.state.name());
+        let workflow = fields.workflow()?.workflow.clone();
+        let time = fields.run().map(|run| run.time).or(fields.time().copied()).unwrap_or(job.created_at);
+        Some(Self { workflow, is_stored: fields.run().is_some(), time, state })
+    }
+}
+
+/// The index of the runs of workflows. It follows from the rows of jobs.
+#[derive(Default)]
+pub(in crate::ledger) struct Workflows {
+    runs: BTreeMap<JobId, RunEntry>,
+}
+
+impl Workflows {
+    /// Adds a job if it is a run, or follows a change of it.
+    pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
+        if let Some(entry) = RunEntry::of(job) {
+            self.runs.insert(job.id, entry);
+        }
+    }
+
+    pub(in crate::ledger) fn job_deleted(&mut self, id: JobId) {
+        self.runs.remove(&id);
+    }
+
+    pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
+        let runs: BTreeMap<_, _> = jobs.iter().filter_map(|job| Some((job.id, RunEntry::of(job)?))).collect();
+        (runs != self.runs).then(|| format!("the runs are {runs:?}, but the index has {:?}", self.runs))
+    }
+}
+
+impl Ledger {
+    /// Returns the runs with an id below `before`, newest first.
+    pub fn runs(&self, before: Option<JobId>) -> impl Iterator<Item = (JobId, &RunEntry)> {
+        self.workflows.runs.range(..before.unwrap_or(JobId(u128::MAX))).rev().map(|(id, entry)| (*id, entry))
+    }
+
+    /// Returns the run that a job is, or whose step it is, for as long as that run is stored.
+    #[must_use]
+    pub fn run_of(&self, job: &Job) -> Option<JobId> {
+        Some(job.spec.fields.step().map_or(job.id, |step| step.run.id))
+            .filter(|id| self.workflows.runs.contains_key(id))
+    }
+
+    /// Tells the dispatcher's node about a run that has changed, or about a step that has ended. A group speaks for its members.
+    pub(in crate::ledger) fn note_step(&mut self, job: &Job) {
+        if job.spec.fields.workflow().is_some() {
+            self.events.push(Event::Run { run: job.id, step: None });
+        } else if let Some(step) = job.spec.fields.step()
+            && (job.state.is_terminal() || step.is_approval)
+            && !matches!(job.spec.options().origin, Some(Origin::Member { .. }))
+        {
+            self.events.push(Event::Run { run: step.run.id, step: Some(job.id) });
+        }
+    }
+
+    /// Returns `state`, but starts a run or an approval that would be queued.
+    pub(in crate::ledger) fn start_without_slot(&self, job: &mut Job, state: JobState) -> JobState {
+        if state != JobState::Queued || !job.spec.takes_no_slot() {
+            return state;
+        }
+        let number = job.attempts.last().map_or(1, |last| last.number.saturating_add(1));
+        let (node, epoch, started_at) = (NodeId::EXTERNAL_WORKER, self.dispatcher_term().epoch, self.now());
+        let fence = Fence::new(epoch, number);
+        job.attempts.push(Attempt {
+            number,
+            node,
+            epoch,
+            fence,
+            started_at,
+            end: None,
+            external_worker: None,
+            fields: Default::default(),
+        });
+        job.queued_at = Some(started_at);
+        JobState::Running { node, incarnation: Incarnation(0), fence }
+    }
+
+    pub(in crate::ledger) fn change_workflow_run(&mut self, position: JobPosition, record: RunRecord) -> Outcome {
+        let RunRecord { run, round, cancels, change } = record;
+        if let RunChange::Continue(fields) = change {
+            return self.continue_run(run, round, &fields);
+        }
+        let is_as_seen = |job: &Job| {
+            let is_running = job.spec.fields.workflow().is_some() && job.state.name() == StateName::Running;
+            is_running && job.rerun == round && (job.cancels() == cancels || change == RunChange::Abort)
+        };
+        if !self.jobs.in_memory(run).is_some_and(is_as_seen) {
+            return Outcome::Refused(Refusal::RunChanged);
+        }
+        match change {
+            RunChange::Job(submit) if !self.is_decided(submit.id) => {
+                let outcome = self.submit(position, submit.clone());
+                self.fail_if_refused(position, submit, &outcome);
+            }
+            RunChange::Group(group) if !self.is_decided(group.id.as_job()) => {
+                let (id, submitted_by) = (JobId(group.id.last().0 + 1), group.submitted_by.clone());
+                let single = Submit { id, spec: group.spec.clone(), body_hash: group.body_hash, submitted_by };
+                let outcome = self.submit_group(position, group);
+                self.fail_if_refused(position, single, &outcome);
+            }
+            RunChange::NoWork(submit, verdict) if !self.is_decided(submit.id) => {
+                self.end_without_work(position, submit, verdict);
+            }
+            RunChange::End(verdict) => {
+                self.take_job(run).into_iter().for_each(|job| self.end_with(job, verdict.clone()))
+            }
+            RunChange::Abort => self.abort_run(run),
+            _ => {}
+        }
+        Outcome::Done
+    }
+
+    /// Returns whether the step with this id has a job or a group.
+    fn is_decided(&self, id: JobId) -> bool {
+        let group = GroupId::of(id);
+        [group.as_job(), JobId(group.last().0 + 1)].into_iter().any(|id| self.state_of_work(id).is_some())
+    }
+
+    /// A step whose job was not created must still end, or its run would wait for ever.
+    fn fail_if_refused(&mut self, position: JobPosition, submit: Submit, outcome: &Outcome) {
+        if self.is_decided(submit.id) {
+            return;
+        }
+        let message = match outcome {
+            Outcome::Refused(Refusal::NoNodeMatches) => "no online node meets its requirements".to_owned(),
+            Outcome::Refused(Refusal::FileMissing) => "one of its files is not stored".to_owned(),
+            Outcome::Refused(Refusal::UniqueHeld(id)) | Outcome::Submitted { id, .. } => {
+                format!("job {id} has its unique key")
+            }
+            _ => "another job has its id".to_owned(),
+        };
+        let error = Some(JobError { kind: ErrorKind::Spawn, message });
+        self.end_without_work(position, submit, Verdict { state: StateName::Failed, error, output_tail: Vec::new() });
+    }
+
+    fn end_without_work(&mut self, position: JobPosition, mut submit: Submit, verdict: Verdict) {
+        submit.spec.fields.retain(|field| matches!(field, Field::Step(_)));
+        (submit.spec.options, submit.body_hash) = (None, 0);
+        let job = Job { error: verdict.error, ..self.new_job(position, submit) };
+        self.metrics.job_created(self.now());
+        self.enter_state(job, final_state(verdict.state).0);
+    }
+
+    /// Ends a run or an approval that is running.
+    fn end_with(&mut self, mut job: Job, verdict: Verdict) {
+        let Verdict { state, error, output_tail } = verdict;
+        let ((state, outcome), finished_at) = (final_state(state), self.now());
+        if let Some(attempt) = job.attempts.last_mut() {
+            let (exit_code, signal, error, progress) = (None, None, error.clone(), None);
+            attempt.end = Some(AttemptEnd { finished_at, outcome, exit_code, signal, error, progress, output_tail });
+            job.ended_by = Some(attempt.fence);
+        }
+        job.error = error;
+        self.change_state(job, state);
+    }
+
+    /// Follows the request to cancel a run or an approval that is running. A run ends when its steps have.
+    pub(in crate::ledger) fn cancel_without_slot(&mut self, id: JobId) -> Outcome {
+        let Some(job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
+        if job.spec.fields.workflow().is_some() {
+            self.note_step(&job);
+            self.jobs.put_back(job);
+            return Outcome::Cancelled { now: false };
+        }
+        let error = Some(JobError { kind: ErrorKind::Cancelled, message: "cancelled".to_owned() });
+        self.end_with(job, Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() });
+        Outcome::Cancelled { now: true }
+    }
+
+    fn abort_run(&mut self, id: JobId) {
+        let Some(mut job) = self.take_job(id) else { return };
+        job.spec_mut().fields.set(Field::Aborted(()));
+        job.changed = self.stamp();
+        self.note_step(&job);
+        self.jobs.put(job);
+    }
+
+    fn continue_run(&mut self, id: JobId, round: u16, fields: &Fields<4>) -> Outcome {
+        let Some(job) = self.jobs.read(&self.overlay, id).filter(|job| job.spec.fields.workflow().is_some()) else {
+            return Outcome::Refused(Refusal::NoSuchJob);
+        };
+        let mut spec = (*job.spec).clone();
+        spec.fields.retain(|field| !matches!(field, Field::Aborted(())));
+        spec.fields.extend(fields.iter().cloned());
+        if job.rerun != round || !job.state.is_terminal() {
+            let is_repeated = job.rerun == round.saturating_add(1) && job.spec.fields.rounds() == fields.rounds();
+            return if is_repeated { Outcome::Done } else { Outcome::Refused(Refusal::RunChanged) };
+        }
+        if self.lacks_file(&spec) {
+            return Outcome::Refused(Refusal::FileMissing);
+        }
+        self.use_files(&spec);
+        self.release_files(&job.spec);
+        if is_planted("continued-run-forgets") {
+            spec.fields.set(Field::Rounds(Default::default()));
+        }
+        self.take_job(id).into_iter().for_each(|job| self.run_again(Job { spec: spec.clone().into(), ..job }));
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn answer_approval(&mut self, answer: Answer) -> Outcome {
+        let Answer { job: id, is_approved, ref by, ref comment } = answer;
+        let is_approval = |job: &Job| job.spec.fields.step().is_some_and(|step| step.is_approval);
+        let Some(state) = self.jobs.read(&self.overlay, id).filter(is_approval).map(|job| job.state.name()) else {
+            return Outcome::Refused(Refusal::NoSuchJob);
+        };
+        let Some(mut job) = (state == StateName::Running).then(|| self.take_job(id)).flatten() else {
+            return Outcome::Refused(Refusal::JobEnded(state));
+        };
+        job.result = Some(answer.result());
+        let mut message = "rejected".to_owned();
+        message.extend((!by.is_empty()).then(|| format!(" by {by}")));
+        message.extend((!comment.is_empty()).then(|| format!(": {comment}")));
+        let error = (!is_approved).then_some(JobError { kind: ErrorKind::WorkerFinal, message });
+        let state = if is_approved { StateName::Succeeded } else { StateName::Failed };
+        self.end_with(job, Verdict { state, error, output_tail: Vec::new() });
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn keep_files(&mut self, id: JobId, fence: Fence, files: Vec<JobFile>) -> Outcome {
+        let Some(before) = self.running_job(id, fence).map(|(job, _)| job.spec.clone()) else {
+            return Outcome::Refused(Refusal::StaleFence);
+        };
+        if !files.iter().all(|file| self.has_file(file.sha256, file.size)) {
+            return Outcome::Refused(Refusal::FileMissing);
+        }
+        let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
+        job.spec_mut().fields.set(Field::Kept(files));
+        job.changed = self.stamp();
+        self.use_files(&job.spec);
+        self.release_files(&before);
+        self.jobs.put(job);
+        Outcome::Done
+    }
+}
+
+fn final_state(name: StateName) -> (JobState, AttemptOutcome) {
+    match name {
+        StateName::Succeeded => (JobState::Succeeded, AttemptOutcome::Succeeded),
+        StateName::Cancelled => (JobState::Cancelled, AttemptOutcome::Cancelled),
+        _ => (JobState::Failed, AttemptOutcome::Failed),
+    }
+}
