@@ -67,13 +67,25 @@ impl Alerts {
     }
 
     pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
-        let at = job.spec.fields.late_at().filter(|_| !job.state.is_terminal());
-        self.late_jobs.extend(at.map(|at| (*at, job.id)));
+        if let Some(at) = job.spec.fields.late_at()
+            && !job.state.is_terminal()
+        {
+            self.late_jobs.insert((*at, job.id));
+        }
     }
 
     pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
-        job.spec.fields.late_at().map(|at| self.late_jobs.remove(&(*at, job.id)));
+        if let Some(at) = job.spec.fields.late_at() {
+            self.late_jobs.remove(&(*at, job.id));
+        }
     }
+}
+
+/// Why a message is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Telling {
+    News,
+    Reminder,
 }
 
 impl Ledger {
@@ -112,38 +124,44 @@ impl Ledger {
 
     /// Notes trouble. Only the first of a series makes a message.
     fn raise(&mut self, subject: Subject, to: Vec<String>, event: AlertEvent, cause: Cause) {
-        let (now, known) = (self.now(), self.incident(&subject));
-        if to.is_empty()
-            || !self.entry_has(Feature::Alerts)
-            || known.is_none() && self.alerts.incidents.len() >= ALERTS_MAX
-        {
+        if to.is_empty() || !self.entry_has(Feature::Alerts) {
             return;
         }
-        match known {
-            // The jobs of an array become late one by one.
-            Some(open)
-                if open.alert.event == event
-                    && event == AlertEvent::Late
-                    && open.alert.cause.job == cause.job
-                    && open.healed_at.is_none() => {}
-            Some(mut open) if open.alert.event != AlertEvent::Recovered => {
-                // That it is late, too, adds nothing to the error of a failure.
-                if event == AlertEvent::Failed || open.alert.event == AlertEvent::Late {
-                    (open.alert.event, open.alert.cause) = (event, cause);
-                    open.alert.count += 1;
-                }
-                let due_at = open.told_at.plus(REMINDER_MS);
-                self.store_incident(Incident { to, healed_at: None, due_at, ..open });
-            }
-            closed => {
-                let alert = Alert { subject, event, since: now, count: 1, cause };
-                let recoveries = closed.map_or(0, |closed| closed.recoveries);
-                self.tell(
-                    Incident { alert, to, told_count: 0, told_at: now, recoveries, healed_at: None, due_at: now },
-                    false,
-                );
-            }
+
+        let recoveries = match self.incident(&subject) {
+            Some(closed) if closed.alert.event == AlertEvent::Recovered => closed.recoveries,
+            Some(open) => return self.add_to_incident(open, to, event, cause),
+            None if self.alerts.incidents.len() >= ALERTS_MAX => return,
+            None => 0,
+        };
+
+        let alert = Alert { subject, event, since: self.now(), count: 1, cause };
+        self.tell(Incident { recoveries, ..self.new_incident(alert, to) }, Telling::News);
+    }
+
+    fn new_incident(&self, alert: Alert, to: Vec<String>) -> Incident {
+        let now = self.now();
+        Incident { alert, to, told_count: 0, told_at: now, recoveries: 0, healed_at: None, due_at: now }
+    }
+
+    /// Notes more trouble of a subject. The next reminder tells of it.
+    fn add_to_incident(&mut self, mut open: Incident, to: Vec<String>, event: AlertEvent, cause: Cause) {
+        // The jobs of an array become late one by one.
+        let was_late = open.alert.event == AlertEvent::Late;
+        let is_same_delay = was_late && event == AlertEvent::Late && open.alert.cause.job == cause.job;
+        if is_same_delay && open.healed_at.is_none() {
+            return;
         }
+
+        // That it is late, too, adds nothing to the error of a failure.
+        if event == AlertEvent::Failed || was_late {
+            open.alert.event = event;
+            open.alert.cause = cause;
+            open.alert.count += 1;
+        }
+
+        let due_at = open.told_at.plus(REMINDER_MS);
+        self.store_incident(Incident { to, healed_at: None, due_at, ..open });
     }
 
     /// Notes that a subject works.
@@ -152,30 +170,44 @@ impl Ledger {
         if open.recoveries < RECOVERIES_AT_ONCE {
             return self.recover(open, job);
         }
+
         let now = self.now();
         self.store_incident(Incident { healed_at: Some(now), due_at: now.plus(STABLE_MS), ..open });
     }
 
     fn recover(&mut self, mut incident: Incident, job: Option<JobId>) {
-        (incident.alert.event, incident.alert.cause) = (AlertEvent::Recovered, Cause { job, ..Cause::default() });
-        self.tell(Incident { recoveries: incident.recoveries + 1, healed_at: None, ..incident }, false);
+        incident.alert.event = AlertEvent::Recovered;
+        incident.alert.cause = Cause { job, ..Cause::default() };
+        incident.recoveries += 1;
+        incident.healed_at = None;
+        self.tell(incident, Telling::News);
     }
 
     /// Makes a message for each channel of an incident, and stores that.
-    fn tell(&mut self, incident: Incident, is_reminder: bool) {
-        let (now, (generation, index)) = (self.now(), self.stamp());
+    fn tell(&mut self, incident: Incident, telling: Telling) {
+        let now = self.now();
+        let (generation, index) = self.stamp();
+
         for channel in &incident.to {
             if self.alerts.messages.len() >= ALERTS_MAX {
                 tracing::error!(alert = %incident.alert, channel, "too many alerts wait, so this one is not sent");
                 continue;
             }
+
             self.alerts.made += 1;
             let name = format!("{:013}-{}-{:012}-{:06}", now.0, generation.0, index.0, self.alerts.made);
-            let (alert, channel) = (incident.alert.clone(), channel.clone());
-            let text = to_text(&AlertMessage { alert, is_reminder, at: now, channel, error: None });
-            self.change_document(DocumentChange::put(DocumentKind::Message.named(&name), text, None));
+            let message = AlertMessage {
+                alert: incident.alert.clone(),
+                is_reminder: telling == Telling::Reminder,
+                at: now,
+                channel: channel.clone(),
+                error: None,
+            };
+            self.change_document(DocumentChange::put(DocumentKind::Message.named(&name), to_text(&message), None));
         }
-        let due_at = now.plus(if incident.alert.event == AlertEvent::Recovered { FLAPPING_MS } else { REMINDER_MS });
+
+        let has_recovered = incident.alert.event == AlertEvent::Recovered;
+        let due_at = now.plus(if has_recovered { FLAPPING_MS } else { REMINDER_MS });
         self.store_incident(Incident { told_count: incident.alert.count, told_at: now, due_at, ..incident });
     }
 
@@ -187,18 +219,17 @@ impl Ledger {
             }
             _ => None,
         };
-        self.change_document(DocumentChange::put(
-            DocumentKind::Incident.named(&subject.key()),
-            to_text(&incident),
-            owner,
-        ));
+
+        let id = DocumentKind::Incident.named(&subject.key());
+        self.change_document(DocumentChange::put(id, to_text(&incident), owner));
     }
 
     /// Returns when something becomes late, or an incident is due.
     pub(in crate::ledger) fn next_alert_due(&self) -> Option<UnixMs> {
-        let (incident, job) =
-            (self.alerts.due.first().map(|due| due.0), self.alerts.late_jobs.first().map(|due| due.0));
-        [incident, job, self.schedules.next_late().map(|late| late.0)].into_iter().flatten().min()
+        let incident = self.alerts.due.first().map(|(at, _)| *at);
+        let job = self.alerts.late_jobs.first().map(|(at, _)| *at);
+        let schedule = self.schedules.next_late().map(|(at, _)| *at);
+        [incident, job, schedule].into_iter().flatten().min()
     }
 
     /// Finds what has become late, and makes the reminders, up to the limit of the entry.
@@ -209,12 +240,14 @@ impl Ledger {
         {
             self.schedule_became_late(&name);
         }
+
         while let Some(late) = self.alerts.late_jobs.first().copied().filter(|(at, _)| *at <= now)
             && self.use_transition()
         {
             self.alerts.late_jobs.remove(&late);
             self.job_became_late(late.1);
         }
+
         while let Some((_, key)) = self.alerts.due.first().filter(|(at, _)| *at <= now).cloned()
             && self.use_transition()
         {
@@ -223,12 +256,27 @@ impl Ledger {
     }
 
     fn review_incident(&mut self, key: &str) {
-        let (now, id) = (self.now(), DocumentKind::Incident.named(key));
+        let now = self.now();
+        let id = DocumentKind::Incident.named(key);
         let incident = self.incident_by_key(key);
+
         // Without its schedule, the changed incident would not be stored, and this one would stay due.
         self.remove_document(&id);
         let Some(incident) = incident.filter(|incident| incident.alert.event != AlertEvent::Recovered) else { return };
-        let goes_on = match &incident.alert.subject {
+
+        let has_untold_trouble = incident.alert.count > incident.told_count;
+        if incident.healed_at.is_some() {
+            self.recover(incident, None);
+        } else if has_untold_trouble || self.trouble_goes_on(&incident.alert.subject) {
+            self.tell(incident, Telling::Reminder);
+        } else if now.since(incident.told_at) < IDLE_MS {
+            self.store_incident(Incident { due_at: now.plus(REMINDER_MS), ..incident });
+        }
+    }
+
+    /// Returns whether the trouble of a subject lasts even if nothing new fails.
+    fn trouble_goes_on(&self, subject: &Subject) -> bool {
+        match subject {
             Subject::Schedule(name) | Subject::Workflow(name) | Subject::Service(name) => {
                 let schedule = ScheduleName::parse(name).ok().and_then(|name| self.schedule(&name));
                 schedule.is_some_and(|(row, _)| !row.paused)
@@ -236,13 +284,6 @@ impl Ledger {
             Subject::Node(name) => self.nodes().any(|row| row.name == *name),
             Subject::Backup => true,
             _ => false,
-        };
-        if incident.healed_at.is_some() {
-            self.recover(incident, None);
-        } else if goes_on || incident.alert.count > incident.told_count {
-            self.tell(incident, true);
-        } else if now.since(incident.told_at) < IDLE_MS {
-            self.store_incident(Incident { due_at: now.plus(REMINDER_MS), ..incident });
         }
     }
 }

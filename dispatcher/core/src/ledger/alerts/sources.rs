@@ -1,9 +1,10 @@
 //! Decides what counts as trouble of a schedule, a job, a group, a node or the cluster, and whose rule applies.
 
+use super::Telling;
 use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
 use crate::ledger::jobs::JobFilter;
-use relais_protocol::alert::{Alert, AlertEvent, Cause, Incident, Subject};
+use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::Field;
@@ -24,15 +25,24 @@ const ERROR_CHARS: usize = 500;
 const MEMBERS_SEARCHED: usize = 1_000;
 
 fn cause_of(job: &Job) -> Cause {
-    let tail = job.attempts.last().and_then(|last| last.end.as_ref()).map_or(&[][..], |end| &end.output_tail);
-    let tail = String::from_utf8_lossy(tail);
-    let lines: Vec<&str> = tail.trim_end().lines().collect();
-    let output = lines[lines.len().saturating_sub(OUTPUT_LINES)..].join("\n");
+    let error = job.error.as_ref().map_or("", |error| &error.message);
+    let end = job.attempts.last().and_then(|last| last.end.as_ref());
     Cause {
-        text: job.error.iter().flat_map(|error| error.message.chars()).take(ERROR_CHARS).collect(),
-        output: output.chars().skip(output.chars().count().saturating_sub(OUTPUT_CHARS)).collect(),
+        text: error.chars().take(ERROR_CHARS).collect(),
+        output: end.map(|end| last_lines(&end.output_tail)).unwrap_or_default(),
         job: Some(job.id),
     }
+}
+
+/// Returns as much of the end of some output as fits in a message.
+fn last_lines(output: &[u8]) -> String {
+    let output = String::from_utf8_lossy(output);
+    let lines: Vec<&str> = output.trim_end().lines().collect();
+    let first_line = lines.len().saturating_sub(OUTPUT_LINES);
+    let text = lines[first_line..].join("\n");
+
+    let surplus = text.chars().count().saturating_sub(OUTPUT_CHARS);
+    text.chars().skip(surplus).collect()
 }
 
 fn is_member(job: &Job) -> bool {
@@ -49,10 +59,12 @@ fn is_spoken_for(spec: &JobSpec) -> bool {
 /// Returns the subject of a job or group that no schedule has made.
 fn subject_of(spec: &JobSpec, id: JobId) -> Subject {
     let queue = spec.queue.to_string();
-    match spec.fields.alert() {
-        Some(_) => Subject::Job { queue, name: if spec.name.is_empty() { id.to_string() } else { spec.name.clone() } },
-        None => Subject::Queue(queue),
+    if spec.fields.alert().is_none() {
+        return Subject::Queue(queue);
     }
+
+    let name = if spec.name.is_empty() { id.to_string() } else { spec.name.clone() };
+    Subject::Job { queue, name }
 }
 
 impl Ledger {
@@ -78,7 +90,9 @@ impl Ledger {
 
     /// Gives a new job or group the time at which it becomes late. For the job of a run, its schedule watches that.
     pub(in crate::ledger) fn set_late_at(&self, spec: &mut JobSpec) {
-        if let Some(ms) = self.late_ms_for(None, spec).filter(|_| !is_spoken_for(spec)) {
+        if let Some(ms) = self.late_ms_for(None, spec)
+            && !is_spoken_for(spec)
+        {
             let start = start_at(spec.options().start, self.now()).max(self.now());
             spec.fields.set(Field::LateAt(start.plus(ms)));
         }
@@ -86,18 +100,25 @@ impl Ledger {
 
     pub(super) fn job_became_late(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
-        let text = format!("it has not succeeded in time, and is {}", job.state.name().as_str());
+
         let whole = if is_member(&job) { GroupId::of(id).as_job() } else { id };
         let instance = job.spec.fields.instance();
-        let text = if instance.is_some() { self.why_instance_is_down(&job) } else { text };
+        let text = if instance.is_some() {
+            self.why_instance_is_down(&job)
+        } else {
+            format!("it has not succeeded in time, and is {}", job.state.name().as_str())
+        };
         let cause = Cause { text, output: String::new(), job: Some(whole) };
+
         let owner = job.spec.fields.run().map(|run| &run.schedule).or(instance.map(|instance| &instance.service));
         match owner.and_then(|name| ScheduleName::parse(name).ok()) {
             Some(name) => self.raise_for_schedule(&name, AlertEvent::Late, cause),
             None => {
-                self.raise(subject_of(&job.spec, whole), self.channels_for(None, &job.spec), AlertEvent::Late, cause)
+                let to = self.channels_for(None, &job.spec);
+                self.raise(subject_of(&job.spec, whole), to, AlertEvent::Late, cause);
             }
         }
+
         job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
         job.changed = self.stamp();
         self.jobs.put(job);
@@ -108,6 +129,7 @@ impl Ledger {
         if is_spoken_for(&job.spec) || is_member(job) {
             return;
         }
+
         // The parent that has failed may have no rule, or other channels.
         let is_left_undone = || {
             job.spec.fields.alert().is_some()
@@ -122,8 +144,11 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn alert_on_group_end(&mut self, spec: &JobSpec, id: JobId, state: StateName) {
+        if is_spoken_for(spec) {
+            return;
+        }
+
         match state {
-            _ if is_spoken_for(spec) => {}
             StateName::Succeeded => self.work_succeeded(spec, id),
             StateName::Failed => self.work_failed(spec, id, |ledger| ledger.cause_of_failure(id)),
             _ => {}
@@ -142,9 +167,11 @@ impl Ledger {
         if self.alerts.incidents.is_empty() {
             return;
         }
+
         let subject = subject_of(spec, id);
         let late = self.incident(&subject).filter(|open| open.alert.event == AlertEvent::Late);
         let other = late.and_then(|late| late.alert.cause.job).filter(|late| *late != id);
+
         // The success of one job does not help another one that is late.
         if other.and_then(|late| self.state_of_work(late)).is_none_or(StateName::is_terminal) {
             self.resolve(&subject, Some(id));
@@ -156,14 +183,17 @@ impl Ledger {
         let Some(group) = self.group_with_id(id).and_then(|id| self.group(id)) else {
             return self.job(id).as_ref().map(cause_of).unwrap_or_default();
         };
+
         let states = vec![StateName::Failed, StateName::Expired];
         let failed: u64 = states.iter().map(|state| group.counts[*state as usize]).sum();
         let filter = JobFilter { states, group: Some(group.row.id), ..JobFilter::default() };
+
         let mut text = format!("{failed} of {} jobs have failed", group.row.count);
         let Some(member) = self.list(&filter, None, 1, MEMBERS_SEARCHED).0.pop() else {
             text.extend(group.row.halt.map(|halt| format!("; {}", halt.wish.reason)));
             return Cause { text, output: String::new(), job: Some(id) };
         };
+
         let one = cause_of(&member);
         Cause { text: format!("{text}; one of them: {}", one.text), ..one }
     }
@@ -209,21 +239,23 @@ impl Ledger {
 
     /// Each voter that has seen the outage says so. Only the first one makes a message.
     pub(in crate::ledger) fn note_lost_majority(&mut self, ms: u64) -> Outcome {
-        let (now, to) = (self.now(), self.settings().alert_to.clone());
+        let now = self.now();
+        let to = self.settings().alert_to.clone();
         let is_told = self.incident(&Subject::Majority).is_some_and(|known| now.since(known.told_at) < ms);
-        if !is_told && !to.is_empty() && self.entry_has(Feature::Alerts) {
-            let text = format!(
-                "for {}, it had no dispatcher, so it took no jobs and started none",
-                duration_text(ms / 1_000 * 1_000)
-            );
-            let since = UnixMs(now.0.saturating_sub(ms));
-            let cause = Cause { text, ..Cause::default() };
-            let alert = Alert { subject: Subject::Majority, event: AlertEvent::Recovered, since, count: 1, cause };
-            self.tell(
-                Incident { alert, to, told_count: 0, told_at: now, recoveries: 0, healed_at: None, due_at: now },
-                false,
-            );
+        if is_told || to.is_empty() || !self.entry_has(Feature::Alerts) {
+            return Outcome::Done;
         }
+
+        let whole_seconds = duration_text(ms / 1_000 * 1_000);
+        let text = format!("for {whole_seconds}, it had no dispatcher, so it took no jobs and started none");
+        let alert = Alert {
+            subject: Subject::Majority,
+            event: AlertEvent::Recovered,
+            since: UnixMs(now.0.saturating_sub(ms)),
+            count: 1,
+            cause: Cause { text, ..Cause::default() },
+        };
+        self.tell(self.new_incident(alert, to), Telling::News);
         Outcome::Done
     }
 }

@@ -39,6 +39,8 @@ const PAUSE_MS_MAX: u64 = 30_000;
 const LATE_MS: u64 = 60_000;
 /// The position of new instances in their entry: after all records.
 const POSITION: usize = 3 << 18;
+/// The next job of an instance keeps so many characters of the last error.
+const ERROR_CHARS: usize = 500;
 
 /// What the reviews need to know of an instance's job that has not ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +58,11 @@ struct Open {
 
 impl Open {
     fn of(job: &Job) -> Option<Self> {
-        let instance = job.spec.fields.instance().filter(|_| !job.state.is_terminal())?;
+        let instance = job.spec.fields.instance()?;
+        if job.state.is_terminal() {
+            return None;
+        }
+
         Some(Self {
             job: job.id,
             instance: (**instance).clone(),
@@ -72,6 +78,16 @@ impl Open {
     fn waits_for_room(&self) -> bool {
         let needs_units = self.requires.fields.resources().is_some();
         self.is_queued && (needs_units || Resources::required_by(&self.requires) != Resources::default())
+    }
+
+    /// Returns the node on which it runs, or else that of the job before it.
+    fn last_node(&self) -> Option<NodeId> {
+        self.node.or(self.instance.past.node)
+    }
+
+    /// Returns whether it was created to get away from this node.
+    fn wants_to_leave(&self, node: NodeId) -> bool {
+        self.instance.past.moves && self.instance.past.node == Some(node)
     }
 }
 
@@ -93,20 +109,28 @@ impl Services {
     pub(in crate::ledger) fn add(&mut self, job: &Job) {
         let Some(open) = Open::of(job) else { return };
         let name = open.instance.service.clone();
-        self.short_of_room.extend(open.waits_for_room().then(|| (job.id, name.clone())));
+
+        if open.waits_for_room() {
+            self.short_of_room.insert(job.id, name.clone());
+        }
         self.open.entry(name.clone()).or_default().insert(job.id, open);
         self.due.insert(name);
     }
 
     pub(in crate::ledger) fn remove(&mut self, job: &Job) {
         let Some(instance) = job.spec.fields.instance() else { return };
-        self.open.get_mut(&instance.service).map(|open| open.remove(&job.id));
+
+        if let Some(open) = self.open.get_mut(&instance.service) {
+            open.remove(&job.id);
+        }
         self.short_of_room.remove(&job.id);
         self.due.insert(instance.service.clone());
     }
 
     pub(in crate::ledger) fn note_end(&mut self, job: &Job) {
-        self.ended.extend(job.spec.fields.instance().map(|_| job.clone()));
+        if job.spec.fields.instance().is_some() {
+            self.ended.push(job.clone());
+        }
     }
 
     pub(in crate::ledger) fn review_all(&mut self) {
@@ -125,6 +149,7 @@ impl Services {
     pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
         let mut expected = Self::default();
         jobs.iter().for_each(|job| expected.add(job));
+
         let is_right = self.all().eq(expected.all()) && self.short_of_room == expected.short_of_room;
         (!is_right).then(|| format!("the instances are {:?}, but the index has {:?}", expected.open, self.open))
     }
@@ -132,26 +157,42 @@ impl Services {
 
 /// Returns why the job of an instance has failed. A job that was stopped, or lost with its node, has not.
 fn failure_of(job: &Job) -> Option<String> {
-    let end = job.attempts.last()?.end.as_ref().filter(|_| job.cancel.is_none())?;
+    if job.cancel.is_some() {
+        return None;
+    }
+
+    let end = job.attempts.last()?.end.as_ref()?;
     match &end.error {
-        Some(error) => (error.kind != ErrorKind::Lost).then(|| error.message.chars().take(500).collect()),
+        Some(error) if error.kind == ErrorKind::Lost => None,
+        Some(error) => Some(error.message.chars().take(ERROR_CHARS).collect()),
         None => Some("it has ended with exit code 0".to_owned()),
     }
 }
 
 /// Returns what the next job of an instance takes over from one that has ended.
 fn past_after(job: &Job, instance: &Instance, version_is_new: bool) -> Past {
-    let (before, node) = (&instance.past, job.attempts.last().map(|attempt| attempt.node));
+    let before = &instance.past;
+    let node = job.attempts.last().map(|attempt| attempt.node);
     let healthy_at = job.spec.fields.healthy_at();
     let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(*from) >= STABLE_MS);
-    let error = failure_of(job).filter(|_| !version_is_new);
-    let failures = if error.is_none() { 0 } else { 1 + if was_stable { 0 } else { before.failures.min(u32::MAX - 1) } };
+
+    // The failures of the old version say nothing about the new one.
+    let error = if version_is_new { None } else { failure_of(job) };
+    let failures = match error {
+        None => 0,
+        Some(_) if was_stable => 1,
+        Some(_) => before.failures.saturating_add(1),
+    };
+
+    // Each node gets two tries.
+    let moves = failures > 0 && failures % 2 == 0;
     let healthy_on = healthy_at.and(node).or(before.healthy_on);
-    Past { failures, error, node, moves: failures > 0 && failures % 2 == 0, healthy_on }
+    Past { failures, error, node, moves, healthy_on }
 }
 
 fn pause_ms(failures: u32) -> u64 {
-    failures.checked_sub(2).map_or(0, |doublings| (PAUSE_MS << doublings.min(16)).min(PAUSE_MS_MAX))
+    let Some(doublings) = failures.checked_sub(2) else { return 0 };
+    (PAUSE_MS << doublings.min(16)).min(PAUSE_MS_MAX)
 }
 
 impl Ledger {
@@ -177,30 +218,33 @@ impl Ledger {
     /// Gives a service that is about to be stored its version. It keeps the old one if its instances can stay.
     pub(in crate::ledger) fn set_service_version(&self, schedule: &mut Schedule) {
         let Some(new) = schedule.fields.service() else { return };
-        let stays = self.service(schedule.name.as_str()).filter(|(row, old)| {
-            row.schedule.job == schedule.job && (old.port, &old.health) == (new.port, &new.health)
-        });
+        let stays = self
+            .service(schedule.name.as_str())
+            .filter(|(row, old)| row.schedule.job == schedule.job && old.port == new.port && old.health == new.health);
+
         let version = stays.map_or(self.stamp(), |(_, old)| old.version);
         schedule.fields.set(Field::Service(Box::new(Service { version, ..(**new).clone() })));
     }
 
     pub(in crate::ledger) fn note_healthy(&mut self, id: JobId, fence: Fence) -> Outcome {
-        let running = self.running_job(id, fence);
-        let Some((instance, node)) = running.and_then(|(job, node)| Some((job.spec.fields.instance()?.clone(), node)))
-        else {
+        let Some((running, node)) = self.running_job(id, fence) else { return Outcome::Refused(Refusal::StaleFence) };
+        let Some(instance) = running.spec.fields.instance().cloned() else {
             return Outcome::Refused(Refusal::StaleFence);
         };
+
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
         if job.spec.fields.healthy_at().is_some() {
             self.jobs.put_back(job);
             return Outcome::Done;
         }
+
         self.alerts.remove_job(&job);
         job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
         job.spec_mut().fields.set(Field::HealthyAt(self.now()));
         job.changed = self.stamp();
         self.services.add(&job);
         self.jobs.put(job);
+
         if instance.past.healthy_on != Some(node) {
             self.events.push(Event::ServiceMoved { service: instance.service, job: id, node });
         }
@@ -221,16 +265,20 @@ impl Ledger {
                 _ => {}
             }
         }
+
         // The change of one service can free a port, or move the services that run with it.
         if is_any_changed {
             self.services.review_all();
         }
         self.services.due.extend(self.services.short_of_room.values().cloned());
+
         self.nodes.keep_nothing_free();
         while !self.services.due.is_empty() {
-            let (due, events) = (std::mem::take(&mut self.services.due), self.events.len());
-            due.iter().for_each(|name| self.review_service(name));
-            if self.events.len() > events {
+            let events_before = self.events.len();
+            for name in std::mem::take(&mut self.services.due) {
+                self.review_service(&name);
+            }
+            if self.events.len() > events_before {
                 self.services.review_all();
             }
         }
@@ -241,6 +289,7 @@ impl Ledger {
         let is_own = |job: &mut Job| job.spec.fields.instance().is_some_and(|instance| instance.service == name);
         let ended: Vec<Job> = self.services.ended.extract_if(.., is_own).collect();
         ended.iter().for_each(|job| self.report_failure(name, job));
+
         for number in &wanted {
             let is_taken = |open: &Open| {
                 open.instance.number == *number && !(open.is_stopping && is_planted("next-instance-starts-early"))
@@ -250,9 +299,11 @@ impl Ledger {
                 self.create_instance(name, *number, ended.iter().rfind(is_last));
             }
         }
+
         // Only now can the others see that the successor of an ended instance is not healthy yet.
         self.stop_instances(name, &wanted);
         self.start_instances(name);
+
         let is_well = |open: &Open| open.is_healthy && !open.is_stopping;
         match (self.service(name), self.services.of(name).last()) {
             (Some((row, _)), Some(last)) if self.services.of(name).all(is_well) => {
@@ -264,32 +315,45 @@ impl Ledger {
     }
 
     fn report_failure(&mut self, name: &str, job: &Job) {
-        if let Some((text, name)) = failure_of(job).zip(self.service(name).map(|(row, _)| row.schedule.name.clone())) {
-            self.raise_for_schedule(&name, AlertEvent::Failed, Cause { text, ..self.cause_of_failure(job.id) });
-        }
+        let Some(text) = failure_of(job) else { return };
+        let Some((row, _)) = self.service(name) else { return };
+
+        let name = row.schedule.name.clone();
+        let cause = Cause { text, ..self.cause_of_failure(job.id) };
+        self.raise_for_schedule(&name, AlertEvent::Failed, cause);
     }
 
     fn create_instance(&mut self, name: &str, number: u32, last: Option<&Job>) {
         let Some((row, service)) = self.service(name) else { return };
-        let last = last.and_then(|job| Some((job, job.spec.fields.instance()?)));
-        let mut past =
-            last.map_or_else(Past::default, |(job, last)| past_after(job, last, last.of.version != service.version));
-        past.moves |= last.is_some_and(|(job, _)| stops::was_stopped_to_move(job));
-        let (now, pause_ms, mut spec) = (self.now(), pause_ms(past.failures), row.schedule.job.clone());
+        let now = self.now();
+
+        let mut past = Past::default();
+        if let Some(job) = last
+            && let Some(instance) = job.spec.fields.instance()
+        {
+            let version_is_new = instance.of.version != service.version;
+            past = past_after(job, instance, version_is_new);
+            past.moves |= stops::was_stopped_to_move(job);
+        }
+        let state = match pause_ms(past.failures) {
+            0 => JobState::Queued,
+            ms => JobState::Scheduled { at: now.plus(ms) },
+        };
+
         let start_ms = service.health.as_ref().map_or(0, |health| health.start_period_ms);
         let late_ms = row.schedule.fields.alert().and_then(|rule| rule.late_ms).unwrap_or(LATE_MS + start_ms);
         let instance = Instance { service: name.to_owned(), number, of: service.clone(), past };
-        let id =
-            JobId::v7(now.0, xxh3_128(format!("{name} {number} {:?} {}", self.stamp(), self.events.len()).as_bytes()));
+        let mut spec = row.schedule.job.clone();
         spec.name = name.to_owned();
         spec.fields.extend([Field::Instance(Box::new(instance)), Field::LateAt(now.plus(late_ms))]);
         self.use_files(&spec);
+
+        // The number of events tells apart two jobs that an instance gets in the same entry.
+        let seed = format!("{name} {number} {:?} {}", self.stamp(), self.events.len());
+        let id = JobId::v7(now.0, xxh3_128(seed.as_bytes()));
         let submit = Submit { id, spec, body_hash: 0, submitted_by: format!("service/{name}") };
         let job = self.new_job(JobPosition::new(self.applied, POSITION), submit);
         self.metrics.job_created(now);
-        self.enter_state(
-            job,
-            if pause_ms == 0 { JobState::Queued } else { JobState::Scheduled { at: now.plus(pause_ms) } },
-        );
+        self.enter_state(job, state);
     }
 }

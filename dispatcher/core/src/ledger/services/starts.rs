@@ -7,8 +7,46 @@ use crate::planted::is_planted;
 use relais_protocol::document::{DocumentChange, DocumentKind};
 use relais_protocol::ids::{Fence, NodeId};
 use relais_protocol::node::NodeRow;
+use relais_protocol::service::{Instance, Past};
 use relais_protocol::spec::Requires;
 use std::collections::BTreeSet;
+
+/// How well a node suits an instance. Lower is better, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The services that run with this one, but could not run on the node.
+    followers_left_behind: usize,
+    distance_from_last_node: Distance,
+    instances_of_this_service: usize,
+    instances_of_all_services: usize,
+    fullness_permille: u64,
+    /// Breaks ties in the same way on every replica.
+    node: NodeId,
+}
+
+/// An instance stays on its node, unless it keeps failing there. Then it tries the nodes in the order of their ids.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Distance {
+    /// The instance stays, and this is its last node.
+    Same,
+    /// The instance would rather stay, so all other nodes are equally far.
+    Other,
+    /// The instance moves, and this node comes after its last one.
+    ThisRound(NodeId),
+    /// The instance moves, and comes to this node only when it begins again with the lowest id.
+    NextRound(NodeId),
+}
+
+impl Distance {
+    fn to(node: NodeId, past: &Past) -> Self {
+        if !past.moves {
+            return if past.node == Some(node) { Self::Same } else { Self::Other };
+        }
+
+        let had_its_turn = past.node.is_some_and(|last| node <= last);
+        if had_its_turn { Self::NextRound(node) } else { Self::ThisRound(node) }
+    }
+}
 
 impl Ledger {
     /// Returns whether a node could run an instance if it were idle. One without slots runs nothing.
@@ -22,12 +60,15 @@ impl Ledger {
         if let Some(count) = service.count {
             return (1..=count).collect();
         }
+
         let running: BTreeSet<NodeId> = self.services.of(name).filter_map(|open| open.node).collect();
+        let requires = &row.schedule.job.options().requires;
         let is_wanted = |node: &&NodeRow| {
-            (node.accepts_work() || running.contains(&node.id))
-                && self.suits(node, &row.schedule.job.options().requires)
+            let is_available = node.accepts_work() || running.contains(&node.id);
+            is_available && self.suits(node, requires)
         };
         let numbers: BTreeSet<u32> = self.nodes().filter(is_wanted).map(|node| node.id.0).collect();
+
         // An instance that waits makes the service late, so that somebody hears of it.
         if numbers.is_empty() { [0].into() } else { numbers }
     }
@@ -44,38 +85,55 @@ impl Ledger {
         self.services.all().filter(has_port).filter_map(|open| open.node).collect()
     }
 
-    /// Returns the node for an instance that waits. It stays where it was, unless it fails there: then it tries the other
-    /// nodes in turn.
+    /// Returns the node for an instance that waits.
     fn node_for(&self, open: &Open) -> Option<&NodeRow> {
-        let (instance, past) = (&open.instance, &open.instance.past);
-        let beside = self.service(&instance.service)?.1.with.as_ref().map(|other| self.nodes_of_service(other));
-        let taken = self.nodes_with_port(instance.of.port);
-        let followers =
-            self.services().filter(|(row, other)| !row.paused && other.with.as_ref() == Some(&instance.service));
-        let followers: Vec<&Requires> = followers.map(|(row, _)| &row.schedule.job.options().requires).collect();
-        let possible = self.nodes.with_room(&open.requires).filter(|row| {
-            row.slots() > 0
-                && !(past.node.is_some() && is_planted("next-instance-gets-no-node"))
-                && !taken.contains(&row.id)
-                && (instance.of.count.is_some() || row.id.0 == instance.number)
-                && beside.as_ref().is_none_or(|nodes| nodes.contains(&row.id))
+        let instance = &open.instance;
+        let (_, service) = self.service(&instance.service)?;
+        if instance.past.node.is_some() && is_planted("next-instance-gets-no-node") {
+            return None;
+        }
+
+        let leader_nodes = service.with.as_ref().map(|leader| self.nodes_of_service(leader));
+        let port_taken_on = self.nodes_with_port(instance.of.port);
+        let candidates = self.nodes.with_room(&open.requires).filter(|row| {
+            // A service without a count has an instance for each node, whose number is the node's id.
+            let is_its_node = instance.of.count.is_some() || row.id.0 == instance.number;
+            let is_with_leader = leader_nodes.as_ref().is_none_or(|nodes| nodes.contains(&row.id));
+            row.slots() > 0 && is_its_node && is_with_leader && !port_taken_on.contains(&row.id)
         });
-        let id = possible.min_by_key(|row| {
-            let unsuited = followers.iter().filter(|requires| !self.suits(row, requires)).count();
-            let order = match past.moves {
-                true => (Some(row.id) <= past.node, row.id.0),
-                false => (Some(row.id) != past.node, 0),
-            };
-            let own = self.services.of(&instance.service).filter(|other| other.node == Some(row.id)).count();
-            let others = self.nodes.instances_on(row.id);
-            (unsuited, order, own, others, self.nodes.used(row.id).fullness(Resources::capacity_of(row)), row.id)
-        });
-        self.nodes.row(id?.id)
+
+        let followers = self.needs_of_followers(&instance.service);
+        let best = candidates.min_by_key(|row| self.rank(row, instance, &followers))?;
+        self.node(best.id)
+    }
+
+    /// Returns the requirements of the services that run with this one.
+    fn needs_of_followers(&self, name: &str) -> Vec<&Requires> {
+        self.services()
+            .filter(|(row, service)| !row.paused && service.with.as_deref() == Some(name))
+            .map(|(row, _)| &row.schedule.job.options().requires)
+            .collect()
+    }
+
+    fn rank(&self, row: &NodeRow, instance: &Instance, followers: &[&Requires]) -> Rank {
+        let siblings = self.services.of(&instance.service);
+        Rank {
+            followers_left_behind: followers.iter().filter(|requires| !self.suits(row, requires)).count(),
+            distance_from_last_node: Distance::to(row.id, &instance.past),
+            instances_of_this_service: siblings.filter(|sibling| sibling.node == Some(row.id)).count(),
+            instances_of_all_services: self.nodes.instances_on(row.id),
+            fullness_permille: self.nodes.used(row.id).fullness(Resources::capacity_of(row)),
+            node: row.id,
+        }
     }
 
     pub(super) fn start_instances(&mut self, name: &str) {
-        let waiting = self.services.of(name).filter(|open| open.is_queued && !self.settings().paused);
-        for open in waiting.cloned().collect::<Vec<_>>() {
+        if self.settings().paused {
+            return;
+        }
+
+        let waiting: Vec<Open> = self.services.of(name).filter(|open| open.is_queued).cloned().collect();
+        for open in waiting {
             if let Some((node, incarnation)) = self.node_for(&open).map(|row| (row.id, row.incarnation))
                 && let Some(job) = self.take_job(open.job)
             {
@@ -98,12 +156,18 @@ impl Ledger {
     /// Returns the number for the attempt of an instance. The attempts of all services count on through an epoch, so the
     /// fencing token of an instance grows from one job to the next. If the numbers run out, the next epoch begins.
     pub(in crate::ledger) fn next_attempt_of_services(&mut self) -> u16 {
-        let (id, epoch) = (DocumentKind::CopyMark.named("service_fence"), self.dispatcher_term().epoch);
+        let id = DocumentKind::CopyMark.named("service_fence");
+        let epoch = self.dispatcher_term().epoch;
         let last = self.own_document(&id).and_then(|text| text.parse().ok()).map(Fence);
-        let number = last.filter(|last| last.epoch() == epoch).map_or(Some(1), |last| last.number().checked_add(1));
+
+        let number = match last {
+            Some(last) if last.epoch() == epoch => last.number().checked_add(1),
+            _ => Some(1),
+        };
         if number.is_none() {
             self.raise_epoch(epoch);
         }
+
         let fence = Fence::new(self.dispatcher_term().epoch, number.unwrap_or(1));
         self.change_document(DocumentChange::put(id, fence.0.to_string(), None));
         fence.number()

@@ -84,19 +84,28 @@ impl Ledger {
     /// Returns how a service fares at the time `now`, and how many of its instances are healthy.
     #[must_use]
     pub fn service_status(&self, name: &str, now: UnixMs) -> Option<(ServiceStatus, usize)> {
-        let ((row, service), all) = (self.service(name)?, self.services.of(name));
-        let healthy = all.clone().filter(|open| self.state_of_instance(open) == InstanceState::Healthy).count();
+        let (row, service) = self.service(name)?;
+        let instances = || self.services.of(name);
+        let healthy = instances().filter(|open| self.state_of_instance(open) == InstanceState::Healthy).count();
+
         let is_failing = |open: &Open| {
             let healthy_at = self.jobs.in_memory(open.job).and_then(|job| job.spec.fields.healthy_at());
             open.instance.past.failures >= 2 && healthy_at.is_none_or(|at| now.since(*at) < STABLE_MS)
         };
-        let status = match healthy {
-            _ if row.paused => ServiceStatus::Stopped,
-            _ if all.clone().any(is_failing) => ServiceStatus::Failing,
-            0 => ServiceStatus::Down,
-            _ if healthy < all.clone().count() => ServiceStatus::Degraded,
-            _ if all.clone().any(|open| open.instance.of.version != service.version) => ServiceStatus::Updating,
-            _ => ServiceStatus::Healthy,
+        let is_outdated = |open: &Open| open.instance.of.version != service.version;
+
+        let status = if row.paused {
+            ServiceStatus::Stopped
+        } else if instances().any(is_failing) {
+            ServiceStatus::Failing
+        } else if healthy == 0 {
+            ServiceStatus::Down
+        } else if healthy < instances().count() {
+            ServiceStatus::Degraded
+        } else if instances().any(is_outdated) {
+            ServiceStatus::Updating
+        } else {
+            ServiceStatus::Healthy
         };
         Some((status, healthy))
     }
@@ -127,21 +136,28 @@ impl Ledger {
         if let Some(never) = self.why_no_node_fits(requires) {
             return never;
         }
-        let taken = self.nodes_with_port(service.port);
+
         let suitable = || self.nodes.accepting_work().filter(|row| self.suits(row, requires));
-        match (&service.with, service.port) {
-            _ if suitable().next().is_none() => "no suitable node has any slots".to_owned(),
-            (Some(other), _) if self.nodes_of_service(other).is_empty() => {
-                format!("it runs with the service `{other}`, which does not run")
-            }
-            (Some(other), _) => {
-                format!("it runs with the service `{other}`, whose node does not suit it or has no room")
-            }
-            (_, Some(port)) if suitable().all(|row| taken.contains(&row.id)) => {
-                format!("another instance has the port {port} on each suitable node")
-            }
-            _ if self.nodes.has_room(requires) => "its port or what it requires is taken on its node".to_owned(),
-            _ => self.why_no_node_is_free(job),
+        if suitable().next().is_none() {
+            return "no suitable node has any slots".to_owned();
         }
+
+        if let Some(other) = &service.with {
+            if self.nodes_of_service(other).is_empty() {
+                return format!("it runs with the service `{other}`, which does not run");
+            }
+            return format!("it runs with the service `{other}`, whose node does not suit it or has no room");
+        }
+
+        let taken = self.nodes_with_port(service.port);
+        if let Some(port) = service.port
+            && suitable().all(|row| taken.contains(&row.id))
+        {
+            return format!("another instance has the port {port} on each suitable node");
+        }
+        if self.nodes.has_room(requires) {
+            return "its port or what it requires is taken on its node".to_owned();
+        }
+        self.why_no_node_is_free(job)
     }
 }

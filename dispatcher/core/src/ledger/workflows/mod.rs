@@ -34,10 +34,10 @@ impl RunEntry {
     /// Returns the entry of a job, if it is a run.
     #[must_use]
     pub fn of(job: &Job) -> Option<Self> {
-        let (fields, state) = (&job.spec.fields, job.state.name());
+        let fields = &job.spec.fields;
         let workflow = fields.workflow()?.workflow.clone();
         let time = fields.run().map(|run| run.time).or(fields.time().copied()).unwrap_or(job.created_at);
-        Some(Self { workflow, is_stored: fields.run().is_some(), time, state })
+        Some(Self { workflow, is_stored: fields.run().is_some(), time, state: job.state.name() })
     }
 }
 
@@ -74,8 +74,8 @@ impl Ledger {
     /// Returns the run that a job is, or whose step it is, for as long as that run is stored.
     #[must_use]
     pub fn run_of(&self, job: &Job) -> Option<JobId> {
-        Some(job.spec.fields.step().map_or(job.id, |step| step.run.id))
-            .filter(|id| self.workflows.runs.contains_key(id))
+        let run = job.spec.fields.step().map_or(job.id, |step| step.run.id);
+        self.workflows.runs.contains_key(&run).then_some(run)
     }
 
     /// Tells the dispatcher's node about a run that has changed, or about a step that has ended. A group speaks for its members.
@@ -95,9 +95,13 @@ impl Ledger {
         if state != JobState::Queued || !job.spec.takes_no_slot() {
             return state;
         }
+
         let number = job.attempts.last().map_or(1, |last| last.number.saturating_add(1));
-        let (node, epoch, started_at) = (NodeId::EXTERNAL_WORKER, self.dispatcher_term().epoch, self.now());
+        let node = NodeId::EXTERNAL_WORKER;
+        let epoch = self.dispatcher_term().epoch;
+        let started_at = self.now();
         let fence = Fence::new(epoch, number);
+
         job.attempts.push(Attempt {
             number,
             node,
@@ -117,6 +121,7 @@ impl Ledger {
         if let RunChange::Continue(fields) = change {
             return self.continue_run(run, round, &fields);
         }
+
         let is_as_seen = |job: &Job| {
             let is_running = job.spec.fields.workflow().is_some() && job.state.name() == StateName::Running;
             is_running && job.rerun == round && (job.cancels() == cancels || change == RunChange::Abort)
@@ -124,14 +129,19 @@ impl Ledger {
         if !self.jobs.in_memory(run).is_some_and(is_as_seen) {
             return Outcome::Refused(Refusal::RunChanged);
         }
+
         match change {
             RunChange::Job(submit) if !self.is_decided(submit.id) => {
                 let outcome = self.submit(position, submit.clone());
                 self.fail_if_refused(position, submit, &outcome);
             }
             RunChange::Group(group) if !self.is_decided(group.id.as_job()) => {
-                let (id, submitted_by) = (JobId(group.id.last().0 + 1), group.submitted_by.clone());
-                let single = Submit { id, spec: group.spec.clone(), body_hash: group.body_hash, submitted_by };
+                let single = Submit {
+                    id: single_job_of(group.id),
+                    spec: group.spec.clone(),
+                    body_hash: group.body_hash,
+                    submitted_by: group.submitted_by.clone(),
+                };
                 let outcome = self.submit_group(position, group);
                 self.fail_if_refused(position, single, &outcome);
             }
@@ -139,7 +149,9 @@ impl Ledger {
                 self.end_without_work(position, submit, verdict);
             }
             RunChange::End(verdict) => {
-                self.take_job(run).into_iter().for_each(|job| self.end_with(job, verdict.clone()))
+                if let Some(job) = self.take_job(run) {
+                    self.end_with(job, verdict);
+                }
             }
             RunChange::Abort => self.abort_run(run),
             _ => {}
@@ -150,7 +162,7 @@ impl Ledger {
     /// Returns whether the step with this id has a job or a group.
     fn is_decided(&self, id: JobId) -> bool {
         let group = GroupId::of(id);
-        [group.as_job(), JobId(group.last().0 + 1)].into_iter().any(|id| self.state_of_work(id).is_some())
+        [group.as_job(), single_job_of(group)].into_iter().any(|id| self.state_of_work(id).is_some())
     }
 
     /// A step whose job was not created must still end, or its run would wait for ever.
@@ -158,6 +170,7 @@ impl Ledger {
         if self.is_decided(submit.id) {
             return;
         }
+
         let message = match outcome {
             Outcome::Refused(Refusal::NoNodeMatches) => "no online node meets its requirements".to_owned(),
             Outcome::Refused(Refusal::FileMissing) => "one of its files is not stored".to_owned(),
@@ -172,21 +185,33 @@ impl Ledger {
 
     fn end_without_work(&mut self, position: JobPosition, mut submit: Submit, verdict: Verdict) {
         submit.spec.fields.retain(|field| matches!(field, Field::Step(_)));
-        (submit.spec.options, submit.body_hash) = (None, 0);
+        submit.spec.options = None;
+        submit.body_hash = 0;
+
+        let (state, _) = final_state(verdict.state);
         let job = Job { error: verdict.error, ..self.new_job(position, submit) };
         self.metrics.job_created(self.now());
-        self.enter_state(job, final_state(verdict.state).0);
+        self.enter_state(job, state);
     }
 
     /// Ends a run or an approval that is running.
     fn end_with(&mut self, mut job: Job, verdict: Verdict) {
         let Verdict { state, error, output_tail } = verdict;
-        let ((state, outcome), finished_at) = (final_state(state), self.now());
+        let (state, outcome) = final_state(state);
+
         if let Some(attempt) = job.attempts.last_mut() {
-            let (exit_code, signal, error, progress) = (None, None, error.clone(), None);
-            attempt.end = Some(AttemptEnd { finished_at, outcome, exit_code, signal, error, progress, output_tail });
+            attempt.end = Some(AttemptEnd {
+                finished_at: self.now(),
+                outcome,
+                exit_code: None,
+                signal: None,
+                error: error.clone(),
+                progress: None,
+                output_tail,
+            });
             job.ended_by = Some(attempt.fence);
         }
+
         job.error = error;
         self.change_state(job, state);
     }
@@ -199,6 +224,7 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Cancelled { now: false };
         }
+
         let error = Some(JobError { kind: ErrorKind::Cancelled, message: "cancelled".to_owned() });
         self.end_with(job, Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() });
         Outcome::Cancelled { now: true }
@@ -216,41 +242,43 @@ impl Ledger {
         let Some(job) = self.jobs.read(&self.overlay, id).filter(|job| job.spec.fields.workflow().is_some()) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
-        let mut spec = (*job.spec).clone();
-        spec.fields.retain(|field| !matches!(field, Field::Aborted(())));
-        spec.fields.extend(fields.iter().cloned());
         if job.rerun != round || !job.state.is_terminal() {
             let is_repeated = job.rerun == round.saturating_add(1) && job.spec.fields.rounds() == fields.rounds();
             return if is_repeated { Outcome::Done } else { Outcome::Refused(Refusal::RunChanged) };
         }
+
+        let mut spec = (*job.spec).clone();
+        spec.fields.retain(|field| !matches!(field, Field::Aborted(())));
+        spec.fields.extend(fields.iter().cloned());
         if self.lacks_file(&spec) {
             return Outcome::Refused(Refusal::FileMissing);
         }
+
         self.use_files(&spec);
         self.release_files(&job.spec);
         if is_planted("continued-run-forgets") {
             spec.fields.set(Field::Rounds(Default::default()));
         }
-        self.take_job(id).into_iter().for_each(|job| self.run_again(Job { spec: spec.clone().into(), ..job }));
+
+        if let Some(job) = self.take_job(id) {
+            self.run_again(Job { spec: spec.into(), ..job });
+        }
         Outcome::Done
     }
 
     pub(in crate::ledger) fn answer_approval(&mut self, answer: Answer) -> Outcome {
-        let Answer { job: id, is_approved, ref by, ref comment } = answer;
+        let id = answer.job;
         let is_approval = |job: &Job| job.spec.fields.step().is_some_and(|step| step.is_approval);
         let Some(state) = self.jobs.read(&self.overlay, id).filter(is_approval).map(|job| job.state.name()) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
-        let Some(mut job) = (state == StateName::Running).then(|| self.take_job(id)).flatten() else {
+        if state != StateName::Running {
             return Outcome::Refused(Refusal::JobEnded(state));
-        };
+        }
+
+        let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::JobEnded(state)) };
         job.result = Some(answer.result());
-        let mut message = "rejected".to_owned();
-        message.extend((!by.is_empty()).then(|| format!(" by {by}")));
-        message.extend((!comment.is_empty()).then(|| format!(": {comment}")));
-        let error = (!is_approved).then_some(JobError { kind: ErrorKind::WorkerFinal, message });
-        let state = if is_approved { StateName::Succeeded } else { StateName::Failed };
-        self.end_with(job, Verdict { state, error, output_tail: Vec::new() });
+        self.end_with(job, verdict_of(&answer));
         Outcome::Done
     }
 
@@ -261,9 +289,11 @@ impl Ledger {
         if !files.iter().all(|file| self.has_file(file.sha256, file.size)) {
             return Outcome::Refused(Refusal::FileMissing);
         }
+
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
         job.spec_mut().fields.set(Field::Kept(files));
         job.changed = self.stamp();
+
         self.use_files(&job.spec);
         self.release_files(&before);
         self.jobs.put(job);
@@ -277,4 +307,26 @@ fn final_state(name: StateName) -> (JobState, AttemptOutcome) {
         StateName::Cancelled => (JobState::Cancelled, AttemptOutcome::Cancelled),
         _ => (JobState::Failed, AttemptOutcome::Failed),
     }
+}
+
+/// Returns the id that a step has if it is one job instead of this group.
+fn single_job_of(group: GroupId) -> JobId {
+    JobId(group.last().0 + 1)
+}
+
+fn verdict_of(answer: &Answer) -> Verdict {
+    if answer.is_approved {
+        return Verdict { state: StateName::Succeeded, error: None, output_tail: Vec::new() };
+    }
+
+    let mut message = "rejected".to_owned();
+    if !answer.by.is_empty() {
+        message += &format!(" by {}", answer.by);
+    }
+    if !answer.comment.is_empty() {
+        message += &format!(": {}", answer.comment);
+    }
+
+    let error = JobError { kind: ErrorKind::WorkerFinal, message };
+    Verdict { state: StateName::Failed, error: Some(error), output_tail: Vec::new() }
 }
