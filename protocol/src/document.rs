@@ -2,7 +2,7 @@
 //! to them by name. The cluster writes the other kinds itself.
 
 use crate::feature::Feature;
-use crate::fields::{Field, Fields, Owner};
+use crate::fields::{Fields, Owner, field, of};
 use crate::history::Stamp;
 use crate::ids::JobId;
 use crate::queue::{QueuePattern, selects};
@@ -24,6 +24,8 @@ pub const BACKUP_STATE: &str = "backup_state";
 pub const VOTER_IDS: &str = "voter_ids";
 /// The one with the time by which leases are longer because the nodes are far apart, in ms.
 pub const LEASE_EXTENSION: &str = "lease_extension";
+/// The one with the last fencing token that an instance of a service has got.
+pub const SERVICE_FENCE: &str = "service_fence";
 
 /// The kinds of documents. Each has its own names. New ones go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -150,7 +152,7 @@ pub struct DocumentChange {
     pub content: Option<Document>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<3>,
+    pub fields: Fields<of::DocumentChange>,
 }
 
 impl DocumentChange {
@@ -158,7 +160,7 @@ impl DocumentChange {
     #[must_use]
     pub fn put(id: DocumentId, text: String, owner: Option<Owner>) -> Self {
         let content = Some(Document { text, ..Document::default() });
-        Self { id, version: 0, content, fields: owner.map(Field::Owner).into_iter().collect() }
+        Self { id, version: 0, content, fields: owner.map(field::Owner).into_iter().collect() }
     }
 }
 
@@ -180,7 +182,7 @@ pub struct DocumentRow {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::DocumentRow>,
 }
 
 /// Stands for the value of a named secret.

@@ -68,6 +68,8 @@ pub enum Feature {
     WorkerOnlyNodes,
     /// Nodes tell each other their addresses and their links, and leases grow with the round trips.
     NetworkReports,
+    /// A rejection has its own type of error, a purge leaves instances and scans alone, and the marks of copies hold nothing else.
+    JobRoles,
 }
 
 impl Feature {
@@ -101,7 +103,7 @@ impl Feature {
             | Self::Tasks
             | Self::DeletedQueues
             | Self::EpochsKeepTheirSide => 6,
-            Self::WorkerOnlyNodes | Self::NetworkReports => 7,
+            Self::WorkerOnlyNodes | Self::NetworkReports | Self::JobRoles => 7,
         }
     }
 

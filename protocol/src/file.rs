@@ -139,7 +139,7 @@ pub fn list_bytes(files: &[JobFile]) -> usize {
 mod tests {
     use super::*;
     use crate::codec;
-    use crate::fields::Field;
+    use crate::fields::field;
     use crate::record::Record;
     use crate::spec::{JobOptions, JobSpec, QueueName};
 
@@ -147,14 +147,14 @@ mod tests {
         JobFile { path: path.to_owned(), mode: 0o755, size, sha256: FileHash([0xab; 32]) }
     }
 
-    fn spec(fields: Option<Field>) -> JobSpec {
+    fn spec(fields: Option<field::Files>) -> JobSpec {
         let (kind, queue, name, payload) = ("exec".into(), QueueName::default(), String::new(), "{}".into());
         JobSpec { kind, queue, priority: 50, name, payload, options: None, fields: fields.into_iter().collect() }
     }
 
     #[test]
     fn a_job_needs_the_files_of_its_follow_up_job_unless_they_are_empty() {
-        let (plain, follows) = (spec(None), spec(Some(Field::Files(vec![file("a", 3), file("c/d", 0)]))));
+        let (plain, follows) = (spec(None), spec(Some(field::Files(vec![file("a", 3), file("c/d", 0)]))));
         assert!(!plain.needs_files() && plain.needed_files().is_empty());
         let before = plain.with_options(JobOptions { on_complete: Some(Box::new(follows)), ..JobOptions::default() });
         assert!(before.files().is_empty() && before.needs_files());

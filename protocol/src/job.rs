@@ -1,6 +1,6 @@
 //! Jobs as stored in the ledger: spec, state and attempts.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::{Epoch, Fence, Index, JobId, LeaseRequestId, NodeId};
 use crate::spec::JobSpec;
@@ -120,12 +120,6 @@ impl Job {
         1 + (self.spec.input_bytes() + self.spec.options().metadata.len() + result) / PLAIN_BYTES
     }
 
-    /// Returns the name of the schedule that has made the job. Earlier versions noted it only for scheduled times.
-    #[must_use]
-    pub fn schedule(&self) -> Option<&str> {
-        self.spec.fields.run().map(|run| run.schedule.as_str()).or_else(|| self.submitted_by.strip_prefix("schedule/"))
-    }
-
     /// Returns the current ending, if the job has ended.
     #[must_use]
     pub fn ending(&self) -> Option<Ending> {
@@ -173,7 +167,7 @@ pub struct Attempt {
     pub external_worker: Option<Box<ExternalWorker>>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<5>,
+    pub fields: Fields<of::Attempt>,
 }
 
 /// An external worker, and its lease on an attempt.
@@ -293,6 +287,8 @@ pub enum ErrorKind {
     Worker,
     /// An external worker or a custom handler reported a failure that must not be retried.
     WorkerFinal,
+    /// A person has rejected an approval.
+    Rejected,
 }
 
 impl ErrorKind {
@@ -312,6 +308,7 @@ impl ErrorKind {
             Self::Dependency => "dependency",
             Self::Worker => "worker",
             Self::WorkerFinal => "worker_final",
+            Self::Rejected => "rejected",
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Checkpoints of jobs: an attempt notes how far it has come, and the next attempt continues there.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::{Fence, JobId};
 use crate::time::UnixMs;
@@ -22,7 +22,7 @@ pub struct JobCheckpoint {
     pub text: String,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::JobCheckpoint>,
 }
 
 impl JobCheckpoint {
@@ -50,5 +50,5 @@ pub struct JobCheckpointRow {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::JobCheckpoint>,
 }

@@ -2,7 +2,7 @@
 //! enum. Each message carries the dispatcher term that it belongs to.
 
 use crate::cluster::ClusterMetadata;
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::file::FileHash;
 use crate::history::Lineage;
 use crate::ids::{DispatcherTerm, Fence, Generation, Incarnation, Index, JobId, LeaseRequestId, NodeId, RaftId};
@@ -250,7 +250,7 @@ pub struct StartOrder {
     pub traced: Option<String>,
     /// The optional fields of the job, and its limits.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<2>,
+    pub fields: Fields<of::StartOrder>,
 }
 
 /// A worker's reply to [`Orders`].
@@ -537,7 +537,7 @@ pub struct AttemptInput {
     pub checkpoint: Option<String>,
     /// Fields that replace those of the order.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<2>,
+    pub fields: Fields<of::AttemptInput>,
 }
 
 /// The state of a node's certificates. Certificate authorities (CAs) are identified by the SHA-256 hash of their

@@ -1,7 +1,7 @@
 //! Nodes as stored in the ledger: what each reported at its start, and what an operator has overridden since.
 
 use crate::feature::{Feature, rules_of};
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::{Incarnation, NodeId};
 use crate::spec::Labels;
@@ -38,7 +38,7 @@ pub struct NodeRow {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<5>,
+    pub fields: Fields<of::NodeRow>,
 }
 
 /// The exit code of a node that was removed from its cluster. Starting it again does not help.
@@ -92,7 +92,7 @@ pub struct NodeFacts {
     pub kinds: Vec<String>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<5>,
+    pub fields: Fields<of::NodeFacts>,
 }
 
 /// Whether a node can run jobs.

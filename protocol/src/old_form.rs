@@ -8,7 +8,7 @@
 //! a copy's task  the `stdin` of an `exec` payload                  only in the input of an attempt
 //! ```
 //!
-//! Decoding moves the data into fields, so no other module meets this form. In a job it also sets [`Field::OldForm`], and a
+//! Decoding moves the data into fields, so no other module meets this form. In a job it also sets [`field::OldForm`], and a
 //! job with that field is encoded in the old form again. So stored rows keep their bytes, which replicas compare.
 //!
 //! Orders and inputs in this form are only read. Version 0.6.0 sends such an order for a job in the old form, and such an
@@ -18,9 +18,9 @@
 
 mod records;
 
-pub use records::{copy_mark_name, document_in_setting};
+pub use records::{copy_mark_name, document_in_setting, scan_list, service_fence_mark};
 
-use crate::fields::{Field, Fields};
+use crate::fields::{FieldOf, Fields, Holder, field, of};
 use crate::file::{JobFile, list_bytes};
 use crate::limits::Limits;
 use crate::message::{AttemptInput, StartOrder};
@@ -38,11 +38,6 @@ const FILES: &str = "{\"files\":";
 const LIMITS: &str = "{\"limits\":";
 /// How the secret of a webhook begins if it is a named secret.
 const NAMED_PREFIX: &str = "relais-secret:";
-
-/// Returns whether the old form can hold this field.
-fn holds(field: &Field) -> bool {
-    matches!(field, Field::Files(_) | Field::Sealed(_) | Field::SecretName(_) | Field::OldForm(()))
-}
 
 /// Removes the first member of a payload, if the payload begins like this.
 fn take_first<T: DeserializeOwned>(payload: &mut String, beginning: &str) -> Option<T> {
@@ -71,27 +66,38 @@ fn take_sealed(payload: &mut String) -> Option<String> {
     Some(sealed)
 }
 
-fn take_files_and_limits(payload: &mut String) -> impl Iterator<Item = Field> + use<> {
-    let limits = take_first::<Limits>(payload, LIMITS).map(Field::Limits);
-    limits.into_iter().chain(take_first::<Vec<JobFile>>(payload, FILES).map(Field::Files))
+/// Moves the limits and the files at the beginning of a payload into fields. Returns whether there were any.
+fn read_files_and_limits(payload: &mut String, fields: &mut Fields<impl Holder>) -> bool {
+    let limits = take_first::<Limits>(payload, LIMITS);
+    let files = take_first::<Vec<JobFile>>(payload, FILES);
+    let has_any = limits.is_some() || files.is_some();
+
+    if let Some(limits) = limits {
+        fields.set_hidden(field::Limits(limits));
+    }
+    if let Some(files) = files {
+        fields.set_hidden(field::Files(files));
+    }
+    has_any
 }
 
-/// Moves the data in a payload into fields.
-fn read_payload(kind: &str, payload: &mut String, fields: &mut Fields<2>) {
-    let mut found = Vec::new();
-    if kind == EXEC {
-        found.extend(take_files_and_limits(payload));
+/// Moves the data in a payload into fields. Returns whether there was any.
+fn read_payload<H: Holder>(kind: &str, payload: &mut String, fields: &mut Fields<H>) -> bool
+where
+    field::Sealed: FieldOf<H>,
+{
+    let had_members = kind == EXEC && read_files_and_limits(payload, fields);
+    if fields.sealed().is_none()
+        && let Some(sealed) = take_sealed(payload)
+    {
+        fields.set(field::Sealed(sealed));
+        return true;
     }
-    if fields.sealed().is_none() {
-        found.extend(take_sealed(payload).map(Field::Sealed));
-    }
-    if !found.is_empty() {
-        fields.extend(found.into_iter().chain([Field::OldForm(())]));
-    }
+    had_members
 }
 
 /// Moves fields into a payload.
-fn write_payload(payload: &mut String, fields: &mut Fields<2>) {
+fn write_payload(payload: &mut String, fields: &mut Fields<of::JobSpec>) {
     if let Some((sealed, first)) = fields.sealed().and_then(|sealed| Some((sealed, *private_values(payload).first()?)))
     {
         *payload = replaced(payload, [(first, format!("\"{sealed}\""))]);
@@ -99,26 +105,28 @@ fn write_payload(payload: &mut String, fields: &mut Fields<2>) {
     if let Some(files) = fields.files() {
         put_first(payload, FILES, files);
     }
-    fields.retain(|field| !holds(field));
+    fields.remove::<field::Files>();
+    fields.remove::<field::Sealed>();
+    fields.remove::<field::OldForm>();
 }
 
 impl Webhook {
     /// Moves a sealed or named secret into its field. Returns whether there was one.
     fn read_old_form(&mut self) -> bool {
-        let field = match self.secret.as_deref().map(|text| (text, text.strip_prefix(NAMED_PREFIX))) {
-            Some((_, Some(name))) => Field::SecretName(name.to_owned()),
-            Some((text, None)) if text.starts_with(SEALED_PREFIX) => Field::Sealed(text.to_owned()),
+        match self.secret.as_deref().map(|text| (text, text.strip_prefix(NAMED_PREFIX))) {
+            Some((_, Some(name))) => self.fields.set(field::SecretName(name.to_owned())),
+            Some((text, None)) if text.starts_with(SEALED_PREFIX) => self.fields.set(field::Sealed(text.to_owned())),
             _ => return false,
-        };
+        }
         self.secret = None;
-        self.fields.set(field);
         true
     }
 
     fn write_old_form(&mut self) {
         let named = self.fields.secret_name().map(|name| format!("{NAMED_PREFIX}{name}"));
         self.secret = named.or(self.fields.sealed().cloned()).or(self.secret.take());
-        self.fields.retain(|field| !holds(field));
+        self.fields.remove::<field::SecretName>();
+        self.fields.remove::<field::Sealed>();
     }
 }
 
@@ -126,11 +134,14 @@ impl JobSpec {
     /// Has this job and its `on_complete` job encoded as version 0.5.0 did. The hash beside an idempotency key is made of those
     /// bytes in all versions.
     pub fn use_old_form(&mut self) {
-        let of_webhook = self.options().notify.iter().flat_map(|webhook| webhook.fields.iter());
+        let hides_secret = |webhook: &Webhook| webhook.fields.sealed().or(webhook.fields.secret_name()).is_some();
+        let differs = self.fields.files().is_some()
+            || self.fields.sealed().is_some()
+            || self.options().notify.as_ref().is_some_and(hides_secret);
         // Only from a payload of `exec` can files be read back. Another job with files, such as a run, has no old form.
         let has_old_form = self.kind == EXEC || self.fields.files().is_none();
-        if self.fields.iter().chain(of_webhook).any(holds) && has_old_form {
-            self.fields.set(Field::OldForm(()));
+        if differs && has_old_form {
+            self.fields.set(field::OldForm(()));
         }
         if let Some(follows) = self.options.as_mut().and_then(|options| options.on_complete.as_mut()) {
             follows.use_old_form();
@@ -165,9 +176,10 @@ impl Serialize for JobSpec {
 impl<'de> Deserialize<'de> for JobSpec {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let mut spec = Self::deserialize(from)?;
-        read_payload(&spec.kind, &mut spec.payload, &mut spec.fields);
-        if spec.webhook_mut().is_some_and(Webhook::read_old_form) {
-            spec.fields.set(Field::OldForm(()));
+        let in_payload = read_payload(&spec.kind, &mut spec.payload, &mut spec.fields);
+        let in_webhook = spec.webhook_mut().is_some_and(Webhook::read_old_form);
+        if in_payload || in_webhook {
+            spec.fields.set(field::OldForm(()));
         }
         Ok(spec)
     }
@@ -183,7 +195,6 @@ impl<'de> Deserialize<'de> for StartOrder {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let mut order = Self::deserialize(from)?;
         read_payload(&order.kind, &mut order.payload, &mut order.fields);
-        order.fields.retain(|field| !matches!(field, Field::OldForm(())));
         Ok(order)
     }
 }
@@ -193,13 +204,12 @@ impl AttemptInput {
     #[must_use]
     pub fn in_new_form(mut self, kind: &str) -> Self {
         if let Some(Plaintext(payload)) = self.payload.as_mut().filter(|_| [EXEC, COPY].contains(&kind)) {
-            let found: Vec<Field> = take_files_and_limits(payload).collect();
+            let is_old = read_files_and_limits(payload, &mut self.fields);
             // The old input of a copy always has limits.
-            if kind == COPY && !found.is_empty() {
+            if kind == COPY && is_old {
                 let exec: Value = serde_json::from_str(payload).unwrap_or_default();
                 exec["stdin"].as_str().unwrap_or_default().clone_into(payload);
             }
-            self.fields.extend(found);
         }
         self
     }

@@ -4,7 +4,7 @@
 //! the start times of the last jobs are kept, rounded up to a 64th of the period. So a row stays small, the limit is
 //! never exceeded, and at most a 64th of the capacity is lost.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::job::JobPosition;
 use crate::spec::QueueName;
@@ -59,7 +59,7 @@ pub struct QueueConfig {
     pub retention: Retention,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<4>,
+    pub fields: Fields<of::QueueConfig>,
 }
 
 impl Default for QueueConfig {
@@ -89,7 +89,7 @@ pub struct QueueRow {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::QueueRow>,
 }
 
 /// A change to a queue. The queue need not exist.

@@ -7,7 +7,7 @@ use crate::codec;
 use crate::document::{DocumentChange, DocumentId, DocumentKind};
 use crate::failover::{Failover, FailoverReport};
 use crate::feature::Feature;
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::file::{FilePiece, JobFile};
 use crate::group::{GroupId, GroupSubmit};
 use crate::history::Takeover;
@@ -94,7 +94,7 @@ pub enum Record {
         job: JobId,
         /// Its optional fields.
         #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-        fields: Fields<3>,
+        fields: Fields<of::Retry>,
     },
     /// Deletes a finished job.
     Delete {
@@ -191,7 +191,7 @@ pub enum Record {
         by: String,
         /// Its optional fields.
         #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-        fields: Fields<4>,
+        fields: Fields<of::Trigger>,
     },
     /// Creates the job of a schedule that is due.
     ScheduleFired(Box<DueSchedule>),

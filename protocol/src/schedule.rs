@@ -4,7 +4,7 @@
 //! it. The id of the job that a schedule creates follows from the schedule's name and the scheduled time. So a time
 //! that is proposed twice, by a retry or on both sides of a split, creates one job.
 
-use crate::fields::{Field, Fields};
+use crate::fields::{Fields, field, of};
 use crate::history::Stamp;
 use crate::ids::JobId;
 use crate::run::Health;
@@ -25,6 +25,27 @@ pub const UNFINISHED_JOBS_MAX: usize = 16;
 /// The most characters in a cron expression.
 pub const CRON_CHARS_MAX: usize = 200;
 
+/// The things that are stored as a [`Schedule`]. They share their names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DefinitionKind {
+    /// A job with times.
+    Schedule,
+    /// A workflow.
+    Workflow,
+    /// A service.
+    Service,
+}
+
+impl fmt::Display for DefinitionKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Schedule => "schedule",
+            Self::Workflow => "workflow",
+            Self::Service => "service",
+        })
+    }
+}
+
 /// A schedule's name: `^[a-z0-9][a-z0-9._-]{0,63}$`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ScheduleName(String);
@@ -35,13 +56,21 @@ impl ScheduleName {
     /// # Errors
     /// Returns an error message with the allowed characters if the name does not match.
     pub fn parse(text: &str) -> Result<Self, String> {
+        Self::parse_as(DefinitionKind::Schedule, text)
+    }
+
+    /// Parses the name of a schedule, a workflow or a service.
+    ///
+    /// # Errors
+    /// Like [`ScheduleName::parse`], with the word for this kind.
+    pub fn parse_as(kind: DefinitionKind, text: &str) -> Result<Self, String> {
         let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
         let starts_well = text.chars().next().is_some_and(plain);
         let goes_on_well = text.chars().all(|c| plain(c) || matches!(c, '.' | '_' | '-'));
         if starts_well && goes_on_well && text.len() <= 64 {
             Ok(Self(text.to_owned()))
         } else {
-            Err("a schedule name has 1 to 64 characters of a-z 0-9 . _ - and starts with a letter or digit".to_owned())
+            Err(format!("a {kind} name has 1 to 64 characters of a-z 0-9 . _ - and starts with a letter or digit"))
         }
     }
 
@@ -147,19 +176,7 @@ pub struct Schedule {
     pub overlap: Overlap,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<4>,
-}
-
-impl Schedule {
-    /// Returns what users call it: `schedule`, `workflow` or `service`.
-    #[must_use]
-    pub fn kind(&self) -> &'static str {
-        match (self.job.fields.workflow(), self.fields.service()) {
-            (Some(_), _) => "workflow",
-            (_, Some(_)) => "service",
-            _ => "schedule",
-        }
-    }
+    pub fields: Fields<of::Schedule>,
 }
 
 /// Creates or replaces a schedule.
@@ -183,7 +200,7 @@ pub struct DueSchedule {
     pub scheduled_at: UnixMs,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<4>,
+    pub fields: Fields<of::Firing>,
 }
 
 /// A schedule, as stored in the ledger.
@@ -201,7 +218,7 @@ pub struct ScheduleRow {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::ScheduleRow>,
 }
 
 /// The results of the scheduled times.
@@ -221,7 +238,7 @@ pub struct FiringLog {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<4>,
+    pub fields: Fields<of::FiringLog>,
 }
 
 impl FiringLog {
@@ -239,8 +256,8 @@ impl FiringLog {
 
     /// Replaces the runs that wait for their turn.
     pub fn set_waiting(&mut self, runs: BTreeSet<JobId>) {
-        self.fields.retain(|field| !matches!(field, Field::Waiting(_)));
-        self.fields.extend((!runs.is_empty()).then(|| Field::Waiting(runs.into_iter().collect())));
+        self.fields.remove::<field::Waiting>();
+        self.fields.extend((!runs.is_empty()).then(|| field::Waiting(runs.into_iter().collect())));
     }
 }
 
@@ -273,7 +290,7 @@ pub struct Firing {
     pub outcome: FiringOutcome,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<4>,
+    pub fields: Fields<of::Firing>,
 }
 
 /// The outcome of a scheduled time.

@@ -10,7 +10,7 @@
 //! This module has no keys: `relais_host::keyring` seals and opens.
 
 use crate::document::SecretRef;
-use crate::fields::Field;
+use crate::fields::field;
 use crate::json_text::fields_of;
 use crate::redaction::{PRIVATE, private_values, replaced};
 use crate::spec::JobSpec;
@@ -141,14 +141,14 @@ impl JobSpec {
             && let Some(sealed) = seal(Plaintext(format!("[{}]", values.join(","))))
         {
             self.payload = replaced(&self.payload, values.into_iter().map(|value| (value, SEALED_VALUE)));
-            self.fields.set(Field::Sealed(sealed));
+            self.fields.set(field::Sealed(sealed));
         }
         let Some(options) = &mut self.options else { return };
         if let Some(webhook) = &mut options.notify
             && let Some(sealed) = webhook.secret.clone().map(Plaintext).and_then(&mut *seal)
         {
             webhook.secret = None;
-            webhook.fields.set(Field::Sealed(sealed));
+            webhook.fields.set(field::Sealed(sealed));
         }
         if let Some(follows) = &mut options.on_complete {
             follows.seal(seal);

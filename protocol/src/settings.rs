@@ -6,7 +6,7 @@
 
 use crate::alert_rule::CHANNELS_MAX;
 use crate::document::check_name;
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::time::{duration_text, is_plain_number, parse_duration_ms};
 use crate::units::{self, Units};
@@ -91,7 +91,7 @@ pub struct SettingRow {
     pub changed: Stamp,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::SettingRow>,
 }
 
 /// Why a setting was rejected.

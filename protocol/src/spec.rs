@@ -1,6 +1,6 @@
 //! Job specs. The HTTP API validates them, so code that receives a [`JobSpec`] need not do it again.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, field, of};
 use crate::file::{FileHash, JobFile};
 use crate::ids::{JobId, NodeId};
 use crate::limits::Limits;
@@ -56,7 +56,7 @@ pub struct JobSpec {
     pub options: Option<Box<JobOptions>>,
     /// Its optional fields. Each order to run the job has them, too.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<2>,
+    pub fields: Fields<of::JobSpec>,
 }
 
 /// The parts of a spec that most jobs leave at their defaults.
@@ -97,7 +97,7 @@ pub struct JobOptions {
     pub origin: Option<Origin>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::JobOptions>,
 }
 
 /// The origin of a job that was not submitted directly.
@@ -303,7 +303,7 @@ pub struct Requires {
     pub node: Option<NodeId>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<5>,
+    pub fields: Fields<of::Requires>,
 }
 
 impl Requires {
@@ -357,14 +357,17 @@ impl JobSpec {
     /// Returns whether this job or its `on_complete` job has files, or has kept some.
     #[must_use]
     pub fn needs_files(&self) -> bool {
-        self.with_follow_up().any(|spec| !spec.files().is_empty()) || self.fields.kept().is_some()
+        self.with_follow_up().any(|spec| !spec.files().is_empty()) || self.fields.hidden::<field::Kept>().is_some()
     }
 
     /// Returns the lengths of all files that this job and its `on_complete` job need, by hash. Empty files are left
     /// out: they have no content to keep.
     #[must_use]
     pub fn needed_files(&self) -> BTreeMap<FileHash, u64> {
-        let files = self.with_follow_up().flat_map(Self::files).chain(self.fields.kept().into_iter().flatten());
+        let files = self
+            .with_follow_up()
+            .flat_map(Self::files)
+            .chain(self.fields.hidden::<field::Kept>().into_iter().flatten());
         let files = files.filter(|file| file.size > 0);
         files.map(|file| (file.sha256, file.size)).collect()
     }

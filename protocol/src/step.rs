@@ -36,7 +36,21 @@ pub struct Step {
     /// Why it was skipped, if it was. Its job is then cancelled.
     pub skip: Option<Skip>,
     /// Whether a person answers it.
-    pub is_approval: bool,
+    pub(crate) is_approval: bool,
+}
+
+impl Step {
+    /// Returns a step that keeps no files, and is not skipped.
+    #[must_use]
+    pub fn new(run: Run, name: String) -> Self {
+        Self { run, name, keep: Vec::new(), skip: None, is_approval: false }
+    }
+
+    /// Returns the same step as one that a person answers.
+    #[must_use]
+    pub fn into_approval(self) -> Self {
+        Self { is_approval: true, ..self }
+    }
 }
 
 /// Why a step was skipped.

@@ -1,6 +1,6 @@
 //! API tokens.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::queue::QueuePattern;
 use crate::time::UnixMs;
@@ -23,7 +23,7 @@ pub struct Token {
     pub expires_at: Option<UnixMs>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields<3>,
+    pub fields: Fields<of::Token>,
 }
 
 impl Token {

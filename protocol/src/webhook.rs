@@ -1,6 +1,6 @@
 //! Webhooks that are called when a job ends, and the state of their delivery.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::ids::JobId;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ pub struct Webhook {
     pub secret: Option<String>,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::Webhook>,
 }
 
 impl fmt::Debug for Webhook {

@@ -8,12 +8,10 @@
 //!
 //! A run begins with round 0. Each time it is continued, the next round begins.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, of};
 use crate::group::{GroupId, GroupSubmit};
 use crate::ids::JobId;
-use crate::job::{Job, JobError};
-use crate::run::Run;
-use crate::spec::JobSpec;
+use crate::job::JobError;
 use crate::state::StateName;
 use crate::submit::Submit;
 use serde::{Deserialize, Serialize};
@@ -35,7 +33,7 @@ pub struct RunRecord {
     pub run: JobId,
     /// The round in which the proposer saw it.
     pub round: u16,
-    /// How many [cancels](Job::cancels) the proposer saw. After a further one, a decision has no effect.
+    /// How many [cancels](crate::job::Job::cancels) the proposer saw. After a further one, a decision has no effect.
     pub cancels: u8,
     /// The change.
     pub change: RunChange,
@@ -55,7 +53,7 @@ pub enum RunChange {
     /// It is cancelled for the second time.
     Abort,
     /// Its next round begins, with these fields.
-    Continue(Fields<4>),
+    Continue(Fields<of::NextRound>),
 }
 
 /// How a run or a step without work ends.
@@ -112,40 +110,6 @@ pub fn fill(pieces: &[String], input: &str) -> Option<(u32, String, String)> {
     let values = values.iter().map(|value| value.get()).chain([""]);
     let payload = pieces.iter().zip(values).flat_map(|(piece, value)| [piece.as_str(), value]).collect();
     Some((index.get().parse().ok()?, item.get().to_owned(), payload))
-}
-
-impl JobSpec {
-    /// Returns whether it is a run or an approval. They run as soon as they may, on no worker.
-    #[must_use]
-    pub fn takes_no_slot(&self) -> bool {
-        self.fields.workflow().is_some() || self.fields.step().is_some_and(|step| step.is_approval)
-    }
-
-    /// Returns the run of a schedule or a workflow that it belongs to.
-    #[must_use]
-    pub fn run(&self) -> Option<&Run> {
-        self.fields.run().or(self.fields.step().map(|step| &step.run))
-    }
-}
-
-impl Job {
-    /// Returns how often a run was cancelled in its current round: 0, 1 or 2.
-    #[must_use]
-    pub fn cancels(&self) -> u8 {
-        self.cancel.as_ref().map_or(0, |_| 1 + u8::from(self.spec.fields.aborted().is_some()))
-    }
-
-    /// Returns the rounds of a step of this run. There is at least one.
-    #[must_use]
-    pub fn rounds_of(&self, step: &str) -> Vec<u16> {
-        self.spec.fields.rounds().and_then(|all| all.get(step)).cloned().unwrap_or_else(|| vec![self.rerun])
-    }
-
-    /// Returns the last of these rounds, which is the one that counts.
-    #[must_use]
-    pub fn round_of(&self, step: &str) -> u16 {
-        self.spec.fields.rounds().and_then(|all| all.get(step)?.last().copied()).unwrap_or(self.rerun)
-    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use relais_core::ledger::Ledger;
 use relais_core::rows::MemoryRows;
 use relais_protocol::feature::RULES;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::file::{JobFile, cut};
 use relais_protocol::ids::{ClusterId, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
@@ -53,17 +53,17 @@ impl RunsInMemory {
     pub fn start(&mut self, text: &str) -> JobId {
         let sha256 = hash(text.as_bytes());
         let size = text.len() as u64;
-        let version = Field::Workflow(Box::new(Version { workflow: "w".to_owned(), sha256, size }));
-        let files = Field::Files(vec![JobFile { path: "definition".to_owned(), mode: 0o644, size, sha256 }]);
-        let spec = JobSpec {
+        let files = field::Files(vec![JobFile { path: "definition".to_owned(), mode: 0o644, size, sha256 }]);
+        let mut spec = JobSpec {
             kind: WORKFLOW.to_owned(),
             queue: QueueName::default(),
             priority: 50,
             name: "w".to_owned(),
             payload: "{}".to_owned(),
             options: None,
-            fields: [version, files].into_iter().collect(),
+            fields: Fields::of(files),
         };
+        spec.make_run(Version { workflow: "w".to_owned(), sha256, size }, Vec::new());
 
         let id = JobId::v7(NOW.0, u128::from(self.ledger.applied().0) << 64);
         let submit = Record::Submit(Box::new(Submit { id, spec, body_hash: 0, submitted_by: String::new() }));

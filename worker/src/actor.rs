@@ -19,6 +19,7 @@ use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, JobError};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::record::Finish;
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::Mono;
 use std::collections::BTreeMap;
@@ -394,7 +395,12 @@ impl WorkerActor {
         }
         let (stop, stopped) = watch::channel(None);
         self.running.insert((order.job, order.fence), stop);
-        let capture = if order.fields.instance().is_some() { Output::capture_tail } else { Output::capture };
+        let capture = match JobRole::of_order(&order.fields) {
+            JobRole::Instance(_) => Output::capture_tail,
+            JobRole::Plain(_) | JobRole::Run(_) | JobRole::Step(_) | JobRole::Approval(_) | JobRole::Scan(_) => {
+                Output::capture
+            }
+        };
         let task = Task {
             job: order.job,
             fence: order.fence,

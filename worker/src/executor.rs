@@ -23,7 +23,7 @@ pub use noop::Noop;
 use crate::mask::Masks;
 use crate::output::{Capture, OutputSummary, Stream};
 use futures::future::BoxFuture;
-use relais_protocol::fields::Fields;
+use relais_protocol::fields::{Fields, of};
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::time::{UnixMs, duration_text};
@@ -55,7 +55,7 @@ pub struct Task {
     /// The JSON text of the payload. Its format depends on the kind.
     pub payload: String,
     /// The optional fields of the order, such as files and limits.
-    pub fields: Fields<2>,
+    pub fields: Fields<of::StartOrder>,
     /// The time-out of the attempt.
     pub timeout_ms: Option<u64>,
     /// The name of this node, for the environment of the attempt.

@@ -2,8 +2,8 @@
 
 use crate::cron::{Cron, CronError};
 use jiff::tz::TimeZone;
-use relais_protocol::fields::Fields;
-use relais_protocol::schedule::Schedule;
+use relais_protocol::fields::{Fields, of};
+use relais_protocol::schedule::{DefinitionKind, Schedule};
 use relais_protocol::time::{UnixMs, duration_text};
 
 /// After so many skipped days in a row, a schedule counts as one that never runs.
@@ -32,7 +32,8 @@ impl Timetable {
     /// # Errors
     /// If another version has accepted an expression or a zone that this one can't read.
     pub fn of(schedule: &Schedule) -> Result<Self, CronError> {
-        if schedule.kind() != "schedule" && schedule.cron.is_empty() && schedule.fields.every().is_none() {
+        if schedule.kind() != DefinitionKind::Schedule && schedule.cron.is_empty() && schedule.fields.every().is_none()
+        {
             return Ok(Self { rule: Rule::Never, zone: schedule.time_zone.clone(), skip_dates: Vec::new() });
         }
         Self::new(&schedule.cron, &schedule.time_zone, &schedule.fields)
@@ -42,7 +43,7 @@ impl Timetable {
     ///
     /// # Errors
     /// If the expression or the zone is invalid.
-    pub fn new(cron: &str, zone: &str, fields: &Fields<4>) -> Result<Self, CronError> {
+    pub fn new(cron: &str, zone: &str, fields: &Fields<of::Schedule>) -> Result<Self, CronError> {
         let rule = match fields.every() {
             Some(_) if TimeZone::get(zone).is_err() => return Err(CronError::Zone(zone.chars().take(80).collect())),
             Some(ms) => Rule::Every((*ms).max(1)),
@@ -136,9 +137,9 @@ pub fn is_skip_date(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use relais_protocol::fields::Field;
+    use relais_protocol::fields::{FieldOf, field};
 
-    fn times(cron: &str, fields: impl IntoIterator<Item = Field>, after: &str) -> Vec<String> {
+    fn times(cron: &str, fields: impl IntoIterator<Item = impl FieldOf<of::Schedule>>, after: &str) -> Vec<String> {
         let timetable = Timetable::new(cron, "Europe/Paris", &fields.into_iter().collect()).unwrap();
         let times = timetable.next_times(UnixMs::parse_rfc3339(after).unwrap(), 3);
         times.into_iter().map(|time| time.rfc3339()[5..16].to_owned()).collect()
@@ -146,7 +147,7 @@ mod tests {
 
     #[test]
     fn an_interval_goes_on_evenly_through_midnight_and_a_change_of_the_clocks() {
-        let every = [Field::Every(90 * 60_000)];
+        let every = [field::Every(90 * 60_000)];
         assert_eq!(times("", every, "2026-10-24T23:00:00Z"), ["10-25T00:00", "10-25T01:30", "10-25T03:00"]);
     }
 
@@ -163,7 +164,7 @@ mod tests {
 
     #[test]
     fn dates_are_skipped_in_the_zone_of_the_schedule() {
-        let dates = || Field::SkipDates(vec!["12-25".to_owned(), "2026-12-26".to_owned()]);
+        let dates = || field::SkipDates(vec!["12-25".to_owned(), "2026-12-26".to_owned()]);
         assert_eq!(
             times("30 0 * * *", [dates()], "2026-12-23T12:00:00Z"),
             ["12-23T23:30", "12-26T23:30", "12-27T23:30"]

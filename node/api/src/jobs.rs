@@ -34,7 +34,7 @@ use crate::jobs::view::JobView;
 use crate::read::{self, NodeNames};
 use actix_web::http::StatusCode;
 use relais_core::ledger::{JobFilter, JobSearch, Ledger};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
@@ -108,7 +108,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         jobs.extend(found.into_iter().map(|mut job| {
             if !has_payload {
                 job.spec_mut().payload = String::new();
-                job.spec_mut().fields.retain(|field| !matches!(field, Field::Files(_) | Field::Sealed(_)));
+                job.spec_mut().fields.remove::<field::Files>();
+                job.spec_mut().fields.remove::<field::Sealed>();
             }
             job
         }));

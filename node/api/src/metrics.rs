@@ -53,7 +53,9 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
 
 fn add_ledger_metrics(api: &Api, page: &mut Page) {
     let ledger = api.backend.ledger();
-    let (counts, queues, metrics) = (ledger.counts(), ledger.queues().collect::<Vec<_>>(), *ledger.metrics());
+    let counts = ledger.work_counts();
+    let queues: Vec<QueueView> = ledger.queues().collect();
+    let metrics = *ledger.metrics();
     let standings: Vec<NodeState> = ledger.nodes().map(|row| row.node_state).collect();
     let applied = ledger.applied().0;
     drop(ledger);
@@ -95,7 +97,7 @@ struct QueueMetrics {
 impl QueueMetrics {
     fn of(queue: QueueView) -> Self {
         let paused = (queue.paused || queue.config != QueueConfig::default()).then_some(queue.paused);
-        Self { name: queue.name, counts: queue.counts, oldest: queue.oldest, paused }
+        Self { name: queue.name, counts: queue.work_counts, oldest: queue.oldest, paused }
     }
 
     /// The number of jobs that have not ended.

@@ -31,7 +31,7 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
     if !caller.is_limited() {
         return Ok(());
     }
-    let queue = match route.queue_access {
+    let is_allowed = match route.queue_access {
         QueueAccess::NoJobs => return Ok(()),
         QueueAccess::Filtered => {
             // The handler compares new jobs with those that this node knows.
@@ -40,8 +40,8 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
             }
             return Ok(());
         }
-        QueueAccess::Refused => None,
-        QueueAccess::Queue => Some(object.clone()),
+        QueueAccess::Refused => false,
+        QueueAccess::Queue => caller.may_use(object),
         QueueAccess::Job => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
             // The id of a lease begins with that of its job.
@@ -51,33 +51,34 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
             let (job, _) = found.map_err(|problem| problem.candidates(Vec::new()))?;
             // The same short id could select another job a moment later.
             *object = format!("{}{fence}", job.id);
-            Some(job.spec.queue.to_string())
+            caller.may_use_job(&job.spec)
         }
         QueueAccess::Group => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
             let spec = object.parse().ok().and_then(|id| api.backend.ledger().group_spec(id));
             let spec = spec.ok_or_else(|| freshness.not_found(Refusal::NoSuchGroup.into()))?;
-            Some(spec.spec.queue.to_string())
+            caller.may_use_job(&spec.spec)
         }
         QueueAccess::Schedule => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
             let found = ScheduleName::parse(object).ok();
-            let found = found.and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.job.queue.clone()));
+            let found =
+                found.and_then(|name| Some(caller.may_use_job(&api.backend.ledger().schedule(&name)?.0.schedule.job)));
             let missing = freshness.not_found(Problem::no_such_schedule(object));
             match found {
-                Some(queue) => Some(queue.to_string()),
+                Some(is_allowed) => is_allowed,
                 // A new schedule. The handler checks its job.
                 None if method == "PUT" && missing.status() == 404 => return Ok(()),
                 None => return Err(missing),
             }
         }
     };
-    if queue.is_some_and(|queue| caller.may_use(&queue)) { Ok(()) } else { Err(refused(caller)) }
+    if is_allowed { Ok(()) } else { Err(refused(caller)) }
 }
 
 /// Refuses a workflow or a run with a step in another queue.
 pub(crate) fn check_run(caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
-    if caller.may_use_all(spec) { Ok(()) } else { Err(refused(caller)) }
+    if caller.may_use_job(spec) { Ok(()) } else { Err(refused(caller)) }
 }
 
 pub(crate) fn refused(caller: &Caller) -> Problem {
@@ -93,7 +94,7 @@ fn names(caller: &Caller) -> String {
 fn is_foreign(api: &Api, caller: &Caller, id: JobId) -> bool {
     let ledger = api.backend.ledger();
     let spec = ledger.job(id).map(|job| job.spec).or_else(|| Some(ledger.group_spec(GroupId::of(id))?.spec.into()));
-    spec.is_some_and(|spec| !caller.may_use(spec.queue.as_str()))
+    spec.is_some_and(|spec| !caller.may_use_job(&spec))
 }
 
 /// Refuses a job that would run in another queue, or change or wait for a job there.

@@ -11,7 +11,7 @@ use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
 use crate::{Api, read};
 use relais_core::ledger::{Hold, QueueView, Unschedulable};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::queue::{
     CONCURRENCY_MAX, Purged, QueueChange, QueueCommand, QueueConfig, RATE_COUNT_MAX, RATE_PER_MS_MAX, Rate, Retention,
     WEIGHT_MAX,
@@ -100,7 +100,7 @@ struct RetentionView {
 }
 
 fn row(queue: QueueView, now: UnixMs) -> QueueRow {
-    let count = |state: StateName| queue.counts[state as usize];
+    let count = |state: StateName| queue.work_counts[state as usize];
     let started = queue.started_within_rate.unwrap_or(0);
     QueueRow {
         weight: queue.config.weight,
@@ -182,8 +182,7 @@ pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
         let detail = format!("queue `{queue}` still has jobs; purge those that wait, and delete those that have ended");
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
-    let act =
-        QueueCommand::Set(QueueConfig { fields: [Field::Deleted(())].into_iter().collect(), ..Default::default() });
+    let act = QueueCommand::Set(QueueConfig { fields: Fields::of(field::Deleted(())), ..Default::default() });
     commit_and_wait(api, Record::Queue(Box::new(QueueChange { queue, act }))).await?;
     Ok(Response::no_content())
 }
@@ -200,7 +199,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
         .queue_rows()
         .find(|row| row.name == name)
         .and_then(|row| row.config.fields.project().cloned());
-    config.fields.extend(project.map(Field::Project));
+    config.fields.extend(project.map(field::Project));
     if let Some(rule) = config.fields.alert() {
         authorize_alert(&api.backend.ledger(), rule, &name)?;
     }

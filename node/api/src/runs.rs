@@ -13,10 +13,12 @@ use crate::jobs::{self, CancelBody};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::role::JobRole;
+use relais_protocol::schedule::{DefinitionKind, ScheduleName};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
 use relais_spec::json::{self, Json};
@@ -93,7 +95,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         let mut page = RunPage { runs: Vec::new(), next_cursor: None };
         let mut bytes = 0;
         for (at, id) in ids.iter().enumerate() {
-            let run = backend.ledger().job(*id).filter(|run| caller.may_use_all(&run.spec));
+            let run = backend.ledger().job(*id).filter(|run| caller.may_use_job(&run.spec));
             if let Some(run) = run {
                 let workflow = versions.of(&|| backend.ledger(), &run.spec).ok();
                 let text = to_raw_value(&WorkflowRun::read(&*backend, workflow.as_deref(), &run));
@@ -182,15 +184,11 @@ pub(crate) struct ContinueBody {
 }
 
 /// Returns the fields with which a run gets the newest version of its workflow. It keeps the parameters that still exist.
-fn newest(api: &Api, request: &Request, run: &Job) -> Result<(Arc<Workflow>, Vec<Field>), Problem> {
-    let name = run
-        .spec
-        .fields
-        .workflow()
-        .and_then(|version| relais_protocol::schedule::ScheduleName::parse(&version.workflow).ok());
-    let stored = name.and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.job.clone()));
-    let stored = stored.filter(|spec| spec.fields.workflow().is_some());
-    let stored = stored.ok_or_else(|| {
+fn newest(api: &Api, request: &Request, run: &Job) -> Result<(Arc<Workflow>, Fields<of::NextRound>), Problem> {
+    let name = run.role().workflow_run().and_then(|run| ScheduleName::parse(&run.version.workflow).ok());
+    let stored = name.and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.clone()));
+    let stored = stored.filter(|schedule| schedule.kind() == DefinitionKind::Workflow);
+    let mut stored = stored.map(|schedule| schedule.job).ok_or_else(|| {
         Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first")
     })?;
     queue_access::check_run(&request.caller, &stored)?;
@@ -199,7 +197,10 @@ fn newest(api: &Api, request: &Request, run: &Job) -> Result<(Arc<Workflow>, Vec
     let given = Json::map(before.members().filter(|(name, _)| workflow.params.iter().any(|param| param.name == *name)));
     let values = params::resolve(&workflow.params, &given)
         .map_err(|errors| Problem::with_field_errors(ProblemKind::Conflict, errors))?;
-    let fields = stored.fields.iter().cloned().chain([Field::Params(values.to_string())]).collect();
+    stored.set_params(values.to_string());
+
+    let mut fields = Fields::default();
+    fields.inherit(&stored.fields);
     Ok((workflow, fields))
 }
 
@@ -210,13 +211,14 @@ async fn go_on(api: &Api, request: &Request, body: ContinueBody) -> Result<(JobI
         return Err(conflict("the run has not ended; wait for it, or cancel it"));
     }
     let old = definition(api, &run.spec)?;
-    let (new, fields) = if body.latest == Some(true) { newest(api, request, &run)? } else { (old.clone(), Vec::new()) };
+    let (new, fields) =
+        if body.latest == Some(true) { newest(api, request, &run)? } else { (old.clone(), Fields::default()) };
     let from =
         body.from.map(|step| new.position(&step)).transpose().map_err(|why| Problem::invalid_field("/from", why))?;
     let rounds = rounds::next(&|| api.backend.ledger(), &run, &old, &new, from.as_slice());
     let rounds = rounds
         .ok_or_else(|| conflict("the run has succeeded; to repeat some of its steps, name the first one in `from`"))?;
-    let fields: Fields<4> = fields.into_iter().chain([Field::Rounds(rounds)]).collect();
+    let fields = fields.with(field::Rounds(rounds));
     Ok((run.id, commit(api, record(&run, RunChange::Continue(fields))).await?.1))
 }
 
@@ -230,7 +232,7 @@ fn is_run(api: &Api, text: &str) -> bool {
     text.parse()
         .ok()
         .and_then(|id| api.backend.ledger().job(id))
-        .is_some_and(|job| job.spec.fields.workflow().is_some())
+        .is_some_and(|job| matches!(job.role(), JobRole::Run(_)))
 }
 
 /// `POST /v1/jobs/{id}:cancel`, for a job that may be a run.

@@ -11,9 +11,9 @@ use crate::jobs::{groups, job_response};
 use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::schedule::{FIRINGS_KEPT, SCHEDULES_MAX, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, FIRINGS_KEPT, SCHEDULES_MAX, ScheduleName};
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::schedule as spec;
@@ -24,8 +24,12 @@ use view::{FiringsView, PreviewView, RUNS_SHOWN, SchedulePage, ScheduleView, Sna
 /// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found".
 pub(crate) fn parse_name(api: &Api, text: &str) -> Result<ScheduleName, Problem> {
     let name = ScheduleName::parse(text).map_err(|_| Problem::no_such_schedule(text))?;
-    if let Some(kind) =
-        api.backend.ledger().schedule(&name).map(|(row, _)| row.schedule.kind()).filter(|kind| *kind != "schedule")
+    if let Some(kind) = api
+        .backend
+        .ledger()
+        .schedule(&name)
+        .map(|(row, _)| row.schedule.kind())
+        .filter(|kind| *kind != DefinitionKind::Schedule)
     {
         let detail = format!("`{name}` is the name of a {kind}; see `relais {kind}s`, or /v1/{kind}s");
         return Err(Problem::new(ProblemKind::Conflict, detail));
@@ -46,7 +50,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         let copy = |name: &ScheduleName| {
             let ledger = backend.ledger();
             let (row, log) = ledger.schedule(name).filter(|(row, _)| {
-                row.schedule.kind() == "schedule" && caller.may_use(row.schedule.job.queue.as_str())
+                row.schedule.kind() == DefinitionKind::Schedule && caller.may_use_job(&row.schedule.job)
             })?;
             let is_listed = !only_troubled || ledger.schedule_status(row, log).needs_attention();
             is_listed.then(|| Snapshot::of(&ledger, name, RUNS_SHOWN))?
@@ -114,7 +118,7 @@ pub(crate) struct TriggerBody {
 pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let mut fields = Fields::default();
     if let Some(time) = json::read_optional::<TriggerBody>(&request.body)?.time {
-        fields.set(Field::Time(UnixMs::parse_rfc3339(&time).map_err(|why| Problem::invalid_field("/time", why))?));
+        fields.set(field::Time(UnixMs::parse_rfc3339(&time).map_err(|why| Problem::invalid_field("/time", why))?));
     }
     let (name, job, by) = (parse_name(api, name)?, api.backend.new_job_id(), request.caller.name.clone());
     let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;

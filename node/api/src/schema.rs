@@ -25,7 +25,7 @@ schemas! {
     ErrorType = one_of("The type of an error.", &[
         ErrorKind::Exit, ErrorKind::Signal, ErrorKind::Timeout, ErrorKind::Spawn, ErrorKind::Http, ErrorKind::Lost,
         ErrorKind::LostTooOften, ErrorKind::Cancelled, ErrorKind::Expired, ErrorKind::Dependency, ErrorKind::Worker,
-        ErrorKind::WorkerFinal,
+        ErrorKind::WorkerFinal, ErrorKind::Rejected,
     ].map(ErrorKind::as_str));
     FiringOutcome = one_of("The outcome of a scheduled time.", &["fired", "skipped", "missed", "refused"]);
     RunState = one_of("The state of a run, or why its time had none. `unknown` is a job of an earlier version that was deleted.",

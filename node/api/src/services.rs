@@ -23,7 +23,7 @@ async fn find(api: &Api, request: &Request) -> Result<(ScheduleRow, read::Freshn
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (ledger, name) = (api.backend.ledger(), &request.object);
     let Some((row, _)) = ledger.service(name) else {
-        let own = ledger.services().filter(|(row, _)| request.caller.may_use_all(&row.schedule.job));
+        let own = ledger.services().filter(|(row, _)| request.caller.may_use_job(&row.schedule.job));
         let near = nearest(name, own.map(|(row, _)| row.schedule.name.as_str()));
         let advice =
             near.map_or_else(|| "`relais services` lists all".to_owned(), |near| format!("did you mean `{near}`?"));
@@ -41,7 +41,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let page = move || {
         let names: Vec<ScheduleName> = {
             let ledger = backend.ledger();
-            let own = ledger.services().filter(|(row, _)| caller.may_use_all(&row.schedule.job));
+            let own = ledger.services().filter(|(row, _)| caller.may_use_job(&row.schedule.job));
             own.map(|(row, _)| row.schedule.name.clone()).collect()
         };
         // One by one, because the node can't apply journal entries while the ledger is held.

@@ -28,6 +28,7 @@ mod queue_access;
 mod queues;
 mod repeats;
 mod retries;
+mod roles;
 mod runs;
 mod schedule_edits;
 mod schedules;

@@ -12,7 +12,7 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
@@ -194,7 +194,7 @@ async fn create_api_token(
 ) -> HandlerResult {
     let secret = new_secret(&*api.backend);
     let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
-    token.fields.extend((!queues.is_empty()).then_some(Field::Queues(queues)));
+    token.fields.extend((!queues.is_empty()).then_some(field::Queues(queues)));
     let is_first = api.backend.ledger().tokens().all(|other| other.role == TokenRole::Join);
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
@@ -216,7 +216,7 @@ async fn create_join_token(api: &Api, name: String, ttl_ms: u64, worker_only: bo
     })?;
     let mut token = token(api, TokenRole::Join, name, hash, Some(ttl_ms));
     token.expires_at = Some(ends_at);
-    token.fields.extend(worker_only.then_some(Field::WorkerOnly(())));
+    token.fields.extend(worker_only.then_some(field::WorkerOnly(())));
     commit(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     created(&TokenView { token: Some(&secret), join: Some(&address), ..view(&token) })
 }

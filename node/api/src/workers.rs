@@ -53,7 +53,7 @@ fn leases(api: &Api, caller: Option<&Caller>) -> BTreeMap<String, usize> {
     let (ledger, mut counts) = (api.backend.ledger(), BTreeMap::new());
     for (id, fence) in ledger.running_on(NodeId::EXTERNAL_WORKER) {
         if let Some(((worker, _), (job, _))) = ledger.external_worker(id, fence).zip(ledger.running_job(id, fence))
-            && caller.is_none_or(|caller| caller.may_use(job.spec.queue.as_str()))
+            && caller.is_none_or(|caller| caller.may_use_job(&job.spec))
         {
             *counts.entry(worker.worker.clone()).or_default() += 1;
         }

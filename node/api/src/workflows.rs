@@ -17,9 +17,9 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleRow, ScheduleSet};
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow, ScheduleSet};
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
@@ -29,11 +29,11 @@ use view::{WorkflowPage, WorkflowView};
 /// Returns a stored workflow that the caller may use. The ledger should be current.
 pub(crate) fn find(api: &Api, caller: &Caller, name: &str) -> Result<ScheduleRow, Problem> {
     let ledger = api.backend.ledger();
-    let is_workflow = |row: &&ScheduleRow| row.schedule.job.fields.workflow().is_some();
+    let is_workflow = |row: &&ScheduleRow| row.schedule.kind() == DefinitionKind::Workflow;
     let found = ScheduleName::parse(name).ok().and_then(|name| Some(ledger.schedule(&name)?.0));
     let Some(row) = found.filter(is_workflow) else {
         let all = ledger.schedules().map(|(row, _)| row).filter(is_workflow);
-        let names = all.filter(|row| caller.may_use_all(&row.schedule.job)).map(|row| row.schedule.name.as_str());
+        let names = all.filter(|row| caller.may_use_job(&row.schedule.job)).map(|row| row.schedule.name.as_str());
         let advice = nearest(name, names)
             .map_or_else(|| "GET /v1/workflows lists all".to_owned(), |near| format!("did you mean `{near}`?"));
         return Err(Problem::new(ProblemKind::NotFound, format!("there is no workflow `{name}`; {advice}")));
@@ -54,7 +54,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let (backend, caller) = (api.backend.clone(), request.caller.clone());
     let page = move || {
         let is_listed =
-            |schedule: &Schedule| schedule.job.fields.workflow().is_some() && caller.may_use_all(&schedule.job);
+            |schedule: &Schedule| schedule.kind() == DefinitionKind::Workflow && caller.may_use_job(&schedule.job);
         let names: Vec<ScheduleName> = backend
             .ledger()
             .schedules()
@@ -109,7 +109,7 @@ pub(crate) fn check(
     let of_alert = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
     let secret = workflow.definition.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret));
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
-    let of_files = schedule.fields.watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
+    let of_files = schedule.definition().watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
     problems.extend([of_alert, of_hook, of_files].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
     drop(ledger);
     Problem::first_or_all(problems)?;
@@ -129,7 +129,7 @@ pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Resul
         return Ok(None);
     };
     queue_access::check_run(caller, &before.job)?;
-    if before.job.fields.workflow().is_none() {
+    if before.kind() != DefinitionKind::Workflow {
         let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());
         return Err(Problem::of_field(ProblemKind::Conflict, "/workflow", detail));
     }
@@ -146,7 +146,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     workflow
         .schedule
         .fields
-        .extend(before.as_ref().and_then(|before| before.fields.project().cloned()).map(Field::Project));
+        .extend(before.as_ref().and_then(|before| before.fields.project().cloned()).map(field::Project));
     let record = Record::ScheduleSet(Box::new(ScheduleSet { schedule: workflow.schedule.clone(), paused: None }));
     let (_, index) = commit_with_files(api, vec![record], &workflow.files).await.and_then(only_outcome)?;
     wait_until_applied(api, index).await;
@@ -179,6 +179,6 @@ fn result(api: &Api, name: &ScheduleName, status: StatusCode, checked: Option<Va
 
 /// Copies what the ledger knows of a workflow, and its stored text.
 fn snapshot(ledger: &relais_core::ledger::Ledger, name: &ScheduleName) -> Option<(Snapshot, Vec<u8>)> {
-    let text = Workflow::stored_text(ledger, ledger.schedule(name)?.0.schedule.job.fields.workflow()?)?;
+    let text = Workflow::stored_text(ledger, ledger.schedule(name)?.0.schedule.definition().version()?)?;
     Some((Snapshot::of(ledger, name, RUNS_SHOWN)?, text))
 }

@@ -11,6 +11,7 @@ use crate::failure::{Failure, one_line};
 use crate::output::Printer;
 use relais_client::types::Service;
 use relais_client::{Client, Request, Response};
+use relais_protocol::schedule::{DefinitionKind, ScheduleName};
 use std::time::Duration;
 
 /// The pause between two looks at a service that is waited for.
@@ -80,7 +81,7 @@ struct Change {
 }
 
 fn service_name(text: &str) -> Result<String, String> {
-    crate::schedules::schedule_name(text).map_err(|why| why.replace("schedule", "service"))
+    ScheduleName::parse_as(DefinitionKind::Service, text).map(|name| name.to_string())
 }
 
 impl Name {

@@ -12,6 +12,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Workflow;
 use relais_client::{Request, Response};
+use relais_protocol::schedule::ScheduleName;
 use serde_json::Value;
 
 /// List, show, pause and delete workflows
@@ -56,7 +57,7 @@ struct Name {
 }
 
 fn workflow_name(text: &str) -> Result<String, String> {
-    crate::schedules::schedule_name(text).map_err(|why| why.replace("schedule", "workflow"))
+    ScheduleName::parse_as(DefinitionKind::Workflow, text).map(|name| name.to_string())
 }
 
 impl Workflows {

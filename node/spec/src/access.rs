@@ -6,7 +6,7 @@ use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::secret::references;
 use relais_protocol::spec::{COPY, JobSpec, QueueName};
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ impl Access<'_> {
             self.require(spec, &DocumentKind::Secret.named(name), pointer)?;
         }
         if !named.is_empty() {
-            spec.options.get_or_insert_default().fields.set(Field::NamesSecrets(()));
+            spec.options.get_or_insert_default().fields.set(field::NamesSecrets(()));
         }
         if let Some(rule) = spec.fields.alert() {
             self.check_alert(rule, &spec.queue)?;

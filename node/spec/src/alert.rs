@@ -5,7 +5,7 @@ use crate::number::text;
 use crate::schema::{self, Duration};
 use relais_protocol::alert_rule::{AlertRule, CHANNELS_MAX};
 use relais_protocol::document::check_name;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{FieldOf, Fields, Holder, field};
 use relais_protocol::time::parse_duration_ms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -26,7 +26,7 @@ pub struct RawAlert {
 
 impl RawAlert {
     /// Returns the field to store, unless the rule is empty. The pointers of errors begin with `/alert`.
-    pub fn check(self, errors: &mut FieldErrors) -> Option<Field> {
+    pub fn check(self, errors: &mut FieldErrors) -> Option<field::Alert> {
         let Self { mut to, late } = self;
         if to.as_ref().is_some_and(|to| to.len() > CHANNELS_MAX) {
             push(errors, "/alert/to", &format!("has more than {CHANNELS_MAX} channels"));
@@ -46,7 +46,7 @@ impl RawAlert {
         if late_ms.is_some_and(|ms| ms < 1_000) {
             push(errors, "/alert/late", "must be 1s or more");
         }
-        (to.is_some() || late_ms.is_some()).then_some(Field::Alert(AlertRule { to, late_ms }))
+        (to.is_some() || late_ms.is_some()).then_some(field::Alert(AlertRule { to, late_ms }))
     }
 }
 
@@ -61,7 +61,10 @@ pub struct AlertRuleView {
 impl AlertRuleView {
     /// Returns the rule among these fields, if there is one.
     #[must_use]
-    pub fn of<const LAYOUT: u8>(fields: &Fields<LAYOUT>) -> Option<Self> {
+    pub fn of<H: Holder>(fields: &Fields<H>) -> Option<Self>
+    where
+        field::Alert: FieldOf<H>,
+    {
         fields.alert().map(|rule| Self { to: rule.to.clone(), late: rule.late_ms.map(Duration) })
     }
 }

@@ -24,7 +24,7 @@ use crate::fields::{FieldErrors, push};
 use crate::json::Outline;
 use crate::warning::Warning;
 use relais_protocol::codec;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::json_text::fields_of;
 use relais_protocol::spec::{COPY, JobSpec, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
@@ -148,7 +148,7 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecErr
                 warnings.extend(follows.warnings.into_iter().map(|warning| warning.under("/on_complete")));
             }
             if let Some(image) = image_of(&spec.kind, &payload) {
-                spec.options.get_or_insert_default().requires.fields.set(Field::Image(image));
+                spec.options.get_or_insert_default().requires.fields.set(field::Image(image));
             }
             spec.payload = payload;
             spec.fields.extend(list);

@@ -12,7 +12,7 @@ use crate::warning::Warning;
 use relais_copy_spec::increments_identity;
 use relais_core::cron::CronError;
 use relais_core::timetable::{Timetable, is_skip_date};
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::run::{GroupSize, RunArray};
 use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::spec::{COPY, JobSpec, StartTime};
@@ -100,7 +100,7 @@ pub struct Times {
     /// The name of the time zone.
     pub time_zone: String,
     /// The interval and the skipped dates.
-    fields: Fields<4>,
+    fields: Fields<of::Schedule>,
     /// All of that, parsed.
     pub timetable: Timetable,
 }
@@ -156,9 +156,11 @@ pub fn check(text: &[u8], name: &str, now: UnixMs) -> Result<ValidSchedule, Spec
     match (name, times, job) {
         (Some(name), Some(Times { time_zone, mut fields, timetable, .. }), Some(job)) if errors.is_empty() => {
             let array = job.array.map(|Array { size, first, max_failures }| RunArray { size, first, max_failures });
-            let others =
-                [deadline.map(Field::StartDeadline), delay.map(Field::RandomDelay), alert, array.map(Field::Array)];
-            fields.extend(others.into_iter().flatten());
+            fields.extend(deadline.map(field::StartDeadline));
+            fields.extend(delay.map(field::RandomDelay));
+            fields.extend(alert);
+            fields.extend(array.map(field::Array));
+
             let cron = timetable.cron_text().to_owned();
             let schedule = Schedule { name, cron, time_zone, job: job.spec, missed, overlap, fields };
             Ok(ValidSchedule {
@@ -191,7 +193,7 @@ fn times(raw: RawPreview, now: UnixMs, errors: &mut FieldErrors) -> Option<Times
             if ms > 1_000 && ms % 1_000 != 0 {
                 push(errors, "/every", "must be a whole number of seconds");
             }
-            fields.set(Field::Every(ms));
+            fields.set(field::Every(ms));
         }
         (Some(_), Some(_)) => push(errors, "/every", "can't be combined with `cron`; use only one of them"),
         (None, None) => {
@@ -218,7 +220,7 @@ fn times(raw: RawPreview, now: UnixMs, errors: &mut FieldErrors) -> Option<Times
     None
 }
 
-fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<Field> {
+fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<field::SkipDates> {
     if dates.len() > SKIP_DATES_MAX {
         push(errors, "/skip_dates", &format!("has more than {SKIP_DATES_MAX} dates"));
         return None;
@@ -233,7 +235,7 @@ fn skip_dates(mut dates: Vec<String>, errors: &mut FieldErrors) -> Option<Field>
     }
     dates.sort_unstable();
     dates.dedup();
-    (!dates.is_empty()).then_some(Field::SkipDates(dates))
+    (!dates.is_empty()).then_some(field::SkipDates(dates))
 }
 
 fn check_array(array: &Array, spec: &JobSpec, errors: &mut FieldErrors) {

@@ -8,8 +8,7 @@ use crate::json::{Json, Object};
 use crate::number::{number, text};
 use crate::schedule::ValidSchedule;
 use crate::schema;
-use relais_protocol::fields::Field;
-use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleSet};
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::service::{COUNT_MAX, HealthCheck, Probe, Service};
 use relais_protocol::spec::OnLost;
 use relais_protocol::time::{duration_text, parse_duration_ms};
@@ -147,9 +146,7 @@ impl RawService<'_> {
             errors.extend(error.errors_under("").into_iter().map(of_service));
         });
         let mut parse = |pointer, name: &str| {
-            ScheduleName::parse(name)
-                .map_err(|why| push(&mut errors, pointer, &why.replace("schedule", "service")))
-                .ok()
+            ScheduleName::parse_as(DefinitionKind::Service, name).map_err(|why| push(&mut errors, pointer, &why)).ok()
         };
         let (parsed, _) = (parse("/name", name), self.with.as_deref().map(|other| parse("/with", other)));
         let count = count(self.count, &mut errors);
@@ -171,15 +168,16 @@ impl RawService<'_> {
             options.requires.slots = 0;
         }
         let service = Service { count, with: self.with, port, health, version: Default::default() };
-        let schedule = Schedule {
+        let mut schedule = Schedule {
             name,
             cron: String::new(),
             time_zone: "UTC".to_owned(),
             job: valid.spec,
             missed: Default::default(),
             overlap: Default::default(),
-            fields: alert.into_iter().chain([Field::Service(Box::new(service))]).collect(),
+            fields: alert.into_iter().collect(),
         };
+        schedule.make_service(service);
         Ok(ValidSchedule { set: ScheduleSet { schedule, paused: None }, files: valid.files, warnings: valid.warnings })
     }
 }

@@ -1,7 +1,7 @@
 //! The request for a node's certificate, with which a node joins or renews, and how long the certificate is valid.
 
 use relais_host::failure::OperationFailed;
-use relais_protocol::fields::Fields;
+use relais_protocol::fields::{Fields, of};
 use relais_protocol::ids::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ pub struct JoinRequest {
     pub version: String,
     /// Its optional fields.
     #[serde(default, skip_serializing_if = "Fields::is_left_out")]
-    pub fields: Fields,
+    pub fields: Fields<of::JoinRequest>,
 }
 
 /// The reply to a join request.

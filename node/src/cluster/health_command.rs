@@ -3,7 +3,7 @@
 use crate::base::node::Node;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +32,8 @@ async fn check(node: &Node, command: &str) {
     }
     {
         let fields = &mut node.facts.write().fields;
-        fields.retain(|field| !matches!(field, Field::Unhealthy(_)));
-        fields.extend(failure.map(Field::Unhealthy));
+        fields.remove::<field::Unhealthy>();
+        fields.extend(failure.map(field::Unhealthy));
     }
     node.report_facts();
 }

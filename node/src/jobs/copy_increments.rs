@@ -39,7 +39,7 @@ impl Success {
 pub(crate) fn recall(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
     let job_of = |firing: &Firing| if let FiringOutcome::Job(id) = firing.outcome { Some(id) } else { None };
     let mut copies = ledger.schedules().filter(|(row, _)| row.schedule.job.kind == COPY);
-    let has_job = |log: &FiringLog| match job.spec.fields.run() {
+    let has_job = |log: &FiringLog| match job.role().scheduled() {
         Some(run) => run.id == job.id && run.schedule == log.name.as_str(),
         None => log.firings.iter().filter_map(job_of).any(|id| id == job.id),
     };

@@ -9,7 +9,7 @@ use relais_copy_spec::{
 };
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
 use relais_protocol::message::AttemptInput;
@@ -106,7 +106,7 @@ pub(crate) async fn input(
             Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })
         }
         Payload::Scan(scan) => {
-            let watch = job.spec.fields.watch().map(|watch| (**watch).clone());
+            let watch = job.role().watch().cloned();
             let seen = watch.as_ref().map(|watch| scans::seen(&node.ledger.read(), watch, &scan)).unwrap_or_default();
             let store = TestTask { connection: connections.remove(&scan.connection).unwrap_or_default(), secrets };
             Task::Scan(ScanTask { payload: job.spec.payload.clone(), store, seen, watch })
@@ -150,7 +150,7 @@ pub(crate) async fn input(
         }
     };
     let payload = Some(Plaintext(serde_json::to_string(&task).map_err(refused)?));
-    Ok(AttemptInput { payload, fields: Fields::from_iter([Field::Limits(limits)]), ..input })
+    Ok(AttemptInput { payload, fields: Fields::of(field::Limits(limits)), ..input })
 }
 
 /// Returns how many running jobs use each connection.

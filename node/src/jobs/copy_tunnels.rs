@@ -16,6 +16,7 @@ use crate::jobs::copy_tasks;
 use crate::jobs::inputs::JobInputs;
 use relais_copy_spec::{FarEnd, Task as EngineTask};
 use relais_host::entropy;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::node::NodeRow;
 use relais_protocol::spec::COPY;
@@ -208,7 +209,7 @@ impl CopyTunnels {
             attempt: fence.number(),
             kind: COPY.to_owned(),
             payload: String::new(),
-            fields: input.fields,
+            fields: Fields::default().with_optional(input.fields.limits().copied().map(field::Limits)),
             timeout_ms: None,
             node_name: self.node.name.clone(),
             extra_env: copy_tasks::engine_env(&self.node).chain([socket.variable()]).collect(),

@@ -12,7 +12,7 @@ use crate::jobs::secrets::Secrets;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
@@ -178,7 +178,7 @@ impl JobInputs {
         for NewCheckpoint { mut shown, .. } in waiting {
             let (job, position) = (shown.job, shown.position());
             if let Some(sealed) = sealed.next() {
-                shown.fields.set(Field::SealedText(sealed));
+                shown.fields.set(field::SealedText(sealed));
                 self.checkpoints.hear(shown, true);
             }
             let mut unsealed = self.unsealed.lock();

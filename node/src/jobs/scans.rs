@@ -10,7 +10,7 @@ use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Ledger;
 use relais_host::entropy::new_job_id;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
-use relais_protocol::fields::{Field, Owner};
+use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal, Submit};
 use relais_protocol::schedule::{Schedule, ScheduleName};
@@ -38,7 +38,10 @@ pub(crate) async fn submit_when_due(node: Arc<Node>) {
         let watching: Vec<ScheduleName> = {
             let ledger = node.ledger.read();
             let active = ledger.schedules().map(|(row, _)| row).filter(|row| !row.paused && !ledger.settings().paused);
-            active.filter(|row| row.schedule.fields.watch().is_some()).map(|row| row.schedule.name.clone()).collect()
+            active
+                .filter(|row| row.schedule.definition().watch().is_some())
+                .map(|row| row.schedule.name.clone())
+                .collect()
         };
 
         let known = std::mem::take(&mut troubles);
@@ -86,14 +89,14 @@ async fn submit_if_due(node: &Node, name: &ScheduleName) -> Result<(), NotSubmit
 fn is_next_due(last: &Job, watch: &Watch, now: UnixMs) -> bool {
     let found = last.result.as_deref().and_then(|text| serde_json::from_str::<ScanResult>(text).ok());
     let is_behind = found.is_some_and(|found| found.has_more) && last.error.is_none();
-    let is_outdated = last.spec.fields.watch().is_none_or(|old| **old != *watch);
+    let is_outdated = last.spec.role().watch().is_none_or(|old| old != watch);
     // After a clock was set back, the end can lie in the future.
     last.finished_at.is_some_and(|end| is_behind || is_outdated || end.0.abs_diff(now.0) >= watch.every_ms)
 }
 
 fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<Result<Vec<Record>, NotSubmitted>> {
     let (schedule, now): (&Schedule, _) = (&ledger.schedule(name)?.0.schedule, node.clock.unix());
-    let watch = schedule.fields.watch()?;
+    let watch = schedule.definition().watch()?;
     if !ledger.scans(schedule).next().is_none_or(|last| is_next_due(&last, watch, now)) {
         return None;
     }
@@ -103,8 +106,8 @@ fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<R
     // If the connection is gone, the attempt fails with the same error, and that makes an alert.
     drop(authorize(ledger, &mut spec, false));
     spec.options.get_or_insert_default().expires_at = Some(now.plus(START_MS_MAX));
-    spec.fields
-        .extend([Field::Watch(watch.clone()), Field::Alert(schedule.fields.alert().cloned().unwrap_or_default())]);
+    spec.make_scan(watch.clone());
+    spec.fields.set(field::Alert(schedule.fields.alert().cloned().unwrap_or_default()));
     let scan = Submit { id: new_job_id(&node.clock), spec, body_hash: 0, submitted_by: format!("files/{name}") };
     Some(Ok(ledger.next_scan(schedule, scan)))
 }
@@ -137,11 +140,10 @@ pub(crate) async fn start_runs(
     for NewFile { path, hash } in &found.files {
         let mut params: Value = serde_json::from_str(&watch.params).map_err(|error| error.to_string())?;
         params[&watch.param] = path.as_str().into();
-        let fields = [Field::Params(params.to_string()), Field::Key((format!("{}/{hash}", list.name), 0))];
+        let fields =
+            Fields::of(field::Params(params.to_string())).with(field::Key((format!("{}/{hash}", list.name), 0)));
         let (job, by) = (new_job_id(&node.clock), format!("files/{name}"));
-        match propose(Record::ScheduleTriggered { name: name.clone(), job, by, fields: fields.into_iter().collect() })
-            .await?
-        {
+        match propose(Record::ScheduleTriggered { name: name.clone(), job, by, fields }).await? {
             Some(Outcome::Submitted { .. }) => seen.extend([hash, "\n"]),
             // The file waits for a later scan.
             Some(Outcome::Refused(Refusal::Overlaps(_))) => break,

@@ -2,7 +2,7 @@
 
 use relais_host::config::{SLOTS_MAX, StartConfig};
 use relais_host::metrics::{machine_id, memory_total};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::node::NodeFacts;
 
 /// Memory per slot, if the number of slots is not configured.
@@ -15,8 +15,8 @@ pub(super) fn facts(config: &StartConfig, name: &str) -> NodeFacts {
         true => (0, 0, 0),
         false => (config.slots.unwrap_or_else(|| slots_of(cpu_millis, memory_bytes)), cpu_millis, memory_bytes),
     };
-    let units = (!config.resources.is_empty()).then(|| Field::Units(config.resources.clone()));
-    let images = (!config.images.is_empty()).then(|| Field::Images(config.images.clone()));
+    let units = (!config.resources.is_empty()).then(|| field::Units(config.resources.clone()));
+    let images = (!config.images.is_empty()).then(|| field::Images(config.images.clone()));
     NodeFacts {
         name: name.to_owned(),
         slots,
@@ -32,7 +32,7 @@ pub(super) fn facts(config: &StartConfig, name: &str) -> NodeFacts {
         journal: 0,
         witness: config.witness,
         kinds: Vec::new(),
-        fields: units.into_iter().chain(images).collect(),
+        fields: Fields::default().with_optional(units).with_optional(images),
     }
 }
 

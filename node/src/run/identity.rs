@@ -9,7 +9,7 @@ use relais_host::clock::Clock;
 use relais_host::config::{JoinTarget, StartConfig};
 use relais_host::data_dir::{DataDir, write_atomically};
 use relais_host::entropy;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{ClusterId, Incarnation, NodeId};
 use relais_protocol::network::NodeAddress;
 use relais_transport::identity::{ClusterCa, Identity, JoinToken, NodeCert, NodeKey};
@@ -109,7 +109,7 @@ async fn join(
         name: config.name.to_string(),
         signing_request: key.signing_request().map_err(StartFailed::of)?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        fields: config.worker_only.then_some(Field::WorkerOnly(())).into_iter().collect(),
+        fields: config.worker_only.then_some(field::WorkerOnly(())).into_iter().collect(),
     };
     let admitted = join_request::ask(addrs, token.ca_sha256, &request, clock).await;
     let Admitted { addr, server, node, certificate, ca, peers } = admitted.map_err(|failed| {

@@ -17,10 +17,10 @@ pub use watch::check_scan;
 use crate::definition::{Step, Workflow, Written};
 use crate::names::unknown;
 use fields::{ERRORS_MAX, check_fields, member_pointer};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, JobFile};
 use relais_protocol::queue::QueuePattern;
-use relais_protocol::schedule::{Overlap, Schedule, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, Overlap, Schedule, ScheduleName};
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::workflow::{Version, WORKFLOW};
 use relais_spec::fields::{FieldErrors, push};
@@ -90,13 +90,11 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let version = Version { workflow: name.to_string(), sha256: hash(text.as_bytes()), size: text.len() as u64 };
     let queues: BTreeSet<_> =
         definition.steps.iter().filter_map(|step| QueuePattern::parse(&step.queue()).ok()).collect();
-    let mut fields = schedule.job.fields;
-    fields.set(Field::Workflow(Box::new(version)));
-    fields.set(Field::Files(files.iter().map(|new| new.file.clone()).collect()));
-    fields.set(Field::Queues(queues.into_iter().collect()));
+    schedule.job.make_run(version, queues.into_iter().collect());
+    schedule.job.fields.set(field::Files(files.iter().map(|new| new.file.clone()).collect()));
 
     let kind = WORKFLOW.to_owned();
-    schedule.job = JobSpec { kind, queue, name: name.to_string(), payload: "{}".to_owned(), fields, ..schedule.job };
+    schedule.job = JobSpec { kind, queue, name: name.to_string(), payload: "{}".to_owned(), ..schedule.job };
     schedule.name = name;
     let warnings = steps::warnings(&definition.steps);
     Ok(ValidWorkflow { definition, schedule, text, files, warnings })
@@ -133,7 +131,7 @@ fn check_starts(
         if schedule.overlap == Overlap::Replace {
             push(errors, "/on/schedule/overlap", "would let the run of one file cancel that of another; use `queue`");
         }
-        schedule.fields.set(Field::Watch(Box::new(watch)));
+        schedule.set_watch(watch);
     }
     schedule
 }
@@ -143,7 +141,7 @@ fn read_name(written: &mut Option<String>, needed: Option<&str>, errors: &mut Fi
     if needed.is_some_and(|needed| needed != name) {
         push(errors, "/workflow", "differs from the name in the path");
     }
-    ScheduleName::parse(name).map_err(|why| push(errors, "/workflow", &why.replace("schedule", "workflow"))).ok()
+    ScheduleName::parse_as(DefinitionKind::Workflow, name).map_err(|why| push(errors, "/workflow", &why)).ok()
 }
 
 /// A run is listed in the queue of the defaults, or else in that of its first step.

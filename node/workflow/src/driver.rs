@@ -16,6 +16,7 @@ use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::record::{BATCH_BYTES_MAX, Record};
+use relais_protocol::role::JobRole;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, RunRecord, Skip, Verdict, step_ids};
 use relais_spec::json::Json;
@@ -179,15 +180,15 @@ impl Driver {
 fn cancel_stale_approvals(source: &impl Source) -> Vec<Record> {
     let filter = JobFilter { states: vec![StateName::Running], ..JobFilter::default() };
     let is_stale = |job: &&Job| {
-        job.spec.fields.step().filter(|step| step.is_approval).is_some_and(|step| {
-            let run = source.ledger().job(step.run.id);
-            let round = run.as_ref().map(|run| run.round_of(&step.name));
-            let is_current = round.is_some_and(|round| step_ids(step.run.id, round, &step.name).1 == job.id);
-            // A merge can bring a step before its run.
-            run.is_some_and(|run| run.state.is_terminal() || !is_current)
-        })
+        let JobRole::Approval(step) = job.role() else { return false };
+        // A merge can bring a step before its run.
+        let Some(run) = source.ledger().job(step.run.id) else { return false };
+        let (_, current) = step_ids(run.id, run.round_of(&step.name), &step.name);
+        run.state.is_terminal() || current != job.id
     };
-    let (mut records, mut before) = (Vec::new(), None);
+
+    let mut records = Vec::new();
+    let mut before = None;
     loop {
         let (jobs, next) = source.ledger().list(&filter, before, JOBS_PER_READ, JOBS_PER_READ);
         let cancel = |job: &Job| Record::Cancel { job: job.id, reason: "its run needs no answer any more".to_owned() };

@@ -1,6 +1,5 @@
 //! Fails a step or a run with a record that is small enough for any journal.
 
-use relais_protocol::fields::Field;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, JobError};
 use relais_protocol::record::{Record, Submit};
@@ -49,14 +48,19 @@ pub fn failure_in_place_of(refused: &Record, why: &str) -> Option<Record> {
 
 /// Returns a job that only says to which step it belongs.
 fn without_work(spec: &JobSpec) -> JobSpec {
-    let step = spec.fields.step().map(|step| Step { keep: Vec::new(), is_approval: false, ..(**step).clone() });
-    JobSpec {
+    let mut bare = JobSpec {
         kind: "noop".to_owned(),
         queue: spec.queue.clone(),
         priority: spec.priority,
         name: spec.name.clone(),
         payload: "{}".to_owned(),
         options: None,
-        fields: step.map(|step| Field::Step(Box::new(step))).into_iter().collect(),
+        fields: Default::default(),
+    };
+    if let Some(known) = spec.role().step() {
+        let mut step = Step::new(known.run.clone(), known.name.clone());
+        step.skip = known.skip;
+        bare.make_step(step);
     }
+    bare
 }

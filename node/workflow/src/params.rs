@@ -69,7 +69,8 @@ impl Param {
 /// Returns the values that a stored run or schedule has for its parameters, as a map.
 #[must_use]
 pub fn stored(spec: &relais_protocol::spec::JobSpec) -> Json {
-    spec.fields.params().and_then(|text| Json::parse(text).ok()).unwrap_or_else(|| Json::map::<&str>([]))
+    let text = spec.role().workflow_run().and_then(|run| run.params());
+    text.and_then(|text| Json::parse(text).ok()).unwrap_or_else(|| Json::map::<&str>([]))
 }
 
 /// Returns the values of all parameters for a new run: those in the map `given`, or else their defaults.

@@ -140,7 +140,7 @@ impl StepState {
 }
 
 fn of_job(job: &Job) -> Progress {
-    match (job.state.name(), job.spec.fields.step().and_then(|step| step.skip)) {
+    match (job.state.name(), job.role().step().and_then(|step| step.skip)) {
         (_, Some(skip)) => Progress::Skipped(skip),
         (StateName::Succeeded, _) => Progress::Succeeded,
         (StateName::Failed | StateName::Expired, _) => Progress::Failed,

@@ -28,7 +28,7 @@ impl Versions {
     /// # Errors
     /// Says why it can't be read.
     pub fn of(&self, source: &impl Source, spec: &JobSpec) -> Result<Arc<Workflow>, String> {
-        let version = spec.fields.workflow().ok_or("it is no run of a workflow")?;
+        let version = spec.role().workflow_run().ok_or("it is no run of a workflow")?.version;
         let kept = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = kept().versions.get(&version.sha256) {
             return Ok(known.clone());

@@ -8,11 +8,12 @@ use crate::state::{Progress, Source, StepState, each_success, groups_of, item_of
 use crate::template::{Template, render_all};
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX};
 use relais_protocol::group::{GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
+use relais_protocol::role::WorkflowRun;
 use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
@@ -112,8 +113,7 @@ impl<S: Source> Decision<'_, S> {
 
     fn of_run(&self) -> Run {
         let run = self.run;
-        let time =
-            run.spec.fields.run().map(|run| run.time).or(run.spec.fields.time().copied()).unwrap_or(run.created_at);
+        let time = run.role().workflow_run().and_then(WorkflowRun::time).unwrap_or(run.created_at);
         Run { schedule: self.workflow.name.clone(), id: run.id, time, time_zone: self.workflow.times.time_zone() }
     }
 
@@ -127,16 +127,17 @@ impl<S: Source> Decision<'_, S> {
     }
 
     fn as_step(&self, mut spec: JobSpec, skip: Option<Skip>) -> JobSpec {
-        let name = self.step.name.clone();
-        let keep = self.keep().unwrap_or_default();
-        let is_approval = spec.kind == APPROVAL;
         if spec.name.is_empty() {
-            spec.name = format!("{}.{name}", self.workflow.name);
+            spec.name = format!("{}.{}", self.workflow.name, self.step.name);
         }
-        if self.run.spec.fields.backfill().is_some() {
+        if self.run.role().workflow_run().is_some_and(WorkflowRun::is_backfill) {
             spec.priority = spec.priority.min(BACKFILL_PRIORITY);
         }
-        spec.fields.set(Field::Step(Box::new(stored::Step { run: self.of_run(), name, keep, skip, is_approval })));
+
+        let mut step = stored::Step::new(self.of_run(), self.step.name.clone());
+        step.keep = self.keep().unwrap_or_default();
+        step.skip = skip;
+        spec.make_step(if spec.kind == APPROVAL { step.into_approval() } else { step });
         spec
     }
 
@@ -246,7 +247,7 @@ impl<S: Source> Decision<'_, S> {
         let id = step_ids(self.run.id, self.run.round_of(&step.name), &step.name).0;
         if let Some(Items { pieces, lines, .. }) = items {
             size = GroupSize::Inputs(lines);
-            spec.fields.set(Field::Pieces(pieces));
+            spec.fields.set(field::Pieces(pieces));
         }
         if let Some(limit) = step.count("parallel") {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
@@ -312,7 +313,7 @@ impl<S: Source> Decision<'_, S> {
         for &at in self.workflow.order.iter().filter(|_| self.step.has_folder()).filter(has_kept) {
             let (other, mut own) = (&self.workflow.steps[at], BTreeMap::<String, JobFile>::new());
             let mut add = |job: Job| {
-                job.spec.fields.kept().into_iter().flatten().try_for_each(|file| {
+                job.kept_files().iter().try_for_each(|file| {
                     check_count(&own)?;
                     match own.insert(file.path.clone(), file.clone()) {
                         Some(known) if known != *file => Err(format!(

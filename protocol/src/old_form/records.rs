@@ -5,10 +5,13 @@
 //! the queues of a token                   a second type of token, with a record and a table of its own
 //! a retry from the start                  a second record
 //! ```
+//!
+//! Version 0.6.0 keeps the fence of services and the list of scans in marks of copies.
 
-use crate::document::{BACKUP_STATE, CA_ROTATION, DocumentId, DocumentKind, SECRET_KEY, VOTER_IDS};
-use crate::fields::Field;
-use crate::schedule::ScheduleRow;
+use crate::document::{BACKUP_STATE, CA_ROTATION, DocumentChange, DocumentId, DocumentKind, SECRET_KEY, VOTER_IDS};
+use crate::fields::{Owner, field};
+use crate::ids::JobId;
+use crate::schedule::{ScheduleName, ScheduleRow};
 use crate::token::{LimitedToken, LimitedTokenRow, Token, TokenRow};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
@@ -32,10 +35,24 @@ pub fn document_in_setting(key: &str) -> Option<DocumentId> {
     }
 }
 
+/// Returns the mark that version 0.6.0 has in place of [`SERVICE_FENCE`](crate::document::SERVICE_FENCE).
+#[must_use]
+pub fn service_fence_mark() -> DocumentId {
+    DocumentKind::CopyMark.named("service_fence")
+}
+
+/// Returns the change that tells nodes of version 0.6.0 the scans of a workflow, newest first.
+#[must_use]
+pub fn scan_list(workflow: &ScheduleName, scans: impl Iterator<Item = JobId>) -> DocumentChange {
+    let id = DocumentKind::CopyMark.named(&format!("scans_{workflow}"));
+    let numbers: Vec<String> = scans.map(|id| id.0.to_string()).collect();
+    DocumentChange::put(id, numbers.join(" "), Some(Owner::Schedule(workflow.to_string())))
+}
+
 impl Token {
     fn in_old_form(&self) -> Option<LimitedToken> {
         let (mut token, queues) = (self.clone(), self.fields.queues()?.clone());
-        token.fields.retain(|field| !matches!(field, Field::Queues(_)));
+        token.fields.remove::<field::Queues>();
         Some(LimitedToken { token, queues })
     }
 }
@@ -50,7 +67,7 @@ impl TokenRow {
 
 impl From<LimitedToken> for Token {
     fn from(LimitedToken { mut token, queues }: LimitedToken) -> Self {
-        token.fields.set(Field::Queues(queues));
+        token.fields.set(field::Queues(queues));
         token
     }
 }

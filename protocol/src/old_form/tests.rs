@@ -16,12 +16,16 @@ fn old_payload() -> String {
     OLD_FILES.replace("HASH", &"ab".repeat(32)) + OLD_REST
 }
 
-fn fields() -> Fields<2> {
+fn fields<H: Holder>() -> Fields<H>
+where
+    field::Files: FieldOf<H>,
+    field::Sealed: FieldOf<H>,
+{
     let file = JobFile { path: "a ],\"b".into(), mode: 0o755, size: 3, sha256: FileHash([0xab; 32]) };
-    Fields::from_iter([Field::Files(vec![file]), Field::Sealed("relais-sealed:x".into())])
+    Fields::of(field::Files(vec![file])).with(field::Sealed("relais-sealed:x".into()))
 }
 
-fn spec(kind: &str, payload: &str, fields: Fields<2>) -> JobSpec {
+fn spec(kind: &str, payload: &str, fields: Fields<of::JobSpec>) -> JobSpec {
     let (queue, name) = (QueueName::default(), String::new());
     JobSpec { kind: kind.into(), queue, priority: 50, name, payload: payload.into(), options: None, fields }
 }
@@ -31,7 +35,7 @@ fn old_bytes(kind: &str, payload: &str, options: Option<JobOptions>) -> Vec<u8> 
     encode(FORMAT, &(kind, "default", 50_u8, "", payload, options))
 }
 
-fn order(kind: &str, payload: &str, fields: Fields<2>) -> StartOrder {
+fn order(kind: &str, payload: &str, fields: Fields<of::StartOrder>) -> StartOrder {
     let (job, fence, kind, payload, on_disconnect) =
         (JobId(1), Fence(2), kind.into(), payload.into(), OnDisconnect::Stop);
     StartOrder {
@@ -69,15 +73,16 @@ fn payloads_that_only_look_like_the_old_form_stay_as_they_are() {
 
 #[test]
 fn the_secret_of_a_webhook_has_both_forms_also_in_a_follow_up_job() {
-    let job = |secret: Option<&str>, field: Option<Field>| {
-        let webhook = Webhook { url: "u".into(), secret: secret.map(Into::into), fields: field.into_iter().collect() };
+    let job = |secret: Option<&str>, fields: Fields<of::Webhook>| {
+        let webhook = Webhook { url: "u".into(), secret: secret.map(Into::into), fields };
         let plain = spec("noop", "{}", Fields::default());
         let follows = plain.clone().with_options(JobOptions { notify: Some(webhook), ..JobOptions::default() });
         plain.with_options(JobOptions { on_complete: Some(Box::new(follows)), ..JobOptions::default() })
     };
-    let (named, sealed) = (Field::SecretName("db".into()), Field::Sealed("relais-sealed:x".into()));
-    for (text, field) in [("relais-secret:db", named), ("relais-sealed:x", sealed)] {
-        let (mut new, old) = (job(None, Some(field)), encode(FORMAT, &job(Some(text), None)));
+    let named = Fields::of(field::SecretName("db".into()));
+    let sealed = Fields::of(field::Sealed("relais-sealed:x".into()));
+    for (text, fields) in [("relais-secret:db", named), ("relais-sealed:x", sealed)] {
+        let (mut new, old) = (job(None, fields), encode(FORMAT, &job(Some(text), Fields::default())));
         new.use_old_form();
         assert_eq!((old[0], &encode(FORMAT, &new)), (FORMAT, &old));
         assert_eq!(decode(FORMAT, &old, 999), Ok(new));
@@ -87,7 +92,7 @@ fn the_secret_of_a_webhook_has_both_forms_also_in_a_follow_up_job() {
 #[test]
 fn an_old_order_has_the_limits_in_front_of_the_files() {
     let mut new = order("exec", PAYLOAD, fields());
-    new.fields.set(Field::Limits(LIMITED));
+    new.fields.set(field::Limits(LIMITED));
     assert_eq!(decode(FORMAT, &encode(FORMAT, &new), 999).as_ref(), Ok(&new));
     let old = encode(FORMAT, &order("exec", &(OLD_LIMITS.to_owned() + &old_payload()[1..]), Fields::default()));
     assert_eq!(decode(FORMAT, &old, 999), Ok(new));
@@ -100,7 +105,7 @@ fn the_input_of_an_attempt_is_read_in_both_forms() {
         fields,
         ..AttemptInput::default()
     };
-    let limits = || Fields::from_iter([Field::Limits(LIMITED)]);
+    let limits = || Fields::of(field::Limits(LIMITED));
     let old_copy = OLD_LIMITS.to_owned() + r#""command":["/proc/self/exe","__copy"],"stdin":"{\"Test\":1}"}"#;
     let (new, old) = (input(r#"{"Test":1}"#, limits()), input(&old_copy, Fields::default()));
     assert_eq!([old.in_new_form(COPY), new.clone().in_new_form(COPY)], [new.clone(), new]);
@@ -112,8 +117,8 @@ fn the_input_of_an_attempt_is_read_in_both_forms() {
 
 #[test]
 fn a_run_with_files_has_no_old_form() {
-    let files = || fields().iter().filter(|field| matches!(field, Field::Files(_))).cloned().collect();
-    let run = spec(crate::workflow::WORKFLOW, "{}", files());
+    let mut run = spec(crate::workflow::WORKFLOW, "{}", fields());
+    run.fields.remove::<field::Sealed>();
     let mut sent = run.clone();
     sent.use_old_form();
     assert_eq!(decode(FORMAT, &encode(FORMAT, &sent), 999), Ok(run));

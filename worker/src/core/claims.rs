@@ -2,6 +2,7 @@
 //! away.
 
 use relais_protocol::message::StartOrder;
+use relais_protocol::role::JobRole;
 use std::collections::BTreeSet;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -15,5 +16,7 @@ pub(super) enum Claim {
 pub(super) fn claims_of(order: &StartOrder) -> BTreeSet<Claim> {
     let units = order.fields.units().into_iter().flatten();
     let units = units.flat_map(|(name, units)| units.iter().map(|unit| Claim::Unit(name.clone(), unit.clone())));
-    units.chain(order.fields.instance().map(|own| Claim::Instance(own.service.clone(), own.number))).collect()
+    units
+        .chain(JobRole::of_order(&order.fields).instance().map(|own| Claim::Instance(own.service.clone(), own.number)))
+        .collect()
 }

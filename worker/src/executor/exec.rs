@@ -41,6 +41,7 @@ use nix::sys::signal::Signal;
 use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
 use relais_protocol::file::JobFile;
 use relais_protocol::job::ErrorKind;
+use relais_protocol::role::JobRole;
 use status::{Cause, ended_by_stop_signal, killed_processes, not_prepared, status_of};
 use std::os::fd::OwnedFd;
 use std::pin::pin;
@@ -287,7 +288,7 @@ impl Exec {
         inside: Option<Vec<String>>,
     ) -> Option<HealthWatch<'a>> {
         Some(HealthWatch {
-            instance: task.fields.instance()?,
+            instance: JobRole::of_order(&task.fields).instance()?,
             attempt: (task.job, task.fence),
             surroundings: Surroundings::of(start, inside.unwrap_or_default()),
             spawner: &self.spawner,
@@ -297,7 +298,9 @@ impl Exec {
 
     /// Stores the files that a step keeps. Only then has it succeeded.
     async fn keep_files(&self, task: &Task, files: &Arc<AttemptFiles>) -> Result<(), AttemptStatus> {
-        let Some(paths) = task.fields.step().map(|step| step.keep.clone()).filter(|paths| !paths.is_empty()) else {
+        let Some(paths) =
+            JobRole::of_order(&task.fields).step().map(|step| step.keep.clone()).filter(|paths| !paths.is_empty())
+        else {
             return Ok(());
         };
         let files = Arc::clone(files);
@@ -470,7 +473,7 @@ async fn clean_up(
             status.result = result.filter(|_| status.outcome == Outcome::Succeeded || status.outcome == Outcome::Failed)
         }
         // Later steps would go on without the result.
-        Err(error) if task.fields.step().is_some() && status.outcome == Outcome::Succeeded => {
+        Err(error) if JobRole::of_order(&task.fields).step().is_some() && status.outcome == Outcome::Succeeded => {
             (status.outcome, status.error) =
                 (Outcome::Failed, Some((ErrorKind::Worker, format!("its result file: {error}"))));
         }

@@ -10,6 +10,7 @@ use relais_protocol::job::ErrorKind;
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::lease::PROGRESS_BYTES_MAX;
 use relais_protocol::message::AttemptInput;
+use relais_protocol::role::JobRole;
 use relais_protocol::secret::{Plaintext, references};
 use relais_protocol::spec::COPY;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> R
     let is_sealed =
         task.kind == COPY || task.fields.sealed().is_some() || !references(&task.kind, &task.payload).is_empty();
     let may_resume =
-        task.attempt > 1 && task.fields.instance().is_none() && !matches!(task.kind.as_str(), "noop" | "http");
+        task.attempt > 1 && JobRole::of_order(&task.fields).resumes() && !matches!(task.kind.as_str(), "noop" | "http");
     if !is_sealed && !may_resume {
         return Ok(AttemptInput::default());
     }
@@ -119,7 +120,7 @@ pub(super) async fn run(
         task.progress = Some(Arc::new(move |text| sink(masked_progress(&mask, &text))));
     }
     task.payload = payload.map_or(task.payload, |opened| opened.0);
-    task.fields.extend(fields.iter().cloned());
+    task.fields.inherit(&fields);
     if let Some(mask) = &mask {
         task.output.mask(mask.clone());
     }

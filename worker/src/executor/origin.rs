@@ -1,9 +1,10 @@
 //! Environment variables about the origin of a job: its schedule, its place in an array, the jobs that it follows, and
 //! the trace context of its submit.
 
-use relais_protocol::fields::Fields;
+use relais_protocol::fields::{Fields, of};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::Origin;
 use relais_protocol::trace::Trace;
 use relais_protocol::units::GPU;
@@ -48,12 +49,13 @@ pub fn env_vars(job: JobId, origin: Option<&Origin>, traced: Option<&str>) -> Ve
 }
 
 /// Returns the variables for the run, the step and the parents in the fields of an order.
-pub(super) fn field_vars(fields: &Fields<2>) -> impl Iterator<Item = (String, String)> {
-    let of_step = fields
+pub(super) fn field_vars(fields: &Fields<of::StartOrder>) -> impl Iterator<Item = (String, String)> {
+    let role = JobRole::of_order(fields);
+    let of_step = role
         .step()
         .into_iter()
         .flat_map(|step| [("RELAIS_RUN_ID", step.run.id.to_string()), ("RELAIS_STEP", step.name.clone())]);
-    let runs = [("RELAIS_SCHEDULE", fields.run()), ("RELAIS_WORKFLOW", fields.step().map(|step| &step.run))];
+    let runs = [("RELAIS_SCHEDULE", role.scheduled()), ("RELAIS_WORKFLOW", role.step().map(|step| &step.run))];
     let of_run = runs.into_iter().filter_map(|(name, run)| Some((name, run?))).flat_map(|(name, run)| {
         let date = run.time.in_zone(&run.time_zone).date().to_string();
         [(name, run.schedule.clone()), ("RELAIS_TIME", run.time.rfc3339()), ("RELAIS_DATE", date)]
@@ -66,13 +68,13 @@ pub(super) fn field_vars(fields: &Fields<2>) -> impl Iterator<Item = (String, St
 }
 
 /// Returns the variables for the units and the instance in the fields of an order.
-pub(super) fn unit_and_instance_vars(fields: &Fields<2>) -> Vec<(String, String)> {
+pub(super) fn unit_and_instance_vars(fields: &Fields<of::StartOrder>) -> Vec<(String, String)> {
     let mut all = Vec::new();
     for (name, units) in fields.units().into_iter().flatten() {
         all.push((format!("RELAIS_RESOURCE_{}", name.to_ascii_uppercase()), units.join(",")));
         all.extend((name == GPU).then(|| (VISIBLE_GPUS.to_owned(), units.join(","))));
     }
-    if let Some(instance) = fields.instance() {
+    if let JobRole::Instance(instance) = JobRole::of_order(fields) {
         all.push(("RELAIS_SERVICE".to_owned(), instance.service.clone()));
         all.push(("RELAIS_INSTANCE".to_owned(), instance.number.to_string()));
         all.extend(instance.of.port.map(|port| ("RELAIS_PORT".to_owned(), port.to_string())));

@@ -4,7 +4,7 @@ use super::node::{Node, clock, until};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::file::FileHash;
 use relais_protocol::job::ErrorKind;
 use relais_worker::executor::{AttemptResult, Exec, FileStore, Outcome, clear_work_folder};
@@ -307,7 +307,7 @@ async fn files_of_a_job_are_in_its_folder() {
         let files = json!([{"path": "a/b", "mode": "0640", "size": 3, "sha256": sha256},
             {"path": "empty", "mode": "0644", "size": 0, "sha256": "0".repeat(64)}]);
         let mut task = node.shell("cat a/b empty; stat -c %a a/b");
-        task.fields.set(Field::Files(serde_json::from_value(files).unwrap()));
+        task.fields.set(field::Files(serde_json::from_value(files).unwrap()));
         task
     };
     let ended = node.run(task(known)).await;

@@ -1,7 +1,7 @@
 //! Tests of limits and users: a job can't use more than it has reserved, and has the rights of the user that it names.
 
 use super::node::{Node, clock, is_alive, pids, until};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::limits::Limits;
 use relais_worker::control_groups::ControlGroups;
@@ -25,7 +25,7 @@ fn limiting() -> Node {
 /// Returns the task of a shell script with limits.
 fn within(node: &Node, memory_mib: u64, cpu_millis: u32, script: &str) -> Task {
     let mut task = node.shell(script);
-    task.fields.set(Field::Limits(Limits { memory_bytes: memory_mib << 20, cpu_millis }));
+    task.fields.set(field::Limits(Limits { memory_bytes: memory_mib << 20, cpu_millis }));
     task
 }
 

@@ -3,7 +3,7 @@
 use super::node::{Node, is_alive, pids, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::job::ErrorKind;
 use relais_worker::executor::{AttemptResult, Outcome, StopReason};
 use serde_json::json;
@@ -51,7 +51,7 @@ async fn the_grace_of_a_job_replaces_that_of_the_node() {
         let on_term = if of_job > 0 { "sleep 0.2; exit 7" } else { "" };
         let mut task =
             node.shell(&format!("trap '{on_term}' TERM; : > {}; while :; do sleep 0.02; done", ready.display()));
-        task.fields.set(Field::Grace(of_job));
+        task.fields.set(field::Grace(of_job));
         let ended = node.time_out(task, || ready.exists()).await;
         assert_eq!((ended.outcome, (ended.exit_code, ended.signal)), (Outcome::TimedOut, exit));
     }

@@ -14,7 +14,7 @@
 use crate::ledger::{Event, Ledger};
 use crate::timetable::Timetable;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::history::Stamp;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{CATCH_UP_MAX, DueSchedule, FiringLog, Missed, ScheduleName, ScheduleRow};
@@ -106,7 +106,7 @@ impl ActiveSchedule {
     fn finish_missed(&mut self, name: &ScheduleName, records: &mut Vec<Record>) {
         let late = std::mem::take(&mut self.late);
         if let Some((scheduled_at, count)) = late.dropped {
-            let fields = late.first.filter(|_| self.tells_first).map(Field::Time).into_iter().collect();
+            let fields = late.first.filter(|_| self.tells_first).map(field::Time).into_iter().collect();
             records
                 .push(Record::ScheduleMissed(Box::new(DueSchedule { fields, ..self.fire(name, scheduled_at) }), count));
         }

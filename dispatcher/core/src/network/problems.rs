@@ -170,7 +170,7 @@ impl LastingProblems {
 mod tests {
     use super::*;
     use crate::network::links::tests::{connected, link};
-    use relais_protocol::fields::Field;
+    use relais_protocol::fields::field;
     use relais_protocol::ids::Incarnation;
     use relais_protocol::network::Link;
     use relais_protocol::node::NodeState;
@@ -223,7 +223,7 @@ mod tests {
         let mut rows = rows(2);
         assert_eq!(problems(&links, &rows, &[NodeId(1)].into()), [Problem::NotDialled(NodeId(2), NodeId(1))].into());
 
-        rows[1].fields.set(Field::WorkerOnly(()));
+        rows[1].fields.set(field::WorkerOnly(()));
         assert_eq!(problems(&links, &rows, &[NodeId(1)].into()), [].into());
     }
 

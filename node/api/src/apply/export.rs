@@ -7,6 +7,7 @@ use crate::schedules::view::SettingsView;
 use crate::{Api, definitions, queues, read, schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use relais_protocol::definition::Definition;
 use relais_protocol::file::pieces_of;
 use relais_protocol::queue::QueueConfig;
 use relais_protocol::schedule::Schedule;
@@ -60,15 +61,15 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
             schedules.filter(|schedule| is_wanted(schedule.fields.project())).cloned().collect();
         drop(ledger);
         for schedule in schedules {
-            export.documents.extend(match schedule.job.fields.workflow() {
-                Some(version) => Workflow::stored_text(&backend.ledger(), version)
+            export.documents.extend(match schedule.definition() {
+                Definition::Workflow { version, .. } => Workflow::stored_text(&backend.ledger(), version)
                     .and_then(|text| serde_json::from_slice(&text).ok()),
-                None if schedule.fields.service().is_some() => document(
+                Definition::Service(_) => document(
                     Kind::Service,
                     schedule.name.as_str(),
                     &crate::services::view::definition(&schedule).to_string(),
                 ),
-                None => document(
+                Definition::Schedule => document(
                     Kind::Schedule,
                     schedule.name.as_str(),
                     &serde_json::to_string(&SettingsView::of(&schedule)).unwrap_or_default(),

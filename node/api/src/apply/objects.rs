@@ -10,11 +10,12 @@ use crate::schedules::edit;
 use crate::schedules::view::{SettingsView, warnings_of};
 use crate::{Api, auth, queue_access, queues, services, workflows};
 use relais_core::ledger::Ledger;
+use relais_protocol::definition::Definition;
 use relais_protocol::document::{DOCUMENTS_MAX, DocumentChange, DocumentKind};
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{FieldOf, Fields, Holder, field, of};
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
 use relais_protocol::record::{Record, Refusal};
-use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName, ScheduleSet};
+use relais_protocol::schedule::{DefinitionKind, SCHEDULES_MAX, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::spec::QueueName;
 use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
@@ -58,7 +59,11 @@ impl Kind {
     }
 
     pub(super) fn of(schedule: &Schedule) -> Self {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == schedule.kind()).unwrap_or(Self::Schedule)
+        match schedule.kind() {
+            DefinitionKind::Schedule => Self::Schedule,
+            DefinitionKind::Workflow => Self::Workflow,
+            DefinitionKind::Service => Self::Service,
+        }
     }
 }
 
@@ -93,16 +98,21 @@ pub(super) struct Planner<'a> {
 }
 
 /// Returns what a response shows of an object, with its project.
-fn shown<const LAYOUT: u8>(value: &Json, fields: &Fields<LAYOUT>) -> Json {
+fn shown<H: Holder>(value: &Json, fields: &Fields<H>) -> Json
+where
+    field::Project: FieldOf<H>,
+{
     value.with("project", Json::of(&fields.project()))
 }
 
 fn shown_schedule(ledger: &Ledger, schedule: &Schedule, text: Option<&str>) -> Json {
-    let stored = || Workflow::stored_text(ledger, schedule.job.fields.workflow()?);
-    let value = match text.map(|text| text.as_bytes().to_vec()).or_else(stored) {
-        Some(text) => serde_json::from_slice(&text).unwrap_or_default(),
-        None if schedule.fields.service().is_some() => Json::of(&services::view::definition(schedule)),
-        None => Json::of(&SettingsView::of(schedule)),
+    let value = match schedule.definition() {
+        Definition::Schedule => Json::of(&SettingsView::of(schedule)),
+        Definition::Service(_) => Json::of(&services::view::definition(schedule)),
+        Definition::Workflow { version, .. } => {
+            let text = text.map(|text| text.as_bytes().to_vec()).or_else(|| Workflow::stored_text(ledger, version));
+            text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+        }
     };
     shown(&value, &schedule.fields)
 }
@@ -117,18 +127,17 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the field with the project that an object gets. Without a project, it keeps the one that it has.
-    fn project_for<const LAYOUT: u8>(
-        &self,
-        kind: Kind,
-        before: Option<&Fields<LAYOUT>>,
-    ) -> Result<Option<Field>, Problem> {
+    fn project_for<H: Holder>(&self, kind: Kind, before: Option<&Fields<H>>) -> Result<Option<field::Project>, Problem>
+    where
+        field::Project: FieldOf<H>,
+    {
         match (before.and_then(Fields::project), &self.project) {
             (Some(owner), Some(own)) if owner != own => {
                 let detail =
                     format!("belongs to the project `{owner}`; remove it from there first, or choose another name");
                 Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", kind.as_str()), detail))
             }
-            (owner, own) => Ok(own.as_ref().or(owner).cloned().map(Field::Project)),
+            (owner, own) => Ok(own.as_ref().or(owner).cloned().map(field::Project)),
         }
     }
 
@@ -178,7 +187,8 @@ impl<'a> Planner<'a> {
         let after = definitions::plan(self.api, &id, body.as_bytes())?;
         let ledger = self.api.backend.ledger();
         let stored = ledger.document(&id);
-        let fields: Fields<3> = self.project_for(kind, stored.map(|(row, _)| &row.fields))?.into_iter().collect();
+        let fields: Fields<of::DocumentChange> =
+            self.project_for(kind, stored.map(|(row, _)| &row.fields))?.into_iter().collect();
         let before = stored.map(|(row, before)| shown(&Json::of(&definitions::shown(before)), &row.fields));
         let now = shown(&Json::of(&definitions::shown(&after)), &fields);
         let change =
@@ -247,8 +257,7 @@ impl<'a> Planner<'a> {
     }
 
     async fn service(&self, name: &str, body: &str) -> Result<Object, NotRestored> {
-        ScheduleName::parse(name)
-            .map_err(|why| Problem::invalid_field("/service", why.replace("schedule", "service")))?;
+        ScheduleName::parse_as(DefinitionKind::Service, name).map_err(|why| Problem::invalid_field("/service", why))?;
         let (checked, before) =
             services::edit::check(self.api, &self.request.caller, (name, body), &self.planned).await?;
         let ValidSchedule { set: ScheduleSet { mut schedule, .. }, files, warnings } = checked;
@@ -317,9 +326,7 @@ impl<'a> Planner<'a> {
     pub(super) fn check_totals(&self, objects: &[Object]) -> Result<(), Problem> {
         let ledger = self.api.backend.ledger();
         let change = |object: &Object| match object.record.as_ref().filter(|_| object.kind == Kind::Service)? {
-            Record::ScheduleSet(set) => {
-                Some((object.name.clone(), set.schedule.fields.service().map(|own| (**own).clone())))
-            }
+            Record::ScheduleSet(set) => Some((object.name.clone(), set.schedule.definition().service().cloned())),
             _ => Some((object.name.clone(), None)),
         };
         services::edit::check_with(&ledger, &objects.iter().filter_map(change).collect())?;

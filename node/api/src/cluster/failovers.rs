@@ -80,8 +80,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 fn views(ledger: &Ledger, caller: &Caller) -> Vec<FailoverView> {
     let names = NodeNames::of(ledger);
-    let is_shown =
-        |id| !caller.is_limited() || ledger.job(id).is_some_and(|job| caller.may_use(job.spec.queue.as_str()));
+    let is_shown = |id| !caller.is_limited() || ledger.job(id).is_some_and(|job| caller.may_use_job(&job.spec));
     ledger.failovers().rev().map(|one| view(one, ledger.failover_report(one.epoch), &names, &is_shown)).collect()
 }
 

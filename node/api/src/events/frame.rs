@@ -8,7 +8,7 @@ use bytes::Bytes;
 use relais_core::ledger::{Event, Ledger};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::node::NodeState;
-use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::queue::QueuePattern;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -76,16 +76,16 @@ pub(crate) fn all_of(entry: &Entry, ledger: &Ledger) -> Vec<EncodedEvent> {
 /// Returns whether an event is about a job, group or schedule of these queues, or about none. It is unknown where deleted
 /// ones were, so their events are not shown.
 pub(crate) fn is_of_queues(event: &Event, ledger: &Ledger, queues: &[QueuePattern]) -> bool {
-    let queue = match event {
+    let is_open = match event {
         Event::State { job, .. }
         | Event::Started { job, .. }
         | Event::CancelRequested { job, .. }
         | Event::AttemptLost { job, .. }
         | Event::Run { run: job, .. }
         | Event::ServiceMoved { job, .. }
-        | Event::Forgotten(job) => ledger.job(*job).map(|job| job.spec.queue.clone()),
-        Event::Schedule(name) => ledger.schedule(name).map(|(row, _)| row.schedule.job.queue.clone()),
-        Event::Group(group) => ledger.group_spec(*group).map(|spec| spec.spec.queue),
+        | Event::Forgotten(job) => ledger.job(*job).map(|job| job.spec.is_open_to(queues)),
+        Event::Schedule(name) => ledger.schedule(name).map(|(row, _)| row.schedule.job.is_open_to(queues)),
+        Event::Group(group) => ledger.group_spec(*group).map(|spec| spec.spec.is_open_to(queues)),
         Event::Node(_)
         | Event::NodeRemoved(_)
         | Event::Promoted { .. }
@@ -94,7 +94,7 @@ pub(crate) fn is_of_queues(event: &Event, ledger: &Ledger, queues: &[QueuePatter
         | Event::Loaded
         | Event::ClockCorrected(_) => return true,
     };
-    queue.is_some_and(|queue| selects(queues, queue.as_str()))
+    is_open == Some(true)
 }
 
 /// Encodes the event that tells a client that it has missed events.

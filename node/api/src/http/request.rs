@@ -85,9 +85,8 @@ impl Caller {
     }
 
     /// Returns whether the caller may use the queue of a job, and for a run also those of all its steps.
-    pub(crate) fn may_use_all(&self, spec: &JobSpec) -> bool {
-        self.may_use(spec.queue.as_str())
-            && spec.fields.queues().into_iter().flatten().all(|queue| self.may_use(queue.as_str()))
+    pub(crate) fn may_use_job(&self, spec: &JobSpec) -> bool {
+        spec.is_open_to(&self.details.queues)
     }
 }
 

@@ -11,39 +11,44 @@ use crate::jobs::retry::{Candidate, RetryBody, with_dependents};
 use crate::jobs::{CancelBody, FILTER_PARAMETERS, each_match, filter};
 use crate::read::{self, NodeNames};
 use crate::{Api, audit};
+use relais_core::ledger::JobFilter;
 use relais_protocol::ids::JobId;
+use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal};
+use relais_protocol::role::rules::BulkAction;
 use relais_protocol::state::StateName;
 use relais_spec::json;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The number of jobs that one journal entry changes.
 const JOBS_AN_ENTRY: usize = 1_000;
 
-/// The action for each job.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BulkAction {
-    Cancel,
-    Retry,
+/// Returns the job states in which an action is possible.
+fn states_for(action: BulkAction) -> Vec<StateName> {
+    let fits = |state: &StateName| match action {
+        BulkAction::Cancel => !state.is_terminal(),
+        BulkAction::Retry => state.is_terminal() && *state != StateName::Succeeded,
+    };
+    StateName::ALL.into_iter().filter(fits).collect()
 }
 
-impl BulkAction {
-    /// The job states in which the action is possible.
-    fn states(self) -> Vec<StateName> {
-        let fits = |state: &StateName| match self {
-            Self::Cancel => !state.is_terminal(),
-            Self::Retry => state.is_terminal() && *state != StateName::Succeeded,
-        };
-        StateName::ALL.into_iter().filter(fits).collect()
-    }
+/// Jobs of one role that match the filter, but that a filter does not change.
+#[derive(Serialize, ToSchema)]
+struct LeftOut {
+    /// `run`, `step`, `approval`, `instance` or `scan`.
+    role: &'static str,
+    count: usize,
+    /// Says why, or what to do instead.
+    reason: &'static str,
 }
 
 /// The outcome of a change of many jobs.
 #[derive(Serialize, Default, ToSchema)]
 #[schema(as = BulkResult)]
 pub(crate) struct BulkOutcome {
-    /// Jobs that matched the filter.
+    /// Jobs that matched the filter, without those in `left_out`.
     matched: usize,
     /// Jobs that were cancelled, are being stopped, or were queued again.
     changed: usize,
@@ -53,6 +58,10 @@ pub(crate) struct BulkOutcome {
     #[schema(required = false)]
     #[serde(skip_serializing_if = "is_zero")]
     dependents: usize,
+    /// The parts of workflows and services that stay as they are. Missing if there are none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    left_out: Vec<LeftOut>,
     dry_run: bool,
 }
 
@@ -84,11 +93,11 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     let names = NodeNames::of(&api.backend.ledger());
     let mut filter = filter(request, &names)?;
     if filter.states.is_empty() {
-        filter.states = action.states();
+        filter.states = states_for(action);
     }
-    let mut jobs = Vec::new();
-    each_match(api, &filter, |job| jobs.push(Candidate::selected(job))).await?;
-    let mut outcome = BulkOutcome { matched: jobs.len(), dry_run, ..BulkOutcome::default() };
+
+    let (mut jobs, left_out) = select(api, &filter, action).await?;
+    let mut outcome = BulkOutcome { matched: jobs.len(), left_out, dry_run, ..BulkOutcome::default() };
     match action {
         BulkAction::Cancel => jobs.reverse(),
         BulkAction::Retry => jobs = with_dependents(api, &request.caller, jobs).await?,
@@ -109,6 +118,22 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
         }
     }
     Response::json(&outcome)
+}
+
+/// Returns the matching jobs that the action changes, newest first, and counts the others.
+async fn select(api: &Api, filter: &JobFilter, action: BulkAction) -> Result<(Vec<Candidate>, Vec<LeftOut>), Problem> {
+    let mut jobs = Vec::new();
+    let mut left_out = BTreeMap::new();
+    let sort = |job: &Job| match job.role().left_out_of(action) {
+        None => jobs.push(Candidate::selected(job)),
+        Some(reason) => {
+            let role = job.role().as_str();
+            left_out.entry(role).or_insert(LeftOut { role, count: 0, reason }).count += 1;
+        }
+    };
+
+    each_match(api, filter, sort).await?;
+    Ok((jobs, left_out.into_values().collect()))
 }
 
 fn count(jobs: &[Candidate], outcomes: &[Outcome], total: &mut BulkOutcome) -> Result<(), Problem> {

@@ -12,6 +12,8 @@ use crate::jobs::members::{self, is_same, merged};
 use crate::jobs::submit::submit_spec;
 use crate::jobs::view::{JobTemplateView, has_shards};
 use crate::{Api, read};
+use relais_protocol::record::Refusal;
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
 use relais_spec::json;
@@ -29,13 +31,15 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     let changes = if request.body.is_empty() { "{}".into() } else { String::from_utf8_lossy(&request.body) };
     let freshness = read::refresh(api, false).await;
     let (job, _) = read::find_job(api, text, freshness)?;
-    if job.spec.takes_no_slot() {
-        let detail = "a run or an approval can't be cloned; start a new run with `relais run`";
-        return Err(Problem::new(ProblemKind::Conflict, detail));
+    match job.role() {
+        JobRole::Plain(_) | JobRole::Step(_) | JobRole::Scan(_) => {}
+        JobRole::Run(_) | JobRole::Approval(_) => {
+            let detail = "a run or an approval can't be cloned; start a new run with `relais run`";
+            return Err(Problem::new(ProblemKind::Conflict, detail));
+        }
+        JobRole::Instance(instance) => return Err(Refusal::PartOfService(instance.service.clone()).into()),
     }
-    if let Some(instance) = job.spec.fields.instance() {
-        return Err(relais_protocol::record::Refusal::PartOfService(instance.service.clone()).into());
-    }
+
     let shown = template(&job.spec)?;
     let kind = members::of(&changes).and_then(|changes| changes.get("kind").copied());
     let merges_payload = MERGED_KINDS.contains(&job.spec.kind.as_str())

@@ -9,6 +9,7 @@ use crate::read::{self, NodeNames};
 use crate::schema::{self, Id, Time};
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::{Attempt, Job};
+use relais_protocol::role::rules::Repeat;
 use relais_protocol::spec::RetryPolicy;
 use relais_protocol::state::{JobState, StateName};
 use serde::Serialize;
@@ -41,7 +42,7 @@ pub(crate) async fn explain(api: &Api, request: &Request, text: &str) -> Handler
     let (job, names) = read::find_job(api, text, freshness)?;
     let why = explanation(api, &job, &names) + &crate::workers::why_none_takes(api, &job).await + never_retried(&job);
     let ledger = api.backend.ledger();
-    let is_part = job.spec.fields.step().is_some() || job.spec.fields.instance().is_some();
+    let is_part = matches!(job.role().repeat(), Repeat::WithRun(_) | Repeat::ByService(_));
     let is_unsuccessful = job.state.is_terminal() && job.state != JobState::Succeeded;
     let explanation = Explanation {
         id: Id(job.id),
@@ -67,35 +68,47 @@ fn never_retried(job: &Job) -> &'static str {
         StateName::Failed => job.failures > 0,
         state => !state.is_terminal() && *own != single,
     };
-    if matters && own.max_attempts == 1 && job.spec.fields.instance().is_none() {
+    if matters && own.max_attempts == 1 && !matches!(job.role().repeat(), Repeat::ByService(_)) {
         "; it is not retried, because `retry.max_attempts` is 1"
     } else {
         ""
     }
 }
 
+/// Explains the states that mean something else for this role than for a plain job.
+fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
+    let state = job.state.name();
+    let error = message(job).unwrap_or_default();
+    match job.role() {
+        JobRole::Plain(_) | JobRole::Scan(_) => None,
+        JobRole::Run(_) => match state {
+            StateName::Running => Some(format!("it waits for its steps; `relais runs show {}` lists them", job.id)),
+            StateName::Succeeded => Some("all its steps have ended as they should".to_owned()),
+            StateName::Failed => Some(format!("{error}; to continue the run, use `relais retry {}`", job.id)),
+            StateName::Cancelled => Some(error.to_owned()),
+            _ => None,
+        },
+        JobRole::Approval(_) => match state {
+            StateName::Running => Some("it waits for `relais approve` or `relais reject`".to_owned()),
+            StateName::Succeeded => Some("it was approved".to_owned()),
+            StateName::Failed | StateName::Cancelled => Some(error.to_owned()),
+            _ => None,
+        },
+        JobRole::Step(_) => {
+            let never_ran = job.attempts.is_empty() && matches!(state, StateName::Failed | StateName::Cancelled);
+            never_ran.then(|| error.to_owned())
+        }
+        JobRole::Instance(_) => (state == StateName::Failed)
+            .then(|| format!("{}; its service starts the next job itself", last_end(job, names))),
+    }
+}
+
 fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
-    let is_run = job.spec.fields.workflow().is_some();
+    if let Some(explanation) = explanation_of_role(job, names) {
+        return explanation;
+    }
+
     match job.state {
-        JobState::Failed if job.spec.fields.instance().is_some() => {
-            format!("{}; its service starts the next job itself", last_end(job, names))
-        }
-        JobState::Running { .. } if is_run => {
-            format!("it waits for its steps; `relais runs show {}` lists them", job.id)
-        }
-        JobState::Running { .. } if job.spec.takes_no_slot() => {
-            "it waits for `relais approve` or `relais reject`".to_owned()
-        }
-        JobState::Succeeded if is_run => "all its steps have ended as they should".to_owned(),
-        JobState::Succeeded if job.spec.takes_no_slot() => "it was approved".to_owned(),
-        JobState::Failed if is_run => {
-            format!("{}; to continue the run, use `relais retry {}`", message(job).unwrap_or_default(), job.id)
-        }
-        JobState::Failed | JobState::Cancelled
-            if job.spec.takes_no_slot() || job.spec.fields.step().is_some() && job.attempts.is_empty() =>
-        {
-            message(job).unwrap_or_default().to_owned()
-        }
         JobState::Scheduled { at } => format!("it starts at {at} at the earliest"),
         JobState::Queued => api.backend.ledger().explain_waiting(job),
         JobState::Running { node: NodeId::EXTERNAL_WORKER, .. } => {
@@ -155,8 +168,7 @@ fn counts(job: &Job) -> String {
 }
 
 fn how_it_failed(job: &Job, names: &NodeNames) -> String {
-    let again =
-        format!("to run it again, use `relais retry {}`", job.spec.fields.step().map_or(job.id, |step| step.run.id));
+    let again = format!("to run it again, use `relais retry {}`", job.role().step().map_or(job.id, |step| step.run.id));
     let policy = &job.spec.options().retry;
     if job.ended_by.is_none() {
         // No single attempt ended the job: too many were lost.

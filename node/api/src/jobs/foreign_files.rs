@@ -23,7 +23,7 @@ pub(super) async fn foreign_files(api: &Api, files: &[NewFile]) -> Result<BTreeS
         return Ok(foreign);
     }
     let mut has_found_all = |spec: &JobSpec| {
-        let own = spec.with_follow_up().filter(|spec| caller.may_use_all(spec));
+        let own = spec.with_follow_up().filter(|spec| caller.may_use_job(spec));
         for file in own.flat_map(JobSpec::files).filter(|file| file.size > 0) {
             foreign.remove(&file.sha256);
         }

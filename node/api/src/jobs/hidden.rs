@@ -9,7 +9,7 @@ use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
 use crate::jobs::members::{self, Members, find, is_same};
 use crate::{Api, audit, forwarding};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::json_text::{self, Token};
 use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, replaced, without_passwords};
 use relais_protocol::secret::{Plaintext, SealedFor, with_opened};
@@ -90,8 +90,7 @@ impl From<Problem> for NotRestored {
 
 /// Returns whether a stored job is the same as one that is not sealed yet.
 pub(crate) async fn is_same_job(api: &Api, stored: &JobSpec, new: &JobSpec) -> Result<bool, NotRestored> {
-    let (mut opened, is_shown) =
-        (stored.clone(), |field: &Field| !matches!(field, Field::Sealed(_) | Field::OldForm(())));
+    let mut opened = stored.clone();
     let mut next = Some((&mut opened, new));
     while let Some((spec, new)) = next {
         match real_value(api, spec, "payload").await {
@@ -99,13 +98,14 @@ pub(crate) async fn is_same_job(api: &Api, stored: &JobSpec, new: &JobSpec) -> R
             Err(NotRestored::NoKeys) => return Err(NotRestored::NoKeys),
             _ => return Ok(false),
         }
-        spec.fields.retain(is_shown);
+        spec.fields.remove::<field::Sealed>();
+        spec.fields.remove::<field::OldForm>();
         let Some(options) = spec.options.as_deref_mut() else { break };
         if let Some(webhook) = &mut options.notify
             && let Some(sealed) = webhook.fields.sealed()
         {
             webhook.secret = Some(open(api, sealed).await?.0);
-            webhook.fields.retain(is_shown);
+            webhook.fields.remove::<field::Sealed>();
         }
         next = options.on_complete.as_deref_mut().zip(new.options().on_complete.as_deref());
     }

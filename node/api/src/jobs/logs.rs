@@ -21,6 +21,7 @@ use futures::{StreamExt, stream};
 use relais_host::failure::OutputFailed;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, Job};
+use relais_protocol::role::JobRole;
 use relais_protocol::time::UnixMs;
 use relais_worker::output::{Chunk, Position, Start, Stream, View};
 use std::io;
@@ -182,7 +183,7 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
     let wants_events = wants_events(request, follows)?;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
-    if job.spec.fields.workflow().is_some() {
+    if matches!(job.role(), JobRole::Run(_)) {
         let detail = format!("a run has no output of its own; GET /v1/runs/{} has the jobs of its steps", job.id);
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }

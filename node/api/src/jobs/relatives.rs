@@ -40,11 +40,7 @@ fn describe(ledger: &Ledger, caller: &Caller, ids: impl Iterator<Item = JobId>) 
             Some(job) => (job.spec, job.state.name()),
             None => (ledger.group_spec(GroupId::of(id))?.spec.into(), ledger.state_of_work(id)?),
         };
-        caller.may_use(spec.queue.as_str()).then(|| Relative {
-            id: Id(id),
-            name: spec.name.clone(),
-            state: state.as_str(),
-        })
+        caller.may_use_job(&spec).then(|| Relative { id: Id(id), name: spec.name.clone(), state: state.as_str() })
     };
     ids.take(LISTED_MAX).filter_map(relative).collect()
 }

@@ -9,7 +9,7 @@ use crate::jobs::view::JobView;
 use crate::{Api, read};
 use actix_web::http::StatusCode;
 use relais_core::ledger::JobFilter;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
@@ -36,7 +36,7 @@ impl RetryBody {
         if json::read_optional::<Self>(body)?.from_start != Some(true) {
             return Ok(Record::retry);
         }
-        Ok(|job| Record::Retry { job, fields: [Field::FromStart(())].into_iter().collect() })
+        Ok(|job| Record::Retry { job, fields: Fields::of(field::FromStart(())) })
     }
 }
 

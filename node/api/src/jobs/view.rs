@@ -14,6 +14,7 @@ use relais_core::ledger::Ledger;
 use relais_protocol::group::GroupId;
 use relais_protocol::job::{Attempt, Ending, Job, JobError};
 use relais_protocol::message::AttemptInput;
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::{Dependency, Origin, StartTime};
 use relais_protocol::state::JobState;
 use relais_spec::Warning;
@@ -286,11 +287,11 @@ impl<'a> JobView<'a> {
             idempotency_key: options.idempotency_key.as_deref(),
             depends_on: options.depends_on.iter().map(dependency).collect(),
             alert: AlertRuleView::of(&job.spec.fields),
-            run: job.spec.fields.workflow().map(|_| job.id).or(job.spec.fields.step().map(|step| step.run.id)).map(Id),
-            step: job.spec.fields.step().map(|step| step.name.as_str()),
-            service: job.spec.fields.instance().map(|instance| instance.service.as_str()),
+            run: job.workflow_run_id().map(Id),
+            step: job.role().step().map(|step| step.name.as_str()),
+            service: job.role().instance().map(|instance| instance.service.as_str()),
             units: last.and_then(|last| last.fields.units()),
-            schedule: job.schedule().filter(|_| job.spec.fields.workflow().is_none()),
+            schedule: if let JobRole::Plain(_) = job.role() { job.schedule() } else { None },
             scheduled_at: job.spec.run().map(|run| Time(run.time)),
             group: matches!(options.origin, Some(Origin::Member { .. })).then(|| Id(GroupId::of(job.id).as_job())),
             array: options.origin.as_ref().and_then(ArrayView::of),

@@ -89,7 +89,7 @@ impl RawReport {
         let (job, fence) = reports::check_id(&self.lease_id)?;
         if caller.is_limited() {
             let found = api.backend.ledger().job(job).ok_or_else(|| reports::lease_ended(job, fence))?;
-            if !caller.may_use(found.spec.queue.as_str()) {
+            if !caller.may_use_job(&found.spec) {
                 return Err(queue_access::refused(caller));
             }
         }

@@ -3,7 +3,7 @@
 use crate::commit::{commit_all, unexpected_reply};
 use crate::http::problem::Problem;
 use crate::{Api, read};
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
@@ -86,7 +86,7 @@ pub(super) async fn save_checkpoint(api: &Api, job: JobId, fence: Fence, text: O
     if let Some(unmasked) = unmasked {
         let reply = api.backend.ask_dispatcher(Call::Seal(SealedFor::Job, vec![unmasked])).await?;
         let Reply::Sealed(mut sealed) = reply else { return Err(unexpected_reply()) };
-        shown.fields.set(Field::SealedText(sealed.pop().ok_or_else(unexpected_reply)?));
+        shown.fields.set(field::SealedText(sealed.pop().ok_or_else(unexpected_reply)?));
     }
     api.backend.ask_dispatcher(Call::JobCheckpoints(vec![shown])).await?;
     Ok(())

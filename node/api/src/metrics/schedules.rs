@@ -16,7 +16,7 @@ struct Row {
 }
 
 fn row(ledger: &Ledger, name: ScheduleName) -> Option<Row> {
-    let (row, log) = ledger.schedule(&name).filter(|(row, _)| row.schedule.fields.service().is_none())?;
+    let (row, log) = ledger.schedule(&name).filter(|(row, _)| row.schedule.definition().has_runs())?;
     let mut ends = log.firings.iter().rev().filter_map(|firing| firing.fields.ended());
     let duration_ms = ends.find_map(|end| Some(end.finished_at.since(end.started_at?)));
     Some(Row { status: ledger.schedule_status(row, log), health: log.health(), duration_ms, name })

@@ -1,7 +1,6 @@
 //! The routes of jobs and groups.
 
 use crate::http::route::{Permission, QueueAccess, Waits};
-use crate::jobs::bulk::BulkAction;
 use crate::jobs::bulk::BulkOutcome;
 use crate::jobs::dry_run::DryRun;
 use crate::jobs::events::JobEvents;
@@ -22,6 +21,7 @@ use crate::routes::parameter::{
 use crate::schema;
 use crate::type_schema::schema_of;
 use futures::FutureExt;
+use relais_protocol::role::rules::BulkAction;
 use relais_spec::job::RawSpec;
 
 pub(crate) fn operations() -> Vec<Operation> {

@@ -3,6 +3,7 @@
 use crate::backend::Backend;
 use crate::schema::{self, Id, Time};
 use relais_protocol::job::Job;
+use relais_protocol::role::JobRole;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::json::Json;
@@ -116,12 +117,11 @@ impl WorkflowRun {
     }
 
     pub(super) fn without_steps(run: &Job) -> Self {
-        let fields = &run.spec.fields;
         let entry = relais_core::ledger::RunEntry::of(run);
         Self {
             id: Id(run.id),
             workflow: entry.as_ref().map(|entry| entry.workflow.clone()).unwrap_or_default(),
-            version: fields.workflow().map(|version| version.name()).unwrap_or_default(),
+            version: run.role().workflow_run().map(|run| run.version.name()).unwrap_or_default(),
             state: run.state.name().as_str(),
             time: Time(entry.map_or(run.created_at, |entry| entry.time)),
             params: params::stored(&run.spec),
@@ -194,7 +194,7 @@ impl RunStep {
                 .then(|| results_of(&source, run, step).ok())
                 .flatten(),
             reason: state.reason(shown_job.as_ref()),
-            approval: job.filter(|job| job.spec.takes_no_slot()).map(Approval::of),
+            approval: job.filter(|job| matches!(job.role(), JobRole::Approval(_))).map(Approval::of),
         }
     }
 }

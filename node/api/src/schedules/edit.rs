@@ -21,7 +21,7 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_copy_spec::increments_identity;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::record::Record;
 use relais_protocol::redaction::replaced;
 use relais_protocol::schedule::Schedule;
@@ -99,7 +99,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     check_fields(api, &set.schedule)?;
     let mut warnings = review(api, request, &set.schedule, warnings);
     if let Some(before) = &before {
-        set.schedule.fields.extend(before.fields.project().cloned().map(Field::Project));
+        set.schedule.fields.extend(before.fields.project().cloned().map(field::Project));
         warnings.extend(increments_warning(&before.job, &set.schedule.job));
         warnings.extend((request.method == "PUT").then(|| resets_warning(before, &set.schedule, &body)).flatten());
     }

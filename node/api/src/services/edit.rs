@@ -13,9 +13,9 @@ use crate::{Api, audit, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_core::ledger::Ledger;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{Schedule, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::service::{Probe, Service};
 use relais_protocol::settings::TakeoverPolicy;
 use relais_spec::access::{Access, Planned};
@@ -78,7 +78,7 @@ fn replaced(api: &Api, caller: &Caller, name: &str) -> Result<Option<Schedule>, 
         ScheduleName::parse(name).ok().and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.clone()));
     let Some(before) = stored else { return Ok(None) };
     queue_access::check_run(caller, &before.job)?;
-    if before.fields.service().is_none() {
+    if before.kind() != DefinitionKind::Service {
         let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
@@ -94,7 +94,7 @@ async fn whole_job(
 ) -> Result<String, NotRestored> {
     let Some(before) = before else { return Ok(raw.job()) };
     // The command of a health check gets the variables, too.
-    let probe = before.fields.service().and_then(|service| service.health.as_ref()).map(|health| &health.probe);
+    let probe = before.definition().service().and_then(|service| service.health.as_ref()).map(|health| &health.probe);
     let is_new = raw.health_command().is_some_and(|command| probe != Some(&Probe::Command(command.clone())));
     let reuse = match Reuse::of(caller, true) {
         Reuse::SameWork if is_new => Reuse::Changed("health"),
@@ -129,7 +129,7 @@ pub(crate) async fn check(
         let rule = schedule.fields.alert().map(|rule| access.check_alert(rule, &schedule.job.queue));
         rule.transpose().map_err(Problem::from)?;
         // A service that keeps failing makes that one move.
-        let other = schedule.fields.service().and_then(|own| ledger.service(own.with.as_ref()?));
+        let other = schedule.definition().service().and_then(|own| ledger.service(own.with.as_ref()?));
         other.map_or(Ok(()), |(row, _)| queue_access::check_run(caller, &row.schedule.job))?;
     }
     valid.warnings.extend(split_warning(api));
@@ -140,10 +140,11 @@ pub(crate) async fn check(
         valid.warnings.extend(unheard.and_then(|rule| reviewer.unheard_alert(Some(rule), &schedule.job)));
     }
     valid.warnings.iter_mut().for_each(|warning| warning.pointer = pointer_in_service(&warning.pointer));
-    if let Some((before, old)) = before.as_ref().and_then(|before| Some((before, before.fields.service()?))) {
-        let new = schedule.fields.service().map(|new| Service { version: old.version, ..(**new).clone() });
-        schedule.fields.extend(new.map(|new| Field::Service(Box::new(new))));
-        schedule.fields.extend(before.fields.project().cloned().map(Field::Project));
+    if let Some((before, old)) = before.as_ref().and_then(|before| Some((before, before.definition().service()?))) {
+        if let Some(new) = schedule.definition().service() {
+            schedule.make_service(Service { version: old.version, ..new.clone() });
+        }
+        schedule.fields.extend(before.fields.project().cloned().map(field::Project));
         if hidden::is_same_job(api, &before.job, &schedule.job).await? {
             schedule.job = before.job.clone();
         }
@@ -168,10 +169,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
             Err(NotRestored::Refused(problem)) => return Err(problem),
         };
     let name = set.schedule.name.clone();
-    check_with(
-        &api.backend.ledger(),
-        &[(name.to_string(), set.schedule.fields.service().map(|own| (**own).clone()))].into(),
-    )?;
+    check_with(&api.backend.ledger(), &[(name.to_string(), set.schedule.definition().service().cloned())].into())?;
     if before.as_ref() == Some(&set.schedule) {
         audit::nothing_changed();
     } else {

@@ -68,7 +68,7 @@ pub(crate) struct InstanceView {
 /// Returns where clients reach the job of an instance.
 pub(crate) fn address(ledger: &Ledger, job: &Job) -> Option<String> {
     let (host, _) = ledger.node(job.attempts.last()?.node)?.facts.quic.rsplit_once(':')?;
-    Some(format!("{host}:{}", job.spec.fields.instance()?.of.port?))
+    Some(format!("{host}:{}", job.role().instance()?.of.port?))
 }
 
 fn health(check: &HealthCheck) -> Value {
@@ -83,7 +83,7 @@ fn health(check: &HealthCheck) -> Value {
 
 /// Returns a stored service as a client would set it.
 pub(crate) fn definition(schedule: &Schedule) -> Value {
-    let Some(service) = schedule.fields.service() else { return Value::Null };
+    let Some(service) = schedule.definition().service() else { return Value::Null };
     let mut job = serde_json::to_value(JobTemplateView::of(&schedule.job)).unwrap_or_default();
     if job["requires"]["slots"] == 0 {
         job["requires"]["slots"] = Value::Null;
@@ -103,7 +103,7 @@ impl ServiceView {
     pub(super) fn of(ledger: &Ledger, name: &str, now: UnixMs) -> Option<Self> {
         let ((row, service), (status, healthy)) = (ledger.service(name)?, ledger.service_status(name, now)?);
         let view = |(job, state): (Job, InstanceState)| {
-            let (instance, attempt) = (job.spec.fields.instance()?, job.attempts.last());
+            let (instance, attempt) = (job.role().instance()?, job.attempts.last());
             Some(InstanceView {
                 number: instance.number,
                 state: state.as_str(),

@@ -11,19 +11,30 @@ use serde_json::{Value, json};
 
 /// Starts a run, and lets each of its jobs succeed with this result. Returns the path of the run.
 async fn finished_run(server: &TestServer, steps: Value, result: &Value) -> String {
+    let path = start_run(server, steps).await;
+    advance(server, Some(result));
+    path
+}
+
+/// Returns the path of a new run.
+pub(super) async fn start_run(server: &TestServer, steps: Value) -> String {
     let started = server.send_json("POST", "/v1/runs", &json!({"definition": {"workflow": "w", "steps": steps}})).await;
     assert_eq!(started.status, 201, "{}", started.text);
+    started.header("location").to_owned()
+}
 
+/// Decides steps and ends attempts until nothing is left to do. Each attempt succeeds with the result, or fails if there is none.
+pub(super) fn advance(server: &TestServer, result: Option<&Value>) {
     let finish = |(job, fence)| {
         Record::Finish(Box::new(Finish {
             job,
             fence,
             node: NodeId(1),
-            outcome: AttemptOutcome::Succeeded,
-            exit_code: Some(0),
+            outcome: if result.is_some() { AttemptOutcome::Succeeded } else { AttemptOutcome::Failed },
+            exit_code: Some(i32::from(result.is_none())),
             signal: None,
             error: None,
-            result: Some(result.to_string()),
+            result: result.map(Value::to_string),
             progress: None,
             output_tail: Vec::new(),
         }))
@@ -32,7 +43,7 @@ async fn finished_run(server: &TestServer, steps: Value, result: &Value) -> Stri
         let mut records = Driver::default().decide(&|| server.node.ledger());
         records.extend(server.node.ledger().running_on(NodeId(1)).map(finish));
         if records.is_empty() {
-            return started.header("location").to_owned();
+            return;
         }
         server.node.apply(records);
     }

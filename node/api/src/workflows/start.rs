@@ -10,7 +10,7 @@ use crate::schema::{self, Id, Time};
 use crate::{Api, audit, read, runs};
 use actix_web::http::StatusCode;
 use relais_core::timetable::Timetable;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::record::{Outcome, Record, Submit};
 use relais_protocol::schedule::{FiringOutcome, Schedule, ScheduleName};
 use relais_protocol::state::StateName;
@@ -53,16 +53,15 @@ pub(crate) struct TryBody {
 }
 
 /// Returns the fields of a run with these values, and the hash of the request.
-fn fields(workflow: &Workflow, given: Values, time: Option<&str>) -> Result<(Vec<Field>, u64), Problem> {
+fn fields(workflow: &Workflow, given: Values, time: Option<&str>) -> Result<(Fields<of::Trigger>, u64), Problem> {
     let given = given.map_or_else(|| Json::map::<&str>([]), |given| given.0);
     let values = params::resolve(&workflow.params, &given).map_err(Problem::invalid_fields)?;
     let time = time.map(UnixMs::parse_rfc3339).transpose().map_err(|why| Problem::invalid_field("/time", why))?;
     let request = format!("{} {time:?} {given}", workflow.name);
     let hash = relais_spec::job::hash(request.as_bytes()).0.first_chunk().copied().unwrap_or_default();
-    Ok((
-        [Field::Params(values.to_string())].into_iter().chain(time.map(Field::Time)).collect(),
-        u64::from_le_bytes(hash),
-    ))
+
+    let fields = Fields::of(field::Params(values.to_string())).with_optional(time.map(field::Time));
+    Ok((fields, u64::from_le_bytes(hash)))
 }
 
 /// Commits the start of a run of a stored workflow.
@@ -75,7 +74,7 @@ pub(super) async fn trigger(
     key: Option<String>,
 ) -> Result<(Outcome, relais_protocol::ids::Index), Problem> {
     let (fields, hash) = fields(workflow, body.params, body.time.as_deref())?;
-    let fields = fields.into_iter().chain(key.map(|key| Field::Key((key, hash)))).collect();
+    let fields = fields.with_optional(key.map(|key| field::Key((key, hash))));
     let name = ScheduleName::parse(&workflow.name).map_err(|why| Problem::new(ProblemKind::Conflict, why))?;
     let job = request.job_id(api);
     let (mut outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;
@@ -108,10 +107,14 @@ pub(crate) async fn try_out(api: &Api, request: &Request) -> HandlerResult {
     let workflow = checked.map_err(|problem| problem.with_pointer_prefix("/definition"))?;
     let (fields, body_hash) = fields(&workflow.definition, body.params, body.time.as_deref())?;
     let mut spec = workflow.schedule.job.clone();
-    spec.fields.extend([Field::Time(api.backend.now())].into_iter().chain(fields));
+    spec.set_tried(&fields, api.backend.now());
     spec.options.get_or_insert_default().idempotency_key.clone_from(&request.key);
-    let version =
-        spec.fields.workflow().and_then(|version| version.sha256.0.first_chunk().copied()).unwrap_or_default();
+    let version = workflow
+        .schedule
+        .definition()
+        .version()
+        .and_then(|version| version.sha256.0.first_chunk().copied())
+        .unwrap_or_default();
     let body_hash = body_hash ^ u64::from_le_bytes(version);
     let submit = Submit { id: request.job_id(api), spec, body_hash, submitted_by: request.caller.name.clone() };
     let committed = commit_with_files(api, vec![Record::Submit(Box::new(submit))], &workflow.files).await?;
@@ -210,8 +213,8 @@ pub(crate) async fn backfill(api: &Api, request: &Request) -> HandlerResult {
     let mut ids: Vec<_> = times.iter().map(|_| api.backend.new_job_id()).collect();
     ids.sort_unstable();
     let record = |(at, time): (usize, &UnixMs)| {
-        let own = [Field::Time(*time), Field::Backfill(at.checked_sub(parallel).map(|before| ids[before]))];
-        let fields = shared.iter().cloned().chain(own).collect();
+        let after = at.checked_sub(parallel).map(|before| ids[before]);
+        let fields = shared.clone().with(field::Time(*time)).with(field::Backfill(after));
         Record::ScheduleTriggered { name: schedule.name.clone(), job: ids[at], by: request.caller.name.clone(), fields }
     };
     if dry_run || times.is_empty() {

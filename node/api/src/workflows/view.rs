@@ -97,7 +97,7 @@ impl WorkflowView {
             alert: raw("alert"),
             defaults: raw("defaults"),
             steps: raw("steps"),
-            version: schedule.job.fields.workflow()?.name(),
+            version: schedule.definition().version()?.name(),
             project: schedule.fields.project().cloned(),
             times: view.description,
             paused: view.paused,

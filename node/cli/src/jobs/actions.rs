@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Jobs that have not started are cancelled at once. Running jobs get SIGTERM, and SIGKILL after a
-grace period.
+grace period. A filter leaves out the instances of services, and the scans of watched folders.
 
 Examples:
   relais cancel last
@@ -40,7 +40,7 @@ pub(crate) struct Cancel {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Jobs that were cancelled because they depend on these are retried with them. The run of a workflow
-continues at the steps and items that have failed.
+continues at the steps and items that have failed. A filter leaves out runs, their steps and services.
 
 Examples:
   relais retry last
@@ -226,13 +226,23 @@ impl BulkSelection {
             }
         }
         let response = self.send(client, action, body, self.dry_run).await?;
+        let result: BulkResult = response.json()?;
+        let left_out = result.left_out.as_slice();
         match printer.format {
             Format::Json | Format::Jsonl => printer.json(&response)?,
-            Format::Quiet => printer.line(&response.json::<BulkResult>()?.changed.to_string())?,
-            Format::Table => printer.line(&summary(action, self.dry_run, &response.json()?))?,
+            Format::Quiet => printer.line(&result.changed.to_string())?,
+            Format::Table => {
+                printer.line(&summary(action, self.dry_run, &result))?;
+                for part in left_out {
+                    printer.line(&format!("left out {}: {}", plural(part.count, &part.role), part.reason))?;
+                }
+            }
         }
-        // A job that has ended by itself needs no cancel. But one that was not retried is work left undone.
-        Ok(u8::from(action == "retry" && response.json::<BulkResult>()?.refused > 0))
+
+        // A job that has ended by itself needs no cancel. But one that was not retried is work left undone, and so is a group
+        // that was asked for by its id.
+        let is_undone = result.refused > 0 || self.filter.names_group() && !left_out.is_empty();
+        Ok(u8::from(action == "retry" && is_undone))
     }
 }
 

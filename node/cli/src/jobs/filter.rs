@@ -43,6 +43,10 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
+    pub(crate) fn names_group(&self) -> bool {
+        self.group.is_some()
+    }
+
     /// Selects the jobs of a group.
     pub(crate) fn of_group(id: String) -> Self {
         Self { group: Some(id), ..Self::default() }

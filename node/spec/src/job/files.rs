@@ -5,7 +5,7 @@ use crate::job::raw::{RawFile, RawSpec};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::file::{DEFAULT_MODE, FILES_BYTES_MAX, FileHash, JobFile, LIST_BYTES_MAX, list_bytes};
 use relais_protocol::group::ARRAY_PAYLOAD_BYTES_MAX;
 use ring::digest::{SHA256, digest};
@@ -166,7 +166,7 @@ fn check_places(files: &[NewFile], errors: &mut FieldErrors) {
 }
 
 /// Returns the field of the job with the list of its files, if it has any.
-pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mut FieldErrors) -> Option<Field> {
+pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mut FieldErrors) -> Option<field::Files> {
     if files.is_empty() {
         return None;
     }
@@ -179,5 +179,5 @@ pub(super) fn list(payload: &str, files: &[NewFile], is_group: bool, errors: &mu
                       Put the files into an archive";
         push(errors, "/files", detail);
     }
-    Some(Field::Files(list))
+    Some(field::Files(list))
 }

@@ -6,7 +6,7 @@ use crate::job::{KEY_CHARS_MAX, METADATA_BYTES_MAX, check_key, unreadable};
 use crate::json::Json;
 use crate::webhook_signature::SigningKey;
 use relais_protocol::document::SecretRef;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::json_text::Text;
 use relais_protocol::queue::CONCURRENCY_MAX;
@@ -51,7 +51,9 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         Some(None) => {}
     }
     let start = start(&raw, errors);
-    let fields = grace(&raw, errors).into_iter().chain(raw.alert.and_then(|alert| alert.0.check(errors))).collect();
+    let fields = Fields::default()
+        .with_optional(grace(&raw, errors))
+        .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
     let options = JobOptions {
         start,
         expires_at: expiry(raw.expires_at.as_ref(), start, errors),
@@ -155,7 +157,7 @@ fn timeout(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Option<u64> {
     Some(ms)
 }
 
-fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Field> {
+fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<field::Grace> {
     const GRACE_MS_MAX: u64 = 3_600_000;
     let ms = duration(raw.grace.as_ref()?, "/grace", errors)?;
     if !raw.kind.as_deref().is_some_and(relais_worker::executor::kind::is_process) {
@@ -163,7 +165,7 @@ fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<Field> {
     } else if ms > GRACE_MS_MAX {
         push(errors, "/grace", "must be 1h or less");
     }
-    Some(Field::Grace(ms))
+    Some(field::Grace(ms))
 }
 
 fn retry(raw: &RawRetry<'_>, errors: &mut FieldErrors) -> RetryPolicy {
@@ -265,14 +267,13 @@ pub(crate) fn requires(raw: RawRequires<'_>, errors: &mut FieldErrors) -> Requir
         labels: labels(raw.labels, "/requires/labels", errors),
         kind: None,
         node: None,
-        fields: resources(raw.resources.unwrap_or_default(), errors)
-            .into_iter()
-            .chain(raw.task.map(Field::Task))
-            .collect(),
+        fields: Fields::default()
+            .with_optional(resources(raw.resources.unwrap_or_default(), errors))
+            .with_optional(raw.task.map(field::Task)),
     }
 }
 
-fn resources(given: BTreeMap<String, i64>, errors: &mut FieldErrors) -> Option<Field> {
+fn resources(given: BTreeMap<String, i64>, errors: &mut FieldErrors) -> Option<field::Resources> {
     if given.len() > RESOURCES_MAX {
         push(errors, "/requires/resources", &format!("has more than {RESOURCES_MAX} resources"));
         return None;
@@ -282,7 +283,7 @@ fn resources(given: BTreeMap<String, i64>, errors: &mut FieldErrors) -> Option<F
         units::check_name(&name).unwrap_or_else(|why| push(errors, &pointer, &why));
         (name, bounded(Some(amount), &pointer, 1, UNITS_MAX.into(), 1, errors) as u32)
     };
-    (!given.is_empty()).then(|| Field::Resources(given.into_iter().map(check).collect()))
+    (!given.is_empty()).then(|| field::Resources(given.into_iter().map(check).collect()))
 }
 
 fn cpu_millis(cores: f64, errors: &mut FieldErrors) -> u32 {
@@ -351,7 +352,8 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
         return None;
     };
     let name_in = |json: &str| SecretRef::parse(json).filter(|named| named.prefix.is_empty() && !named.file);
-    let mut fields: Fields = name_in(url.get()).map(|named| Field::UrlSecret(named.secret)).into_iter().collect();
+    let mut fields: Fields<of::Webhook> =
+        name_in(url.get()).map(|named| field::UrlSecret(named.secret)).into_iter().collect();
     let url: Option<String> = serde_json::from_str(url.get()).ok();
     match url.as_deref().map(url_error) {
         Some(Some(wrong)) => push(errors, "/notify/webhook/url", &wrong),
@@ -362,7 +364,7 @@ pub(crate) fn webhook(raw: &RawNotify<'_>, errors: &mut FieldErrors) -> Option<W
     }
     let secret = raw.0.secret.and_then(|json| {
         if let Some(named) = name_in(json.get()) {
-            fields.set(Field::SecretName(named.secret));
+            fields.set(field::SecretName(named.secret));
             return None;
         }
         let secret: Option<String> = serde_json::from_str(json.get()).ok();

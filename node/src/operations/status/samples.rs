@@ -48,7 +48,7 @@ impl Status {
 
 /// Returns the state of the cluster, and the counters to compare with the next ones.
 fn sample(ledger: &Ledger, cpu: &BTreeMap<NodeId, u8>) -> (Sample, LedgerMetrics) {
-    let counts = ledger.counts();
+    let counts = ledger.work_counts();
     let joined = ledger.nodes().filter(|row| row.node_state != NodeState::Left);
     let node_sample = |id: NodeId| NodeSample {
         node: id,

@@ -7,7 +7,6 @@ use crate::names::unknown;
 use crate::params::{self, Param};
 use crate::template::Place;
 use relais_protocol::document::SecretRef;
-use relais_protocol::fields::Field;
 use relais_protocol::schedule::Schedule;
 use relais_protocol::time::UnixMs;
 use relais_spec::fields::{FieldErrors, push};
@@ -46,7 +45,7 @@ pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut Fie
         push(errors, "/on/schedule/params", "must be a map");
     } else {
         match params::resolve(&workflow.params, &values) {
-            Ok(values) => schedule.job.fields.set(Field::Params(values.to_string())),
+            Ok(values) => schedule.job.set_params(values.to_string()),
             Err(wrong) => errors.extend(SpecError::Fields(Cause::Invalid, wrong).errors_under("/on/schedule")),
         }
     }

@@ -4,7 +4,7 @@ use crate::expression::{Fuel, Scope};
 use crate::template::Template;
 use relais_core::timetable::Timetable;
 use relais_protocol::document::SecretRef;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_spec::json::Json;
 use std::collections::BTreeMap;
@@ -55,12 +55,12 @@ impl Times {
     pub(crate) fn last_before(&self, time: UnixMs) -> Option<UnixMs> {
         // A plain number is in seconds.
         let every = self.0.given("every").map(|every| every.as_str().unwrap_or(every.text().into()).into_owned());
-        let every = every.and_then(|text| parse_duration_ms(&text).ok()).map(Field::Every);
+        let every = every.and_then(|text| parse_duration_ms(&text).ok()).map(field::Every);
 
         let mut dates: Vec<String> =
             self.0.get("skip_dates").items().filter_map(|date| Some(date.as_str()?.into())).collect();
         dates.sort_unstable();
-        let fields = every.into_iter().chain([Field::SkipDates(dates)]).collect();
+        let fields = Fields::of(field::SkipDates(dates)).with_optional(every);
 
         let cron = self.0.get("cron");
         Timetable::new(&cron.as_str().unwrap_or_default(), &self.time_zone(), &fields).ok()?.last_before(time)

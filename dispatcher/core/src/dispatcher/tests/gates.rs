@@ -3,7 +3,6 @@
 use super::*;
 use relais_protocol::codec;
 use relais_protocol::document::{DocumentChange, DocumentKind};
-use relais_protocol::fields::Field;
 use relais_protocol::job_checkpoint::JobCheckpoint;
 use relais_protocol::message::Report;
 use relais_protocol::node::NodeFacts;
@@ -71,9 +70,15 @@ fn variants<T: DeserializeOwned>(first: u32) -> Vec<T> {
 
 /// Returns each record that version 0.6.0 lacks, and a record with each field and each value that it lacks.
 fn new_records() -> Vec<Record> {
-    let with_field = |field: Field| {
-        let (fence, text, fields) = (Fence(1), String::new(), [field].into_iter().collect());
-        Record::JobCheckpoint(Box::new(JobCheckpoint { job: JobId(1), fence, number: 1, text, fields }))
+    let with_field = |field: relais_protocol::fields::StoredField| {
+        let fields = serde_json::from_value(serde_json::json!([field])).unwrap();
+        Record::JobCheckpoint(Box::new(JobCheckpoint {
+            job: JobId(1),
+            fence: Fence(1),
+            number: 1,
+            text: String::new(),
+            fields,
+        }))
     };
     let of_kind = |kind: DocumentKind| {
         Record::DocumentChanged(Box::new(DocumentChange::put(kind.named("a"), String::new(), None)))

@@ -67,16 +67,16 @@ impl Alerts {
     }
 
     pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
-        if let Some(at) = job.spec.fields.late_at()
+        if let Some(at) = job.late_at()
             && !job.state.is_terminal()
         {
-            self.late_jobs.insert((*at, job.id));
+            self.late_jobs.insert((at, job.id));
         }
     }
 
     pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
-        if let Some(at) = job.spec.fields.late_at() {
-            self.late_jobs.remove(&(*at, job.id));
+        if let Some(at) = job.late_at() {
+            self.late_jobs.remove(&(at, job.id));
         }
     }
 }

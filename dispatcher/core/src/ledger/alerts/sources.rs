@@ -7,12 +7,13 @@ use crate::ledger::jobs::JobFilter;
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::record::Outcome;
-use relais_protocol::schedule::{Schedule, ScheduleName};
+use relais_protocol::role::JobRole;
+use relais_protocol::role::rules::Reporter;
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
 use relais_protocol::time::{UnixMs, duration_text};
@@ -51,9 +52,7 @@ fn is_member(job: &Job) -> bool {
 
 /// Returns whether a schedule, a workflow or a service reports the trouble of a job or group.
 fn is_spoken_for(spec: &JobSpec) -> bool {
-    spec.fields.run().is_some()
-        || spec.fields.instance().is_some()
-        || spec.fields.step().is_some() && spec.fields.alert().is_none()
+    spec.reporter() != Reporter::Itself
 }
 
 /// Returns the subject of a job or group that no schedule has made.
@@ -94,7 +93,7 @@ impl Ledger {
             && !is_spoken_for(spec)
         {
             let start = start_at(spec.options().start, self.now()).max(self.now());
-            spec.fields.set(Field::LateAt(start.plus(ms)));
+            spec.set_late_at(start.plus(ms));
         }
     }
 
@@ -102,16 +101,18 @@ impl Ledger {
         let Some(mut job) = self.take_job(id) else { return };
 
         let whole = if is_member(&job) { GroupId::of(id).as_job() } else { id };
-        let instance = job.spec.fields.instance();
-        let text = if instance.is_some() {
+        let text = if let JobRole::Instance(_) = job.role() {
             self.why_instance_is_down(&job)
         } else {
             format!("it has not succeeded in time, and is {}", job.state.name().as_str())
         };
         let cause = Cause { text, output: String::new(), job: Some(whole) };
 
-        let owner = job.spec.fields.run().map(|run| &run.schedule).or(instance.map(|instance| &instance.service));
-        match owner.and_then(|name| ScheduleName::parse(name).ok()) {
+        let owner = match job.spec.reporter() {
+            Reporter::Definition(name) => ScheduleName::parse(name).ok(),
+            Reporter::Itself | Reporter::Run => None,
+        };
+        match owner {
             Some(name) => self.raise_for_schedule(&name, AlertEvent::Late, cause),
             None => {
                 let to = self.channels_for(None, &job.spec);
@@ -119,7 +120,7 @@ impl Ledger {
             }
         }
 
-        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        job.clear_late_at();
         job.changed = self.stamp();
         self.jobs.put(job);
     }
@@ -210,9 +211,9 @@ impl Ledger {
 
     fn subject_of_schedule(&self, name: &ScheduleName) -> Subject {
         match self.schedule(name).map(|(row, _)| row.schedule.kind()) {
-            Some("workflow") => Subject::Workflow(name.to_string()),
-            Some("service") => Subject::Service(name.to_string()),
-            _ => Subject::Schedule(name.to_string()),
+            Some(DefinitionKind::Workflow) => Subject::Workflow(name.to_string()),
+            Some(DefinitionKind::Service) => Subject::Service(name.to_string()),
+            Some(DefinitionKind::Schedule) | None => Subject::Schedule(name.to_string()),
         }
     }
 

@@ -9,7 +9,7 @@
 //! from a snapshot are not counted either.
 
 use crate::ledger::Ledger;
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 
@@ -86,13 +86,16 @@ impl LedgerMetrics {
     }
 
     /// Counts a new job.
-    pub(in crate::ledger) fn job_created(&mut self, now: UnixMs) {
-        self.submitted += u64::from(self.counts(now));
+    pub(in crate::ledger) fn job_created(&mut self, now: UnixMs, job: &Job) {
+        self.submitted += u64::from(self.counts(now) && job.role().counts_as_work());
     }
 
-    /// Counts a job that came into this state.
-    pub(in crate::ledger) fn job_entered(&mut self, now: UnixMs, state: StateName) {
-        if let Some(position) = FINAL_STATES.iter().position(|end| *end == state).filter(|_| self.counts(now)) {
+    /// Counts a job that has come into its state.
+    pub(in crate::ledger) fn job_entered(&mut self, now: UnixMs, job: &Job) {
+        if let Some(position) = FINAL_STATES.iter().position(|end| *end == job.state.name())
+            && self.counts(now)
+            && job.role().counts_as_work()
+        {
             self.jobs[position] += 1;
         }
     }

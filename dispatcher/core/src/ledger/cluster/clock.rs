@@ -20,7 +20,7 @@ use crate::ledger::{Event, Ledger, LoadError};
 use crate::rows::{Rows, tables};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{FieldOf, Fields, Holder, field};
 use relais_protocol::group::GroupRow;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{DispatcherTerm, JobId};
@@ -151,11 +151,7 @@ impl ClockError {
         let now = UnixMs(self.since.0.saturating_sub(1));
         let of =
             |submit_stamp: Stamp| if submit_stamp > since { ClockError { since: UnixMs(0), ..self } } else { self };
-        let correct = |fields: &mut Fields| {
-            if fields.set_at().is_some_and(|at| *at > now) {
-                fields.set(Field::SetAt(now));
-            }
-        };
+
         match row {
             MergeRow::Job(job) => of(job.submit_stamp).correct_job(job),
             MergeRow::Group(group) => of(group.submit_stamp).correct_group(group),
@@ -166,15 +162,15 @@ impl ClockError {
             MergeRow::Schedule(schedule, log) => {
                 schedule.created_at = schedule.created_at.min(now);
                 log.settled = log.settled.min(now);
-                correct(&mut schedule.fields);
+                correct_set_at(&mut schedule.fields, now);
             }
             MergeRow::AuditEntry(row) => row.at = row.at.min(now),
             MergeRow::Document(row) => {
                 row.updated_at = row.updated_at.min(now);
-                correct(&mut row.fields);
+                correct_set_at(&mut row.fields, now);
             }
-            MergeRow::Setting(row) => correct(&mut row.fields),
-            MergeRow::Queue(row) => correct(&mut row.fields),
+            MergeRow::Setting(row) => correct_set_at(&mut row.fields, now),
+            MergeRow::Queue(row) => correct_set_at(&mut row.fields, now),
             MergeRow::JobCheckpoint(row) => row.at = row.at.min(now),
             MergeRow::Token(_)
             | MergeRow::LimitedToken(_)
@@ -347,5 +343,14 @@ impl Ledger {
                 job
             })
         });
+    }
+}
+
+fn correct_set_at<H: Holder>(fields: &mut Fields<H>, now: UnixMs)
+where
+    field::SetAt: FieldOf<H>,
+{
+    if fields.set_at().is_some_and(|at| *at > now) {
+        fields.set(field::SetAt(now));
     }
 }

@@ -16,7 +16,7 @@ use relais_protocol::document::{
     SECRET_KEY,
 };
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Fields, Owner};
+use relais_protocol::fields::{Owner, field};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::merge::{MergeRow, Merged};
@@ -109,31 +109,31 @@ impl Ledger {
         }
         let version = if version == 0 { self.next_version(&id) } else { version };
         let known = self.documents.rows.get(&id);
-        if known.is_none_or(|known| known.version <= version) && !self.lacks_owner(&given) {
+        if known.is_none_or(|known| known.version <= version) && !self.lacks_owner(given.owner()) {
             let last_use = known.and_then(|known| known.last_use).filter(|_| content.is_some());
             let (updated_at, changed) = (self.now(), self.stamp());
             let mut fields = self.set_now(known.map(|known| &known.fields));
-            fields.extend(given.iter().cloned());
+            fields.inherit(&given);
             if self.entry_has(Feature::MergeByTime) {
-                fields.set(Field::SetStamp(changed));
+                fields.set(field::SetStamp(changed));
             }
             if self.entry_has(Feature::AddedFields) && known.is_none() {
-                fields.set(Field::CreatedAt(updated_at));
+                fields.set(field::CreatedAt(updated_at));
             }
             self.store_document(DocumentRow { id, version, content, updated_at, last_use, changed, fields });
         }
         Outcome::Done
     }
 
-    fn lacks_owner<const LAYOUT: u8>(&self, fields: &Fields<LAYOUT>) -> bool {
-        fields.owner().is_some_and(|Owner::Schedule(name)| {
+    fn lacks_owner(&self, owner: Option<&Owner>) -> bool {
+        owner.is_some_and(|Owner::Schedule(name)| {
             ScheduleName::parse(name).ok().and_then(|name| self.schedule(&name)).is_none()
         })
     }
 
     /// Must be called when an owner may be gone. In a merge, that is at the end: documents come before their owners.
     pub(in crate::ledger) fn delete_documents_without_owner(&mut self) {
-        let orphans = self.documents.rows.values().filter(|row| self.lacks_owner(&row.fields));
+        let orphans = self.documents.rows.values().filter(|row| self.lacks_owner(row.fields.owner()));
         for id in orphans.map(|row| row.id.clone()).collect::<Vec<_>>() {
             self.remove_document(&id);
         }

@@ -6,7 +6,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Owner};
+use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::old_form::{copy_mark_name, document_in_setting};
 use relais_protocol::settings::SettingRow;
 use relais_protocol::spec::COPY;
@@ -44,15 +44,16 @@ impl Ledger {
             .map(|row| (copy_mark_name(row, &row.schedule.job.payload), Owner::Schedule(row.schedule.name.to_string())))
             .collect();
         for id in ids {
-            let Some(SettingRow { key, value, changed, mut fields }) = self.take_old_setting(&id.name) else {
+            let Some(SettingRow { key, value, changed, fields: of_setting }) = self.take_old_setting(&id.name) else {
                 continue;
             };
 
             // The other side of a split may have finished the upgrade first, and changed the document since.
-            if self.documents.rows.get(&id).is_some_and(|known| known.fields.set_at() > fields.set_at()) {
+            if self.documents.rows.get(&id).is_some_and(|known| known.fields.set_at() > of_setting.set_at()) {
                 continue;
             }
-            fields.extend(owners.remove(&key).map(Field::Owner));
+            let mut fields = Fields::default().with_optional(owners.remove(&key).map(field::Owner));
+            fields.inherit(&of_setting);
             let (version, content) = (self.next_version(&id), Some(Document { text: value, ..Document::default() }));
             let updated_at = self.now();
             self.store_document(DocumentRow { id, version, content, updated_at, last_use: None, changed, fields });

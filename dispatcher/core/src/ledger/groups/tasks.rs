@@ -4,7 +4,7 @@ use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::ledger::jobs::blocked_job;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
@@ -115,12 +115,12 @@ impl Ledger {
                 self.groups.change(id, stamp, |row| (row.ended, row.completed) = (Some((now, state)), true));
                 self.group_state_changed(id);
                 let spec = self.group_spec(id).map(|row| row.spec);
-                match spec.as_ref().map(|spec| (spec, spec.fields.run())) {
+                match spec.as_ref().map(|spec| (spec, spec.role().scheduled())) {
                     Some((_, Some(run))) => self.schedules.run_changed(run.clone(), id.as_job()),
                     Some((spec, None)) => self.alert_on_group_end(spec, id.as_job(), state),
                     None => {}
                 }
-                if let Some(step) = spec.as_ref().and_then(|spec| spec.fields.step()) {
+                if let Some(step) = spec.as_ref().and_then(|spec| spec.role().step()) {
                     self.events.push(Event::Run { run: step.run.id, step: Some(id.as_job()) });
                 }
                 if !was_completed && let Some(spec) = spec.and_then(|spec| spec.options?.on_complete) {
@@ -150,7 +150,7 @@ impl Ledger {
         let stamp = self.stamp();
         self.groups.change(id, stamp, |row| row.ended = None);
         self.group_state_changed(id);
-        let run = self.group_spec(id).and_then(|row| row.spec.fields.run().cloned());
+        let run = self.group_spec(id).and_then(|row| row.spec.role().scheduled().cloned());
         if let Some(run) = run {
             self.schedules.run_changed(run, id.as_job());
         }
@@ -239,7 +239,7 @@ impl Ledger {
                 options.depends_on.clone_from(&of_template.depends_on);
             }
             self.use_files(&job.spec);
-            self.metrics.job_created(self.now());
+            self.metrics.job_created(self.now(), &job);
             self.enter_state(job, state.clone());
         }
         *left -= count;
@@ -323,7 +323,7 @@ fn member(row: &GroupRow, spec: &GroupSpec, index: u32, input: Option<String>) -
     let mut own = spec.spec.clone();
     let mut origin = Origin::Member { index: spec.first.saturating_add(index), input };
     if let (Some(pieces), Origin::Member { index, input }) = (spec.spec.fields.pieces(), &mut origin) {
-        own.fields.retain(|field| !matches!(field, Field::Pieces(_)));
+        own.fields.remove::<field::Pieces>();
         if let Some((of_item, item, payload)) = input.as_deref().and_then(|input| fill(pieces, input)) {
             (*index, *input, own.payload) = (of_item, Some(item), payload);
         }

@@ -3,10 +3,11 @@
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
 use relais_protocol::record::{Finish, Outcome, Refusal};
+use relais_protocol::role::rules::Starter;
 use relais_protocol::spec::{Jitter, OnDisconnect, OnLost, RetryPolicy};
 use relais_protocol::state::JobState;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -111,7 +112,7 @@ impl Ledger {
     pub(super) fn end_attempt(&mut self, job: &mut Job, finish: &Finish) {
         let now = self.now();
         if let Some(attempt) = job.attempts.last_mut() {
-            if attempt.end.is_none() {
+            if attempt.end.is_none() && job.spec.role().counts_as_work() {
                 self.metrics.attempt_ended(now, attempt.started_at, finish.outcome);
             }
             attempt.end = Some(AttemptEnd {
@@ -203,9 +204,9 @@ impl Ledger {
         external_worker: Option<Box<ExternalWorker>>,
     ) -> Fence {
         let id = job.id;
-        let number = match job.spec.fields.instance() {
-            Some(_) => self.next_attempt_of_services(),
-            None => job.attempts.last().map_or(1, |last| last.number.saturating_add(1)),
+        let number = match job.role().starter() {
+            Starter::Service => self.next_attempt_of_services(),
+            Starter::Queue | Starter::Itself => job.attempts.last().map_or(1, |last| last.number.saturating_add(1)),
         };
         let units = self.nodes.choose_units(node, &job.spec.options().requires);
         let epoch = self.dispatcher_term().epoch;
@@ -221,7 +222,7 @@ impl Ledger {
             started_at: self.now(),
             end: None,
             external_worker,
-            fields: units.filter(|units| !units.is_empty()).map(Field::Units).into_iter().collect(),
+            fields: units.filter(|units| !units.is_empty()).map(field::Units).into_iter().collect(),
         });
         self.change_state(job, JobState::Running { node, incarnation, fence });
         self.events.push(Event::Started { job: id, node, incarnation, fence });

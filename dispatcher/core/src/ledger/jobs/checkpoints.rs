@@ -6,7 +6,7 @@ use crate::ledger::Ledger;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
 use relais_protocol::codec;
-use relais_protocol::fields::Fields;
+use relais_protocol::fields::{Fields, of};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job_checkpoint::{JobCheckpoint, JobCheckpointRow};
@@ -41,7 +41,7 @@ impl Ledger {
         job: JobId,
         position: (Fence, u64),
         text: Option<String>,
-        fields: Fields,
+        fields: Fields<of::JobCheckpoint>,
     ) -> Outcome {
         if self.jobs.state(&self.overlay, job).is_none() {
             return Outcome::Refused(Refusal::NoSuchJob);

@@ -5,11 +5,12 @@
 
 use crate::ledger::{Event, Ledger};
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
 use relais_protocol::lease::{EXTERNAL, EndDetails, LeaseEnd, LeaseOutcome};
 use relais_protocol::record::{Finish, Outcome, Refusal};
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::BUILT_IN_KINDS;
 use relais_protocol::state::JobState;
 use relais_protocol::time::{UnixMs, duration_text};
@@ -56,7 +57,7 @@ impl Ledger {
     pub(in crate::ledger) fn end_lease(&mut self, end: LeaseEnd, details: EndDetails) -> Outcome {
         let Some(mut job) = self.take_job(end.job) else { return Outcome::Refused(Refusal::NoSuchJob) };
         let runs = matches!(job.state, JobState::Running { node: NodeId::EXTERNAL_WORKER, fence, .. } if fence == end.fence)
-            && !job.spec.takes_no_slot();
+            && job.role().takes_slot();
         if !runs {
             let outcome = match is_repeated(&job, &end) {
                 true => Outcome::LeaseEnded(job.state.name()),
@@ -101,7 +102,7 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::LeaseOver);
         };
-        attempt.fields.set(Field::OutputAt(node));
+        attempt.fields.set(field::OutputAt(node));
         job.changed = self.stamp();
         self.jobs.put(job);
         Outcome::Done
@@ -117,7 +118,7 @@ impl Ledger {
             let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
                 continue;
             };
-            let what = if job.spec.takes_no_slot() { "answered" } else { "done" };
+            let what = if let JobRole::Approval(_) = job.role() { "answered" } else { "done" };
             let message = format!("not {what} within its timeout of {}", duration_text(ms));
             let error = JobError { kind: ErrorKind::Timeout, message };
             self.finish_attempt(Finish { error: Some(error), ..new_finish(id, *fence, AttemptOutcome::TimedOut) });

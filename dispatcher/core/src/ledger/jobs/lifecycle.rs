@@ -9,12 +9,12 @@ use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::Rows;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
 use relais_protocol::merge::TombstoneId;
 use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::role::rules::Repeat;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 
@@ -63,7 +63,7 @@ impl Ledger {
         if let Some(known) = self.find_by_idempotency_key(&submit.spec, submit.body_hash) {
             return known;
         }
-        if !submit.spec.takes_no_slot() && !self.is_known_kind(&submit.spec.kind) {
+        if submit.spec.role().takes_slot() && !self.is_known_kind(&submit.spec.kind) {
             return Outcome::Refused(Refusal::UnknownKind(submit.spec.kind));
         }
         if let Some(refusal) = self.unknown_parent(&submit.spec.options().depends_on) {
@@ -88,7 +88,7 @@ impl Ledger {
         let state = if must_wait { JobState::Blocked } else { self.unblocked_state(&job) };
         let id = job.id;
         let name = state.name();
-        self.metrics.job_created(self.now());
+        self.metrics.job_created(self.now(), &job);
         self.enter_state(job, state);
         Outcome::Submitted { id, deduplicated: false, state: name }
     }
@@ -118,7 +118,7 @@ impl Ledger {
         let request = Cancel { at: self.now(), reason };
         match job.state {
             JobState::Running { node, fence, .. } => {
-                let takes_no_slot = job.spec.takes_no_slot();
+                let takes_no_slot = !job.role().takes_slot();
                 if job.cancel.is_none() {
                     job.cancel = Some(request);
                     self.services.add(&job);
@@ -159,14 +159,17 @@ impl Ledger {
 
     pub(in crate::ledger) fn retry(&mut self, id: JobId) -> Outcome {
         let Some(job) = self.take_job(id) else { return self.missing_job(id) };
-        if let Some(run) = self.run_of(&job).or(job.spec.fields.step().map(|step| step.run.id)) {
+        let refusal = match job.role().repeat() {
+            Repeat::Retry => None,
+            Repeat::Continue => Some(Refusal::PartOfRun(id)),
+            Repeat::WithRun(run) => Some(Refusal::PartOfRun(run)),
+            Repeat::ByService(name) => Some(Refusal::PartOfService(name.to_owned())),
+        };
+        if let Some(refusal) = refusal {
             self.jobs.put_back(job);
-            return Outcome::Refused(Refusal::PartOfRun(run));
+            return Outcome::Refused(refusal);
         }
-        if let Some(service) = job.spec.fields.instance().map(|instance| instance.service.clone()) {
-            self.jobs.put_back(job);
-            return Outcome::Refused(Refusal::PartOfService(service));
-        }
+
         if !job.state.is_terminal() || job.state == JobState::Succeeded {
             let state = job.state.name();
             self.jobs.put_back(job);
@@ -204,7 +207,7 @@ impl Ledger {
         {
             options.expires_at = None;
         }
-        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
+        job.clear_late_at();
         self.acquire_unique_key(&job);
         self.forget_deleted_parents(&mut job);
         let state = if self.has_unfinished_parent(&job) { JobState::Blocked } else { JobState::Queued };
@@ -222,7 +225,7 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::GroupNotEnded(group));
         }
-        if let Some(run) = self.run_of(&job).filter(|run| *run != id) {
+        if let Some(run) = self.retaining_run(&job) {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::PartOfRun(run));
         }
@@ -230,7 +233,7 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::JobNeeded(child));
         }
-        self.queues.count(&job.spec.queue, Some(state), None);
+        self.queues.count_out(&job);
         self.groups.remove_member(id, state);
         self.remove_unique_key(&job);
         self.jobs.pending_webhooks.remove(id);
@@ -247,7 +250,7 @@ impl Ledger {
     /// Moves a job to another state. There is no other way to change the state of a stored job.
     pub(in crate::ledger) fn change_state(&mut self, job: Job, state: JobState) {
         self.unindex(&job);
-        self.queues.count(&job.spec.queue, Some(job.state.name()), None);
+        self.queues.count_out(&job);
         self.enter_state(job, state);
     }
 
@@ -261,7 +264,7 @@ impl Ledger {
         if job.state == JobState::Queued {
             job.queued_at = Some(self.now());
         }
-        self.metrics.job_entered(self.now(), job.state.name());
+        self.metrics.job_entered(self.now(), &job);
         if job.state.is_terminal() {
             job.finished_at = Some(self.now());
             self.release_unique_key(&job);
@@ -273,7 +276,7 @@ impl Ledger {
         }
         // The deadline of a run is for its start, not for further attempts.
         if matches!(job.state, JobState::Running { .. })
-            && job.spec.fields.run().is_some()
+            && job.role().scheduled().is_some()
             && let Some(options) = job.spec_mut().options.as_mut()
         {
             options.expires_at = None;
@@ -286,7 +289,7 @@ impl Ledger {
     /// Stores a job that is already in its new state, and adds it to all indexes.
     pub(super) fn index_and_store(&mut self, job: Job) {
         let name = job.state.name();
-        self.queues.count(&job.spec.queue, None, Some(name));
+        self.queues.count_in(&job);
         self.groups.add_member(job.id, name);
         self.index(&job);
         if job.state == JobState::Blocked {
@@ -327,7 +330,7 @@ impl Ledger {
         self.jobs = Jobs::load(rows)?;
         rows::each_job(rows, |job| {
             self.jobs.table.note_stored(&job);
-            self.queues.count(&job.spec.queue, None, Some(job.state.name()));
+            self.queues.count_in(&job);
             self.groups.add_member(job.id, job.state.name());
             self.index(&job);
             match job.state {

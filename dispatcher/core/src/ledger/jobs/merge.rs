@@ -29,7 +29,7 @@ impl Ledger {
                     return;
                 }
                 self.unindex(&own);
-                self.queues.count(&own.spec.queue, Some(own.state.name()), None);
+                self.queues.count_out(&own);
                 Some((joined, own))
             }
         };
@@ -60,7 +60,7 @@ impl Ledger {
         self.take_or_contest_unique(id);
         let Some(job) = self.take_job(id) else { return };
         match job.state {
-            JobState::Running { .. } if job.spec.takes_no_slot() => {
+            JobState::Running { .. } if !job.role().takes_slot() => {
                 let is_cancelled = job.cancel.is_some();
                 self.jobs.put_back(job);
                 if is_cancelled {
@@ -77,7 +77,7 @@ impl Ledger {
                 }
             }
             ref state if !state.is_terminal() && job.cancel.is_some() => self.end_cancelled(job),
-            JobState::Queued if self.removed_node_of(&job).is_some() || job.spec.takes_no_slot() => {
+            JobState::Queued if self.removed_node_of(&job).is_some() || !job.role().takes_slot() => {
                 self.change_state(job, JobState::Queued)
             }
             _ => self.jobs.put_back(job),
@@ -161,7 +161,7 @@ impl Ledger {
             return;
         }
         self.unindex(&own);
-        self.queues.count(&own.spec.queue, Some(own.state.name()), None);
+        self.queues.count_out(&own);
         self.remove_unique_key(&own);
         self.workflows.job_deleted(job);
         self.jobs.table.delete(job);

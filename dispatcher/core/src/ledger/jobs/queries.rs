@@ -2,12 +2,12 @@
 
 use super::search::JobSearch;
 use crate::ledger::Ledger;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::StartOrder;
-use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::queue::QueuePattern;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 
@@ -18,7 +18,7 @@ pub struct JobFilter {
     pub states: Vec<StateName>,
     /// The job is in this queue.
     pub queue: Option<String>,
-    /// The job is in one of these queues.
+    /// A token with these queues may see the job.
     pub queues: Vec<QueuePattern>,
     /// The job has all of these labels.
     pub labels: Vec<(String, String)>,
@@ -49,7 +49,7 @@ impl JobFilter {
         let options = job.spec.options();
         (self.states.is_empty() || self.states.contains(&job.state.name()))
             && self.queue.as_ref().is_none_or(|queue| queue == job.spec.queue.as_str())
-            && selects(&self.queues, job.spec.queue.as_str())
+            && job.spec.is_open_to(&self.queues)
             && self.labels.iter().all(|(key, value)| options.labels.get(key) == Some(value))
             && self.name.as_ref().is_none_or(|name| job.spec.name.contains(name.as_str()))
             && self.name_is.as_ref().is_none_or(|name| job.spec.name == *name)
@@ -135,12 +135,15 @@ impl Ledger {
             payload: job.spec.payload.clone(),
             origin: options.origin.clone(),
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),
-            fields: job.spec.fields.iter().cloned().chain(limits.map(Field::Limits)).collect(),
+            fields: Fields::default().with_optional(limits.map(field::Limits)),
         };
-        order.fields.retain(|field| !matches!(field, Field::OldForm(())));
-        order.fields.extend(job.attempts.last().into_iter().flat_map(|attempt| attempt.fields.iter()).cloned());
+
+        order.fields.inherit(&job.spec.fields);
+        if let Some(attempt) = job.attempts.last() {
+            order.fields.inherit(&attempt.fields);
+        }
         if !options.depends_on.is_empty() {
-            order.fields.set(Field::Parents(options.depends_on.iter().map(|parent| parent.job).collect()));
+            order.fields.set(field::Parents(options.depends_on.iter().map(|parent| parent.job).collect()));
         }
         Some(order)
     }

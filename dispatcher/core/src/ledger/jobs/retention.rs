@@ -56,6 +56,7 @@ struct Candidate {
     state: StateName,
     queue: QueueName,
     needs_files: bool,
+    is_work: bool,
     /// Whether the job is selected for deletion.
     is_selected: bool,
 }
@@ -152,6 +153,7 @@ impl Ledger {
                         state: job.state.name(),
                         queue: job.spec.queue.clone(),
                         needs_files: job.spec.needs_files(),
+                        is_work: job.role().counts_as_work(),
                         is_selected,
                     });
                 }
@@ -167,7 +169,7 @@ impl Ledger {
             candidates.retain(|candidate| candidate.is_selected || limits.take_surplus(&candidate.queue));
         }
         for candidate in &candidates {
-            self.queues.count(&candidate.queue, Some(candidate.state), None);
+            self.queues.count(&candidate.queue, candidate.state, candidate.is_work, -1);
             self.jobs.pending_webhooks.remove(candidate.id);
             self.groups.remove_member(candidate.id, candidate.state);
             if candidate.needs_files
@@ -223,7 +225,7 @@ impl Ledger {
         let has_key = (has_key(job, now) || claims(job, now)) && !is_planted("forgets-keyed");
         let is_of_group = self.groups.retaining_group(job.id, now).is_some() && !is_planted("forgets-members");
         let is_new = job.created_at.plus(RESUBMIT_MS) > now;
-        let is_of_run = self.run_of(job).is_some_and(|run| run != job.id);
+        let is_of_run = self.retaining_run(job).is_some();
         has_ended && !(is_needed || has_key || is_of_group || is_new || is_of_run)
     }
 
@@ -263,7 +265,7 @@ fn ended(counts: &[u64; StateName::ALL.len()]) -> u64 {
 /// Returns whether the job may be newer than its id: an `on_complete` job gets its id from the job that it follows,
 /// and a step from its run.
 fn may_be_newer_than_id(job: &Job) -> bool {
-    matches!(job.spec.options().origin, Some(Origin::Completion { .. })) || job.spec.fields.step().is_some()
+    matches!(job.spec.options().origin, Some(Origin::Completion { .. })) || job.role().step().is_some()
 }
 
 fn has_key(job: &Job, now: UnixMs) -> bool {

@@ -3,7 +3,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{FieldOf, Fields, Holder, field};
 use relais_protocol::ids::{AuditId, JobId};
 use relais_protocol::merge::Merged;
 use std::fmt::Display;
@@ -11,18 +11,28 @@ use xxhash_rust::xxh3::xxh3_128;
 
 impl Ledger {
     /// Returns the fields of an object that is set now, from its fields until now.
-    pub(in crate::ledger) fn set_now(&self, before: Option<&Fields>) -> Fields {
+    pub(in crate::ledger) fn set_now<H: Holder + Clone>(&self, before: Option<&Fields<H>>) -> Fields<H>
+    where
+        field::SetAt: FieldOf<H>,
+    {
         let mut fields = before.cloned().unwrap_or_default();
         if self.entry_has(Feature::MergeByTime) {
             // A change beats the one that it replaces, even if the clock was set back in between.
             let at = fields.set_at().map_or(self.now(), |last| self.now().max(last.plus(1)));
-            fields.set(Field::SetAt(at));
+            fields.set(field::SetAt(at));
         }
         fields
     }
 
     /// Counts a conflict, and lists it in the audit trail at the time of the change that wins, whose fields are `later`.
-    pub(in crate::ledger) fn note_conflict(&mut self, object: impl Display, later: &Fields, merged: &mut Merged) {
+    pub(in crate::ledger) fn note_conflict<H: Holder>(
+        &mut self,
+        object: impl Display,
+        later: &Fields<H>,
+        merged: &mut Merged,
+    ) where
+        field::SetAt: FieldOf<H>,
+    {
         let Some(at) = later.set_at().filter(|_| self.entry_has(Feature::MergeByTime)) else {
             merged.conflicts += 1;
             return;

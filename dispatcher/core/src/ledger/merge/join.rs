@@ -13,7 +13,7 @@
 //!    attempt with an older token is superseded, even if the newer attempt was already lost.
 
 use relais_protocol::codec;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::group::{GroupCancellation, GroupRow};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::Fence;
@@ -42,7 +42,7 @@ pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job) -> Job {
     joined.submitted_by.clone_from(&first.submitted_by);
     joined.submit_stamp = first.submit_stamp;
     joined.body_hash = match (a.body_hash, b.body_hash) {
-        _ if a.spec.fields.step().is_none() => first.body_hash,
+        _ if !a.role().merge_rule().can_be_contested => first.body_hash,
         // A step without work has none.
         (0, hash) | (hash, 0) => hash,
         (one, other) => {
@@ -78,10 +78,8 @@ fn cancel_order(cancel: &Cancel) -> (UnixMs, &str) {
 /// Compares two versions of a job. The state of the greater one is kept. This is a total order.
 fn compare_states(a: &Job, b: &Job) -> Ordering {
     let by_life = a.rerun.cmp(&b.rerun);
-    let end = |job: &Job| {
-        let is_of_workflow = job.spec.fields.workflow().is_some() || job.spec.fields.step().is_some();
-        (job.state.is_terminal(), is_of_workflow && job.state == JobState::Succeeded)
-    };
+    let end =
+        |job: &Job| (job.state.is_terminal(), job.role().merge_rule().success_wins && job.state == JobState::Succeeded);
     let by_end = end(a).cmp(&end(b));
     let by_state = || {
         if a.state.is_terminal() && b.state.is_terminal() {
@@ -287,7 +285,7 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
         },
         firings: firings.values().skip(firings.len().saturating_sub(FIRINGS_KEPT)).cloned().collect(),
         changed: a.changed.max(b.changed),
-        fields: a.fields.health().max(b.fields.health()).copied().map(Field::Health).into_iter().collect(),
+        fields: a.fields.health().max(b.fields.health()).copied().map(field::Health).into_iter().collect(),
     };
     joined.set_waiting(a.waiting().iter().chain(b.waiting()).copied().collect());
     joined

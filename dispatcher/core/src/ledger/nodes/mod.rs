@@ -16,12 +16,13 @@ use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
 use relais_protocol::record::{Join, Outcome, Refusal};
+use relais_protocol::role::rules::Starter;
 use relais_protocol::spec::{OnDisconnect, Placement, Requires};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -246,11 +247,11 @@ impl Nodes {
     /// Occupies what a job needs on its node, if it runs.
     pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
         if let JobState::Running { node, fence, .. } = job.state
-            && !job.spec.takes_no_slot()
+            && job.role().takes_slot()
         {
             let options = job.spec.options();
             let demand = Resources::required_by(&options.requires);
-            let is_instance = job.spec.fields.instance().is_some();
+            let is_instance = job.role().starter() == Starter::Service;
             let attempt = RunningAttempt { fence, demand, on_disconnect: options.on_disconnect, is_instance };
             self.occupy(node, job.id, attempt);
             if let Some(units) = job.attempts.last().and_then(|last| last.fields.units()) {
@@ -261,7 +262,7 @@ impl Nodes {
 
     pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
         if let JobState::Running { node, .. } = job.state
-            && !job.spec.takes_no_slot()
+            && job.role().takes_slot()
         {
             self.release(node, job.id);
         }
@@ -339,7 +340,7 @@ impl Ledger {
         if let Outcome::Joined { node } = outcome
             && let Some(row) = self.nodes.change(node, stamp)
         {
-            row.fields.set(Field::WorkerOnly(()));
+            row.fields.set(field::WorkerOnly(()));
         }
         outcome
     }
@@ -439,8 +440,10 @@ impl Ledger {
         let (stamp, now) = (self.stamp(), self.now());
         let Some(row) = self.nodes.change(node, stamp) else { return Outcome::Refused(Refusal::NoSuchNode) };
         row.draining = on;
-        row.fields.retain(|field| on || !matches!(field, Field::Deadline(_)));
-        row.fields.extend(within_ms.map(|ms| Field::Deadline(now.plus(ms))));
+        if !on {
+            row.fields.remove::<field::Deadline>();
+        }
+        row.fields.extend(within_ms.map(|ms| field::Deadline(now.plus(ms))));
         self.events.push(Event::Node(node));
         Outcome::Done
     }
@@ -486,7 +489,7 @@ impl Ledger {
         let mut expected = BTreeMap::new();
         for job in jobs {
             if let JobState::Running { node, fence, .. } = job.state
-                && !job.spec.takes_no_slot()
+                && job.role().takes_slot()
             {
                 expected.insert((node, job.id), fence);
             }

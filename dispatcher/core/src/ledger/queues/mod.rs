@@ -14,13 +14,15 @@ use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
 use ready_queues::{Queue, eligible_since};
 use relais_protocol::codec;
-use relais_protocol::fields::Field;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
 use relais_protocol::history::Stamp;
 use relais_protocol::job::{Cancel, Job, JobPosition};
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::merge::{MergeRow, Merged};
 use relais_protocol::queue::{PURGE_JOBS_MAX, Purged, QueueChange, QueueCommand, QueueConfig, QueueRow, QueueUsage};
 use relais_protocol::record::Outcome;
+use relais_protocol::role::rules::{BulkAction, Starter};
 use relais_protocol::spec::{QueueName, Requires};
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
@@ -30,8 +32,10 @@ use relais_protocol::time::UnixMs;
 pub struct QueueView {
     /// The name.
     pub name: String,
-    /// The number of jobs by state, in the order of [`StateName::ALL`].
+    /// The number of stored jobs by state, in the order of [`StateName::ALL`].
     pub counts: [u64; StateName::ALL.len()],
+    /// The same for the jobs that [count as work](relais_protocol::role::JobRole::counts_as_work).
+    pub work_counts: [u64; StateName::ALL.len()],
     /// The earliest time since which a queued job can start.
     pub oldest: Option<UnixMs>,
     /// The configuration.
@@ -111,7 +115,7 @@ impl Ledger {
                 outcome
             }
             QueueCommand::Pause(on) => self.set_queue(&name, |row| {
-                row.config.fields.retain(|field| !matches!(field, Field::Deleted(())));
+                row.config.fields.remove::<field::Deleted>();
                 row.paused = on;
             }),
             QueueCommand::Purge { upto } => Outcome::Purged(self.purge(&name, upto.unwrap_or(position))),
@@ -146,7 +150,8 @@ impl Ledger {
         let waiting: Vec<_> = queue.waiting().collect();
         for id in waiting {
             let Some(mut job) = self.take_job(id) else { continue };
-            if job.place > upto {
+            let is_left_out = self.entry_has(Feature::JobRoles) && job.role().left_out_of(BulkAction::Cancel).is_some();
+            if job.place > upto || is_left_out {
                 self.jobs.put_back(job);
                 continue;
             }
@@ -264,6 +269,7 @@ impl Ledger {
         QueueView {
             name: name.to_string(),
             counts: queue.counts,
+            work_counts: queue.work_counts,
             oldest: queue.oldest(),
             started_within_rate: config.rate.map(|rate| queue.flow.started_within(self.now(), rate.per_ms)),
             config,
@@ -314,7 +320,7 @@ impl Ledger {
         if self.future_member(job.id).is_some() {
             return "other members of its group are ahead of it; it is queued when they have started".to_owned();
         }
-        if job.spec.fields.instance().is_some() {
+        if job.role().starter() == Starter::Service {
             return self.why_instance_waits(job);
         }
         let Some(waiting) = self.waiting(job) else { return "it is not queued".to_owned() };
@@ -353,7 +359,7 @@ impl Ledger {
             ready_queues.set_row(row.clone(), self.now());
         }
         for job in jobs {
-            ready_queues.count(&job.spec.queue, None, Some(job.state.name()));
+            ready_queues.count_in(job);
             ready_queues.add(job);
         }
         let mut flows = Vec::new();
@@ -371,6 +377,12 @@ impl Ledger {
     #[must_use]
     pub fn counts(&self) -> [u64; StateName::ALL.len()] {
         self.queues.counts()
+    }
+
+    /// Like [`Ledger::counts`], for the jobs that [count as work](relais_protocol::role::JobRole::counts_as_work).
+    #[must_use]
+    pub fn work_counts(&self) -> [u64; StateName::ALL.len()] {
+        self.queues.work_counts()
     }
 
     pub(in crate::ledger) fn export_queues(

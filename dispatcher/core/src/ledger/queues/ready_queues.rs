@@ -30,6 +30,7 @@ use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::queue::{PASS_PER_SLOT, QueuePattern, QueueRow, QueueUsage, selects};
+use relais_protocol::role::rules::Starter;
 use relais_protocol::spec::{Concurrency, QueueName, Requires};
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
@@ -49,6 +50,8 @@ pub(in crate::ledger) struct ReadyQueues {
     queues: BTreeMap<QueueName, Queue>,
     /// The number of jobs in all queues, by state.
     counts: Counts,
+    /// The part of them that counts as work.
+    work_counts: Counts,
     /// The queues with jobs that can start, by pass.
     ready: BTreeSet<(u64, QueueName)>,
     /// Ready queues without a job that fits, until the end of the current placement.
@@ -106,9 +109,9 @@ impl ReadyQueues {
                 self.queue_mut(&job.spec.queue).add_delayed(job.id);
             }
             JobState::Blocked => self.queue_mut(&job.spec.queue).add_delayed(job.id),
-            JobState::Queued | JobState::Running { .. } if job.spec.fields.instance().is_some() => {}
+            JobState::Queued | JobState::Running { .. } if job.role().starter() == Starter::Service => {}
             JobState::Queued => self.enqueue(job),
-            JobState::Running { .. } if job.spec.takes_no_slot() => {}
+            JobState::Running { .. } if !job.role().takes_slot() => {}
             JobState::Running { .. } => self.job_started(job),
             JobState::Succeeded | JobState::Failed | JobState::Cancelled | JobState::Expired => {}
         }
@@ -123,9 +126,9 @@ impl ReadyQueues {
                 self.queue_mut(&job.spec.queue).remove_delayed(job.id);
             }
             JobState::Blocked => self.queue_mut(&job.spec.queue).remove_delayed(job.id),
-            JobState::Queued | JobState::Running { .. } if job.spec.fields.instance().is_some() => {}
+            JobState::Queued | JobState::Running { .. } if job.role().starter() == Starter::Service => {}
             JobState::Queued => self.dequeue(job),
-            JobState::Running { .. } if job.spec.takes_no_slot() => {}
+            JobState::Running { .. } if !job.role().takes_slot() => {}
             JobState::Running { .. } => self.job_stopped(job),
             JobState::Succeeded | JobState::Failed | JobState::Cancelled | JobState::Expired => {}
         }
@@ -449,20 +452,33 @@ impl ReadyQueues {
         self.queues.get(name).map(|queue| queue.counts)
     }
 
-    /// Updates the number of jobs by state when a job is created, changes its state or is deleted.
-    pub(in crate::ledger) fn count(&mut self, name: &QueueName, from: Option<StateName>, to: Option<StateName>) {
-        let update = |counts: &mut Counts| {
-            if let Some(from) = from {
-                counts[from as usize] = counts[from as usize].saturating_sub(1);
-            }
-            if let Some(to) = to {
-                counts[to as usize] += 1;
-            }
-        };
-        update(&mut self.counts);
+    /// Returns the part of [`ReadyQueues::counts`] that counts as work.
+    pub(super) fn work_counts(&self) -> Counts {
+        self.work_counts
+    }
+
+    /// Counts a job that has come into its state.
+    pub(in crate::ledger) fn count_in(&mut self, job: &Job) {
+        self.count(&job.spec.queue, job.state.name(), job.role().counts_as_work(), 1);
+    }
+
+    /// Stops counting a job that leaves its state, or is deleted.
+    pub(in crate::ledger) fn count_out(&mut self, job: &Job) {
+        self.count(&job.spec.queue, job.state.name(), job.role().counts_as_work(), -1);
+    }
+
+    /// Changes the number of jobs in a queue and a state.
+    pub(in crate::ledger) fn count(&mut self, name: &QueueName, state: StateName, is_work: bool, change: i64) {
+        let add =
+            |counts: &mut Counts, change| counts[state as usize] = counts[state as usize].saturating_add_signed(change);
+        let change_of_work = if is_work { change } else { 0 };
+        add(&mut self.counts, change);
+        add(&mut self.work_counts, change_of_work);
+
         let queue = self.queue_mut(name);
-        update(&mut queue.counts);
-        if to.is_none() && queue.is_unused() {
+        add(&mut queue.counts, change);
+        add(&mut queue.work_counts, change_of_work);
+        if change < 0 && queue.is_unused() {
             self.queues.remove(name);
         }
     }

@@ -6,7 +6,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::group::completion_of;
 use relais_protocol::ids::JobId;
 use relais_protocol::run::{Health, Run, RunEnd};
@@ -121,8 +121,8 @@ impl Ledger {
         };
         let (stamp, is_of_run) = (self.stamp(), |firing: &&mut Firing| firing.outcome == FiringOutcome::Job(run.id));
         if let Some(firing) = self.schedules.log(name, stamp).and_then(|log| log.firings.iter_mut().rfind(is_of_run)) {
-            firing.fields.retain(|field| !matches!(field, Field::Ended(_)));
-            firing.fields.extend(end.map(Field::Ended));
+            firing.fields.remove::<field::Ended>();
+            firing.fields.extend(end.map(field::Ended));
         }
         match end.map(|end| end.state) {
             Some(StateName::Succeeded) => self.run_succeeded(name, run),

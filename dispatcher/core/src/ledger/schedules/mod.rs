@@ -11,7 +11,6 @@
 
 mod health;
 mod merge;
-mod scans;
 mod scheduled_runs;
 mod status;
 
@@ -24,7 +23,7 @@ use crate::rows::{Overlay, Rows, tables};
 use relais_protocol::alert::Cause;
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::JobPosition;
@@ -92,7 +91,7 @@ impl Schedules {
     fn set_health(&mut self, name: &ScheduleName, health: Health, stamp: Stamp) {
         self.unindex(name);
         if let Some(log) = self.log(name, stamp) {
-            log.fields.set(Field::Health(health));
+            log.fields.set(field::Health(health));
             self.late.extend(health.late_at.map(|at| (at, name.clone())));
         }
     }
@@ -201,7 +200,7 @@ impl Ledger {
         let (now, stamp) = (self.now(), self.stamp());
         let ScheduleSet { mut schedule, paused } = set;
         self.set_service_version(&mut schedule);
-        if !schedule.job.takes_no_slot() && !self.is_known_kind(&schedule.job.kind) {
+        if schedule.job.role().takes_slot() && !self.is_known_kind(&schedule.job.kind) {
             return Outcome::Refused(Refusal::UnknownKind(schedule.job.kind));
         }
         if self.lacks_file(&schedule.job) {
@@ -273,11 +272,11 @@ impl Ledger {
     pub(in crate::ledger) fn restart_service(&mut self, name: &ScheduleName) -> Outcome {
         let (stamp, entry) = (self.stamp(), self.schedules.entries.get(name).cloned());
         let Some((service, mut entry)) =
-            entry.and_then(|entry| Some((entry.row.schedule.fields.service()?.clone(), entry)))
+            entry.and_then(|entry| Some((entry.row.schedule.definition().service()?.clone(), entry)))
         else {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
-        entry.row.schedule.fields.set(Field::Service(Box::new(Service { version: stamp, ..*service })));
+        entry.row.schedule.make_service(Service { version: stamp, ..service });
         (entry.row.defined, entry.row.changed, entry.log.changed) = (stamp, stamp, stamp);
         entry.row.fields = self.set_now(Some(&entry.row.fields));
         self.store_schedule(entry);
@@ -292,10 +291,10 @@ impl Ledger {
         name: &ScheduleName,
         job: JobId,
         by: String,
-        given: &Fields<4>,
+        given: &Fields<of::Trigger>,
     ) -> Outcome {
         let found = self.schedules.find(name).map(|(row, _)| row.schedule.clone());
-        let Some(mut schedule) = found.filter(|schedule| schedule.fields.service().is_none()) else {
+        let Some(mut schedule) = found.filter(|schedule| schedule.definition().has_runs()) else {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
         let (id, now, time) = (run_id(&schedule, job), self.now(), given.time().copied());
@@ -315,7 +314,7 @@ impl Ledger {
         let answer = self.create_scheduled_run(position, &schedule, &new);
         // A backfill would push all other runs out of the log, and would count as an earlier run of the next one.
         if let Some(outcome) = created(&answer).filter(|_| given.backfill().is_none()) {
-            let fields = time.map(Field::Time).into_iter().collect();
+            let fields = time.map(field::Time).into_iter().collect();
             self.log_firing(name, Firing { scheduled_at: now, by_hand: new.by, at: now, outcome, fields });
         }
         answer

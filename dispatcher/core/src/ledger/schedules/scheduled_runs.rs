@@ -7,13 +7,13 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::fields::{Fields, of};
 use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
 use relais_protocol::record::{Outcome, Submit};
 use relais_protocol::run::{Run, WAITING_RUNS_MAX};
-use relais_protocol::schedule::{Overlap, Schedule, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, Overlap, Schedule, ScheduleName};
 use relais_protocol::spec::{Condition, Dependency, JobSpec, Origin, StartTime};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
@@ -44,9 +44,9 @@ fn spec_for(schedule: &Schedule, new: &NewRun, now: UnixMs) -> JobSpec {
         spec.name = name;
     }
     if let Some(follows) = spec.options.as_mut().and_then(|options| options.on_complete.as_mut()) {
-        follows.fields.set(Field::Run(run.clone()));
+        follows.set_scheduled(run.clone());
     }
-    spec.fields.set(Field::Run(run));
+    spec.set_scheduled(run);
     if let Some(most) = schedule.fields.random_delay().filter(|_| new.by.is_none()) {
         let own = if let StartTime::After(ms) = spec.options().start { ms } else { 0 };
         spec.options.get_or_insert_default().start =
@@ -60,22 +60,25 @@ fn spec_for(schedule: &Schedule, new: &NewRun, now: UnixMs) -> JobSpec {
 
 impl Ledger {
     /// Changes the copy of a workflow's schedule for one trigger. Returns the hash of the trigger's request.
-    pub(super) fn adapt_to_trigger(&self, schedule: &mut Schedule, given: &Fields<4>) -> u64 {
-        if schedule.job.fields.workflow().is_none() {
+    pub(super) fn adapt_to_trigger(&self, schedule: &mut Schedule, given: &Fields<of::Trigger>) -> u64 {
+        if schedule.kind() != DefinitionKind::Workflow {
             return 0;
         }
-        let late_at = self.late_ms_of(schedule).map(|ms| Field::LateAt(self.now().plus(ms)));
+        let late_at = self.late_ms_of(schedule).map(|ms| self.now().plus(ms));
         let spec = &mut schedule.job;
-        spec.fields
-            .extend(given.iter().filter(|field| matches!(field, Field::Params(_) | Field::Backfill(_))).cloned());
+        if let Some(params) = given.params() {
+            spec.set_params(params.clone());
+        }
+
         let options = spec.options.get_or_insert_default();
         options.idempotency_key = given.key().map(|(key, _)| key.clone());
         if let Some(after) = given.backfill() {
             options.depends_on = after.iter().map(|job| Dependency { job: *job, on: Condition::Finished }).collect();
+            spec.set_backfill(*after);
             schedule.overlap = Overlap::Allow;
             schedule.fields = Fields::default();
-        } else {
-            spec.fields.extend(late_at);
+        } else if let Some(at) = late_at {
+            spec.set_late_at(at);
         }
         given.key().map_or(0, |(_, hash)| *hash)
     }
@@ -173,7 +176,7 @@ impl Ledger {
         let waits = |run: &Run| {
             Some(self.waiting_runs(&ScheduleName::parse(&run.schedule).ok()?).binary_search(&run.id).is_ok())
         };
-        job.spec.fields.run().and_then(waits) == Some(true)
+        job.role().scheduled().and_then(waits) == Some(true)
     }
 
     /// Lets the next waiting run of a schedule begin, if the earlier ones have ended.
@@ -214,7 +217,7 @@ impl Ledger {
 
     /// Keeps a job from the other side of a split waiting. The log that says so arrives after it.
     pub(in crate::ledger) fn keep_waiting(&mut self, job: &Job) {
-        if let Some(run) = job.spec.fields.run().filter(|_| job.state == JobState::Blocked)
+        if let Some(run) = job.role().scheduled().filter(|_| job.state == JobState::Blocked)
             && let Ok(name) = ScheduleName::parse(&run.schedule)
             && !self.waits_for_turn(job)
         {
@@ -224,8 +227,8 @@ impl Ledger {
 
     /// Notes a job of a run that has ended or was retried. A group speaks for its members.
     pub(in crate::ledger) fn note_scheduled_run(&mut self, job: &Job) {
-        if let Some(run) = job.spec.fields.run()
-            && (job.state.is_terminal() || job.rerun > 0 && (job.state == JobState::Queued || job.spec.takes_no_slot()))
+        if let Some(run) = job.role().scheduled()
+            && (job.state.is_terminal() || job.rerun > 0 && (job.state == JobState::Queued || !job.role().takes_slot()))
             && !matches!(job.spec.options().origin, Some(Origin::Member { .. }))
         {
             self.schedules.changed_runs.push((run.clone(), job.id));

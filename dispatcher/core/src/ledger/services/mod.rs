@@ -21,11 +21,11 @@ use crate::ledger::nodes::Resources;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::alert::{AlertEvent, Cause};
-use relais_protocol::fields::Field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::record::{Outcome, Refusal, Submit};
-use relais_protocol::schedule::{Schedule, ScheduleName, ScheduleRow};
+use relais_protocol::role::JobRole;
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
 use relais_protocol::service::{Instance, Past, STABLE_MS, Service};
 use relais_protocol::spec::Requires;
 use relais_protocol::state::JobState;
@@ -58,18 +58,18 @@ struct Open {
 
 impl Open {
     fn of(job: &Job) -> Option<Self> {
-        let instance = job.spec.fields.instance()?;
+        let instance = job.role().instance()?;
         if job.state.is_terminal() {
             return None;
         }
 
         Some(Self {
             job: job.id,
-            instance: (**instance).clone(),
+            instance: instance.clone(),
             requires: job.spec.options().requires.clone(),
             node: if let JobState::Running { node, .. } = job.state { Some(node) } else { None },
             is_queued: job.state == JobState::Queued,
-            is_healthy: job.spec.fields.healthy_at().is_some(),
+            is_healthy: job.healthy_at().is_some(),
             is_stopping: job.cancel.is_some(),
         })
     }
@@ -118,7 +118,7 @@ impl Services {
     }
 
     pub(in crate::ledger) fn remove(&mut self, job: &Job) {
-        let Some(instance) = job.spec.fields.instance() else { return };
+        let Some(instance) = job.role().instance() else { return };
 
         if let Some(open) = self.open.get_mut(&instance.service) {
             open.remove(&job.id);
@@ -128,7 +128,7 @@ impl Services {
     }
 
     pub(in crate::ledger) fn note_end(&mut self, job: &Job) {
-        if job.spec.fields.instance().is_some() {
+        if matches!(job.role(), JobRole::Instance(_)) {
             self.ended.push(job.clone());
         }
     }
@@ -173,7 +173,7 @@ fn failure_of(job: &Job) -> Option<String> {
 fn past_after(job: &Job, instance: &Instance, version_is_new: bool) -> Past {
     let before = &instance.past;
     let node = job.attempts.last().map(|attempt| attempt.node);
-    let healthy_at = job.spec.fields.healthy_at();
+    let healthy_at = job.healthy_at();
     let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(*from) >= STABLE_MS);
 
     // The failures of the old version say nothing about the new one.
@@ -200,7 +200,7 @@ impl Ledger {
     #[must_use]
     pub fn service(&self, name: &str) -> Option<(&ScheduleRow, &Service)> {
         let (row, _) = self.schedule(&ScheduleName::parse(name).ok()?)?;
-        Some((row, row.schedule.fields.service()?))
+        Some((row, row.schedule.definition().service()?))
     }
 
     /// Returns all services with their rows, by name.
@@ -209,7 +209,7 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn load_services(&mut self) {
-        for (row, _) in self.schedules.all().filter(|(row, _)| row.schedule.fields.service().is_some()) {
+        for (row, _) in self.schedules.all().filter(|(row, _)| row.schedule.kind() == DefinitionKind::Service) {
             self.services.open.entry(row.schedule.name.to_string()).or_default();
         }
         self.services.due.clear();
@@ -217,30 +217,30 @@ impl Ledger {
 
     /// Gives a service that is about to be stored its version. It keeps the old one if its instances can stay.
     pub(in crate::ledger) fn set_service_version(&self, schedule: &mut Schedule) {
-        let Some(new) = schedule.fields.service() else { return };
+        let Some(new) = schedule.definition().service() else { return };
         let stays = self
             .service(schedule.name.as_str())
             .filter(|(row, old)| row.schedule.job == schedule.job && old.port == new.port && old.health == new.health);
 
         let version = stays.map_or(self.stamp(), |(_, old)| old.version);
-        schedule.fields.set(Field::Service(Box::new(Service { version, ..(**new).clone() })));
+        schedule.make_service(Service { version, ..new.clone() });
     }
 
     pub(in crate::ledger) fn note_healthy(&mut self, id: JobId, fence: Fence) -> Outcome {
         let Some((running, node)) = self.running_job(id, fence) else { return Outcome::Refused(Refusal::StaleFence) };
-        let Some(instance) = running.spec.fields.instance().cloned() else {
+        let Some(instance) = running.spec.role().instance().cloned() else {
             return Outcome::Refused(Refusal::StaleFence);
         };
 
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        if job.spec.fields.healthy_at().is_some() {
+        if job.healthy_at().is_some() {
             self.jobs.put_back(job);
             return Outcome::Done;
         }
 
         self.alerts.remove_job(&job);
-        job.spec_mut().fields.retain(|field| !matches!(field, Field::LateAt(_)));
-        job.spec_mut().fields.set(Field::HealthyAt(self.now()));
+        job.clear_late_at();
+        job.set_healthy_at(self.now());
         job.changed = self.stamp();
         self.services.add(&job);
         self.jobs.put(job);
@@ -286,7 +286,7 @@ impl Ledger {
 
     fn review_service(&mut self, name: &str) {
         let wanted = self.wanted_instances(name);
-        let is_own = |job: &mut Job| job.spec.fields.instance().is_some_and(|instance| instance.service == name);
+        let is_own = |job: &mut Job| job.role().instance().is_some_and(|instance| instance.service == name);
         let ended: Vec<Job> = self.services.ended.extract_if(.., is_own).collect();
         ended.iter().for_each(|job| self.report_failure(name, job));
 
@@ -295,7 +295,7 @@ impl Ledger {
                 open.instance.number == *number && !(open.is_stopping && is_planted("next-instance-starts-early"))
             };
             if !self.services.of(name).any(is_taken) {
-                let is_last = |job: &&Job| job.spec.fields.instance().is_some_and(|last| last.number == *number);
+                let is_last = |job: &&Job| job.role().instance().is_some_and(|last| last.number == *number);
                 self.create_instance(name, *number, ended.iter().rfind(is_last));
             }
         }
@@ -329,7 +329,7 @@ impl Ledger {
 
         let mut past = Past::default();
         if let Some(job) = last
-            && let Some(instance) = job.spec.fields.instance()
+            && let Some(instance) = job.role().instance()
         {
             let version_is_new = instance.of.version != service.version;
             past = past_after(job, instance, version_is_new);
@@ -345,7 +345,8 @@ impl Ledger {
         let instance = Instance { service: name.to_owned(), number, of: service.clone(), past };
         let mut spec = row.schedule.job.clone();
         spec.name = name.to_owned();
-        spec.fields.extend([Field::Instance(Box::new(instance)), Field::LateAt(now.plus(late_ms))]);
+        spec.make_instance(instance);
+        spec.set_late_at(now.plus(late_ms));
         self.use_files(&spec);
 
         // The number of events tells apart two jobs that an instance gets in the same entry.
@@ -353,7 +354,7 @@ impl Ledger {
         let id = JobId::v7(now.0, xxh3_128(seed.as_bytes()));
         let submit = Submit { id, spec, body_hash: 0, submitted_by: format!("service/{name}") };
         let job = self.new_job(JobPosition::new(self.applied, POSITION), submit);
-        self.metrics.job_created(now);
+        self.metrics.job_created(now, &job);
         self.enter_state(job, state);
     }
 }

@@ -4,9 +4,11 @@ use super::Open;
 use crate::ledger::Ledger;
 use crate::ledger::nodes::{Resources, is_match};
 use crate::planted::is_planted;
-use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::document::{DocumentChange, DocumentKind, SERVICE_FENCE};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, NodeId};
 use relais_protocol::node::NodeRow;
+use relais_protocol::old_form::service_fence_mark;
 use relais_protocol::service::{Instance, Past};
 use relais_protocol::spec::Requires;
 use std::collections::BTreeSet;
@@ -156,11 +158,8 @@ impl Ledger {
     /// Returns the number for the attempt of an instance. The attempts of all services count on through an epoch, so the
     /// fencing token of an instance grows from one job to the next. If the numbers run out, the next epoch begins.
     pub(in crate::ledger) fn next_attempt_of_services(&mut self) -> u16 {
-        let id = DocumentKind::CopyMark.named("service_fence");
         let epoch = self.dispatcher_term().epoch;
-        let last = self.own_document(&id).and_then(|text| text.parse().ok()).map(Fence);
-
-        let number = match last {
+        let number = match self.last_service_fence() {
             Some(last) if last.epoch() == epoch => last.number().checked_add(1),
             _ => Some(1),
         };
@@ -169,7 +168,23 @@ impl Ledger {
         }
 
         let fence = Fence::new(self.dispatcher_term().epoch, number.unwrap_or(1));
-        self.change_document(DocumentChange::put(id, fence.0.to_string(), None));
+        self.store_service_fence(fence);
         fence.number()
+    }
+
+    /// Reads both forms, because a merge can bring the old one back.
+    fn last_service_fence(&self) -> Option<Fence> {
+        let texts = [self.state(SERVICE_FENCE), self.own_document(&service_fence_mark())];
+        texts.into_iter().filter_map(|text| text?.parse().ok()).max().map(Fence)
+    }
+
+    fn store_service_fence(&mut self, fence: Fence) {
+        let id = if self.entry_has(Feature::JobRoles) {
+            self.remove_document(&service_fence_mark());
+            DocumentKind::State.named(SERVICE_FENCE)
+        } else {
+            service_fence_mark()
+        };
+        self.change_document(DocumentChange::put(id, fence.0.to_string(), None));
     }
 }

@@ -89,8 +89,8 @@ impl Ledger {
         let healthy = instances().filter(|open| self.state_of_instance(open) == InstanceState::Healthy).count();
 
         let is_failing = |open: &Open| {
-            let healthy_at = self.jobs.in_memory(open.job).and_then(|job| job.spec.fields.healthy_at());
-            open.instance.past.failures >= 2 && healthy_at.is_none_or(|at| now.since(*at) < STABLE_MS)
+            let healthy_at = self.jobs.in_memory(open.job).and_then(|job| job.healthy_at());
+            open.instance.past.failures >= 2 && healthy_at.is_none_or(|at| now.since(at) < STABLE_MS)
         };
         let is_outdated = |open: &Open| open.instance.of.version != service.version;
 
@@ -127,7 +127,7 @@ impl Ledger {
     /// Says why an instance has no node.
     pub(in crate::ledger) fn why_instance_waits(&self, job: &Job) -> String {
         let requires = &job.spec.options().requires;
-        let Some((_, service)) = job.spec.fields.instance().and_then(|instance| self.service(&instance.service)) else {
+        let Some((_, service)) = job.role().instance().and_then(|instance| self.service(&instance.service)) else {
             return "its service was deleted".to_owned();
         };
         if self.settings().paused {

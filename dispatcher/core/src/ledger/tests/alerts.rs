@@ -4,7 +4,7 @@ use super::schedules::{fire, name};
 use super::*;
 use relais_protocol::alert::AlertMessage;
 use relais_protocol::alert_rule::AlertRule;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::run::GroupSize;
 use relais_protocol::schedule::Overlap;
 
@@ -13,8 +13,8 @@ use AttemptOutcome::{Failed, Succeeded};
 const HOUR_MS: u64 = 3_600_000;
 const NOTHING: [&str; 0] = [];
 
-fn rule(late_ms: Option<u64>) -> Field {
-    Field::Alert(AlertRule { to: Some(vec!["ops".into()]), late_ms })
+fn rule(late_ms: Option<u64>) -> field::Alert {
+    field::Alert(AlertRule { to: Some(vec!["ops".into()]), late_ms })
 }
 
 impl Fixture {
@@ -73,7 +73,7 @@ fn one_rule_covers_runs_that_hang_are_skipped_or_were_missed() {
     assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
 
     let mut missed = fire(&fixture.ledger, "s", fixture.now + 60_000);
-    missed.fields.set(Field::Time(UnixMs(fixture.now + 1_000)));
+    missed.fields.set(field::Time(UnixMs(fixture.now + 1_000)));
     fixture.now += 62_500;
     fixture.apply(Record::ScheduleMissed(Box::new(missed), 60));
     assert_eq!(fixture.told(), ["schedule s is late"]);

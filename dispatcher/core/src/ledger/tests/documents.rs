@@ -90,7 +90,7 @@ fn the_change_that_is_later_by_the_clock_wins_on_either_side_and_is_listed() {
 
 #[test]
 fn a_stored_job_names_secrets_only_if_it_was_accepted_so() {
-    use relais_protocol::fields::Field;
+    use relais_protocol::fields::{Fields, field};
     let spec = |kind: &str, name: &str, options: JobOptions| {
         let Record::Submit(submit) = submit(1, options) else { unreachable!() };
         JobSpec { kind: kind.into(), payload: format!(r#"{{"env": {{"A": {{"secret": "{name}"}}}}}}"#), ..submit.spec }
@@ -103,7 +103,7 @@ fn a_stored_job_names_secrets_only_if_it_was_accepted_so() {
     fixture.ledger.apply_batch(Index(fixture.index), batch);
     fixture.apply(change("old", 2, None));
     fixture.apply(change("new", 1, Some("x")));
-    let marked = JobOptions { fields: [Field::NamesSecrets(())].into_iter().collect(), ..JobOptions::default() };
+    let marked = JobOptions { fields: Fields::of(field::NamesSecrets(())), ..JobOptions::default() };
     let names = |kind, name, options| fixture.ledger.names_secrets(&spec(kind, name, options));
     assert!(names("external", "old", JobOptions::default()), "a job of 0.5.0");
     assert!(!names("external", "new", JobOptions::default()), "a job of 0.1.0, and a later secret of the same name");

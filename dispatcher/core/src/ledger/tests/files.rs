@@ -3,7 +3,7 @@
 use super::merge::split_pair;
 use super::*;
 use bytes::Bytes;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::file::{FileHash, FilePiece, JobFile, PIECE_BYTES};
 use relais_protocol::group::GroupSize;
 use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleSet};
@@ -31,7 +31,7 @@ fn with_size(mut spec: JobSpec, number: u8, size: u64) -> JobSpec {
     spec.kind = "exec".into();
     // The same content under two paths counts once.
     spec.payload = r#"{"command":["a"]}"#.into();
-    spec.fields.set(Field::Files(vec![file("a"), file("b/c")]));
+    spec.fields.set(field::Files(vec![file("a"), file("b/c")]));
     spec
 }
 

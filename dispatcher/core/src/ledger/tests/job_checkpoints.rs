@@ -40,7 +40,7 @@ fn a_late_checkpoint_changes_nothing() {
     fixture.apply(finish(1, second, AttemptOutcome::Failed));
     fixture.apply(Record::Retry {
         job: JOB,
-        fields: [relais_protocol::fields::Field::FromStart(())].into_iter().collect(),
+        fields: [relais_protocol::fields::field::FromStart(())].into_iter().collect(),
     });
     fixture.apply(checkpoint(second, 9, "late"));
     assert_eq!(text(&fixture.ledger), None);

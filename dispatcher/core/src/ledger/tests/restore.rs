@@ -70,14 +70,14 @@ fn fencing_tokens_grow_from_one_restore_of_a_backup_to_the_next() {
 #[test]
 fn a_deleted_queue_stays_deleted_through_a_merge_and_a_restore_unless_it_has_a_job() {
     use super::queues::{pause, set, submit_to};
-    use relais_protocol::fields::Field;
+    use relais_protocol::fields::field;
     for deleting in [0, 1] {
         let mut sides = split_pair(|fixture: &mut Fixture| {
             ["empty", "used"].into_iter().for_each(|queue| drop(fixture.apply(pause(queue, true))));
         });
         sides[deleting].now += 1_000;
         for queue in ["empty", "used"] {
-            sides[deleting].apply(set(queue, |config| config.fields.extend([Field::Deleted(())])));
+            sides[deleting].apply(set(queue, |config| config.fields.extend([field::Deleted(())])));
         }
         sides[1 - deleting].apply(submit_to("used", 50, 1, JobOptions::default()));
         let [loser, mut winner] = sides;

@@ -2,7 +2,7 @@
 
 use super::schedules::{fire, name, set};
 use super::*;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::group::{GroupId, completion_of};
 use relais_protocol::run::{GroupSize, RunArray};
 use relais_protocol::schedule::{FiringOutcome, Overlap, Schedule};
@@ -112,7 +112,8 @@ fn a_schedule_whose_runs_replace_each_other_is_not_ok() {
 fn a_run_that_misses_its_deadline_counts_as_failed() {
     let mut fixture = Fixture::new(0);
     fixture.schedule(Overlap::Allow, |schedule| {
-        schedule.fields.extend([Field::StartDeadline(5_000), Field::RandomDelay(2_000)])
+        schedule.fields.set(field::StartDeadline(5_000));
+        schedule.fields.set(field::RandomDelay(2_000));
     });
     let run = fixture.fire();
     let JobState::Scheduled { at } = fixture.ledger.job(JobId(run)).unwrap().state else { panic!("no delay") };
@@ -126,7 +127,7 @@ fn a_run_that_misses_its_deadline_counts_as_failed() {
 fn a_run_can_be_an_array_that_the_next_one_waits_for() {
     let mut fixture = Fixture::new(4);
     let array = RunArray { size: GroupSize::Count(2), first: 0, max_failures: None };
-    fixture.schedule(Overlap::Queue, |schedule| schedule.fields.set(Field::Array(array)));
+    fixture.schedule(Overlap::Queue, |schedule| schedule.fields.set(field::Array(array)));
     let [first, second] = [(); 2].map(|()| GroupId::of(JobId(fixture.fire())));
     fixture.end(first.member(0).0, AttemptOutcome::Succeeded);
     assert_eq!(fixture.state(second.member(0).0), StateName::Blocked);

@@ -1,7 +1,7 @@
 //! New rules are used only when the upgrade is finished.
 
 use super::*;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field, of};
 
 const HOUR: u64 = 3_600_000;
 
@@ -77,12 +77,13 @@ fn a_node_that_is_too_old_counts_only_beside_one_that_lets_it_in() {
 
 #[test]
 fn a_node_with_resources_can_report_its_version_under_the_rules_of_an_older_upgrade() {
-    let report = |field: Field| {
+    let report = |fields: Fields<of::NodeFacts>| {
         let Record::NodeUp { node, incarnation, mut facts } = up(1, 1, 1) else { unreachable!() };
-        facts.fields.set(field);
+        facts.fields = fields;
         Record::NodeUp { node, incarnation, facts }
     };
-    assert!(Ledger::allows(5, &report(Field::Units(Default::default()))));
-    assert!(!Ledger::allows(5, &report(Field::WorkerOnly(()))));
+    assert!(Ledger::allows(5, &report(Fields::of(field::Units(Default::default())))));
+    // Facts have no newer field yet, so that of another struct stands for one.
+    assert!(!Ledger::allows(5, &report(serde_json::from_str(r#"[{"worker_only":null}]"#).unwrap())));
     assert!(!Ledger::allows(5, &Record::MajorityWasLost(1)));
 }

@@ -2,7 +2,7 @@
 
 use super::removed_nodes::with_n2;
 use super::*;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::record::Join;
 use relais_protocol::token::{Token, TokenRole};
 
@@ -19,7 +19,7 @@ fn with_limited_token() -> Fixture {
         hash: LIMITED_TOKEN,
         created_at: UnixMs(1),
         expires_at: None,
-        fields: [Field::WorkerOnly(())].into_iter().collect(),
+        fields: Fields::of(field::WorkerOnly(())),
     })));
     fixture
 }

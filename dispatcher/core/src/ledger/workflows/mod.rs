@@ -3,18 +3,23 @@
 //! The ledger evaluates no expression, because two releases could disagree. The dispatcher's node decides each step and
 //! proposes a record. The first one for a step counts, because all of them give its job the same id.
 
+mod scans;
+
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use relais_protocol::fields::{Field, Fields};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::file::JobFile;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
 use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use relais_protocol::workflow::{Answer, RunChange, RunRecord, Verdict};
+use scans::Scans;
 use std::collections::BTreeMap;
 
 /// What memory holds of each run that is stored.
@@ -34,34 +39,42 @@ impl RunEntry {
     /// Returns the entry of a job, if it is a run.
     #[must_use]
     pub fn of(job: &Job) -> Option<Self> {
-        let fields = &job.spec.fields;
-        let workflow = fields.workflow()?.workflow.clone();
-        let time = fields.run().map(|run| run.time).or(fields.time().copied()).unwrap_or(job.created_at);
-        Some(Self { workflow, is_stored: fields.run().is_some(), time, state: job.state.name() })
+        let run = job.role().workflow_run()?;
+        Some(Self {
+            workflow: run.version.workflow.clone(),
+            is_stored: run.scheduled().is_some(),
+            time: run.time().unwrap_or(job.created_at),
+            state: job.state.name(),
+        })
     }
 }
 
-/// The index of the runs of workflows. It follows from the rows of jobs.
-#[derive(Default)]
+/// The index of the runs and scans of workflows. It follows from the rows of jobs.
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::ledger) struct Workflows {
     runs: BTreeMap<JobId, RunEntry>,
+    scans: Scans,
 }
 
 impl Workflows {
-    /// Adds a job if it is a run, or follows a change of it.
+    /// Adds a job if it is a run or a scan, or follows a change of it.
     pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
-        if let Some(entry) = RunEntry::of(job) {
-            self.runs.insert(job.id, entry);
+        match job.role() {
+            JobRole::Run(_) => self.runs.extend(RunEntry::of(job).map(|entry| (job.id, entry))),
+            JobRole::Scan(watch) => self.scans.add(&watch.workflow, job),
+            JobRole::Plain(_) | JobRole::Step(_) | JobRole::Approval(_) | JobRole::Instance(_) => {}
         }
     }
 
     pub(in crate::ledger) fn job_deleted(&mut self, id: JobId) {
         self.runs.remove(&id);
+        self.scans.remove(id);
     }
 
     pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
-        let runs: BTreeMap<_, _> = jobs.iter().filter_map(|job| Some((job.id, RunEntry::of(job)?))).collect();
-        (runs != self.runs).then(|| format!("the runs are {runs:?}, but the index has {:?}", self.runs))
+        let mut expected = Self::default();
+        jobs.iter().for_each(|job| expected.add_job(job));
+        (expected != *self).then(|| format!("the runs and scans are {expected:?}, but the index has {self:?}"))
     }
 }
 
@@ -71,28 +84,27 @@ impl Ledger {
         self.workflows.runs.range(..before.unwrap_or(JobId(u128::MAX))).rev().map(|(id, entry)| (*id, entry))
     }
 
-    /// Returns the run that a job is, or whose step it is, for as long as that run is stored.
+    /// Returns the stored run that keeps a job from being deleted.
     #[must_use]
-    pub fn run_of(&self, job: &Job) -> Option<JobId> {
-        let run = job.spec.fields.step().map_or(job.id, |step| step.run.id);
-        self.workflows.runs.contains_key(&run).then_some(run)
+    pub fn retaining_run(&self, job: &Job) -> Option<JobId> {
+        job.role().deleted_with().filter(|run| self.workflows.runs.contains_key(run))
     }
 
     /// Tells the dispatcher's node about a run that has changed, or about a step that has ended. A group speaks for its members.
     pub(in crate::ledger) fn note_step(&mut self, job: &Job) {
-        if job.spec.fields.workflow().is_some() {
-            self.events.push(Event::Run { run: job.id, step: None });
-        } else if let Some(step) = job.spec.fields.step()
-            && (job.state.is_terminal() || step.is_approval)
-            && !matches!(job.spec.options().origin, Some(Origin::Member { .. }))
-        {
-            self.events.push(Event::Run { run: step.run.id, step: Some(job.id) });
-        }
+        let is_member = || matches!(job.spec.options().origin, Some(Origin::Member { .. }));
+        let event = match job.role() {
+            JobRole::Run(_) => Event::Run { run: job.id, step: None },
+            JobRole::Step(_) if !job.state.is_terminal() || is_member() => return,
+            JobRole::Step(step) | JobRole::Approval(step) => Event::Run { run: step.run.id, step: Some(job.id) },
+            JobRole::Plain(_) | JobRole::Instance(_) | JobRole::Scan(_) => return,
+        };
+        self.events.push(event);
     }
 
     /// Returns `state`, but starts a run or an approval that would be queued.
     pub(in crate::ledger) fn start_without_slot(&self, job: &mut Job, state: JobState) -> JobState {
-        if state != JobState::Queued || !job.spec.takes_no_slot() {
+        if state != JobState::Queued || job.role().takes_slot() {
             return state;
         }
 
@@ -123,7 +135,7 @@ impl Ledger {
         }
 
         let is_as_seen = |job: &Job| {
-            let is_running = job.spec.fields.workflow().is_some() && job.state.name() == StateName::Running;
+            let is_running = matches!(job.role(), JobRole::Run(_)) && job.state.name() == StateName::Running;
             is_running && job.rerun == round && (job.cancels() == cancels || change == RunChange::Abort)
         };
         if !self.jobs.in_memory(run).is_some_and(is_as_seen) {
@@ -184,13 +196,16 @@ impl Ledger {
     }
 
     fn end_without_work(&mut self, position: JobPosition, mut submit: Submit, verdict: Verdict) {
-        submit.spec.fields.retain(|field| matches!(field, Field::Step(_)));
+        if let Some(step) = submit.spec.role().step().cloned() {
+            submit.spec.fields = Fields::default();
+            submit.spec.make_step(step);
+        }
         submit.spec.options = None;
         submit.body_hash = 0;
 
         let (state, _) = final_state(verdict.state);
         let job = Job { error: verdict.error, ..self.new_job(position, submit) };
-        self.metrics.job_created(self.now());
+        self.metrics.job_created(self.now(), &job);
         self.enter_state(job, state);
     }
 
@@ -219,7 +234,7 @@ impl Ledger {
     /// Follows the request to cancel a run or an approval that is running. A run ends when its steps have.
     pub(in crate::ledger) fn cancel_without_slot(&mut self, id: JobId) -> Outcome {
         let Some(job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        if job.spec.fields.workflow().is_some() {
+        if matches!(job.role(), JobRole::Run(_)) {
             self.note_step(&job);
             self.jobs.put_back(job);
             return Outcome::Cancelled { now: false };
@@ -232,24 +247,22 @@ impl Ledger {
 
     fn abort_run(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
-        job.spec_mut().fields.set(Field::Aborted(()));
+        job.set_aborted();
         job.changed = self.stamp();
         self.note_step(&job);
         self.jobs.put(job);
     }
 
-    fn continue_run(&mut self, id: JobId, round: u16, fields: &Fields<4>) -> Outcome {
-        let Some(job) = self.jobs.read(&self.overlay, id).filter(|job| job.spec.fields.workflow().is_some()) else {
+    fn continue_run(&mut self, id: JobId, round: u16, fields: &Fields<of::NextRound>) -> Outcome {
+        let Some(job) = self.jobs.read(&self.overlay, id).filter(|job| matches!(job.role(), JobRole::Run(_))) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
         if job.rerun != round || !job.state.is_terminal() {
-            let is_repeated = job.rerun == round.saturating_add(1) && job.spec.fields.rounds() == fields.rounds();
+            let is_repeated = job.rerun == round.saturating_add(1) && job.rounds() == fields.rounds();
             return if is_repeated { Outcome::Done } else { Outcome::Refused(Refusal::RunChanged) };
         }
 
-        let mut spec = (*job.spec).clone();
-        spec.fields.retain(|field| !matches!(field, Field::Aborted(())));
-        spec.fields.extend(fields.iter().cloned());
+        let mut spec = job.spec_in(fields);
         if self.lacks_file(&spec) {
             return Outcome::Refused(Refusal::FileMissing);
         }
@@ -257,7 +270,7 @@ impl Ledger {
         self.use_files(&spec);
         self.release_files(&job.spec);
         if is_planted("continued-run-forgets") {
-            spec.fields.set(Field::Rounds(Default::default()));
+            spec = job.spec_in(&fields.clone().with(field::Rounds(Default::default())));
         }
 
         if let Some(job) = self.take_job(id) {
@@ -268,7 +281,7 @@ impl Ledger {
 
     pub(in crate::ledger) fn answer_approval(&mut self, answer: Answer) -> Outcome {
         let id = answer.job;
-        let is_approval = |job: &Job| job.spec.fields.step().is_some_and(|step| step.is_approval);
+        let is_approval = |job: &Job| matches!(job.role(), JobRole::Approval(_));
         let Some(state) = self.jobs.read(&self.overlay, id).filter(is_approval).map(|job| job.state.name()) else {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
@@ -278,7 +291,8 @@ impl Ledger {
 
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::JobEnded(state)) };
         job.result = Some(answer.result());
-        self.end_with(job, verdict_of(&answer));
+        let rejection = if self.entry_has(Feature::JobRoles) { ErrorKind::Rejected } else { ErrorKind::WorkerFinal };
+        self.end_with(job, verdict_of(&answer, rejection));
         Outcome::Done
     }
 
@@ -291,7 +305,7 @@ impl Ledger {
         }
 
         let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        job.spec_mut().fields.set(Field::Kept(files));
+        job.set_kept_files(files);
         job.changed = self.stamp();
 
         self.use_files(&job.spec);
@@ -314,7 +328,7 @@ fn single_job_of(group: GroupId) -> JobId {
     JobId(group.last().0 + 1)
 }
 
-fn verdict_of(answer: &Answer) -> Verdict {
+fn verdict_of(answer: &Answer, rejection: ErrorKind) -> Verdict {
     if answer.is_approved {
         return Verdict { state: StateName::Succeeded, error: None, output_tail: Vec::new() };
     }
@@ -327,6 +341,6 @@ fn verdict_of(answer: &Answer) -> Verdict {
         message += &format!(": {}", answer.comment);
     }
 
-    let error = JobError { kind: ErrorKind::WorkerFinal, message };
+    let error = JobError { kind: rejection, message };
     Verdict { state: StateName::Failed, error: Some(error), output_tail: Vec::new() }
 }

@@ -206,13 +206,14 @@ async function bulk(verb: "retry" | "cancel"): Promise<void> {
   if (filter.size === 0) filter.set("all", "true");
   const path = (dry: boolean) => `v1/jobs:${verb}?${new URLSearchParams([...filter, ["dry_run", String(dry)]])}`;
   await done(async () => {
-    const { matched } = await requestJson<BulkResult>(path(true), { method: "POST" });
-    if (matched === 0) return `There is no matching job to ${verb}.`;
+    const { matched, left_out } = await requestJson<BulkResult>(path(true), { method: "POST" });
+    const leftOut = (left_out ?? []).map((part) => ` Left out ${plural(part.count, part.role)}: ${part.reason}.`).join("");
+    if (matched === 0) return `There is no matching job to ${verb}.${leftOut}`;
     const jobs = plural(matched, "job");
     const said = [...filter].filter(([name]) => name !== "all").map(([name, value]) => `${name} ${value}`).join(", ") || "no filter: all jobs";
     confirmed({
       title: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}?`,
-      body: <p>{verb === "retry" ? `${jobs} will be queued again.` : `${jobs} will be cancelled. Running jobs are told to stop.`} <span class="muted">({said})</span></p>,
+      body: <p>{verb === "retry" ? `${jobs} will be queued again.` : `${jobs} will be cancelled. Running jobs are told to stop.`}{leftOut} <span class="muted">({said})</span></p>,
       verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
       danger: verb === "cancel",
       act: async () => {

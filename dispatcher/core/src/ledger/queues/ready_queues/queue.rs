@@ -24,6 +24,8 @@ pub(in crate::ledger::queues) struct Queue {
     pub(in crate::ledger::queues) row: Option<Box<QueueRow>>,
     pub(in crate::ledger::queues) flow: QueueUsage,
     pub(in crate::ledger::queues) counts: Counts,
+    /// The part of them that counts as work.
+    pub(in crate::ledger::queues) work_counts: Counts,
     /// The number of running jobs.
     pub(in crate::ledger::queues) running: u32,
     /// The queue has used up its rate until this time.

@@ -1,0 +1,199 @@
+//! The table of all optional fields. Each one is a type, so the compiler knows which structs can have it.
+//!
+//! A line names the field, its value, the method that reads it, and the feature that a node must know. Then follow its structs:
+//!
+//! - `of`: any code can read and set the field there.
+//! - `hidden in`: the field is stored there, but only this package can touch it. Such fields say [what a job is](crate::role) or
+//!   [what a schedule defines](crate::definition), or they are [notes of the ledger](crate::job_notes).
+//!
+//! The position of a line is the stored tag of its field, so new lines go at the end.
+
+use super::{Field, FieldOf, Fields, Holder, StoredField, of, owner};
+use crate::alert_rule::AlertRule;
+use crate::feature::Feature;
+use crate::file::JobFile;
+use crate::history::Stamp;
+use crate::ids::{JobId, NodeId};
+use crate::queue_name::QueuePattern;
+use crate::time::UnixMs;
+use crate::{limits, run, service, step, units, watch};
+use serde::{Deserialize, Serialize};
+use std::any::TypeId;
+
+macro_rules! fields {
+    ($(
+        $(#[$doc:meta])*
+        $visibility:vis $field:ident($value:ty) as $name:ident, since $feature:ident
+        $(, of [$($holder:ident)+])? $(, hidden in [$($hider:ident)+])?;
+    )*) => {
+        /// A field as it is written: its tag and its value.
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        pub(super) enum Tagged {
+            $($field($value),)*
+        }
+
+        impl StoredField {
+            /// Returns the feature that a node must know to read it.
+            #[must_use]
+            pub fn feature(&self) -> Feature {
+                match self.0 {
+                    $(Tagged::$field(_) => Feature::$feature,)*
+                }
+            }
+
+            /// Returns its name, which is also its name in the API if it has one there.
+            #[must_use]
+            pub fn name(&self) -> &'static str {
+                match self.0 {
+                    $(Tagged::$field(_) => stringify!($name),)*
+                }
+            }
+
+            pub(super) fn belongs_to<H: Holder>(&self) -> bool {
+                match self.0 {
+                    $(Tagged::$field(_) => {
+                        [$($(TypeId::of::<of::$holder>(),)+)? $($(TypeId::of::<of::$hider>(),)+)?].contains(&TypeId::of::<H>())
+                    })*
+                }
+            }
+        }
+
+        $(
+            $(#[$doc])*
+            $visibility struct $field($visibility $value);
+
+            impl Field for $field {
+                type Value = $value;
+
+                fn into_stored(self) -> StoredField {
+                    StoredField(Tagged::$field(self.0))
+                }
+
+                #[inline]
+                fn value_in(stored: &StoredField) -> Option<&$value> {
+                    if let Tagged::$field(value) = &stored.0 { Some(value) } else { None }
+                }
+            }
+
+            $(
+                $(impl FieldOf<of::$holder> for $field {})+
+
+                impl<H: Holder> Fields<H> where $field: FieldOf<H> {
+                    #[doc = concat!("Returns the value of [`", stringify!($field), "`].")]
+                    #[must_use]
+                    pub fn $name(&self) -> Option<&$value> {
+                        self.hidden::<$field>()
+                    }
+                }
+            )?
+        )*
+    };
+}
+
+fields! {
+    /// Of a setting, queue, schedule or document: when it was last set, by the ledger's clock.
+    pub SetAt(UnixMs) as set_at, since MergeByTime, of [SettingRow QueueRow ScheduleRow DocumentRow];
+    /// Of a document: the change that last set it. A use of it changes its row, but not this.
+    pub SetStamp(Stamp) as set_stamp, since MergeByTime, of [DocumentRow];
+    /// Of a document: when its name was first used.
+    pub CreatedAt(UnixMs) as created_at, since AddedFields, of [DocumentRow];
+    /// Of a job: `{"secret": …}` in its payload was accepted as the name of a secret.
+    pub NamesSecrets(()) as names_secrets, since AddedFields, of [JobOptions];
+    /// Of a webhook: the name of the secret that has its URL.
+    pub UrlSecret(String) as url_secret, since SecretUrls, of [Webhook];
+    /// Of a checkpoint: its true text, sealed. The text beside it is masked.
+    pub SealedText(String) as sealed_text, since SealedCheckpoints, of [JobCheckpoint];
+    /// Of a job or an order: the files that travel with it.
+    pub Files(Vec<JobFile>) as files, since AddedFields, of [JobSpec StartOrder], hidden in [NextRound AttemptInput];
+    /// Of a job or an order: the private values of its payload, sealed. Of a webhook: its secret, sealed.
+    pub Sealed(String) as sealed, since AddedFields, of [JobSpec StartOrder Webhook];
+    /// Of a webhook: the name of the secret that signs it.
+    pub SecretName(String) as secret_name, since AddedFields, of [Webhook];
+    /// Of an order or the input of an attempt: the resources that its processes may use.
+    pub Limits(limits::Limits) as limits, since AddedFields, of [StartOrder AttemptInput];
+    /// Of a job: it is written in the [old form](crate::old_form). This field itself is never written.
+    pub OldForm(()) as old_form, since AddedFields, of [JobSpec];
+    /// Of a job or an order: the time between SIGTERM and SIGKILL, in ms.
+    pub Grace(u64) as grace, since AddedFields, of [JobSpec StartOrder];
+    /// Of a document: the object with which it is deleted.
+    pub Owner(owner::Owner) as owner, since OwnDocuments, of [DocumentChange DocumentRow];
+    /// Of a token: the queues that it may use, at least one. Of a run: the queues of its steps.
+    pub Queues(Vec<QueuePattern>) as queues, since AddedFields, of [Token], hidden in [JobSpec NextRound];
+    /// Of a retry: the job forgets its checkpoint.
+    pub FromStart(()) as from_start, since AddedFields, of [Retry];
+    /// Of a schedule, a job or a queue: who hears of its trouble.
+    pub Alert(AlertRule) as alert, since Alerts, of [Schedule JobSpec QueueConfig];
+    /// Of a job: when it becomes late. The field is removed then.
+    pub(crate) LateAt(UnixMs) as late_at, since Alerts, hidden in [JobSpec];
+    /// Of a schedule: the interval that stands in place of its cron expression, in ms.
+    pub Every(u64) as every, since ScheduleRuns, of [Schedule];
+    /// Of a schedule: so long after its time, a run that has not started expires, in ms.
+    pub StartDeadline(u64) as start_deadline, since ScheduleRuns, of [Schedule];
+    /// Of a schedule: the longest random delay of a run, in ms.
+    pub RandomDelay(u64) as random_delay, since ScheduleRuns, of [Schedule];
+    /// Of a schedule: the dates on which it does not run, like `2026-12-31`, or `12-31` for each year.
+    pub SkipDates(Vec<String>) as skip_dates, since ScheduleRuns, of [Schedule];
+    /// Of a schedule: the group that each run is.
+    pub Array(run::RunArray) as array, since ScheduleRuns, of [Schedule];
+    /// Of a job or an order: the run that it belongs to.
+    pub(crate) Run(run::Run) as run, since ScheduleRuns, hidden in [JobSpec StartOrder];
+    /// Of a trigger and its firing: the time for which it runs. Of missed times: the first of them.
+    pub Time(UnixMs) as time, since ScheduleRuns, of [Trigger Firing], hidden in [JobSpec];
+    /// Of a firing: how its run has ended.
+    pub Ended(run::RunEnd) as ended, since ScheduleRuns, of [Firing];
+    /// Of a schedule's log: how its runs fare.
+    pub Health(run::Health) as health, since ScheduleRuns, of [FiringLog];
+    /// Of a schedule's log: the runs that wait for their turn, in order.
+    pub Waiting(Vec<JobId>) as waiting, since ScheduleRuns, of [FiringLog];
+    /// Of an order: the jobs and groups that its job depends on.
+    pub Parents(Vec<JobId>) as parents, since GroupParents, of [StartOrder];
+    /// Of a run, and of the job of a schedule that is a workflow: the version of the workflow.
+    pub(crate) Workflow(Box<step::Version>) as workflow, since Workflows, hidden in [JobSpec NextRound];
+    /// Of a run or a trigger: the parameters, as a JSON object.
+    pub Params(String) as params, since Workflows, of [Trigger], hidden in [JobSpec NextRound];
+    /// Of a run that was continued: the rounds of the steps that stay.
+    pub Rounds(step::Rounds) as rounds, since Workflows, of [NextRound], hidden in [JobSpec];
+    /// Of a run: it was cancelled twice.
+    pub(crate) Aborted(()) as aborted, since Workflows, hidden in [JobSpec];
+    /// Of a job, a group or an order: the step that it is.
+    pub(crate) Step(Box<step::Step>) as step, since Workflows, hidden in [JobSpec StartOrder];
+    /// Of a group: the pieces of its members' payloads. See [`crate::workflow::fill`].
+    pub Pieces(Vec<String>) as pieces, since Workflows, of [JobSpec];
+    /// Of a step's job: the files that its last attempt has kept.
+    pub(crate) Kept(Vec<JobFile>) as kept, since Workflows, hidden in [JobSpec];
+    /// Of a trigger: its idempotency key, and the hash of its request.
+    pub Key((String, u64)) as key, since Workflows, of [Trigger];
+    /// Of a trigger and its run: it is part of a backfill, and waits for this run.
+    pub Backfill(Option<JobId>) as backfill, since Workflows, of [Trigger], hidden in [JobSpec];
+    /// Of a schedule, a queue or a document: the project whose files define it.
+    pub Project(String) as project, since Workflows, of [Schedule QueueConfig DocumentChange DocumentRow];
+    /// Of a workflow's schedule and of its scans: the folder whose files start runs.
+    pub(crate) Watch(Box<watch::Watch>) as watch, since Workflows, hidden in [Schedule JobSpec StartOrder];
+    /// Of a schedule: the service that it is.
+    pub(crate) Service(Box<service::Service>) as service, since Services, hidden in [Schedule];
+    /// Of a job or an order: the instance of a service that it is.
+    pub(crate) Instance(Box<service::Instance>) as instance, since Services, hidden in [JobSpec StartOrder];
+    /// Of an instance: when it became healthy.
+    pub(crate) HealthyAt(UnixMs) as healthy_at, since Services, hidden in [JobSpec];
+    /// Of requirements: the counted resources.
+    pub Resources(units::Amounts) as resources, since Services, of [Requires];
+    /// Of a node's facts: all its units. Of an attempt or an order: the units that it has got.
+    pub Units(units::Units) as units, since Services, of [NodeFacts Attempt StartOrder];
+    /// Of requirements: the image that the node must allow.
+    pub Image(String) as image, since Services, of [Requires];
+    /// Of a node's facts: the images that it allows, each a name, or its beginning and a star.
+    pub Images(Vec<String>) as images, since Services, of [NodeFacts];
+    /// Of a node's facts: how its health command has failed.
+    pub Unhealthy(String) as unhealthy, since Services, of [NodeFacts];
+    /// Of a node that drains: when the attempts that still run there are stopped.
+    pub Deadline(UnixMs) as deadline, since Services, of [NodeRow];
+    /// Of requirements: the task that the external worker must offer.
+    pub Task(String) as task, since Tasks, of [Requires];
+    /// Of an external attempt: the node that stores its output.
+    pub OutputAt(NodeId) as output_at, since Tasks, of [Attempt];
+    /// Of a queue's configuration: the queue was deleted. The row stays, so that the merge of a split pair does not bring it back.
+    pub Deleted(()) as deleted, since DeletedQueues, of [QueueConfig];
+    /// Of a node: it is worker-only. Of a join request: it asks for that. Of a join token: it admits only such nodes.
+    pub WorkerOnly(()) as worker_only, since WorkerOnlyNodes, of [NodeRow JoinRequest Token];
+}

@@ -1,0 +1,93 @@
+//! The state that the ledger notes about some jobs, such as the files that a step has kept.
+//!
+//! It is no part of what a client has submitted, so only a [`Job`] shows it, and orders don't carry it. Its bytes lie among
+//! the fields of the spec, where released versions have put them.
+
+use crate::fields::{Fields, field, of};
+use crate::file::JobFile;
+use crate::job::Job;
+use crate::spec::JobSpec;
+use crate::step::Rounds;
+use crate::time::UnixMs;
+
+impl JobSpec {
+    /// Sets the time at which the jobs that are made of this spec become [late](Job::late_at).
+    pub fn set_late_at(&mut self, at: UnixMs) {
+        self.fields.set_hidden(field::LateAt(at));
+    }
+}
+
+impl Job {
+    /// Returns when it becomes late, unless that is not watched any more.
+    #[must_use]
+    #[inline]
+    pub fn late_at(&self) -> Option<UnixMs> {
+        self.spec.fields.hidden::<field::LateAt>().copied()
+    }
+
+    /// Stops watching whether it becomes late.
+    pub fn clear_late_at(&mut self) {
+        self.spec_mut().fields.remove_hidden::<field::LateAt>();
+    }
+
+    /// Returns when an instance became healthy.
+    #[must_use]
+    pub fn healthy_at(&self) -> Option<UnixMs> {
+        self.spec.fields.hidden::<field::HealthyAt>().copied()
+    }
+
+    /// Notes that an instance has become healthy.
+    pub fn set_healthy_at(&mut self, at: UnixMs) {
+        self.spec_mut().fields.set_hidden(field::HealthyAt(at));
+    }
+
+    /// Returns the files that the last attempt of a step has kept.
+    #[must_use]
+    pub fn kept_files(&self) -> &[JobFile] {
+        self.spec.fields.hidden::<field::Kept>().map_or(&[], Vec::as_slice)
+    }
+
+    /// Notes the files that an attempt of a step keeps.
+    pub fn set_kept_files(&mut self, files: Vec<JobFile>) {
+        self.spec_mut().fields.set_hidden(field::Kept(files));
+    }
+
+    /// Returns how often a run was cancelled in its current round: 0, 1 or 2.
+    #[must_use]
+    pub fn cancels(&self) -> u8 {
+        let is_aborted = self.spec.fields.hidden::<field::Aborted>().is_some();
+        self.cancel.as_ref().map_or(0, |_| 1 + u8::from(is_aborted))
+    }
+
+    /// Notes the second cancel of a run.
+    pub fn set_aborted(&mut self) {
+        self.spec_mut().fields.set_hidden(field::Aborted(()));
+    }
+
+    /// Returns the rounds of the steps that stayed when this run was last continued.
+    #[must_use]
+    pub fn rounds(&self) -> Option<&Rounds> {
+        self.spec.fields.hidden::<field::Rounds>()
+    }
+
+    /// Returns the rounds of a step of this run. There is at least one.
+    #[must_use]
+    pub fn rounds_of(&self, step: &str) -> Vec<u16> {
+        self.rounds().and_then(|all| all.get(step)).cloned().unwrap_or_else(|| vec![self.rerun])
+    }
+
+    /// Returns the last of these rounds, which is the one that counts.
+    #[must_use]
+    pub fn round_of(&self, step: &str) -> u16 {
+        self.rounds().and_then(|all| all.get(step)?.last().copied()).unwrap_or(self.rerun)
+    }
+
+    /// Returns the spec that a run has in its next round.
+    #[must_use]
+    pub fn spec_in(&self, next_round: &Fields<of::NextRound>) -> JobSpec {
+        let mut spec = (*self.spec).clone();
+        spec.fields.remove_hidden::<field::Aborted>();
+        spec.fields.inherit(next_round);
+        spec
+    }
+}
