@@ -33,6 +33,7 @@ mod pair;
 mod plan;
 mod promises;
 mod raft;
+mod records;
 mod report;
 mod rotations;
 mod sweep;
@@ -40,7 +41,7 @@ mod topology;
 mod trace;
 mod workload;
 
-pub use coverage::FEATURES;
+pub use coverage::{FEATURES, SERVICE_FEATURES, WORKFLOW_FEATURES};
 pub use pair::PairCounts;
 pub use plan::Profile;
 pub use report::Report;
@@ -117,6 +118,10 @@ pub(crate) struct Simulation {
     operator: workload::operator::Operator,
     runs: Vec<workload::runs::PlannedRun>,
     services: workload::services::PlannedServices,
+    stored: Option<workload::stored::StoredWorkflows>,
+    alerts: workload::alerts::Alerts,
+    /// The attempts that wait for a commit, by its call.
+    epilogues: BTreeMap<u64, node::epilogue::OpenEpilogue>,
     decisions: workload::runs::Decisions,
     feature_counts: coverage::FeatureCounts,
 }
@@ -168,6 +173,9 @@ impl Simulation {
             operator: planned_load.operator,
             runs: planned_load.runs,
             services: planned_load.services,
+            stored: planned_load.stored,
+            alerts: workload::alerts::Alerts::of_seed(seed),
+            epilogues: BTreeMap::new(),
             decisions: BTreeMap::new(),
             feature_counts: coverage::FeatureCounts::new(),
             external_workers: workload::external_workers::ExternalWorkers::new(
@@ -287,6 +295,7 @@ impl Simulation {
                 self.on_orders_answer(id, call, false);
                 self.on_report_answer(id, call, None);
                 self.end_decisions(id, call, false);
+                self.on_alert_answer(id, call, None);
                 self.on_propose_answer(id, call, None);
             }
             ProcessEvent::PortClosed(of) => self.on_port_closed(id, of),
@@ -323,6 +332,7 @@ impl Simulation {
             Message::ProposeAnswer(call, committed) => {
                 self.on_chunk_answer(id, call, committed.as_ref());
                 self.on_decisions_answer(id, call, committed.as_ref());
+                self.on_alert_answer(id, call, committed.as_ref());
                 self.on_propose_answer(id, call, committed);
             }
             Message::Pair(message) => self.on_pair_message(id, from, message),
@@ -369,6 +379,12 @@ impl Simulation {
     fn new_call(&mut self) -> u64 {
         self.calls += 1;
         self.calls
+    }
+
+    /// Returns the nodes that act as the dispatcher just now. In a split, each side has one.
+    fn acting_dispatchers(&self) -> Vec<NodeId> {
+        let has_term = |node: &Node| node.process.as_deref().is_some_and(|own| own.core.dispatcher_term().is_some());
+        self.nodes.iter().filter(|node| node.is_responsive() && has_term(node)).map(|node| node.id).collect()
     }
 
     /// Returns the node that believes it is the dispatcher. If there are several, the one with the highest term.

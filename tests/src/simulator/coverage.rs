@@ -106,6 +106,24 @@ pub const FEATURES: [&str; 83] = [
     "setting: retention",
 ];
 
+/// The features that even a short sweep of a profile with workflows must use.
+pub const WORKFLOW_FEATURES: &[&str] = &[
+    "run: by schedule",
+    "run: by backfill",
+    "run: by webhook",
+    "run: by new file",
+    "run: by changed file",
+    "run: repeat known",
+    "keep: passed on",
+    "alert: failed",
+    "alert: recovered",
+    "alert: refused",
+];
+
+/// The same for a profile with services.
+pub const SERVICE_FEATURES: &[&str] =
+    &["service: command changed", "service: count changed", "alert: failed", "alert: recovered", "alert: refused"];
+
 /// How often each feature was used.
 pub(crate) type FeatureCounts = BTreeMap<&'static str, u32>;
 
@@ -115,7 +133,7 @@ impl Simulation {
         *self.feature_counts.entry(feature).or_default() += 1;
     }
 
-    fn uses_all(&mut self, features: impl IntoIterator<Item = &'static str>) {
+    pub(crate) fn uses_all(&mut self, features: impl IntoIterator<Item = &'static str>) {
         for feature in features {
             self.uses(feature);
         }
@@ -231,6 +249,11 @@ impl Simulation {
 
     /// Records a deleted job, together with the others of the same entry.
     fn cover_deletion(&mut self, index: u64, batch: &Batch, job: JobId) {
+        // A new scan deletes an old one by its id. The rules of retention don't apply to that.
+        if batch.records.contains(&Record::Delete { job }) {
+            return;
+        }
+
         let wishes = batch.records.iter().filter_map(|record| match record {
             Record::Forget { before, surplus, .. } => Some((*before, *surplus)),
             _ => None,

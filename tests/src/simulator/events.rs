@@ -214,6 +214,8 @@ impl Message {
     }
 }
 
+/// The client in whose name attempts commit their epilogues.
+pub(crate) const EPILOGUE_CLIENT: usize = 999;
 /// Clients with this number or a higher one are external workers.
 pub(crate) const FIRST_EXTERNAL_WORKER: usize = 1_000;
 

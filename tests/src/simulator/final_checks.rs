@@ -3,10 +3,11 @@
 use super::Simulation;
 use super::node::NodeProcess;
 use super::node::worker;
-use super::node::workflows::has_no_worker;
+use super::node::workflows::{has_no_worker, is_of_workflow};
 use super::raft::log::Payload;
 use super::workload::groups;
 use super::workload::operator;
+use super::workload::stored::StoredWorkflows;
 use super::workload::{schedules, services};
 use crate::checkers::Violation;
 use crate::history::{At, FinalJob, Recovery, SubmittedJob};
@@ -86,6 +87,8 @@ impl Simulation {
         unfinished.extend(self.unfinished_groups(&process.ledger));
         unfinished.extend(self.unfinished_runs(&process.ledger));
         unfinished.extend(self.unfinished_services(&process.ledger));
+        unfinished.extend(self.stored.iter().flat_map(StoredWorkflows::unfinished));
+        unfinished.extend(process.ledger.message_names().map(|name| format!("the alert {name} waits")));
         let held = self.held_by_operator(&process.ledger);
         unfinished.extend((held > 0).then(|| format!("{held} things are held by the operator")));
         unfinished
@@ -145,6 +148,7 @@ impl Simulation {
     pub(crate) fn write_finals(&mut self) {
         self.apply_what_was_committed();
         self.check_services();
+        self.uses_all(self.stored.as_ref().map(StoredWorkflows::features).unwrap_or_default());
         for node in self.ids.clone() {
             self.digest(node);
             let broken = self.node(node).process.as_deref().and_then(|process| process.ledger.check_invariants().err());
@@ -159,9 +163,9 @@ impl Simulation {
         };
         let mut jobs = process.ledger.list(&JobFilter::default(), None, usize::MAX, usize::MAX).0;
         self.violations.extend(self.check_runs(&process.ledger, &jobs));
+        self.violations.extend(self.check_workload(&process.ledger, &jobs));
         let of_runs = jobs.iter().filter(|job| {
-            job.spec.fields.instance().is_some()
-                || ["workflows", services::SUBMITTER].contains(&job.submitted_by.as_str())
+            job.spec.fields.instance().is_some() || is_of_workflow(job) || job.submitted_by == services::SUBMITTER
         });
         self.history.submits.extend(of_runs.map(|job| SubmittedJob {
             key: None,

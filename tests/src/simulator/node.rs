@@ -2,9 +2,11 @@
 //!
 //! The modules below connect the cores of a process as a real node does.
 
+pub(crate) mod alerts;
 pub(crate) mod claims;
 pub(crate) mod dispatcher;
 pub(crate) mod election;
+pub(crate) mod epilogue;
 pub(crate) mod http;
 pub(crate) mod journal;
 pub(crate) mod links;
@@ -122,6 +124,7 @@ pub(crate) struct NodeProcess {
     pub(crate) reconciler: Reconciler,
     pub(crate) network: NetworkState,
     pub(crate) workflows: workflows::DriverState,
+    pub(crate) alerts: alerts::AlertSender,
     pub(crate) removal: Option<RemovalTry>,
     /// True if it has ended its work, because it is being removed.
     pub(crate) is_retired: bool,
@@ -219,6 +222,7 @@ impl Node {
             reconciler: Reconciler::default(),
             network: NetworkState::new(self),
             workflows: workflows::DriverState::default(),
+            alerts: alerts::AlertSender::default(),
             removal: None,
             is_retired: false,
         }));
@@ -322,7 +326,7 @@ impl Simulation {
         }
         let now = self.now;
         let mut rng = self.rng.split();
-        let compared = !self.schedules.is_empty();
+        let compared = self.has_scheduled_times();
         self.node(id).start_node(now, &mut rng, compared);
         self.trace.line(now, id.0.into(), || "boots".to_owned());
         self.start_pair_state(id);

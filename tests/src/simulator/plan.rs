@@ -327,13 +327,13 @@ pub enum Profile {
     Removals,
     /// Replacements of the certificate authority alone, in a random order of events.
     Rotations,
-    /// The faults of `Any`, with runs of workflows.
+    /// The faults of `Any`, with tried and stored workflows, and their alerts.
     Workflows,
-    /// The faults of `Pair`, with runs of workflows.
+    /// The faults of `Pair`, with tried and stored workflows, and their alerts.
     PairWorkflows,
-    /// The faults of `Any`, with services and counted resources.
+    /// The faults of `Any`, with services, their alerts, and counted resources.
     Services,
-    /// The faults of `Pair`, with services and counted resources.
+    /// The faults of `Pair`, with services, their alerts, and counted resources.
     PairServices,
     /// Long round trips, loss, NAT and new addresses, and then the loss of a node that the status has promised to survive.
     Networks,

@@ -1,15 +1,18 @@
-//! The load of a simulation besides its clients: schedules, groups, runs of workflows, services and an operator.
+//! The load of a simulation besides its clients: schedules, groups, workflows, services, alerts and an operator.
 //!
 //! Each part has random numbers of its own, so a change to one part leaves the runs of all other seeds as they were.
 
+pub(crate) mod alerts;
 pub(crate) mod clients;
 pub(crate) mod constraints;
 pub(crate) mod external_workers;
 pub(crate) mod groups;
+mod observer;
 pub(crate) mod operator;
 pub(crate) mod runs;
 pub(crate) mod schedules;
 pub(crate) mod services;
+pub(crate) mod stored;
 
 use super::plan::Profile;
 use groups::PlannedSubmit;
@@ -23,10 +26,11 @@ pub(crate) struct PlannedLoad {
     pub(crate) operator: Operator,
     pub(crate) runs: Vec<runs::PlannedRun>,
     pub(crate) services: services::PlannedServices,
+    pub(crate) stored: Option<stored::StoredWorkflows>,
 }
 
 impl PlannedLoad {
-    /// Returns the load of a seed. Pairs have no schedules, since the tests of the ledger cover their merge. Profiles
+    /// Returns the load of a seed. Pairs have no plain schedules, since the tests of the ledger cover their merge. Profiles
     /// that aim at leases or removals have no operator, and no groups with a member on each node.
     pub(crate) fn of_seed(profile: Profile, seed: u64, nodes: u32) -> Self {
         // Most of a run on a planned network is waiting, and a schedule would fill that time with thousands of jobs.
@@ -51,6 +55,7 @@ impl PlannedLoad {
             schedules,
             operator,
             services,
+            stored: has_runs.then(|| stored::StoredWorkflows::of_seed(seed)),
             runs: if has_runs { runs::of_seed(seed) } else { Vec::new() },
         }
     }

@@ -3,7 +3,9 @@
 //! `RELAIS_SEEDS` and `RELAIS_FIRST_SEED` select other seeds. `RELAIS_SEED` runs one seed again, and
 //! `RELAIS_TRACE=file` writes its trace. `RELAIS_REPLAY=file` runs a trace again and shows where the runs differ.
 
-use relais_tests::simulator::{Profile, one_seed, replay, search, sweep, write_trace};
+use relais_tests::simulator::{
+    Profile, SERVICE_FEATURES, WORKFLOW_FEATURES, one_seed, replay, search, sweep, write_trace,
+};
 use relais_tests::tier;
 use std::path::Path;
 use std::process::Command;
@@ -94,6 +96,12 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("step-decided-twice", "driver of runs", Profile::Workflows, 1),
     ("open-runs-forgotten", "driver of runs", Profile::Workflows, 6),
     ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
+    ("backfill-too-parallel", "model of the API", Profile::Workflows, 1),
+    ("delivery-id-ignored", "model of the API", Profile::Workflows, 1),
+    ("file-taken-before-its-run", "model of scans", Profile::Workflows, 1),
+    ("kept-files-not-listed", "model of the worker", Profile::Workflows, 1),
+    // Alerts.
+    ("refused-alert-removed", "model of the sender", Profile::Services, 1),
     // Services and units.
     ("next-instance-starts-early", "ledger's services", Profile::Services, 1),
     ("next-instance-gets-no-node", "ledger's services", Profile::Services, 1),
@@ -142,7 +150,8 @@ fn seeds_have_no_violation() {
     }
 }
 
-/// Sweeps one profile, and checks that there is no violation. `RELAIS_SPECIAL_SEEDS` replaces both numbers of seeds.
+/// Sweeps one profile, and checks that it has no violation and uses its features.
+/// `RELAIS_SPECIAL_SEEDS` replaces both numbers of seeds.
 fn has_no_violation(profile: Profile, quick: u64, long: u64) {
     let first = number("RELAIS_FIRST_SEED").unwrap_or(1);
     let began = Instant::now();
@@ -151,6 +160,16 @@ fn has_no_violation(profile: Profile, quick: u64, long: u64) {
     println!("{}: {swept}", profile.name());
     let complaints: Vec<String> = swept.violated().take(10).map(|report| report.failure_message()).collect();
     assert!(complaints.is_empty(), "{} seeds broke a promise\n{}", swept.violated().count(), complaints.join("\n"));
+
+    let wanted = match profile {
+        Profile::Workflows | Profile::PairWorkflows => WORKFLOW_FEATURES,
+        Profile::Services | Profile::PairServices => SERVICE_FEATURES,
+        _ => &[],
+    };
+    let used = swept.features();
+    let is_unused = |feature: &&str| used.get(feature).is_none_or(|(_, times)| *times == 0);
+    let unused: Vec<&str> = wanted.iter().copied().filter(is_unused).collect();
+    assert!(unused.is_empty() || (swept.reports.len() as u64) < quick, "no seed makes use of {unused:?}");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! request for up to 3 s and sends it again under the same ids.
 
 use crate::simulator::Simulation;
-use crate::simulator::events::{Event, FIRST_EXTERNAL_WORKER, Message, ProcessEvent};
+use crate::simulator::events::{EPILOGUE_CLIENT, Event, FIRST_EXTERNAL_WORKER, Message, ProcessEvent};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use std::collections::BTreeMap;
@@ -99,6 +99,7 @@ impl Simulation {
     /// Delivers an answer to its client. Requests that are sent only once have no receiver.
     pub(crate) fn answer_arrived(&mut self, client: usize, call: u64, answer: Option<Committed>) {
         match client {
+            EPILOGUE_CLIENT => self.on_epilogue_answer(call, answer),
             client if client < self.clients.len() => self.on_answer(client, call, answer),
             client if client >= FIRST_EXTERNAL_WORKER => self.on_end_answer(client, call, answer),
             _ => {}

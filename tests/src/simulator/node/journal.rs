@@ -171,6 +171,7 @@ impl Simulation {
             };
             let mut applied = process.ledger.apply_batch(Index(index), (*batch).clone());
             news.extend(applied.events.iter().cloned());
+            self.observe_workload(id, &batch, &applied);
             if !self.runs.is_empty() {
                 self.check_decisions(id, &batch, &applied);
                 self.hide_jobs_without_worker(id, &mut applied);

@@ -8,6 +8,7 @@ use crate::rng::{Rng, mix};
 use crate::simulator::Simulation;
 use crate::simulator::events::{Event, Message, ProcessEvent};
 use crate::simulator::node::claims::{Claim, claims_of};
+use crate::simulator::node::epilogue::{Epilogue, OpenEpilogue};
 use relais_protocol::ids::{DispatcherTerm, Fence, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::message::{Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
@@ -69,15 +70,30 @@ struct ChildProcess {
     version: u32,
     outcome: AttemptOutcome,
     leased: bool,
-    sigterm_delay_ms: u64,
-    exit_code: u64,
+    script: Script,
     killed: bool,
     claims: Vec<Claim>,
+    epilogue: Option<Epilogue>,
 }
 
 impl WorkerState {
     pub(crate) fn is_idle(&self) -> bool {
         self.children.is_empty()
+    }
+
+    /// Returns whether an attempt has ended, or was told to.
+    pub(super) fn is_stopped(&self, attempt: (JobId, Fence)) -> bool {
+        self.children.get(&attempt).is_none_or(|child| child.outcome == AttemptOutcome::Cancelled)
+    }
+
+    /// Returns the processes of a service: the number of each instance, and the duration in its script.
+    pub(crate) fn instances_of(&self, service: &str) -> Vec<(u32, u64)> {
+        let number = |claim: &Claim| match claim {
+            Claim::Instance(name, number) if name == service => Some(*number),
+            _ => None,
+        };
+        let alive = self.children.values().filter(|child| !child.killed);
+        alive.filter_map(|child| Some((child.claims.iter().find_map(number)?, child.script.ms))).collect()
     }
 
     /// Returns what the processes have to themselves. SIGKILL ends a process at once.
@@ -200,10 +216,10 @@ impl Simulation {
             version: 0,
             outcome,
             leased,
-            sigterm_delay_ms: script.sigterm_delay_ms,
-            exit_code: script.exit_code,
+            script,
             killed: false,
             claims,
+            epilogue: self.epilogue_of(id, order),
         };
         self.node(id).worker_state.children.insert((job, fence), child);
         self.trace.line(self.now, id.0.into(), || format!("starts {job} fence {fence}"));
@@ -215,7 +231,7 @@ impl Simulation {
         if child.killed {
             return;
         }
-        let sigterm_delay_ms = if kill { 0 } else { child.sigterm_delay_ms };
+        let sigterm_delay_ms = if kill { 0 } else { child.script.sigterm_delay_ms };
         child.killed = kill;
         child.version += 1;
         child.outcome = AttemptOutcome::Cancelled;
@@ -251,14 +267,33 @@ impl Simulation {
     }
 
     pub(crate) fn on_child_exit(&mut self, id: NodeId, job: JobId, fence: Fence, version: u32) {
-        let now = self.now;
-        let node = self.node(id);
-        if node.worker_state.children.get(&(job, fence)).is_none_or(|child| child.version != version) {
+        let attempt = (job, fence);
+        let Some(child) = self.node(id).worker_state.children.get_mut(&attempt) else { return };
+        if child.version != version {
             return;
         }
+
+        match child.epilogue.take() {
+            Some(rest) if child.outcome == AttemptOutcome::Succeeded => {
+                self.continue_epilogue(OpenEpilogue { node: id, attempt, rest });
+            }
+            _ => self.end_attempt(id, attempt),
+        }
+    }
+
+    pub(super) fn fail_attempt(&mut self, id: NodeId, attempt: (JobId, Fence)) {
+        if let Some(child) = self.node(id).worker_state.children.get_mut(&attempt) {
+            child.outcome = AttemptOutcome::Failed;
+        }
+        self.end_attempt(id, attempt);
+    }
+
+    pub(super) fn end_attempt(&mut self, id: NodeId, (job, fence): (JobId, Fence)) {
+        let now = self.now;
+        let node = self.node(id);
         let Some(child) = node.worker_state.children.remove(&(job, fence)) else { return };
         let over = node.worker_state.lease_until;
-        node.worker_state.ends.insert((job, fence), finish(id, (job, fence), child.outcome, child.exit_code));
+        node.worker_state.ends.insert((job, fence), finish(id, (job, fence), child.outcome, child.script.exit_code));
         self.trace.line(now, id.0.into(), || format!("ends {job} fence {fence}: {:?}", child.outcome));
         let execution = &mut self.history.executions[child.execution];
         execution.ended = Some(At(now));

@@ -25,6 +25,12 @@ pub(crate) fn has_no_worker(job: &Job) -> bool {
     job.spec.takes_no_slot() || job.spec.fields.step().is_some() && job.spec.kind == "noop"
 }
 
+/// Returns whether a job is a run, a step or a scan. No client has submitted those.
+pub(crate) fn is_of_workflow(job: &Job) -> bool {
+    let fields = &job.spec.fields;
+    fields.workflow().is_some() || fields.step().is_some() || fields.watch().is_some()
+}
+
 impl Simulation {
     /// Tells the driver of a node about events, and proposes its decisions.
     pub(crate) fn drive_runs(&mut self, id: NodeId, events: &[Event]) {

@@ -7,10 +7,9 @@ pub(crate) use checks::Decisions;
 
 use crate::rng::Rng;
 use crate::simulator::node::worker::{BY_CHANCE, Script};
-use crate::simulator::{Simulation, node};
+use crate::simulator::{Simulation, node, records};
 use relais_core::ledger::Ledger;
 use relais_protocol::fields::Field;
-use relais_protocol::file::cut;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Record, Submit};
@@ -108,12 +107,10 @@ impl PlannedRun {
     }
 
     fn submit(&self) -> Vec<Record> {
-        let files = self.workflow.files.iter().filter_map(|new| Some((new.file.sha256, new.content.as_ref()?)));
-        let pieces = files.flat_map(|(hash, content)| cut(hash, content));
         let mut spec = self.workflow.schedule.job.clone();
         spec.fields.set(Field::Time(node::wall(self.at, 0)));
         let submit = Submit { id: self.id, spec, body_hash: 1, submitted_by: "workflows".to_owned() };
-        pieces.map(|piece| Record::FilePiece(Box::new(piece))).chain([Record::Submit(Box::new(submit))]).collect()
+        records::workflow_files(&self.workflow).into_iter().chain([Record::Submit(Box::new(submit))]).collect()
     }
 }
 

@@ -5,6 +5,7 @@ use crate::rng::Rng;
 use crate::simulator::Simulation;
 use crate::simulator::events::Event;
 use crate::simulator::node::worker::Script;
+use crate::simulator::node::workflows::is_of_workflow;
 use relais_core::cron::Cron;
 use relais_core::dispatcher::{ClockStatus, Input};
 use relais_core::ledger::Ledger;
@@ -66,9 +67,9 @@ fn any_schedule(rng: &mut Rng, number: u64) -> Option<ScheduleSet> {
     Some(ScheduleSet { schedule, paused: None })
 }
 
-/// Returns whether a schedule created the job.
+/// Returns whether a plain schedule created the job.
 pub(crate) fn is_scheduled(job: &Job) -> bool {
-    job.submitted_by.starts_with("schedule/")
+    job.submitted_by.starts_with("schedule/") && !is_of_workflow(job)
 }
 
 impl Simulation {
@@ -78,8 +79,12 @@ impl Simulation {
         self.on_operator();
         self.operate_runs();
         self.operate_services();
-        if !self.schedules.is_empty() {
+        self.operate_stored_workflows();
+        self.send_alerts();
+        if self.has_scheduled_times() {
             self.compare_clocks();
+        }
+        if !self.schedules.is_empty() {
             self.deliver_notices();
         }
         let is_healed = self.history.recovery.is_some();
@@ -100,6 +105,11 @@ impl Simulation {
             }
         }
         self.schedule(TICK_MS, Event::WorkloadTick);
+    }
+
+    /// Returns whether anything fires by the clock, so that the nodes must compare their clocks.
+    pub(crate) fn has_scheduled_times(&self) -> bool {
+        !self.schedules.is_empty() || self.stored.is_some()
     }
 
     /// Tells each node whether its clock is right. The comparison is a model; the node's reaction to it is real.
@@ -136,7 +146,8 @@ impl Simulation {
         let mut wrong: Vec<String> =
             duplicate.map(|((by, slot), jobs)| format!("{by} at {slot}: {jobs} jobs")).collect();
         let forgotten = self.history.deleted();
-        for (row, log) in ledger.schedules().filter(|(row, _)| !self.operator.unclear.contains(&row.schedule.name)) {
+        let planned = self.schedules.iter().filter_map(|set| ledger.schedule(&set.schedule.name));
+        for (row, log) in planned.filter(|(row, _)| !self.operator.unclear.contains(&row.schedule.name)) {
             let by = format!("schedule/{}", row.schedule.name);
             let jobs = slots.keys().filter(|(name, _)| *name == by).count();
             let is_of_it = |job: &&JobId| self.history.facts.get(*job).is_some_and(|facts| facts.by == by);

@@ -1,10 +1,14 @@
 //! Services whose processes end now and then, and jobs that need counted resources. An operator restarts and changes the
 //! services. The checks look at the processes, not at the ledger.
 
+mod changes;
+
+use super::alerts;
 use crate::rng::Rng;
 use crate::simulator::node::claims::{Claim, POOL};
 use crate::simulator::node::worker::Script;
 use crate::simulator::{Simulation, node};
+use changes::ChangingService;
 use relais_core::ledger::{InstanceState, Ledger};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::record::{Record, Submit};
@@ -24,6 +28,7 @@ pub(crate) const SUBMITTER: &str = "units";
 #[derive(Default)]
 pub(crate) struct PlannedServices {
     services: Vec<ScheduleSet>,
+    changing: ChangingService,
     /// The records that are sent once, the latest first.
     later: Vec<(u64, Record)>,
     /// Whether all instances have run at the same time after the faults. Then the services are deleted.
@@ -32,6 +37,7 @@ pub(crate) struct PlannedServices {
 
 fn service(name: &str, mut definition: Value, ms: u64) -> ScheduleSet {
     definition["command"] = json!([Script { ms, fails: 0, sigterm_delay_ms: 150, exit_code: 1 }.payload()]);
+    definition["alert"] = alerts::rule();
     let text = definition.to_string();
     let raw: RawService<'_> = relais_spec::json::read(text.as_bytes()).expect("a service");
     let job = raw.job();
@@ -69,7 +75,7 @@ impl PlannedServices {
             ));
         }
         later.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
-        Self { services, later, are_back: false }
+        Self { services, changing: ChangingService::new(&mut rng), later, are_back: false }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -80,12 +86,16 @@ impl PlannedServices {
     fn wishes(&self, ledger: &Ledger) -> Vec<Record> {
         let pool = Record::Setting { key: "resources".to_owned(), value: format!("{POOL}=3") };
         let mut records: Vec<Record> = ledger.settings().resources.is_empty().then_some(pool).into_iter().collect();
-        for set in &self.services {
-            let name = &set.schedule.name;
-            match (ledger.schedule(name), self.are_back) {
-                (None, false) => records.push(Record::ScheduleSet(Box::new(set.clone()))),
-                (Some(_), true) => records.push(Record::ScheduleRemoved(name.clone())),
-                _ => {}
+
+        if !self.are_back {
+            let missing = self.services.iter().filter(|set| ledger.schedule(&set.schedule.name).is_none());
+            records.extend(missing.map(|set| Record::ScheduleSet(Box::new(set.clone()))));
+        }
+
+        for (row, _) in ledger.services() {
+            let name = &row.schedule.name;
+            if self.are_back {
+                records.push(Record::ScheduleRemoved(name.clone()));
             }
             let starting =
                 ledger.instances(name.as_str()).into_iter().filter(|(_, state)| *state == InstanceState::Starting);
@@ -103,12 +113,20 @@ impl Simulation {
         if self.services.is_empty() {
             return;
         }
-        self.services.are_back |= self.history.recovery.is_some() && self.missing_instances().is_empty();
-        let dispatchers = self.nodes.iter().filter(|node| node.is_responsive()).filter_map(|node| {
-            let process = node.process.as_deref().filter(|own| own.core.dispatcher_term().is_some())?;
-            Some((node.id, self.services.wishes(&process.ledger)))
-        });
-        for (node, mut records) in dispatchers.collect::<Vec<_>>() {
+        let is_rolled_out = self.services.changing.difference(&self.nodes).is_none();
+        self.services.are_back |=
+            self.history.recovery.is_some() && self.missing_instances().is_empty() && is_rolled_out;
+
+        for node in self.acting_dispatchers() {
+            let Some(process) = self.nodes[node.0 as usize - 1].process.as_deref() else { continue };
+            let mut records = self.services.wishes(&process.ledger);
+            if !self.services.are_back
+                && let Some((change, feature)) = self.services.changing.change(&process.ledger, self.now)
+            {
+                records.push(change);
+                self.uses(feature);
+            }
+
             records.extend(self.services.later.pop_if(|(at, _)| *at <= self.now).map(|(_, record)| record));
             if !records.is_empty() {
                 let call = self.new_call();
@@ -157,11 +175,19 @@ impl Simulation {
         (!self.services.is_empty() && !is_over).then(|| "the services are not deleted".to_owned())
     }
 
-    /// Checks that all instances have come back after the faults.
+    /// Checks that all instances have come back after the faults, with their last definition.
     pub(crate) fn check_services(&mut self) {
         let has_given_up = self.history.recovery.as_ref().is_some_and(|recovery| recovery.gave_up.is_some());
-        if has_given_up && !self.services.is_empty() && !self.services.are_back {
-            self.report_violation("services-come-back", format!("no process runs for {:?}", self.missing_instances()));
+        if !has_given_up || self.services.is_empty() || self.services.are_back {
+            return;
+        }
+
+        let missing = self.missing_instances();
+        if !missing.is_empty() {
+            self.report_violation("services-come-back", format!("no process runs for {missing:?}"));
+        }
+        if let Some(difference) = self.services.changing.difference(&self.nodes) {
+            self.report_violation("changes-are-rolled-out", difference);
         }
     }
 }
