@@ -48,6 +48,8 @@ impl PlannedLoad {
         };
         planned_submits.extend(every);
         let has_runs = matches!(profile, Profile::Workflows | Profile::PairWorkflows);
+        // Stored workflows make a seed much slower, so only every other seed has them.
+        let has_stored = has_runs && !seed.is_multiple_of(2);
         let has_services = matches!(profile, Profile::Services | Profile::PairServices);
         let services = if has_services { services::PlannedServices::of_seed(seed) } else { Default::default() };
         Self {
@@ -55,7 +57,7 @@ impl PlannedLoad {
             schedules,
             operator,
             services,
-            stored: has_runs.then(|| stored::StoredWorkflows::of_seed(seed)),
+            stored: has_stored.then(|| stored::StoredWorkflows::of_seed(seed)),
             runs: if has_runs { runs::of_seed(seed) } else { Vec::new() },
         }
     }

@@ -23,6 +23,10 @@ use std::sync::Arc;
 const ABANDON_BATCHES_MS: u64 = 500;
 /// The number of entries between two hashes of a replica's ledger.
 const DIGEST_EVERY: u64 = 8;
+/// The number of entries between two checks of a ledger's invariants.
+const INVARIANTS_EVERY: u64 = 4;
+/// The same with stored workflows or services. Each check reads all of their many jobs, which would take half of the time.
+const INVARIANTS_EVERY_IF_LARGE: u64 = 16;
 
 impl Simulation {
     /// Handles a message between journals. A message to an older journal of this node is dropped.
@@ -235,7 +239,9 @@ impl Simulation {
     /// Records the effects of an entry, and checks the ledger's invariants.
     fn observe_entry(&mut self, id: NodeId, index: u64, batch: &Batch, before: DispatcherTerm, applied: &Effects) {
         let proposed = DispatcherTerm { generation: batch.generation, epoch: batch.epoch };
-        if (index + u64::from(id.0)).is_multiple_of(DIGEST_EVERY / 2) {
+        let is_large = self.stored.is_some() || !self.services.is_empty();
+        let invariants_every = if is_large { INVARIANTS_EVERY_IF_LARGE } else { INVARIANTS_EVERY };
+        if (index + u64::from(id.0)).is_multiple_of(invariants_every) {
             let process = self.node(id).process.as_deref();
             if let Some(Err(broken)) = process.map(|process| process.ledger.check_invariants()) {
                 self.report_violation("ledger-invariant", format!("node {id} at index {index}: {}", broken.0));
