@@ -15,6 +15,7 @@ use relais_core::ledger::JobFilter;
 use relais_protocol::ids::{Index, NodeId, RaftId};
 use relais_protocol::job::{Attempt, Job};
 use relais_protocol::record::Record;
+use relais_protocol::role::JobRole;
 use relais_protocol::spec::OnLost;
 use relais_protocol::state::JobState;
 
@@ -165,7 +166,9 @@ impl Simulation {
         self.violations.extend(self.check_runs(&process.ledger, &jobs));
         self.violations.extend(self.check_workload(&process.ledger, &jobs));
         let of_runs = jobs.iter().filter(|job| {
-            job.spec.fields.instance().is_some() || is_of_workflow(job) || job.submitted_by == services::SUBMITTER
+            matches!(job.spec.role(), JobRole::Instance(_))
+                || is_of_workflow(job)
+                || job.submitted_by == services::SUBMITTER
         });
         self.history.submits.extend(of_runs.map(|job| SubmittedJob {
             key: None,

@@ -33,7 +33,7 @@ use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted as planted;
 use relais_core::rows::MemoryRows;
 use relais_core::voters::Reconciler;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{DispatcherTerm, Generation, Incarnation, Index, NodeId, RaftId};
 use relais_protocol::network::NodeAddress;
 use relais_protocol::node::NodeFacts;
@@ -313,7 +313,7 @@ pub(crate) fn facts(node: &Node) -> NodeFacts {
         quic: node.addr.to_string(),
         journal: node.disk.journal,
         labels: [(ZONE.to_owned(), zone(node.id).to_owned())].into(),
-        fields: [Field::Units([("gpu".to_owned(), vec!["0".to_owned(), "1".to_owned()])].into())].into_iter().collect(),
+        fields: [field::Units([("gpu".to_owned(), vec!["0".to_owned(), "1".to_owned()])].into())].into_iter().collect(),
         ..NodeFacts::default()
     }
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
-use relais_protocol::fields::{Field, Owner};
+use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Record, Submit};
@@ -42,25 +42,25 @@ pub(crate) fn set_workflow(workflow: &ValidWorkflow) -> Vec<Record> {
 /// Starts the run of a webhook's delivery or of a file, like `node/api/src/workflows/hooks.rs` and `node/src/jobs/scans.rs`.
 pub(crate) fn keyed_run(workflow: &ValidWorkflow, job: JobId, given: &Json, by: String, key: &str) -> Record {
     let values = params::resolve(&workflow.definition.params, given).expect("valid parameters");
-    let fields = [Field::Params(values.to_string()), Field::Key((format!("{by}/{key}"), 0))];
+    let fields = Fields::of(field::Params(values.to_string())).with(field::Key((format!("{by}/{key}"), 0)));
 
-    Record::ScheduleTriggered { name: workflow.schedule.name.clone(), job, by, fields: fields.into_iter().collect() }
+    Record::ScheduleTriggered { name: workflow.schedule.name.clone(), job, by, fields }
 }
 
 /// Starts one run of a backfill, like `node/api/src/workflows/start.rs`.
 pub(crate) fn backfill_run(workflow: &ValidWorkflow, job: JobId, time: UnixMs, after: Option<JobId>) -> Record {
     let values = params::stored(&workflow.schedule.job);
-    let fields = [Field::Params(values.to_string()), Field::Time(time), Field::Backfill(after)];
+    let fields = Fields::of(field::Params(values.to_string())).with(field::Time(time)).with(field::Backfill(after));
 
     let name = workflow.schedule.name.clone();
-    Record::ScheduleTriggered { name, job, by: "operator".to_owned(), fields: fields.into_iter().collect() }
+    Record::ScheduleTriggered { name, job, by: "operator".to_owned(), fields }
 }
 
 /// Submits the next scan of a workflow if one is due, like `node/src/jobs/scans.rs`.
 pub(crate) fn scan_if_due(ledger: &Ledger, name: &ScheduleName, id: JobId, now: UnixMs) -> Option<Vec<Record>> {
     let (row, _) = ledger.schedule(name)?;
     let schedule = &row.schedule;
-    let watch = schedule.fields.watch()?;
+    let watch = schedule.definition().watch()?;
 
     let has_rested = |end: UnixMs| end.0.abs_diff(now.0) >= watch.every_ms;
     let is_due = ledger.scans(schedule).next().is_none_or(|last| last.finished_at.is_some_and(has_rested));
@@ -71,7 +71,8 @@ pub(crate) fn scan_if_due(ledger: &Ledger, name: &ScheduleName, id: JobId, now: 
     let rule = schedule.fields.alert().cloned().unwrap_or_default();
     let mut spec = check_single(watch.job.as_bytes(), None).expect("a valid scan").spec;
     spec.options.get_or_insert_default().expires_at = Some(now.plus(SCAN_START_MS_MAX));
-    spec.fields.extend([Field::Watch(watch.clone()), Field::Alert(rule)]);
+    spec.make_scan(watch.clone());
+    spec.fields.set(field::Alert(rule));
 
     let scan = Submit { id, spec, body_hash: 0, submitted_by: format!("files/{name}") };
     Some(ledger.next_scan(schedule, scan))

@@ -2,6 +2,7 @@
 
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::StartOrder;
+use relais_protocol::role::JobRole;
 
 /// The resource of which the cluster has a pool. Each node has its own units of the other one.
 pub(crate) const POOL: &str = "licence";
@@ -19,5 +20,7 @@ pub(crate) fn claims_of(node: NodeId, order: &StartOrder) -> Vec<Claim> {
     let units = order.fields.units().into_iter().flatten().flat_map(|(name, units)| {
         units.iter().map(move |unit| Claim::Unit((name != POOL).then_some(node), name.clone(), unit.clone()))
     });
-    units.chain(order.fields.instance().map(|own| Claim::Instance(own.service.clone(), own.number))).collect()
+    units
+        .chain(JobRole::of_order(&order.fields).instance().map(|own| Claim::Instance(own.service.clone(), own.number)))
+        .collect()
 }

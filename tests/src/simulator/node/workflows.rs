@@ -7,6 +7,7 @@ use relais_core::ledger::Event;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Committed, Outcome, Refusal};
+use relais_protocol::role::JobRole;
 use relais_workflow::Driver;
 
 /// Decisions that are not committed after this time are made again, in ms.
@@ -22,13 +23,12 @@ pub(crate) struct DriverState {
 
 /// Returns whether a job is a run, an approval or a step without work. The properties of other jobs don't hold for those.
 pub(crate) fn has_no_worker(job: &Job) -> bool {
-    job.spec.takes_no_slot() || job.spec.fields.step().is_some() && job.spec.kind == "noop"
+    !job.spec.role().takes_slot() || job.spec.role().step().is_some() && job.spec.kind == "noop"
 }
 
 /// Returns whether a job is a run, a step or a scan. No client has submitted those.
 pub(crate) fn is_of_workflow(job: &Job) -> bool {
-    let fields = &job.spec.fields;
-    fields.workflow().is_some() || fields.step().is_some() || fields.watch().is_some()
+    job.workflow_run_id().is_some() || matches!(job.role(), JobRole::Scan(_))
 }
 
 impl Simulation {

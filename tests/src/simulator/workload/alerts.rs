@@ -39,7 +39,7 @@ fn subject_in_trouble(ledger: &Ledger, job: &Job) -> Option<Subject> {
         return has_failed.then_some(Subject::Workflow(run.workflow));
     }
 
-    let service = &job.spec.fields.instance()?.service;
+    let service = &job.spec.role().instance()?.service;
     let outcome = job.attempts.last()?.end.as_ref()?.outcome;
     let has_exited = matches!(outcome, AttemptOutcome::Succeeded | AttemptOutcome::Failed);
     let is_wanted = job.cancel.is_none() && ledger.service(service).is_some();

@@ -9,7 +9,7 @@ use crate::rng::Rng;
 use crate::simulator::node::worker::{BY_CHANCE, Script};
 use crate::simulator::{Simulation, node, records};
 use relais_core::ledger::Ledger;
-use relais_protocol::fields::Field;
+use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Record, Submit};
@@ -90,7 +90,7 @@ impl PlannedRun {
             let goes_on = run.state.name() != StateName::Succeeded && run.rerun < ROUNDS_MAX && !is_healed;
             let definition = &self.workflow.definition;
             let next = rounds::next(&source, &run, definition, definition, &[]).filter(|_| goes_on);
-            let change = next.map(|rounds| RunChange::Continue([Field::Rounds(rounds)].into_iter().collect()));
+            let change = next.map(|rounds| RunChange::Continue(Fields::of(field::Rounds(rounds))));
             let record = |change| RunRecord { run: run.id, round: run.rerun, cancels: run.cancels(), change };
             return change.map(|change| Record::Run(Box::new(record(change)))).into_iter().collect();
         }
@@ -108,7 +108,7 @@ impl PlannedRun {
 
     fn submit(&self) -> Vec<Record> {
         let mut spec = self.workflow.schedule.job.clone();
-        spec.fields.set(Field::Time(node::wall(self.at, 0)));
+        spec.set_tried(&Fields::default(), node::wall(self.at, 0));
         let submit = Submit { id: self.id, spec, body_hash: 1, submitted_by: "workflows".to_owned() };
         records::workflow_files(&self.workflow).into_iter().chain([Record::Submit(Box::new(submit))]).collect()
     }

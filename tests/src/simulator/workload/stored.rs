@@ -27,6 +27,7 @@ use relais_core::ledger::Ledger;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::message::StartOrder;
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::role::JobRole;
 use relais_protocol::time::UnixMs;
 use relais_workflow::ValidWorkflow;
 use serde_json::{Value, json};
@@ -154,7 +155,7 @@ impl Simulation {
         if order.fields.files().is_some() {
             self.uses("keep: passed on");
         }
-        if order.fields.watch().is_none() {
+        if JobRole::of_order(&order.fields).watch().is_none() {
             return keep::epilogue(order);
         }
 

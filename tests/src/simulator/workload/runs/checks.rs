@@ -42,7 +42,7 @@ impl PlannedRun {
 
     /// Returns how often each item of a step has succeeded.
     fn successes(&self, jobs: &[Job], step: &str) -> BTreeMap<u32, u32> {
-        let is_own = |job: &&Job| job.spec.fields.step().is_some_and(|own| own.run.id == self.id && own.name == step);
+        let is_own = |job: &&Job| job.spec.role().step().is_some_and(|own| own.run.id == self.id && own.name == step);
         let mut counts = BTreeMap::new();
         for job in jobs.iter().filter(is_own).filter(|job| job.state.name() == StateName::Succeeded) {
             let item = if let Some(Origin::Member { index, .. }) = job.spec.options().origin { index } else { 0 };
@@ -65,7 +65,7 @@ impl Simulation {
                 _ => continue,
             };
             let planned = self.runs.iter().find(|planned| planned.id == record.run);
-            let (Some(planned), Some(run), Some(step)) = (planned, ledger.job(record.run), spec.fields.step()) else {
+            let (Some(planned), Some(run), Some(step)) = (planned, ledger.job(record.run), spec.role().step()) else {
                 continue;
             };
             let (name, mut report) = (&step.name, |property, seen| self.violations.push(Violation { property, seen }));

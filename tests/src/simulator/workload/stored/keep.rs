@@ -15,6 +15,7 @@ use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::message::StartOrder;
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::role::JobRole;
 use relais_protocol::workflow::{RunChange, step_ids};
 use relais_spec::job::hash;
 use serde_json::{Value, json};
@@ -44,7 +45,7 @@ fn file_of(job: JobId, fence: Fence) -> (JobFile, Bytes) {
 
 /// Returns what an attempt commits if its order tells it to keep the file, like `node/src/jobs/files.rs`.
 pub(super) fn epilogue(order: &StartOrder) -> Option<Epilogue> {
-    if order.fields.step()?.keep != [PATH] {
+    if JobRole::of_order(&order.fields).step()?.keep != [PATH] {
         return None;
     }
     let (file, content) = file_of(order.job, order.fence);
