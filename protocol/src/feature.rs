@@ -70,6 +70,11 @@ pub enum Feature {
     NetworkReports,
     /// A rejection has its own type of error, a purge leaves instances and scans alone, and the marks of copies hold nothing else.
     JobRoles,
+    /// A step notes the executions that it builds on, and does not count if a merge replaces one of them.
+    StepBases,
+    /// A continued run obeys `overlap`, a backfill keeps its width after a cancel, and the runs of a deleted workflow are
+    /// cancelled or still alert.
+    OrderedRuns,
 }
 
 impl Feature {
@@ -103,7 +108,7 @@ impl Feature {
             | Self::Tasks
             | Self::DeletedQueues
             | Self::EpochsKeepTheirSide => 6,
-            Self::WorkerOnlyNodes | Self::NetworkReports | Self::JobRoles => 7,
+            Self::WorkerOnlyNodes | Self::NetworkReports | Self::JobRoles | Self::StepBases | Self::OrderedRuns => 7,
         }
     }
 

@@ -24,7 +24,7 @@ use crate::state::StateName;
 use crate::time::UnixMs;
 use crate::token::{LimitedToken, Token, TokenRole};
 use crate::webhook::DeliveryResult;
-use crate::workflow::{Answer, RunRecord};
+use crate::workflow::{Answer, RunChange, RunRecord};
 use serde::{Deserialize, Serialize};
 
 pub use crate::submit::Submit;
@@ -349,6 +349,7 @@ impl Record {
             Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),
             Self::BackupOverdue(_) | Self::MajorityWasLost(_) => Some(Feature::Alerts),
             Self::TokenCreated(token) => (token.role == TokenRole::Run).then_some(Feature::Workflows),
+            Self::Run(record) if matches!(record.change, RunChange::Contest(_)) => Some(Feature::StepBases),
             Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),

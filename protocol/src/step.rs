@@ -67,3 +67,6 @@ pub enum Skip {
 /// The rounds in which the steps of a continued run were decided, by step. The last one counts. The others have items that
 /// succeeded. A step that is not listed belongs to the current round.
 pub type Rounds = BTreeMap<String, Vec<u16>>;
+
+/// The executions that a step builds on: a hash for each earlier step, by its name.
+pub type Basis = BTreeMap<String, u64>;

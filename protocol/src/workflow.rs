@@ -17,13 +17,13 @@ use crate::submit::Submit;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-pub use crate::step::{Rounds, Skip, Step, Version};
+pub use crate::step::{Basis, Rounds, Skip, Step, Version};
 
 /// The kind of runs. Only their field [`Version`] tells them from the jobs of a handler with the same name.
 pub const WORKFLOW: &str = "workflow";
 /// The kind of approvals.
 pub const APPROVAL: &str = "approval";
-/// The `body_hash` of a step that the two sides of a split have decided differently.
+/// The `body_hash` of a step that the two sides of a split have decided differently, or for which they had different inputs.
 pub const CONTESTED: u64 = u64::MAX;
 
 /// A change of a run. It has no effect if the run is in another round.
@@ -54,6 +54,8 @@ pub enum RunChange {
     Abort,
     /// Its next round begins, with these fields.
     Continue(Fields<of::NextRound>),
+    /// The step with this job or group becomes [`CONTESTED`], because a merge has replaced its [`Basis`].
+    Contest(JobId),
 }
 
 /// How a run or a step without work ends.

@@ -123,6 +123,7 @@ pub(crate) struct Simulation {
     /// The attempts that wait for a commit, by its call.
     epilogues: BTreeMap<u64, node::epilogue::OpenEpilogue>,
     decisions: workload::runs::Decisions,
+    sightings: workload::runs::Sightings,
     feature_counts: coverage::FeatureCounts,
 }
 
@@ -177,6 +178,7 @@ impl Simulation {
             alerts: workload::alerts::Alerts::of_seed(seed),
             epilogues: BTreeMap::new(),
             decisions: BTreeMap::new(),
+            sightings: Default::default(),
             feature_counts: coverage::FeatureCounts::new(),
             external_workers: workload::external_workers::ExternalWorkers::new(
                 plan.external_workers,

@@ -3,6 +3,7 @@
 //! A run is a job. So the routes of jobs take its id, too.
 
 mod response;
+pub(crate) mod retry;
 pub(crate) mod view;
 
 use crate::commit::{commit, unexpected_reply, wait_until_applied};
@@ -13,17 +14,15 @@ use crate::jobs::{self, CancelBody};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::role::JobRole;
-use relais_protocol::schedule::{DefinitionKind, ScheduleName};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
-use relais_spec::json::{self, Json};
+use relais_spec::json;
+use relais_workflow::Workflow;
 use relais_workflow::state::{Progress, StepState};
-use relais_workflow::{Workflow, params, rounds};
 use response::respond;
 use serde::Deserialize;
 use serde_json::value::to_raw_value;
@@ -174,60 +173,6 @@ pub(crate) async fn cancel(api: &Api, request: &Request) -> HandlerResult {
     changed(api, id, index, status).await
 }
 
-#[derive(Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, expecting = "an object")]
-pub(crate) struct ContinueBody {
-    /// Also repeat this step and all steps after it.
-    from: Option<String>,
-    /// Take the newest version of the workflow, and repeat the steps that it changes.
-    latest: Option<bool>,
-}
-
-/// Returns the fields with which a run gets the newest version of its workflow. It keeps the parameters that still exist.
-fn newest(api: &Api, request: &Request, run: &Job) -> Result<(Arc<Workflow>, Fields<of::NextRound>), Problem> {
-    let name = run.role().workflow_run().and_then(|run| ScheduleName::parse(&run.version.workflow).ok());
-    let stored = name.and_then(|name| Some(api.backend.ledger().schedule(&name)?.0.schedule.clone()));
-    let stored = stored.filter(|schedule| schedule.kind() == DefinitionKind::Workflow);
-    let mut stored = stored.map(|schedule| schedule.job).ok_or_else(|| {
-        Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first")
-    })?;
-    queue_access::check_run(&request.caller, &stored)?;
-    let workflow = definition(api, &stored)?;
-    let before = params::stored(&run.spec);
-    let given = Json::map(before.members().filter(|(name, _)| workflow.params.iter().any(|param| param.name == *name)));
-    let values = params::resolve(&workflow.params, &given)
-        .map_err(|errors| Problem::with_field_errors(ProblemKind::Conflict, errors))?;
-    stored.set_params(values.to_string());
-
-    let mut fields = Fields::default();
-    fields.inherit(&stored.fields);
-    Ok((workflow, fields))
-}
-
-/// Commits the next round of a run.
-async fn go_on(api: &Api, request: &Request, body: ContinueBody) -> Result<(JobId, Index), Problem> {
-    let run = find(api, request).await?;
-    if !run.state.is_terminal() {
-        return Err(conflict("the run has not ended; wait for it, or cancel it"));
-    }
-    let old = definition(api, &run.spec)?;
-    let (new, fields) =
-        if body.latest == Some(true) { newest(api, request, &run)? } else { (old.clone(), Fields::default()) };
-    let from =
-        body.from.map(|step| new.position(&step)).transpose().map_err(|why| Problem::invalid_field("/from", why))?;
-    let rounds = rounds::next(&|| api.backend.ledger(), &run, &old, &new, from.as_slice());
-    let rounds = rounds
-        .ok_or_else(|| conflict("the run has succeeded; to repeat some of its steps, name the first one in `from`"))?;
-    let fields = fields.with(field::Rounds(rounds));
-    Ok((run.id, commit(api, record(&run, RunChange::Continue(fields))).await?.1))
-}
-
-/// `POST /v1/runs/{id}:retry`.
-pub(crate) async fn retry(api: &Api, request: &Request) -> HandlerResult {
-    let (id, index) = go_on(api, request, json::read_optional(&request.body)?).await?;
-    changed(api, id, index, StatusCode::OK).await
-}
-
 fn is_run(api: &Api, text: &str) -> bool {
     text.parse()
         .ok()
@@ -249,7 +194,7 @@ pub(crate) async fn retry_job(api: &Api, request: &Request) -> HandlerResult {
     if !is_run(api, &request.object) {
         return jobs::retry::one(api, request, &request.object).await;
     }
-    let (id, index) = go_on(api, request, json::read_optional(&request.body)?).await?;
+    let (id, index) = retry::commit_round(api, request).await?;
     jobs::job_response(api, id, index, StatusCode::OK).await
 }
 

@@ -29,6 +29,8 @@ mod queues;
 mod repeats;
 mod retries;
 mod roles;
+mod run_model;
+mod run_order;
 mod runs;
 mod schedule_edits;
 mod schedules;

@@ -2,6 +2,7 @@
 //!
 //! A workflow is stored as a schedule, so the two share their names.
 
+pub(crate) mod backfill;
 pub(crate) mod hooks;
 pub(crate) mod start;
 pub(crate) mod view;
@@ -154,7 +155,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     Ok(result(api, &name, status, Some(workflow))?.with_header(LOCATION, &format!("/v1/workflows/{name}")))
 }
 
-/// `DELETE /v1/workflows/{name}`. Its runs are kept, and those that have begun go on.
+/// `DELETE /v1/workflows/{name}`. Its runs are kept. Those that have begun go on, and the others are cancelled.
 pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let name = find_current(api, request).await?.schedule.name;
     commit_and_wait(api, Record::ScheduleRemoved(name)).await?;

@@ -1,6 +1,7 @@
 //! Commands that list, explain, cancel, retry, delete and wait for jobs.
 
 pub(crate) mod actions;
+mod continue_run;
 pub(crate) mod delete;
 pub(crate) mod explain;
 pub(crate) mod filter;

@@ -3,6 +3,7 @@
 //! All that it remembers can be read from the ledger again. So a new dispatcher begins with an empty one, and so does a
 //! dispatcher whose records were lost.
 
+use crate::basis::{self, Executions};
 use crate::definition::{Workflow, summary};
 use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{JOBS_PER_READ, Progress, Source, StepState};
@@ -21,7 +22,7 @@ use relais_protocol::state::StateName;
 use relais_protocol::workflow::{RunChange, RunRecord, Skip, Verdict, step_ids};
 use relais_spec::json::Json;
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 /// One call returns about so many records at most, so that its journal entry holds up no submit for long.
@@ -81,6 +82,9 @@ struct OpenRun {
     positions: BTreeMap<GroupId, usize>,
     /// The steps that must be read again.
     changed: Vec<usize>,
+    /// The steps that have ended, but whose [`basis`] is not confirmed yet. Until then they count as open.
+    unconfirmed: BTreeSet<usize>,
+    execution_hashes: BTreeMap<usize, u64>,
 }
 
 impl Driver {
@@ -222,23 +226,60 @@ impl OpenRun {
             steps.push(state.progress);
             positions.insert(step_ids(job.id, job.round_of(&step.name), &step.name).0, at);
         }
-        Self { job, steps, positions, changed: Vec::new() }
+
+        let changed = (0..steps.len()).filter(|at| steps[*at].has_ended()).collect();
+        Self { job, steps, positions, changed, unconfirmed: BTreeSet::new(), execution_hashes: BTreeMap::new() }
+    }
+
+    fn executions<'a, S>(&'a mut self, source: &'a S, workflow: &'a Workflow) -> Executions<'a, S> {
+        Executions { source, workflow, run: &self.job, all: &self.steps, hashes: &mut self.execution_hashes }
+    }
+
+    /// Lets the end of each step count whose needs have ended, or contests the step if it has built on other executions.
+    fn confirm_ends(&mut self, source: &impl Source, workflow: &Workflow, decisions: &mut Decisions) {
+        for &at in &workflow.order {
+            let step = &workflow.steps[at];
+            if !self.unconfirmed.contains(&at) || !step.needs.iter().all(|(need, _)| self.steps[*need].has_ended()) {
+                continue;
+            }
+
+            let state = StepState::read(&source.ledger(), &self.job, step);
+            let is_outdated =
+                state.progress != Progress::Broken && self.executions(source, workflow).is_outdated(step, &state);
+            self.unconfirmed.remove(&at);
+            self.execution_hashes.remove(&at);
+            match state.id() {
+                // The event of this record has the step read again.
+                Some(id) if is_outdated && !is_planted("basis-ignored") => {
+                    decisions.push(record(&self.job, RunChange::Contest(id)))
+                }
+                _ => self.steps[at] = state.progress,
+            }
+        }
     }
 
     /// Adds the records that are due.
     fn advance(&mut self, source: &impl Source, workflow: &Workflow, params: &Json, decisions: &mut Decisions) -> Next {
-        let run = &self.job;
+        let notes_basis = basis::is_needed(&source.ledger());
         for at in self.changed.drain(..) {
-            self.steps[at] = StepState::read(&source.ledger(), run, &workflow.steps[at]).progress;
+            self.steps[at] = StepState::read(&source.ledger(), &self.job, &workflow.steps[at]).progress;
+            if notes_basis && self.steps[at].has_ended() {
+                self.steps[at] = Progress::Open;
+                self.unconfirmed.insert(at);
+            }
         }
+        self.confirm_ends(source, workflow, decisions);
 
         for (at, step) in workflow.steps.iter().enumerate() {
             if self.steps[at] != Progress::Pending {
                 continue;
             }
+            let gate = gate(workflow, step, &self.steps, self.job.cancels());
+            let basis = (notes_basis && gate == Gate::Start).then(|| self.executions(source, workflow).basis_of(step));
+            let run = &self.job;
             let decision =
-                Decision { source, workflow, run, params, all: &self.steps, step, effort: &decisions.effort };
-            let change = match gate(workflow, step, &self.steps, run.cancels()) {
+                Decision { source, workflow, run, params, all: &self.steps, step, basis, effort: &decisions.effort };
+            let change = match gate {
                 Gate::Wait => continue,
                 Gate::Start => decision.start(),
                 Gate::Skip(skip, why) => decision.skip(skip, &why),
@@ -253,7 +294,7 @@ impl OpenRun {
         if !self.steps.iter().all(|progress| progress.has_ended()) {
             return Next::Wait;
         }
-        decisions.push(record(run, RunChange::End(self.verdict(source, workflow))));
+        decisions.push(record(&self.job, RunChange::End(self.verdict(source, workflow))));
         Next::Ended
     }
 

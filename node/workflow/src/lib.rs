@@ -12,14 +12,17 @@
 //! [`relais_protocol::workflow`] says how the ledger stores all that.
 
 pub mod params;
+pub mod periods;
 pub mod rounds;
 pub mod state;
 
+mod basis;
 mod check;
 mod definition;
 mod driver;
 mod expression;
 mod failure;
+mod kept_files;
 mod names;
 mod rules;
 mod template;

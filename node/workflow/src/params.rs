@@ -87,6 +87,16 @@ pub fn resolve(params: &[Param], given: &Json) -> Result<Json, FieldErrors> {
     Ok(values)
 }
 
+/// Returns the values of an earlier run in this version of its workflow: a new parameter has its default, and a removed one is
+/// left out.
+///
+/// # Errors
+/// Like [`resolve`].
+pub fn carried_over(params: &[Param], earlier: &Json) -> Result<Json, FieldErrors> {
+    let known = earlier.members().filter(|(name, _)| params.iter().any(|param| param.name == *name));
+    resolve(params, &Json::map(known))
+}
+
 /// Like [`resolve`], for a run that has begun. It refuses only what contradicts the definition.
 pub(crate) fn complete(params: &[Param], given: &Json) -> Result<Json, FieldErrors> {
     let mut errors = Vec::new();

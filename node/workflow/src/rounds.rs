@@ -1,32 +1,207 @@
 //! Continues a run: finds the steps and items that stay, and those that are decided again.
 
-use crate::definition::Workflow;
-use crate::rules::is_unfinished;
-use crate::state::{Progress, Source, StepState};
+use crate::definition::{Step, Workflow};
+use crate::rules::{Gate, gate, is_unfinished};
+use crate::state::{Progress, Source, StepState, groups_of};
 use relais_protocol::history::Side;
 use relais_protocol::job::Job;
+use relais_protocol::state::StateName;
 use relais_protocol::workflow::{ODD_SIDE, Rounds};
+use std::fmt;
 
-/// Returns the rounds for the next round of a run, or `None` if nothing would be decided again. The run had the version `old`
-/// and gets `new`. The steps of `new` at the positions in `from` are repeated in any case.
-pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, from: &[usize]) -> Option<Rounds> {
-    let before: Vec<Progress> =
-        old.steps.iter().map(|step| StepState::read(&source.ledger(), run, step).progress).collect();
-    let (mut rounds, mut is_repeated) = (Rounds::new(), vec![false; new.steps.len()]);
-    let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
-    for &at in &new.order {
-        let step = &new.steps[at];
-        let follows_repeated = step.needs.iter().any(|(need, _)| is_repeated[*need]);
-        let same = old.position(&step.name).ok().filter(|known| old.steps[*known].does_the_same(step));
-        let same = same.filter(|_| !follows_repeated && !from.contains(&at));
-        is_repeated[at] = same.is_none_or(|known| is_unfinished(old, known, &before));
-        let mut own = run.rounds_of(&step.name);
-        if !is_repeated[at] {
-            rounds.insert(step.name.clone(), own);
-        } else if step.has_list() && same.is_some_and(|known| before[known] != Progress::Broken) {
-            own.push(run.rerun.saturating_add(1) ^ side);
-            rounds.insert(step.name.clone(), own);
+/// How somebody wants a run to go on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Wish {
+    /// The position of a step in the new version that is repeated in any case.
+    pub from: Option<usize>,
+    /// Whether a step that has run stays, even if the new version changes it.
+    pub keeps_succeeded: bool,
+}
+
+/// Why a step is decided again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// It is the step of [`Wish::from`].
+    Asked,
+    /// It keeps the run from succeeding.
+    Unfinished,
+    /// The old version does not have it.
+    New,
+    /// The new version gives it other work.
+    Changed,
+    /// It needs this step, which is decided again.
+    After(String),
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Asked => f.write_str("the run continues from here"),
+            Self::Unfinished => f.write_str("it has not succeeded"),
+            Self::New => f.write_str("it is new"),
+            Self::Changed => f.write_str("its definition or its files have changed"),
+            Self::After(need) => write!(f, "it comes after `{need}`"),
         }
     }
-    (is_repeated.contains(&true) || run.state.name() != relais_protocol::state::StateName::Succeeded).then_some(rounds)
+}
+
+/// A step that is decided again.
+#[derive(Debug)]
+pub struct Repetition {
+    /// Its name.
+    pub step: String,
+    /// Why it does not stay.
+    pub reason: Reason,
+    /// Whether the step, or an item that does not stay, has succeeded before.
+    pub repeats_success: bool,
+    /// The number of its items that have succeeded and stay.
+    pub kept_items: u64,
+    /// Whether it has an `if`, or needs that do not hold when the steps before it succeed.
+    pub is_conditional: bool,
+}
+
+/// The next round of a run.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The steps and items that stay, as the ledger takes them.
+    pub rounds: Rounds,
+    /// The other steps, in an order in which they can run.
+    pub repeated: Vec<Repetition>,
+}
+
+/// Why a run can't go on as wished.
+#[derive(Debug, PartialEq, Eq)]
+pub enum PlanError {
+    /// It has succeeded, and no step would be repeated.
+    NothingToDo,
+    /// The success of this step can't stay, because the new version gives it other items, or a need that has yet to run.
+    CannotKeep(String),
+}
+
+/// A step of the old version, with what the run has done of it.
+struct Past<'a> {
+    old: &'a Step,
+    progress: Progress,
+    is_unfinished: bool,
+    has_later_success: bool,
+    succeeded_items: u64,
+}
+
+impl Past<'_> {
+    fn has_same(&self, step: &Step, field: &str) -> bool {
+        self.old.own.get(field) == step.own.get(field)
+    }
+
+    /// Returns whether what it has done counts in the new version.
+    fn counts_for(&self, step: &Step, wish: Wish) -> bool {
+        let can_be_kept = match self.progress {
+            _ if self.is_unfinished => self.has_same(step, "for_each"),
+            Progress::Skipped(_) => self.has_later_success && self.has_same(step, "needs") && self.has_same(step, "if"),
+            _ => self.old.has_items == step.has_items,
+        };
+        wish.keeps_succeeded && can_be_kept || self.old.does_the_same(step)
+    }
+}
+
+/// Returns the past of each step of the new version that the old one has, too.
+fn read_past<'a>(source: &impl Source, run: &Job, old: &'a Workflow, new: &Workflow) -> Vec<Option<Past<'a>>> {
+    let all: Vec<Progress> =
+        old.steps.iter().map(|step| StepState::read(&source.ledger(), run, step).progress).collect();
+
+    let succeeded_items: Vec<u64> = old
+        .steps
+        .iter()
+        .map(|step| groups_of(source, run, step).iter().map(|group| group.counts[StateName::Succeeded as usize]).sum())
+        .collect();
+    let has_success = |at: usize| all[at] == Progress::Succeeded || succeeded_items[at] > 0;
+
+    let past_of = |step: &Step| {
+        let at = old.position(&step.name).ok()?;
+        Some(Past {
+            old: &old.steps[at],
+            progress: all[at],
+            is_unfinished: is_unfinished(old, at, &all) || all[at] == Progress::Failed && !step.allow_failure,
+            has_later_success: (0..all.len()).any(|later| old.steps[later].before[at] && has_success(later)),
+            succeeded_items: succeeded_items[at],
+        })
+    };
+    new.steps.iter().map(past_of).collect()
+}
+
+/// Plans the next round of a run that had the version `old` and gets `new`.
+///
+/// # Errors
+/// See [`PlanError`].
+pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, wish: Wish) -> Result<Plan, PlanError> {
+    let pasts = read_past(source, run, old, new);
+    let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
+
+    let mut plan = Plan::default();
+    let mut is_repeated = vec![false; new.steps.len()];
+    // How each step ends if all that start succeed.
+    let mut expected = vec![Progress::Pending; new.steps.len()];
+    for &at in &new.order {
+        let step = &new.steps[at];
+        let past = pasts[at].as_ref();
+        let repeated_need = step.needs.iter().map(|(need, _)| *need).find(|need| is_repeated[*need]);
+        let reason = match (past, repeated_need) {
+            (None, _) => Reason::New,
+            _ if wish.from == Some(at) => Reason::Asked,
+            (_, Some(need)) => Reason::After(new.steps[need].name.clone()),
+            (Some(past), _) if !past.counts_for(step, wish) => Reason::Changed,
+            (Some(past), _) if past.is_unfinished => Reason::Unfinished,
+            (Some(past), _) => {
+                plan.rounds.insert(step.name.clone(), run.rounds_of(&step.name));
+                expected[at] = past.progress;
+                continue;
+            }
+        };
+        is_repeated[at] = true;
+
+        let progress = past.map_or(Progress::Pending, |past| past.progress);
+        let succeeded_items = past.map_or(0, |past| past.succeeded_items);
+        let keeps_items = reason == Reason::Unfinished && step.has_list() && progress != Progress::Broken;
+        if keeps_items {
+            let mut rounds = run.rounds_of(&step.name);
+            rounds.push(run.rerun.saturating_add(1) ^ side);
+            plan.rounds.insert(step.name.clone(), rounds);
+        }
+
+        let repeats_success = progress == Progress::Succeeded || succeeded_items > 0 && !keeps_items;
+        if repeats_success && wish.keeps_succeeded && is_only_for_version(old, new, &pasts, at, &reason, wish) {
+            return Err(PlanError::CannotKeep(step.name.clone()));
+        }
+
+        expected[at] = match gate(new, step, &expected, 0) {
+            Gate::Skip(skip, _) => Progress::Skipped(skip),
+            Gate::Start | Gate::Wait => Progress::Succeeded,
+        };
+        plan.repeated.push(Repetition {
+            step: step.name.clone(),
+            reason,
+            repeats_success,
+            kept_items: if keeps_items { succeeded_items } else { 0 },
+            is_conditional: step.has_condition() || expected[at] != Progress::Succeeded,
+        });
+    }
+
+    let has_succeeded = run.state.name() == StateName::Succeeded;
+    if has_succeeded && plan.repeated.is_empty() { Err(PlanError::NothingToDo) } else { Ok(plan) }
+}
+
+/// Returns whether the step at this position would stay if the run kept its version.
+fn is_only_for_version(
+    old: &Workflow,
+    new: &Workflow,
+    pasts: &[Option<Past<'_>>],
+    at: usize,
+    reason: &Reason,
+    wish: Wish,
+) -> bool {
+    let Some(own) = &pasts[at] else { return false };
+    let is_asked = wish.from.is_some_and(|from| from == at || new.steps[at].before[from]);
+
+    let came_before = |other: &Past<'_>| old.position(&other.old.name).is_ok_and(|other| own.old.before[other]);
+    let followed_failure = pasts.iter().flatten().any(|other| other.is_unfinished && came_before(other));
+    !(is_asked || followed_failure || *reason == Reason::Unfinished)
 }

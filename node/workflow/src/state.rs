@@ -43,7 +43,7 @@ pub enum Progress {
     Cancelled,
     /// It was skipped.
     Skipped(Skip),
-    /// The two sides of a split have given it different work, or its job is lost. No `allow_failure` covers that.
+    /// The two sides of a split have given it different work or inputs, or its job is lost. No `allow_failure` covers that.
     Broken,
 }
 
@@ -124,7 +124,7 @@ impl StepState {
         let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
         match (self.progress, &self.group) {
             (Progress::Broken, _) if self.id().is_none() => Some("its job was deleted".to_owned()),
-            (Progress::Broken, _) => Some("the two sides of a split have given it different work".to_owned()),
+            (Progress::Broken, _) => Some("the two sides of a split have given it different work or inputs".to_owned()),
             (Progress::Failed, Some(group)) => {
                 let mut text = format!("{} of {} items have failed", failed_items(group), group.row.count);
                 text.extend(
@@ -192,6 +192,18 @@ pub(crate) fn each_success(
             return Ok(());
         }
     }
+}
+
+/// Calls `visit` for the job of a step, or for each of its items that has succeeded in any round.
+pub(crate) fn each_job_of(
+    source: &impl Source,
+    run: &Job,
+    step: &Step,
+    mut visit: impl FnMut(Job) -> Result<(), String>,
+) -> Result<(), String> {
+    let single = StepState::read(&source.ledger(), run, step).job;
+    single.map_or(Ok(()), &mut visit)?;
+    groups_of(source, run, step).iter().try_for_each(|group| each_success(source, group.row.id, &mut visit))
 }
 
 /// Returns the result of a job, or null.

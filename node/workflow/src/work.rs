@@ -4,12 +4,13 @@ use crate::definition::job::WrittenJob;
 use crate::definition::{Step, Workflow, summary};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
 use crate::failure;
-use crate::state::{Progress, Source, StepState, each_success, groups_of, item_of, result_of, results_of};
+use crate::kept_files::KeptFiles;
+use crate::state::{Progress, Source, StepState, each_job_of, each_success, groups_of, item_of, result_of, results_of};
 use crate::template::{Template, render_all};
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::fields::field;
-use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX};
+use relais_protocol::file::{FILES_MAX, LIST_BYTES_MAX};
 use relais_protocol::group::{GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
@@ -17,7 +18,7 @@ use relais_protocol::role::WorkflowRun;
 use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
-use relais_protocol::workflow::{self as stored, APPROVAL, RunChange, Skip, Verdict, fill, step_ids};
+use relais_protocol::workflow::{self as stored, APPROVAL, Basis, RunChange, Skip, Verdict, fill, step_ids};
 use relais_spec::job::{Array, ValidSpec, check_single};
 use relais_spec::json::Json;
 use relais_spec::{SpecError, access};
@@ -39,6 +40,7 @@ pub(crate) struct Decision<'a, S> {
     pub(crate) params: &'a Json,
     pub(crate) all: &'a [Progress],
     pub(crate) step: &'a Step,
+    pub(crate) basis: Option<Basis>,
     /// Counts the bytes that decisions have read and made.
     pub(crate) effort: &'a Cell<usize>,
 }
@@ -134,6 +136,7 @@ impl<S: Source> Decision<'_, S> {
             spec.priority = spec.priority.min(BACKFILL_PRIORITY);
         }
 
+        spec.fields.extend(self.basis.clone().map(field::Basis));
         let mut step = stored::Step::new(self.of_run(), self.step.name.clone());
         step.keep = self.keep().unwrap_or_default();
         step.skip = skip;
@@ -252,6 +255,9 @@ impl<S: Source> Decision<'_, S> {
         if let Some(limit) = step.count("parallel") {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
+        // A merge mixes the items of both sides, so a group is contested as soon as the sides have built on different executions.
+        let of_basis = self.basis.iter().flatten().fold(0, |all, (_, hash)| all ^ hash);
+        let body_hash = (body_hash ^ (of_basis >> 1)) | 1;
         let window = window_of(&spec).min((QUEUED_KEEP_BYTES_MAX / keep_bytes.max(1)) as u32);
         let submitted_by = self.run.submitted_by.clone();
         Ok(RunChange::Group(GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by }))
@@ -302,36 +308,22 @@ impl<S: Source> Decision<'_, S> {
         Ok(items)
     }
 
-    /// Adds the files that the steps before this one have kept. The file of a later step replaces that of an earlier one.
+    /// Adds the files that the steps before this one have kept.
     fn add_kept_files(&self, job: &mut WrittenJob) -> Result<(), String> {
-        let has_kept = |at: &&usize| {
-            self.step.before[**at]
-                && self.workflow.steps[**at].own.get("keep").item(0).is_some()
-                && self.all[**at] == Progress::Succeeded
-        };
-        let mut files = BTreeMap::new();
-        for &at in self.workflow.order.iter().filter(|_| self.step.has_folder()).filter(has_kept) {
-            let (other, mut own) = (&self.workflow.steps[at], BTreeMap::<String, JobFile>::new());
-            let mut add = |job: Job| {
-                job.kept_files().iter().try_for_each(|file| {
-                    check_count(&own)?;
-                    match own.insert(file.path.clone(), file.clone()) {
-                        Some(known) if known != *file => Err(format!(
-                            "two items of `{}` keep different files `{}`; give each its own name",
-                            other.name, file.path
-                        )),
-                        _ => Ok(()),
-                    }
-                })
-            };
-            let single = StepState::read(&self.source.ledger(), self.run, other).job;
-            single.map_or(Ok(()), &mut add)?;
-            groups_of(self.source, self.run, other)
-                .iter()
-                .try_for_each(|group| each_success(self.source, group.row.id, &mut add))?;
-            files.extend(own);
-            check_count(&files)?;
+        if !self.step.has_folder() {
+            return Ok(());
         }
+
+        let mut kept = KeptFiles::new(self.workflow);
+        for &at in &self.workflow.order {
+            let earlier = &self.workflow.steps[at];
+            if self.step.before[at] && self.all[at] == Progress::Succeeded && earlier.own.get("keep").item(0).is_some()
+            {
+                each_job_of(self.source, self.run, earlier, |job| kept.add(at, &job))?;
+            }
+        }
+
+        let files = kept.into_files()?;
         if !files.is_empty() {
             let own = job.files.take().unwrap_or_default();
             let own = own.items().filter(|file| !files.contains_key(&*file.get("path").as_str().unwrap_or_default()));
@@ -339,12 +331,4 @@ impl<S: Source> Decision<'_, S> {
         }
         Ok(())
     }
-}
-
-/// Each of a million items can keep a thousand files, so the check of the job would come too late.
-fn check_count(kept: &BTreeMap<String, JobFile>) -> Result<(), String> {
-    if kept.len() > FILES_MAX {
-        return Err(format!("the steps before it keep more than {FILES_MAX} files; move the data by `copy`"));
-    }
-    Ok(())
 }

@@ -196,4 +196,6 @@ fields! {
     pub Deleted(()) as deleted, since DeletedQueues, of [QueueConfig];
     /// Of a node: it is worker-only. Of a join request: it asks for that. Of a join token: it admits only such nodes.
     pub WorkerOnly(()) as worker_only, since WorkerOnlyNodes, of [NodeRow JoinRequest Token];
+    /// Of a step: the executions of earlier steps that it builds on.
+    pub Basis(step::Basis) as basis, since StepBases, of [JobSpec];
 }

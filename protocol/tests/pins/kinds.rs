@@ -22,7 +22,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "JobSpec",
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
-         instance healthy_at",
+         instance healthy_at basis",
     ),
     ("NodeFacts", "units images unhealthy"),
     ("NodeRow", "deadline worker_only"),

@@ -47,7 +47,7 @@ pub(crate) fn keyed_run(workflow: &ValidWorkflow, job: JobId, given: &Json, by: 
     Record::ScheduleTriggered { name: workflow.schedule.name.clone(), job, by, fields }
 }
 
-/// Starts one run of a backfill, like `node/api/src/workflows/start.rs`.
+/// Starts one run of a backfill, like `node/api/src/workflows/backfill.rs`.
 pub(crate) fn backfill_run(workflow: &ValidWorkflow, job: JobId, time: UnixMs, after: Option<JobId>) -> Record {
     let values = params::stored(&workflow.schedule.job);
     let fields = Fields::of(field::Params(values.to_string())).with(field::Time(time)).with(field::Backfill(after));

@@ -70,6 +70,8 @@ export async function workflows(given) {
     await page.locator(".run-grid .bad").first().click();
     writeFileSync(repaired, "");
     await click("Continue from here");
+    assert.match(await page.innerText(".planned-steps"), /publish: it comes after/);
+    await shoot("continue");
     await click("Continue it");
     await click("Approve");
     await click("Approve it");

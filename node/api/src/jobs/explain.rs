@@ -131,7 +131,7 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         JobState::Cancelled => how_it_was_cancelled(job),
         JobState::Expired => message(job).unwrap_or("it did not start in time").to_owned(),
         JobState::Blocked if api.backend.ledger().waits_for_turn(job) => {
-            "it waits for the earlier runs of its schedule, which has `overlap: queue`".to_owned()
+            "it waits for the earlier runs of its schedule, because of `overlap`".to_owned()
         }
         JobState::Blocked => {
             let (open, all) = api.backend.ledger().waits_for(job, SHOWN_MAX);

@@ -9,13 +9,15 @@ use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{
     CONSISTENCY, EXPORT, IDEMPOTENCY_KEY, ONLY_CHECK, RUN_FILTER, SIGNATURE, WAIT, WITHOUT_RESULTS,
 };
+use crate::runs::retry::{ContinueBody, RetryPreview};
 use crate::runs::view::{RunPage, WorkflowRun};
-use crate::runs::{self, AnswerBody, ContinueBody};
+use crate::runs::{self, AnswerBody};
 use crate::schema::{Anything, WorkflowSpec};
 use crate::type_schema::schema_of;
 use crate::workflows;
+use crate::workflows::backfill::{self, Backfill, BackfillBody};
 use crate::workflows::hooks::{self, HookAnswer};
-use crate::workflows::start::{self, Backfill, BackfillBody, RunBody, TryBody};
+use crate::workflows::start::{self, RunBody, TryBody};
 use crate::workflows::view::{WorkflowPage, WorkflowView};
 use futures::FutureExt;
 use relais_spec::json::EmptyBody;
@@ -101,7 +103,7 @@ fn of_starts() -> Vec<Operation> {
                 .request_body(schema_of::<TryBody>()),
         ),
         operation("POST", "/v1/workflows/{name}:backfill", "backfillWorkflow", "Start the runs of past times")
-            .served(Permission::Run, CHECKED, |api, request| start::backfill(api, request).boxed())
+            .served(Permission::Run, CHECKED, |api, request| backfill::start(api, request).boxed())
             .query(&[ONLY_CHECK])
             .request_body(schema_of::<BackfillBody>())
             .response(200, Json(schema_of::<Backfill>()), "The runs.")
@@ -140,9 +142,14 @@ fn of_runs() -> Vec<Operation> {
             .response(202, run(), "Its steps are being stopped.")
             .problems(&[409]),
         operation("POST", "/v1/runs/{id}:retry", "continueRun", "Continue a run at the steps that have failed")
-            .served(Permission::Run, CHECKED, |api, request| runs::retry(api, request).boxed())
+            .served(Permission::Run, CHECKED, |api, request| runs::retry::go_on(api, request).boxed())
             .optional_request_body(schema_of::<ContinueBody>())
             .response(200, run(), "The run.")
+            .problems(&[409]),
+        operation("POST", "/v1/runs/{id}:preview-retry", "previewRetry", "List the steps that a retry would run")
+            .served(Permission::Run, CHECKED, |api, request| runs::retry::preview(api, request).boxed())
+            .optional_request_body(schema_of::<ContinueBody>())
+            .response(200, schema_of::<RetryPreview>(), "The steps. Nothing is changed.")
             .problems(&[409]),
         operation("POST", "/v1/runs/{id}:approve", "approveStep", "Approve a step")
             .served(Permission::Run, CHECKED, |api, request| runs::answer(api, request, true).boxed())

@@ -2,6 +2,7 @@
 
 use crate::args::ClientOptions;
 use crate::failure::Failure;
+use crate::jobs::continue_run::{self, Consent, Review};
 use crate::jobs::filter::{EXACT_NAME, Filter};
 use crate::jobs::group;
 use crate::jobs::job_ref::{JobRef, Owner};
@@ -44,7 +45,8 @@ continues at the steps and items that have failed. A filter leaves out runs, the
 
 Examples:
   relais retry last
-  relais retry last --latest --from load
+  relais retry last --latest --keep-succeeded --dry-run
+  relais retry last --from load
   relais retry --state failed --queue reports --dry-run")]
 pub(crate) struct Retry {
     /// Jobs: an id, a short id, or `last`. Groups: the whole id
@@ -61,6 +63,9 @@ pub(crate) struct Retry {
     /// For a run: take the newest version of its workflow, and repeat the steps that it changes
     #[arg(long, requires = "ids", conflicts_with = "from_start")]
     latest: bool,
+    /// With --latest: a step that has succeeded stays, even if the newest version changes it
+    #[arg(long, requires = "ids", conflicts_with = "from_start")]
+    keep_succeeded: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -73,10 +78,10 @@ struct BulkSelection {
     /// Select all jobs
     #[arg(long)]
     all: bool,
-    /// Only print how many jobs would be changed
+    /// Only print how many jobs would be changed; for the retry of a run, which steps would run
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before many jobs are changed
+    /// Do not ask before many jobs are changed, or before a step that has succeeded is repeated
     #[arg(long)]
     yes: bool,
 }
@@ -90,7 +95,7 @@ impl Cancel {
         if self.bulk.is_selected(&self.ids)? {
             return self.bulk.run(self.options.printer(), &self.options.client()?, "cancel", body.to_string()).await;
         }
-        for_each_id(&self.options, &self.ids, "cancel", &body, |response, job| {
+        for_each_id(&self.options, &self.ids, "cancel", &body, Consent::Given, |response, job| {
             if response.status == 202 && !job.is_terminal() {
                 format!("{} is being stopped; `relais wait {}` waits until it has ended", job.id, job.id)
             } else {
@@ -103,15 +108,28 @@ impl Cancel {
 
 impl Retry {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let body = match (self.from_start, self.from.is_some() || self.latest) {
-            (true, _) => json!({ "from_start": true }),
-            (_, true) => json!({ "from": self.from, "latest": self.latest }),
-            _ => json!({}),
+        let mut body = json!({});
+        if self.from_start {
+            body["from_start"] = true.into();
+        } else if self.from.is_some() || self.latest {
+            body = json!({ "from": self.from, "latest": self.latest });
+        }
+        if self.keep_succeeded && self.latest {
+            body["keep_succeeded"] = true.into();
+        }
+
+        let consent = if self.bulk.dry_run {
+            Consent::DryRun
+        } else if self.bulk.yes {
+            Consent::Given
+        } else {
+            Consent::AskFirst
         };
-        if self.bulk.is_selected(&self.ids)? {
+        let has_only_ids = !self.ids.is_empty() && !self.bulk.all && self.bulk.filter.is_empty();
+        if !has_only_ids && self.bulk.is_selected(&self.ids)? {
             return self.bulk.run(self.options.printer(), &self.options.client()?, "retry", body.to_string()).await;
         }
-        for_each_id(&self.options, &self.ids, "retry", &body, |_, job| {
+        for_each_id(&self.options, &self.ids, "retry", &body, consent, |_, job| {
             format!("{} is {}{}", job.id, job.state, with_dependents(job.retried_dependents))
         })
         .await
@@ -125,13 +143,14 @@ async fn for_each_id(
     ids: &[JobRef],
     action: &str,
     body: &Value,
+    consent: Consent,
     describe: impl Fn(&Response, &types::Job) -> String,
 ) -> Result<u8, Failure> {
     let printer = options.printer();
     let client = options.client()?;
     let mut code = 0;
     for id in ids {
-        let own = match post_action(printer, &client, id, action, body, &describe).await {
+        let own = match post_action(printer, &client, id, action, body, consent, &describe).await {
             Ok(own) => own,
             Err(failure) if ids.len() == 1 || matches!(failure, Failure::Unreachable(_) | Failure::OutputClosed) => {
                 return Err(failure);
@@ -152,6 +171,7 @@ async fn post_action(
     id: &JobRef,
     action: &str,
     body: &Value,
+    consent: Consent,
     describe: &impl Fn(&Response, &types::Job) -> String,
 ) -> Result<u8, Failure> {
     let id = id.find(client, Owner::User).await?.group_or_job();
@@ -159,10 +179,27 @@ async fn post_action(
         return group::cancel(client, printer, &id, body).await.map(|()| 0);
     }
     if group::find(client, &id).await?.is_some() {
-        let members = BulkSelection { filter: Filter::of_group(id), all: false, dry_run: false, yes: true };
+        let members =
+            BulkSelection { filter: Filter::of_group(id), all: false, dry_run: consent == Consent::DryRun, yes: true };
         return members.run(printer, client, action, body.to_string()).await;
     }
-    let of = if body.get("latest").is_some() { "runs" } else { "jobs" };
+
+    let mut body = body.clone();
+    if action == "retry" && body.get("from_start").is_none() {
+        match continue_run::review(printer, client, &id, &body, consent).await? {
+            Review::NoPreview => {}
+            Review::GoOn(version) => body["version"] = version.into(),
+            Review::Stop(code) => return Ok(code),
+        }
+    }
+    if consent == Consent::DryRun {
+        let why = format!(
+            "{id} is no run of a workflow, or its node is too old for a preview; for jobs, --dry-run needs a filter"
+        );
+        return Err(Failure::Usage(why));
+    }
+
+    let of = if body.get("latest").or(body.get("version")).is_some() { "runs" } else { "jobs" };
     let mut response = client.send(&Request::post(format!("/v1/{of}/{id}:{action}"), body.to_string())).await?;
     if of == "runs" {
         response =

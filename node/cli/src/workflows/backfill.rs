@@ -51,7 +51,7 @@ impl Backfill {
                 })?;
                 let started = if self.dry_run { "would be started" } else { "are started" };
                 tell!(
-                    "relais: {} runs {started}; {left_out} times are left out, because their runs have succeeded or go on",
+                    "relais: {} runs {started}; {left_out} times are left out, because a run with these parameters has succeeded or goes on in their period",
                     runs.len()
                 );
             }

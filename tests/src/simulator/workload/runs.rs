@@ -2,8 +2,10 @@
 //! and continues those that did not succeed.
 
 mod checks;
+mod lineage;
 
 pub(crate) use checks::Decisions;
+pub(crate) use lineage::Sightings;
 
 use crate::rng::Rng;
 use crate::simulator::node::worker::{BY_CHANCE, Script};
@@ -89,8 +91,11 @@ impl PlannedRun {
         if run.state.is_terminal() {
             let goes_on = run.state.name() != StateName::Succeeded && run.rerun < ROUNDS_MAX && !is_healed;
             let definition = &self.workflow.definition;
-            let next = rounds::next(&source, &run, definition, definition, &[]).filter(|_| goes_on);
-            let change = next.map(|rounds| RunChange::Continue(Fields::of(field::Rounds(rounds))));
+            if !goes_on {
+                return Vec::new();
+            }
+            let plan = rounds::next(&source, &run, definition, definition, Default::default()).ok();
+            let change = plan.map(|plan| RunChange::Continue(Fields::of(field::Rounds(plan.rounds))));
             let record = |change| RunRecord { run: run.id, round: run.rerun, cancels: run.cancels(), change };
             return change.map(|change| Record::Run(Box::new(record(change)))).into_iter().collect();
         }

@@ -13,6 +13,7 @@ use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::record::Outcome;
 use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Reporter;
+use relais_protocol::run::Run;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
@@ -207,6 +208,18 @@ impl Ledger {
 
     pub(in crate::ledger) fn resolve_for_schedule(&mut self, name: &ScheduleName, run: JobId) {
         self.resolve(&self.subject_of_schedule(name), Some(run));
+    }
+
+    /// Tells of a run that has failed after its schedule was deleted. No incident stays, since nothing could resolve it.
+    pub(in crate::ledger) fn raise_for_deleted_schedule(&mut self, run: &Run, cause: Cause) {
+        if !self.entry_has(Feature::OrderedRuns) {
+            return;
+        }
+        let Some(job) = self.job(run.id) else { return };
+
+        let name = run.schedule.clone();
+        let subject = if let JobRole::Run(_) = job.role() { Subject::Workflow(name) } else { Subject::Schedule(name) };
+        self.raise(subject, self.channels_for(None, &job.spec), AlertEvent::Failed, cause);
     }
 
     fn subject_of_schedule(&self, name: &ScheduleName) -> Subject {

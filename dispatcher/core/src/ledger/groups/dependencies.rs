@@ -20,7 +20,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Refusal;
-use relais_protocol::spec::Dependency;
+use relais_protocol::spec::{Condition, Dependency};
 use relais_protocol::state::{JobState, StateName};
 use std::collections::BTreeMap;
 
@@ -133,7 +133,7 @@ impl Ledger {
         while self.transitions_left > 0
             && let Some(id) = self.groups.dependencies.ready.pop_first()
         {
-            let Some(job) = self.take_job(id) else { continue };
+            let Some(mut job) = self.take_job(id) else { continue };
             if job.state != JobState::Blocked {
                 self.jobs.put_back(job);
                 continue;
@@ -145,6 +145,12 @@ impl Ledger {
                 self.cancel_unmet(job, parent, state.as_str());
             } else if let Some(parent) = self.deleted_parent(&job) {
                 self.cancel_unmet(job, parent, "deleted on the other side of a split");
+            } else if counts.unfinished == 0
+                && let Some(earlier) = self.open_run_before(&job)
+            {
+                job.spec_mut().options.get_or_insert_default().depends_on =
+                    vec![Dependency { job: earlier, on: Condition::Finished }];
+                self.change_state(job, JobState::Blocked);
             } else if counts.unfinished == 0 && !self.waits_for_turn(&job) {
                 let state = self.unblocked_state(&job);
                 self.change_state(job, state);

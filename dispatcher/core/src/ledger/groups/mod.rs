@@ -40,6 +40,7 @@ use relais_protocol::record::Outcome;
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
+use relais_protocol::workflow::CONTESTED;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate size of a group's row, in bytes.
@@ -238,6 +239,11 @@ impl Groups {
             change(&mut entry.row);
             entry.row.changed = stamp;
         });
+    }
+
+    /// Marks the group of a step as [`CONTESTED`].
+    pub(in crate::ledger) fn contest(&mut self, id: GroupId, stamp: Stamp) {
+        self.change(id, stamp, |row| row.body_hash = CONTESTED);
     }
 
     /// Corrects the times of groups after the clock was ahead.

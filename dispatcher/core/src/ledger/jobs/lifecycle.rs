@@ -183,6 +183,15 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::UniqueHeld(holder));
         }
+
+        // The schedule looks at the state of its runs, so the job must be in its table.
+        let spec = job.spec.clone();
+        self.jobs.put_back(job);
+        if let Err(refusal) = self.line_up_again(&spec) {
+            return Outcome::Refused(refusal);
+        }
+
+        let Some(job) = self.take_job(id) else { return self.missing_job(id) };
         self.run_again(job);
         // The next record may retry a job that depends on the group.
         if self.entry_has(Feature::GroupParents) {

@@ -126,6 +126,9 @@ impl Ledger {
         }
         match end.map(|end| end.state) {
             Some(StateName::Succeeded) => self.run_succeeded(name, run),
+            Some(StateName::Failed | StateName::Expired) if self.schedules.find(name).is_none() => {
+                self.raise_for_deleted_schedule(run, self.cause_of_failure(decided_by))
+            }
             Some(StateName::Failed | StateName::Expired) => {
                 self.run_failed(name, run.time, self.cause_of_failure(decided_by))
             }

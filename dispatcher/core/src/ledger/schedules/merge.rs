@@ -56,7 +56,7 @@ impl Ledger {
         let name = self.schedules.entries.values().find(removed).map(|entry| entry.row.schedule.name.clone());
         if let Some(removed) = name.and_then(|name| self.schedules.remove(&name)) {
             self.release_files(&removed.row.schedule.job);
-            self.cancel_waiting_runs(removed.log.waiting());
+            self.release_runs_of(&removed.row.schedule, &removed.log);
             self.events.push(Event::Schedule(removed.row.schedule.name));
         }
     }

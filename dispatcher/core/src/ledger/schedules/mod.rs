@@ -242,7 +242,7 @@ impl Ledger {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
         self.release_files(&removed.row.schedule.job);
-        self.cancel_waiting_runs(removed.log.waiting());
+        self.release_runs_of(&removed.row.schedule, &removed.log);
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
         self.events.push(Event::Schedule(name.clone()));

@@ -5,17 +5,17 @@
 //! With `overlap: queue`, a run is created at its time like any other. Its jobs are blocked for as long as the schedule's log
 //! lists it as waiting.
 
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, RunEntry};
 use relais_protocol::feature::Feature;
-use relais_protocol::fields::{Fields, of};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::{GroupId, GroupSubmit, completion_of, window_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobPosition};
-use relais_protocol::record::{Outcome, Submit};
+use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::run::{Run, WAITING_RUNS_MAX};
-use relais_protocol::schedule::{DefinitionKind, Overlap, Schedule, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, FiringLog, Overlap, Schedule, ScheduleName};
 use relais_protocol::spec::{Condition, Dependency, JobSpec, Origin, StartTime};
-use relais_protocol::state::JobState;
+use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
@@ -170,6 +170,30 @@ impl Ledger {
         outcome
     }
 
+    /// Applies the overlap policy before a job that has ended runs again.
+    ///
+    /// Its run waits for its turn under every policy but `allow`. Somebody has asked for it, so it is not skipped, and it is
+    /// older than the open runs, so it does not replace them.
+    pub(in crate::ledger) fn line_up_again(&mut self, job: &JobSpec) -> Result<(), Refusal> {
+        let Some(run) = job.role().scheduled() else { return Ok(()) };
+        let Ok(name) = ScheduleName::parse(&run.schedule) else { return Ok(()) };
+        let is_exclusive = self.schedules.find(&name).is_some_and(|(row, _)| row.schedule.overlap != Overlap::Allow);
+        if !is_exclusive || !self.entry_has(Feature::OrderedRuns) || self.is_run_open(run.id) {
+            return Ok(());
+        }
+        if let Some(last) = self.waiting_runs(&name).get(WAITING_RUNS_MAX - 1) {
+            return Err(Refusal::Overlaps(*last));
+        }
+
+        let is_busy = !self.keep_open_runs(&name).is_empty() || !self.waiting_runs(&name).is_empty();
+        if is_busy {
+            self.change_waiting(&name, |waiting| _ = waiting.insert(run.id));
+        } else if let Some(log) = self.schedules.log(&name, self.stamp()) {
+            log.open = vec![run.id];
+        }
+        Ok(())
+    }
+
     /// Returns whether a job belongs to a run that waits for the earlier ones of its schedule.
     #[must_use]
     pub fn waits_for_turn(&self, job: &Job) -> bool {
@@ -207,11 +231,37 @@ impl Ledger {
         members.into_iter().chain([id, completion_of(id)]).for_each(|job| self.groups.wake_dependent(job));
     }
 
-    /// Cancels the runs that waited for their turn in a schedule that was deleted.
-    pub(super) fn cancel_waiting_runs(&mut self, waiting: &[JobId]) {
-        for id in waiting {
+    /// Cancels the waiting runs of a schedule that was deleted. The runs that go on get its alert rule.
+    pub(super) fn release_runs_of(&mut self, deleted: &Schedule, log: &FiringLog) {
+        for id in log.waiting() {
             self.cancel_scheduled_run(*id, "its schedule was deleted");
             self.wake_run(*id);
+        }
+        if !self.entry_has(Feature::OrderedRuns) {
+            return;
+        }
+
+        // The log does not list the runs of backfills.
+        let is_open =
+            |run: &RunEntry| run.is_stored && !run.state.is_terminal() && run.workflow == deleted.name.as_str();
+        let of_workflow: Vec<_> =
+            self.runs(None).filter(|(_, run)| is_open(run)).map(|(id, run)| (id, run.state)).collect();
+        let mut going_on: BTreeSet<JobId> = log.open.iter().copied().collect();
+        for (id, state) in of_workflow {
+            if state == StateName::Running {
+                going_on.insert(id);
+            } else {
+                self.cancel(id, "its workflow was deleted".to_owned());
+            }
+        }
+
+        let Some(rule) = deleted.fields.alert().filter(|rule| rule.to.is_some()) else { return };
+        going_on.retain(|id| self.is_run_open(*id));
+        for id in going_on {
+            let Some(mut job) = self.take_job(id) else { continue };
+            job.spec_mut().fields.set(field::Alert(rule.clone()));
+            job.changed = self.stamp();
+            self.jobs.put(job);
         }
     }
 

@@ -3,6 +3,7 @@
 //! The ledger evaluates no expression, because two releases could disagree. The dispatcher's node decides each step and
 //! proposes a record. The first one for a step counts, because all of them give its job the same id.
 
+mod backfills;
 mod scans;
 
 use crate::ledger::{Event, Ledger};
@@ -18,7 +19,7 @@ use relais_protocol::role::JobRole;
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
-use relais_protocol::workflow::{Answer, RunChange, RunRecord, Verdict};
+use relais_protocol::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
 use scans::Scans;
 use std::collections::BTreeMap;
 
@@ -166,6 +167,7 @@ impl Ledger {
                 }
             }
             RunChange::Abort => self.abort_run(run),
+            RunChange::Contest(step) => self.contest_step(run, step),
             _ => {}
         }
         Outcome::Done
@@ -197,7 +199,7 @@ impl Ledger {
 
     fn end_without_work(&mut self, position: JobPosition, mut submit: Submit, verdict: Verdict) {
         if let Some(step) = submit.spec.role().step().cloned() {
-            submit.spec.fields = Fields::default();
+            submit.spec.fields = Fields::default().with_optional(submit.spec.fields.basis().cloned().map(field::Basis));
             submit.spec.make_step(step);
         }
         submit.spec.options = None;
@@ -245,6 +247,15 @@ impl Ledger {
         Outcome::Cancelled { now: true }
     }
 
+    fn contest_step(&mut self, run: JobId, step: JobId) {
+        if let Some(group) = self.group_with_id(step) {
+            self.groups.contest(group, self.stamp());
+        } else if let Some(job) = self.take_job(step) {
+            self.jobs.put(Job { body_hash: CONTESTED, changed: self.stamp(), ..job });
+        }
+        self.events.push(Event::Run { run, step: Some(step) });
+    }
+
     fn abort_run(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
         job.set_aborted();
@@ -265,6 +276,10 @@ impl Ledger {
         let mut spec = job.spec_in(fields);
         if self.lacks_file(&spec) {
             return Outcome::Refused(Refusal::FileMissing);
+        }
+
+        if let Err(refusal) = self.line_up_again(&spec) {
+            return Outcome::Refused(refusal);
         }
 
         self.use_files(&spec);

@@ -9,7 +9,8 @@ import { confirmed } from "../../parts/dialogs";
 import { Badge, ErrorMessage, Loading, Panel, Prose, StateBadge, Took, toneOf, useNow } from "../../parts/widgets";
 import { hrefOfWorkflow } from "../../router";
 import { Graph } from "./graph";
-import { continueRun, StepPanel } from "./step";
+import { continueRun } from "./continue";
+import { StepPanel } from "./step";
 import { inOrder, signOf } from "./steps";
 
 const POLL_MS = 1_000;

@@ -8,28 +8,9 @@ import { confirmed } from "../../parts/dialogs";
 import { LogView } from "../../parts/logview";
 import { Badge, Panel, Prose } from "../../parts/widgets";
 import { hrefOf, hrefOfJob } from "../../router";
+import { continueRun } from "./continue";
 
 const POLL_MS = 2_000;
-
-/** Asks whether to continue a run: at its failed steps, and also at `from`. */
-export function continueRun(run: WorkflowRun, from: string | null, onChange: () => void): void {
-  let latest = false;
-  confirmed({
-    title: from === null ? "Continue this run?" : `Continue from ${from}?`,
-    body: (
-      <>
-        <p>The failed steps{from !== null && `, ${from},`} and all steps after them run again. The others stay as they are.</p>
-        <label class="check"><input type="checkbox" onChange={(event) => (latest = event.currentTarget.checked)} /> Use the newest version of the workflow</label>
-      </>
-    ),
-    verb: "Continue it",
-    act: async () => {
-      await requestJson(`v1/runs/${run.id}:retry`, { method: "POST", body: { from, latest } });
-      onChange();
-      return "The run goes on.";
-    },
-  });
-}
 
 function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject", onChange: () => void): void {
   let comment = "";

@@ -1,0 +1,92 @@
+// The dialog that continues a run. It lists the steps that will run, as the node has planned them.
+
+import { type Signal, signal } from "@preact/signals";
+import { errorText, requestJson } from "../../api/client";
+import type { RetryPreview, WorkflowRun } from "../../api/types";
+import { confirmed, done } from "../../parts/dialogs";
+import { Prose } from "../../parts/widgets";
+
+interface Wish {
+  from: string | null;
+  latest: boolean;
+  keep_succeeded: boolean;
+}
+
+/** A wish with its preview, or with the reason why there is none. It has neither until the node has answered. */
+interface Plan {
+  wish: Wish;
+  preview?: RetryPreview;
+  error?: string;
+}
+
+function previewOf(run: WorkflowRun, wish: Wish): Promise<RetryPreview> {
+  return requestJson<RetryPreview>(`v1/runs/${run.id}:preview-retry`, { method: "POST", body: wish });
+}
+
+async function choose(run: WorkflowRun, plan: Signal<Plan>, wish: Wish): Promise<void> {
+  plan.value = { wish };
+  const answered = await previewOf(run, wish).then(
+    (preview): Plan => ({ wish, preview }),
+    (error: unknown): Plan => ({ wish, error: errorText(error) }),
+  );
+  if (plan.value.wish === wish) plan.value = answered;
+}
+
+function Steps({ plan }: { plan: Plan }) {
+  if (plan.error !== undefined) return <p class="field-error" role="alert"><Prose text={plan.error} /></p>;
+  if (plan.preview === undefined) return <p class="muted">Finding the steps that will run…</p>;
+  return (
+    <>
+      <p>These steps will run. All others stay as they are.</p>
+      <ul class="planned-steps" tabIndex={0} aria-label="Steps that will run">
+        {plan.preview.steps.map((step) => (
+          <li key={step.name}>
+            <code>{step.name}</code>
+            {step.repeats_success && <strong> has succeeded, and runs again</strong>}: <Prose text={step.reason} />
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}
+
+function Choices({ run, plan, hasNewer }: { run: WorkflowRun; plan: Signal<Plan>; hasNewer: boolean }) {
+  const { wish } = plan.value;
+  const box = (name: "latest" | "keep_succeeded", label: string) => (
+    <label class="check">
+      <input type="checkbox" checked={wish[name]} onChange={() => void choose(run, plan, { ...wish, [name]: !wish[name] })} /> {label}
+    </label>
+  );
+  return (
+    <>
+      {hasNewer && box("latest", "Use the newest version of the workflow")}
+      {wish.latest && box("keep_succeeded", "Keep the steps that have succeeded, even if they have changed")}
+      <Steps plan={plan.value} />
+    </>
+  );
+}
+
+/** Asks whether to continue a run: at its failed steps, and also at `from`. */
+export function continueRun(run: WorkflowRun, from: string | null, onChange: () => void): void {
+  void done(async () => {
+    const wish: Wish = { from, latest: false, keep_succeeded: true };
+    const preview = await previewOf(run, wish);
+    const plan = signal<Plan>({ wish, preview });
+    const hasNewer = preview.newer_version !== null;
+    if (hasNewer) await choose(run, plan, { ...wish, latest: true });
+
+    confirmed({
+      title: from === null ? "Continue this run?" : `Continue from ${from}?`,
+      body: <Choices run={run} plan={plan} hasNewer={hasNewer} />,
+      verb: "Continue it",
+      act: async () => {
+        const shown = plan.value;
+        if (shown.preview === undefined) throw new Error("The run can go on when its steps are listed.");
+        await requestJson(`v1/runs/${run.id}:retry`, { method: "POST", body: { ...shown.wish, version: shown.preview.version } });
+        onChange();
+        return "The run goes on.";
+      },
+    });
+    return null;
+  });
+}

@@ -1,0 +1,159 @@
+//! Continues a run, or only says which steps that would repeat.
+
+use super::{changed, conflict, definition, find, record};
+use crate::commit::commit;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::schema::Id;
+use crate::{Api, audit, queue_access};
+use actix_web::http::StatusCode;
+use relais_protocol::fields::{Fields, field, of};
+use relais_protocol::ids::{Index, JobId};
+use relais_protocol::job::Job;
+use relais_protocol::schedule::{DefinitionKind, ScheduleName};
+use relais_protocol::spec::JobSpec;
+use relais_protocol::workflow::RunChange;
+use relais_spec::json;
+use relais_workflow::params;
+use relais_workflow::rounds::{self, Plan, PlanError, Repetition, Wish};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct ContinueBody {
+    /// Also repeat this step and all steps after it.
+    from: Option<String>,
+    /// Take the newest version of the workflow, and repeat the steps that it changes.
+    latest: Option<bool>,
+    /// With `latest`: a step that has succeeded stays, even if the newest version changes it.
+    keep_succeeded: Option<bool>,
+    /// The `version` of a preview. The request is refused if the run would get another one.
+    version: Option<String>,
+}
+
+/// The steps that would run if a run were continued. All others stay as they are.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RetryPreview {
+    id: Id,
+    /// The version with which it would go on.
+    version: String,
+    /// The stored version of its workflow, if that is another one.
+    newer_version: Option<String>,
+    steps: Vec<RepeatedStep>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RepeatedStep {
+    name: String,
+    /// Says why it runs, and which of its items.
+    reason: String,
+    /// Whether work that has succeeded is done again.
+    repeats_success: bool,
+}
+
+impl RepeatedStep {
+    fn of(repeated: Repetition) -> Self {
+        let mut reason = repeated.reason.to_string();
+        if repeated.kept_items > 0 {
+            reason += &format!("; the items that have succeeded stay ({})", repeated.kept_items);
+        }
+        if repeated.is_conditional {
+            reason += "; it runs only if its conditions hold";
+        }
+        Self { name: repeated.step, reason, repeats_success: repeated.repeats_success }
+    }
+}
+
+struct NextRound {
+    run: Job,
+    plan: Plan,
+    version: String,
+    /// Has the newest version, if the run gets that.
+    fields: Fields<of::NextRound>,
+}
+
+fn version_of(spec: &JobSpec) -> Option<String> {
+    Some(spec.role().workflow_run()?.version.name())
+}
+
+/// Returns the job of the stored workflow that has the name of a run's workflow.
+fn stored_workflow(api: &Api, run: &Job) -> Option<JobSpec> {
+    let name = ScheduleName::parse(&run.role().workflow_run()?.version.workflow).ok()?;
+    let ledger = api.backend.ledger();
+    let (row, _) = ledger.schedule(&name)?;
+    (row.schedule.kind() == DefinitionKind::Workflow).then(|| row.schedule.job.clone())
+}
+
+/// Returns the newest version of a run's workflow, with the parameters of the run that still exist.
+fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
+    let not_stored =
+        || Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first");
+    let mut stored = stored_workflow(api, run).ok_or_else(not_stored)?;
+    queue_access::check_run(&request.caller, &stored)?;
+
+    let values = params::carried_over(&definition(api, &stored)?.params, &params::stored(&run.spec));
+    let values = values.map_err(|errors| Problem::with_field_errors(ProblemKind::Conflict, errors))?;
+    stored.set_params(values.to_string());
+    Ok(stored)
+}
+
+async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> {
+    let body: ContinueBody = json::read_optional(&request.body)?;
+    let run = find(api, request).await?;
+    if !run.state.is_terminal() {
+        return Err(conflict("the run has not ended; wait for it, or cancel it"));
+    }
+
+    let mut fields = Fields::default();
+    if body.latest == Some(true) {
+        fields.inherit(&newest(api, request, &run)?.fields);
+    }
+    let spec = run.spec_in(&fields);
+    let version = version_of(&spec).unwrap_or_default();
+    if body.version.is_some_and(|previewed| previewed != version) {
+        return Err(conflict("the workflow has changed since the preview, so other steps may run; try again"));
+    }
+
+    let old = definition(api, &run.spec)?;
+    let new = definition(api, &spec)?;
+    let from =
+        body.from.map(|step| new.position(&step)).transpose().map_err(|why| Problem::invalid_field("/from", why))?;
+    let wish = Wish { from, keeps_succeeded: body.keep_succeeded == Some(true) };
+    match rounds::next(&|| api.backend.ledger(), &run, &old, &new, wish) {
+        Ok(plan) => Ok(NextRound { run, plan, version, fields }),
+        Err(PlanError::NothingToDo) => {
+            Err(conflict("the run has succeeded; to repeat some of its steps, name the first one in `from`"))
+        }
+        Err(PlanError::CannotKeep(step)) => Err(conflict(format!(
+            "the success of `{step}` can't stay, because the newest version gives it other items, or a need that has yet to run; \
+             to repeat it, continue from that step, or else keep the old version"
+        ))),
+    }
+}
+
+/// Commits the next round of a run.
+pub(super) async fn commit_round(api: &Api, request: &Request) -> Result<(JobId, Index), Problem> {
+    let NextRound { run, plan, fields, .. } = plan_round(api, request).await?;
+    let change = RunChange::Continue(fields.with(field::Rounds(plan.rounds)));
+    let (_, index) = commit(api, record(&run, change)).await?;
+    Ok((run.id, index))
+}
+
+/// `POST /v1/runs/{id}:retry`.
+pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
+    let (id, index) = commit_round(api, request).await?;
+    changed(api, id, index, StatusCode::OK).await
+}
+
+/// `POST /v1/runs/{id}:preview-retry`.
+pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
+    audit::nothing_changed();
+    let NextRound { run, plan, version, .. } = plan_round(api, request).await?;
+
+    let stored = stored_workflow(api, &run).filter(|stored| request.caller.may_use_job(stored));
+    let newer_version = stored.and_then(|stored| version_of(&stored)).filter(|stored| *stored != version);
+    let steps = plan.repeated.into_iter().map(RepeatedStep::of).collect();
+    Response::json(&RetryPreview { id: Id(run.id), version, newer_version, steps })
+}

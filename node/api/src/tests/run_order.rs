@@ -1,0 +1,177 @@
+//! Runs of stored workflows beside each other, and the files and successes that their steps pass on.
+
+use super::harness::TestServer;
+use super::runs::{advance, start_run};
+use crate::backend::Backend;
+use relais_protocol::file::{JobFile, cut};
+use relais_protocol::ids::NodeId;
+use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::record::Record;
+use relais_spec::job::hash;
+use relais_workflow::Driver;
+use serde_json::{Value, json};
+
+async fn send(server: &TestServer, method: &str, path: &str, body: Value) -> Value {
+    let response = server.send_json(method, path, &body).await;
+    assert!(response.status < 300, "{path}: {}", response.text);
+    response.json()
+}
+
+async fn start(server: &TestServer) -> String {
+    format!("/v1/runs/{}", send(server, "POST", "/v1/workflows/w:run", json!({})).await["id"].as_str().unwrap())
+}
+
+/// Returns the paths of the runs for four days.
+async fn backfill(server: &TestServer) -> Vec<String> {
+    let started =
+        send(server, "POST", "/v1/workflows/w:backfill", json!({"from": "2021-05-01", "to": "2021-05-04"})).await;
+    started["runs"].as_array().unwrap().iter().map(|run| format!("/v1/runs/{}", run["id"].as_str().unwrap())).collect()
+}
+
+/// Returns the states of all runs, oldest first.
+fn states(server: &TestServer) -> Vec<&'static str> {
+    let mut states: Vec<_> = server.node.ledger().runs(None).map(|(_, run)| run.state.as_str()).collect();
+    states.reverse();
+    states
+}
+
+fn decide(server: &TestServer) {
+    let records = Driver::default().decide(&|| server.node.ledger());
+    server.node.apply(records);
+}
+
+fn running_step(server: &TestServer, name: &str) -> Job {
+    decide(server);
+    let ledger = server.node.ledger();
+    let mut running = ledger.running_on(NodeId(1)).filter_map(|(id, _)| ledger.job(id));
+    running.find(|job| job.role().step().is_some_and(|step| step.name == name)).expect(name)
+}
+
+/// Lets a step succeed with these paths and contents.
+fn succeed(server: &TestServer, name: &str, kept: &[(&str, &'static str)]) {
+    let job = running_step(server, name);
+    let mut files = Vec::new();
+    for (path, content) in kept {
+        let sha256 = hash(content.as_bytes());
+        server.node.apply(cut(sha256, &(*content).into()).map(|piece| Record::FilePiece(Box::new(piece))).collect());
+        files.push(JobFile { path: (*path).to_owned(), mode: 0o644, size: content.len() as u64, sha256 });
+    }
+    server.node.apply(vec![Record::FilesKept(job.id, job.attempts[0].fence, files)]);
+    server.node.finish(&job.id.to_string(), AttemptOutcome::Succeeded);
+}
+
+/// Starts a run in which two branches get the folder `site`, and keep it again.
+async fn two_branches(server: &TestServer) -> String {
+    let branch = json!({"needs": ["draft"], "run": ":", "keep": ["site/"]});
+    let steps = json!({"draft": {"run": ":", "keep": ["site"]}, "edit": branch, "index": branch, "upload": {"needs": ["edit", "index"], "run": ":"}});
+    let run = start_run(server, steps).await;
+    succeed(server, "draft", &[("site/a/notes", "private"), ("site/page", "old")]);
+    succeed(server, "edit", &[("site/page", "new")]);
+    run
+}
+
+#[actix_web::test]
+async fn a_branch_that_only_passes_files_on_undoes_no_change_of_another() {
+    let server = TestServer::current(4);
+    two_branches(&server).await;
+    succeed(&server, "index", &[("site/a/notes", "private"), ("site/page", "old"), ("site/index", "list")]);
+
+    let upload = running_step(&server, "upload");
+    let files: Vec<_> = upload.spec.files().iter().map(|file| (file.path.as_str(), file.sha256)).collect();
+    assert_eq!(files, [("site/index", hash(b"list")), ("site/page", hash(b"new"))]);
+}
+
+#[actix_web::test]
+async fn two_branches_that_change_one_file_fail_the_step_after_them() {
+    let server = TestServer::current(4);
+    let run = two_branches(&server).await;
+    succeed(&server, "index", &[("site/a/notes", "edited"), ("site/page", "old")]);
+    advance(&server, Some(&json!(1)));
+
+    let error = server.get(&run).await.json()["error"].to_string();
+    assert!(error.contains("`edit` and `index` keep different versions of `site/a/notes`"), "{error}");
+}
+
+#[actix_web::test]
+async fn a_success_that_the_new_version_cannot_keep_is_not_repeated_in_silence() {
+    let server = TestServer::current(4);
+    let mut steps = json!({"pay": {"run": ":"}, "mail": {"needs": ["pay"], "run": ":"}});
+    send(&server, "PUT", "/v1/workflows/w", json!({"steps": steps})).await;
+    let run = start(&server).await;
+    succeed(&server, "pay", &[]);
+    advance(&server, None);
+
+    steps["check"] = json!({"run": ":"});
+    steps["pay"]["needs"] = json!(["check"]);
+    let stored = send(&server, "PUT", "/v1/workflows/w", json!({"steps": steps})).await;
+    let plain = send(&server, "POST", &format!("{run}:preview-retry"), json!({})).await;
+    assert_eq!(plain["newer_version"], stored["version"]);
+
+    for (body, why) in [
+        (json!({"latest": true, "keep_succeeded": true}), "the success of `pay` can't stay"),
+        (json!({"latest": true, "version": plain["version"]}), "has changed since the preview"),
+    ] {
+        let refused = server.send_json("POST", &format!("{run}:retry"), &body).await;
+        assert!(refused.status == 409 && refused.text.contains(why), "{}", refused.text);
+    }
+}
+
+#[actix_web::test]
+async fn a_continued_run_waits_for_the_open_one_and_does_not_replace_it() {
+    let server = TestServer::current(4);
+    send(&server, "PUT", "/v1/workflows/w", json!({"overlap": "replace", "steps": {"a": {"run": ":"}}})).await;
+    let first = start(&server).await;
+    advance(&server, None);
+    start(&server).await;
+
+    send(&server, "POST", &format!("{first}:retry"), json!({})).await;
+    assert_eq!(states(&server), ["blocked", "running"]);
+    advance(&server, Some(&json!(1)));
+    assert_eq!(states(&server), ["succeeded", "succeeded"]);
+}
+
+#[actix_web::test]
+async fn the_retried_job_of_a_schedule_waits_for_the_open_one() {
+    let server = TestServer::current(4);
+    send(&server, "PUT", "/v1/schedules/s", json!({"cron": "0 0 1 1 *", "overlap": "forbid", "job": {"kind": "noop"}}))
+        .await;
+    let first = send(&server, "POST", "/v1/schedules/s:trigger", json!({})).await;
+    advance(&server, None);
+    send(&server, "POST", "/v1/schedules/s:trigger", json!({})).await;
+
+    let path = format!("/v1/jobs/{}", first["id"].as_str().unwrap());
+    assert_eq!(send(&server, "POST", &format!("{path}:retry"), json!({})).await["state"], "blocked");
+    advance(&server, Some(&json!(1)));
+    assert_eq!(server.get(&path).await.json()["state"], "succeeded");
+}
+
+#[actix_web::test]
+async fn cancelled_days_do_not_widen_a_backfill() {
+    let server = TestServer::current(4);
+    send(&server, "PUT", "/v1/workflows/w", json!({"steps": {"a": {"run": ":"}}})).await;
+    let days = backfill(&server).await;
+    for day in [2, 1] {
+        send(&server, "POST", &format!("{}:cancel", days[day]), json!({})).await;
+    }
+
+    assert_eq!(states(&server), ["running", "cancelled", "cancelled", "blocked"]);
+    advance(&server, Some(&json!(1)));
+    assert_eq!(states(&server), ["succeeded", "cancelled", "cancelled", "succeeded"]);
+}
+
+#[actix_web::test]
+async fn a_deleted_workflow_starts_no_more_runs_and_its_open_one_still_alerts() {
+    let server = TestServer::current(4);
+    send(&server, "PUT", "/v1/channels/ops", json!({"type": "webhook", "url": "http://127.0.0.1:9/"})).await;
+    send(&server, "PUT", "/v1/workflows/w", json!({"alert": {"to": ["ops"]}, "steps": {"a": {"run": ":"}}})).await;
+    backfill(&server).await;
+
+    assert_eq!(server.delete("/v1/workflows/w").await.status, 204);
+    advance(&server, None);
+    assert_eq!(states(&server), ["failed", "cancelled", "cancelled", "cancelled"]);
+
+    let ledger = server.node.ledger();
+    let channels: Vec<_> =
+        ledger.message_names().filter_map(|name| ledger.message(name)).map(|message| message.channel).collect();
+    assert_eq!(channels, ["ops"]);
+}

@@ -1,0 +1,206 @@
+//! `POST /v1/workflows/{name}:backfill`: starts the runs of past times.
+//!
+//! A piece of work is a workflow, a [period](Period) and its parameters. A backfill leaves out the work that is done or under way.
+
+use super::find_current;
+use crate::commit::commit_or_fail;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::schema::{self, Id, Time};
+use crate::{Api, audit, runs};
+use relais_core::timetable::Timetable;
+use relais_protocol::fields::{Fields, field};
+use relais_protocol::ids::JobId;
+use relais_protocol::record::Record;
+use relais_protocol::schedule::{Firing, FiringOutcome, Schedule};
+use relais_protocol::state::StateName;
+use relais_protocol::time::UnixMs;
+use relais_spec::json::{self, Json, Object};
+use relais_workflow::periods::{PERIOD_MS_MAX, Period};
+use relais_workflow::{Workflow, params};
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+use utoipa::ToSchema;
+
+/// The most runs of one backfill. They fit into one journal entry, so a failover leaves none out.
+const BACKFILL_MAX: usize = 1_000;
+/// The most times that it looks at.
+const TIMES_MAX: usize = 100_000;
+
+/// A node plans one backfill at a time, so a request that is sent twice finds the runs of the first one.
+static PLANNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct BackfillBody {
+    /// The first date, in the time zone of the workflow.
+    #[schema(format = Date)]
+    from: String,
+    /// The last date.
+    #[schema(format = Date)]
+    to: String,
+    /// How many of the runs go on at a time.
+    #[schema(minimum = 1, maximum = 1000, default = 1)]
+    parallel: Option<usize>,
+    /// Also run the times that have succeeded.
+    again: Option<bool>,
+    /// The values of parameters. The others are those of the schedule.
+    #[schema(value_type = Option<schema::Anything>)]
+    params: Option<Object<Json>>,
+}
+
+/// The runs of a backfill, oldest first.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Backfill {
+    runs: Vec<BackfillRun>,
+    /// The number of times whose run has succeeded or has not ended.
+    left_out: usize,
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct BackfillRun {
+    /// `null` in a dry run.
+    id: Option<Id>,
+    time: Time,
+}
+
+/// A workflow without a schedule has each midnight.
+fn timetable_of(schedule: &Schedule) -> Result<Timetable, Problem> {
+    let has_times = !schedule.cron.is_empty() || schedule.fields.every().is_some();
+    let timetable = if has_times {
+        Timetable::of(schedule)
+    } else {
+        Timetable::new("0 0 * * *", &schedule.time_zone, &Fields::default())
+    };
+    timetable.map_err(|error| Problem::new(ProblemKind::Conflict, error.to_string()))
+}
+
+fn too_many() -> Problem {
+    Problem::invalid_field("/to", format!("makes more than {BACKFILL_MAX} runs; backfill fewer dates at a time"))
+}
+
+/// Returns the times on the dates of a request that have passed.
+fn past_times(timetable: &Timetable, zone: &str, body: &BackfillBody, now: UnixMs) -> Result<Vec<UnixMs>, Problem> {
+    let bounds = |text: &str, pointer: &str| {
+        UnixMs::bounds_of_date(text, zone)
+            .ok_or_else(|| Problem::invalid_field(pointer, "must be a date like 2026-12-31"))
+    };
+    let (from, _) = bounds(&body.from, "/from")?;
+    let (_, to) = bounds(&body.to, "/to")?;
+    if to < from || from > now {
+        return Err(Problem::invalid_field("/from", "must be in the past, and not after `to`"));
+    }
+
+    let first = timetable.next_after(UnixMs(from.0.saturating_sub(1)));
+    let all = std::iter::successors(first, |time| timetable.next_after(*time));
+    let times: Vec<UnixMs> = all.take_while(|time| *time <= to.min(now)).take(TIMES_MAX).collect();
+    if times.len() == TIMES_MAX { Err(too_many()) } else { Ok(times) }
+}
+
+/// The work that a backfill asks for, in any period.
+struct Work<'a> {
+    schedule: &'a Schedule,
+    workflow: &'a Workflow,
+    params: &'a Json,
+    repeats_successes: bool,
+}
+
+impl Work<'_> {
+    fn is_covered_in(&self, state: StateName) -> bool {
+        !state.is_terminal() || state == StateName::Succeeded && !self.repeats_successes
+    }
+
+    fn has_params(&self, of_run: &Json) -> bool {
+        params::carried_over(&self.workflow.params, of_run).is_ok_and(|values| values == *self.params)
+    }
+
+    /// Returns the times near these for which a stored run covers the work.
+    fn stored_times(&self, api: &Api, wanted: &[UnixMs]) -> Vec<UnixMs> {
+        let Some((first, last)) = wanted.first().zip(wanted.last()) else { return Vec::new() };
+        let near = UnixMs(first.0.saturating_sub(PERIOD_MS_MAX))..=last.plus(PERIOD_MS_MAX);
+
+        let candidates: Vec<(JobId, UnixMs)> = {
+            let ledger = api.backend.ledger();
+            let own = ledger.runs(None).filter(|(_, run)| run.is_stored && run.workflow == self.schedule.name.as_str());
+            let covering = own.filter(|(_, run)| near.contains(&run.time) && self.is_covered_in(run.state));
+            covering.map(|(id, run)| (id, run.time)).collect()
+        };
+
+        let does_the_same = |id: JobId| {
+            self.workflow.params.is_empty()
+                || api.backend.ledger().job(id).is_some_and(|run| self.has_params(&params::stored(&run.spec)))
+        };
+        candidates.into_iter().filter(|(id, _)| does_the_same(*id)).map(|(_, time)| time).collect()
+    }
+
+    /// Returns the times of runs that retention has deleted, and that the log still knows. It has no parameters, so it speaks only
+    /// for those of the schedule.
+    fn logged_times(&self, api: &Api) -> Vec<UnixMs> {
+        let ledger = api.backend.ledger();
+        let is_as_scheduled = self.has_params(&params::stored(&self.schedule.job));
+        let covers = |firing: &&Firing| {
+            let is_deleted = matches!(firing.outcome, FiringOutcome::Job(id) if ledger.state_of_work(id).is_none());
+            let does_the_same = self.workflow.params.is_empty() || firing.by_hand.is_none() && is_as_scheduled;
+            is_deleted && does_the_same && firing.fields.ended().is_some_and(|end| self.is_covered_in(end.state))
+        };
+
+        let firings = ledger.schedule(&self.schedule.name).into_iter().flat_map(|(_, log)| &log.firings);
+        firings.filter(covers).map(|firing| firing.fields.time().copied().unwrap_or(firing.scheduled_at)).collect()
+    }
+
+    /// Returns the times whose period no run covers.
+    fn missing(&self, api: &Api, timetable: &Timetable, times: &[UnixMs]) -> Vec<UnixMs> {
+        let zone = &self.schedule.time_zone;
+        let done = self.stored_times(api, times).into_iter().chain(self.logged_times(api));
+        let covered: HashSet<Period> = done.flat_map(|time| Period::around(time, zone)).collect();
+
+        let periods = times.iter().zip(Period::of_times(times, timetable, zone));
+        periods.filter(|(_, period)| !covered.contains(period)).map(|(time, _)| *time).collect()
+    }
+}
+
+/// Each run waits for an earlier one, so that only `parallel` of them go on at a time.
+pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
+    let body = json::read::<BackfillBody>(&request.body)?;
+    let dry_run = request.query.boolean("dry_run")?;
+    let parallel = body.parallel.unwrap_or(1);
+    if !(1..=BACKFILL_MAX).contains(&parallel) {
+        return Err(Problem::invalid_field("/parallel", "must be from 1 to 1000"));
+    }
+
+    let _turn = PLANNING.lock().await;
+    let schedule = find_current(api, request).await?.schedule;
+    let workflow = runs::definition(api, &schedule.job)?;
+    let of_schedule = params::stored(&schedule.job);
+    let given = Json::map(of_schedule.members().chain(body.params.iter().flat_map(|given| given.0.members())));
+    let params = params::resolve(&workflow.params, &given).map_err(Problem::invalid_fields)?;
+
+    let timetable = timetable_of(&schedule)?;
+    let all = past_times(&timetable, &schedule.time_zone, &body, api.backend.now())?;
+    let work =
+        Work { schedule: &schedule, workflow: &workflow, params: &params, repeats_successes: body.again == Some(true) };
+    let times = work.missing(api, &timetable, &all);
+    if times.len() > BACKFILL_MAX {
+        return Err(too_many());
+    }
+
+    let mut ids: Vec<JobId> = times.iter().map(|_| api.backend.new_job_id()).collect();
+    ids.sort_unstable();
+    let record = |(at, time): (usize, &UnixMs)| {
+        let after = at.checked_sub(parallel).map(|before| ids[before]);
+        let fields =
+            Fields::of(field::Params(params.to_string())).with(field::Time(*time)).with(field::Backfill(after));
+        Record::ScheduleTriggered { name: schedule.name.clone(), job: ids[at], by: request.caller.name.clone(), fields }
+    };
+    if dry_run || times.is_empty() {
+        audit::nothing_changed();
+    } else {
+        commit_or_fail(api, times.iter().enumerate().map(record).collect()).await?;
+    }
+
+    let runs =
+        ids.iter().zip(&times).map(|(id, time)| BackfillRun { id: (!dry_run).then_some(Id(*id)), time: Time(*time) });
+    Response::json(&Backfill { runs: runs.collect(), left_out: all.len() - times.len(), dry_run })
+}

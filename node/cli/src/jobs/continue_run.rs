@@ -1,0 +1,86 @@
+//! The part of `relais retry` that only runs of workflows have: shows which steps will run, and asks before a success is repeated.
+
+use crate::failure::Failure;
+use crate::output::{Format, Printer};
+use relais_client::types::{Job, RepeatedStep, RetryPreview};
+use relais_client::{Client, Request};
+use serde_json::Value;
+
+/// How far `relais retry` may go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Consent {
+    DryRun,
+    AskFirst,
+    Given,
+}
+
+/// The outcome of the look before a retry.
+pub(super) enum Review {
+    /// The id is not that of a run, or the node is too old to have previews.
+    NoPreview,
+    /// The run may go on with this version.
+    GoOn(String),
+    /// The command ends with this exit code.
+    Stop(u8),
+}
+
+fn line(step: &RepeatedStep) -> String {
+    let verb = if step.repeats_success { "has succeeded, and runs again" } else { "runs" };
+    format!("{} {verb}: {}", step.name, step.reason)
+}
+
+pub(super) async fn review(
+    printer: Printer,
+    client: &Client,
+    id: &str,
+    body: &Value,
+    consent: Consent,
+) -> Result<Review, Failure> {
+    // The beginning of an id can match a run and its steps. Then the route of runs decides.
+    let job =
+        client.send(&Request::get(format!("/v1/jobs/{id}"))).await.ok().and_then(|found| found.json::<Job>().ok());
+    let is_run = job.map_or(body.get("latest").is_some(), |job| job.run == Some(job.id));
+    if !is_run {
+        return Ok(Review::NoPreview);
+    }
+
+    let response = match client.send(&Request::post(format!("/v1/runs/{id}:preview-retry"), body.to_string())).await {
+        Ok(response) => response,
+        Err(relais_client::Error::Refused(problem)) if matches!(problem.status, 404 | 405) => {
+            return Ok(Review::NoPreview);
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let preview: RetryPreview = response.json()?;
+    if let Some(newer) = &preview.newer_version {
+        tell!(
+            "relais: the workflow has a newer version, {newer}, but this run keeps {}; to take the newer one, add --latest \
+             --keep-succeeded",
+            preview.version
+        );
+    }
+
+    if consent == Consent::DryRun {
+        match printer.format {
+            Format::Json | Format::Jsonl => printer.json(&response)?,
+            Format::Quiet => preview.steps.iter().try_for_each(|step| printer.line(&step.name))?,
+            Format::Table => preview.steps.iter().try_for_each(|step| printer.line(&line(step)))?,
+        }
+        printer.note("relais: all other steps would stay as they are; nothing was changed");
+        return Ok(Review::Stop(0));
+    }
+
+    let successes: Vec<&RepeatedStep> = preview.steps.iter().filter(|step| step.repeats_success).collect();
+    for step in &successes {
+        tell!("relais: {}", line(step));
+    }
+    let must_ask = !successes.is_empty() && consent == Consent::AskFirst && printer.can_ask();
+    if must_ask && !printer.confirm("repeat this work?")? {
+        let could_keep = body["latest"] == true && body["keep_succeeded"] != true;
+        let advice =
+            if could_keep { "; with --keep-succeeded, a change of the workflow repeats no success" } else { "" };
+        tell!("relais: nothing was changed{advice}");
+        return Ok(Review::Stop(1));
+    }
+    Ok(Review::GoOn(preview.version))
+}
