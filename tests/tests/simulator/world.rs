@@ -98,7 +98,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
     ("basis-ignored", "driver of runs", Profile::PairWorkflows, 1),
     ("backfill-too-parallel", "model of the API", Profile::Workflows, 1),
-    ("delivery-id-ignored", "model of the API", Profile::Workflows, 1),
+    ("delivery-id-ignored", "model of the API", Profile::Workflows, 3),
     ("file-taken-before-its-run", "model of scans", Profile::Workflows, 1),
     ("kept-files-not-listed", "model of the worker", Profile::Workflows, 1),
     // Alerts.

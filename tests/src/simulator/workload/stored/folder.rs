@@ -12,10 +12,13 @@ use serde_json::json;
 use std::collections::VecDeque;
 
 const FILES: u64 = 3;
+/// The share of scans that lose their last proposal. A crash does that, too, but hardly ever hits these few ms.
+const CUT_SHORT_PERCENT: u64 = 20;
 
 pub(super) struct Folder {
     pub(super) workflow: ValidWorkflow,
     files: Vec<File>,
+    rng: Rng,
 }
 
 struct File {
@@ -43,7 +46,7 @@ impl Folder {
             version: 1,
             last_version: rng.range(1, 2),
         };
-        Self { workflow, files: (0..FILES).map(file).collect() }
+        Self { workflow, files: (0..FILES).map(file).collect(), rng: rng.split() }
     }
 
     pub(super) fn work(&self) -> impl Iterator<Item = Work> {
@@ -60,7 +63,7 @@ impl Folder {
     }
 
     /// Returns what a scan commits: a run for each new version, and then the list of the versions that are taken.
-    pub(super) fn scan(&self, ledger: &Ledger, now: u64, starts: &mut Starts) -> Option<Epilogue> {
+    pub(super) fn scan(&mut self, ledger: &Ledger, now: u64, starts: &mut Starts) -> Option<Epilogue> {
         let name = &self.workflow.schedule.name;
         let mut taken = records::taken_files(ledger, name);
         let mut proposals = VecDeque::new();
@@ -83,6 +86,9 @@ impl Folder {
         proposals.push_back(vec![records::set_taken_files(name, &taken)]);
         if is_planted("file-taken-before-its-run") {
             proposals.rotate_right(1);
+        }
+        if self.rng.chance(CUT_SHORT_PERCENT) {
+            proposals.pop_back();
         }
         Some(Epilogue { proposals, tries_again: false })
     }
