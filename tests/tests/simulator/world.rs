@@ -93,13 +93,13 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("rotation-begun-twice", "rotation's core", Profile::Rotations, 1),
     // Workflows.
     ("step-starts-early", "rules of runs", Profile::Workflows, 1),
-    ("step-decided-twice", "driver of runs", Profile::Workflows, 1),
+    ("step-decided-twice", "driver of runs", Profile::Workflows, 2),
     ("open-runs-forgotten", "driver of runs", Profile::Workflows, 6),
     ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
     ("basis-ignored", "driver of runs", Profile::PairWorkflows, 1),
     ("backfill-too-parallel", "model of the API", Profile::Workflows, 1),
     ("delivery-id-ignored", "model of the API", Profile::Workflows, 3),
-    ("file-taken-before-its-run", "model of scans", Profile::Workflows, 1),
+    ("file-taken-before-its-run", "model of scans", Profile::Workflows, 3),
     ("kept-files-not-listed", "model of the worker", Profile::Workflows, 1),
     // Alerts.
     ("refused-alert-removed", "model of the sender", Profile::Services, 1),
