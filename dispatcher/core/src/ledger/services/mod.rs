@@ -174,7 +174,7 @@ fn past_after(job: &Job, instance: &Instance, version_is_new: bool) -> Past {
     let before = &instance.past;
     let node = job.attempts.last().map(|attempt| attempt.node);
     let healthy_at = job.healthy_at();
-    let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(*from) >= STABLE_MS);
+    let was_stable = healthy_at.zip(job.finished_at).is_some_and(|(from, to)| to.since(from) >= STABLE_MS);
 
     // The failures of the old version say nothing about the new one.
     let error = if version_is_new { None } else { failure_of(job) };
