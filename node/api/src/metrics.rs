@@ -196,6 +196,7 @@ mod tests {
             unschedulable: None,
             name: format!("q{number:03}"),
             counts,
+            work_counts: counts,
             oldest: Some(UnixMs(number)),
             config: QueueConfig::default(),
             paused: false,

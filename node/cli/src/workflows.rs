@@ -12,7 +12,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Workflow;
 use relais_client::{Request, Response};
-use relais_protocol::schedule::ScheduleName;
+use relais_protocol::schedule::{DefinitionKind, ScheduleName};
 use serde_json::Value;
 
 /// List, show, pause and delete workflows

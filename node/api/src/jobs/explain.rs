@@ -9,6 +9,7 @@ use crate::read::{self, NodeNames};
 use crate::schema::{self, Id, Time};
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::{Attempt, Job};
+use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Repeat;
 use relais_protocol::spec::RetryPolicy;
 use relais_protocol::state::{JobState, StateName};

@@ -149,7 +149,7 @@ fn of_runs() -> Vec<Operation> {
         operation("POST", "/v1/runs/{id}:preview-retry", "previewRetry", "List the steps that a retry would run")
             .served(Permission::Run, CHECKED, |api, request| runs::retry::preview(api, request).boxed())
             .optional_request_body(schema_of::<ContinueBody>())
-            .response(200, schema_of::<RetryPreview>(), "The steps. Nothing is changed.")
+            .response(200, Json(schema_of::<RetryPreview>()), "The steps. Nothing is changed.")
             .problems(&[409]),
         operation("POST", "/v1/runs/{id}:approve", "approveStep", "Approve a step")
             .served(Permission::Run, CHECKED, |api, request| runs::answer(api, request, true).boxed())
