@@ -101,6 +101,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     let reading = attempt.timed(Stage::Read, read(attempt, login, export.clone(), sender));
     let (mark, ()) = tokio::try_join!(reading, uploads.try_collect::<()>())?;
     attempt.store_bad_rows().await?;
+    attempt.tally.check_any_good()?;
     for (name, size) in stale.take() {
         if writes {
             attempt.store().delete(&format!("{folder}{name}")).await.map_err(Error::of_target)?;

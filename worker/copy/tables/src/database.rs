@@ -69,6 +69,15 @@ pub(crate) struct Target {
     pub(crate) updated: Vec<String>,
 }
 
+/// Which other tables inherit from a table. Partitions don't count: their rows are the table's own.
+pub(crate) enum Heirs {
+    None,
+    /// They get none of the rows that are inserted into the table.
+    Separate,
+    /// The table has this trigger, which may move new rows into them.
+    BehindTrigger(String),
+}
+
 impl Target {
     /// Returns the end of an `INSERT` that makes it an upsert in PostgreSQL and SQLite.
     fn on_conflict(&self) -> String {
@@ -103,15 +112,33 @@ pub(crate) trait Session: Send {
     fn describe_target(&mut self, table: &[String]) -> Result<Vec<Column>>;
     /// Describes the foreign keys by which deleting the rows of a table would change another one.
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>>;
+    /// Looks for tables that inherit from this one.
+    fn heirs(&mut self, _table: &[String]) -> Result<Heirs> {
+        Ok(Heirs::None)
+    }
+    /// Returns the name under which a statement reaches the rows of a table, but not those of its heirs.
+    fn own_rows(&mut self, table: &[String]) -> Result<String> {
+        let quoted = self.quote_table(table);
+        match self.heirs(table)? {
+            Heirs::None => Ok(quoted),
+            Heirs::Separate | Heirs::BehindTrigger(_) => Ok(format!("ONLY {quoted}")),
+        }
+    }
     /// Checks that an upsert finds its rows by these columns, if the database does not check that.
     fn check_key(&mut self, _table: &[String], _key: &[String]) -> Result<()> {
         Ok(())
     }
     /// Returns the type that a new table gets for such values.
-    fn type_name(&self, kind: &Type, is_key: bool) -> String;
+    fn type_name(&self, kind: &Type) -> String;
+    /// The same for a column of its key.
+    fn key_type_name(&mut self, kind: &Type) -> Result<String> {
+        Ok(self.type_name(kind))
+    }
     fn begin_writing(&mut self) -> Result<()>;
     /// Inserts or updates rows whose values fit their columns.
     fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()>;
+    /// Updates the rows whose key the table has, and returns their positions. `table` is from [`Session::own_rows`].
+    fn update_known(&mut self, table: &str, target: &Target, rows: &[Row]) -> Result<BTreeSet<usize>>;
     /// Lets the sequences of these columns continue after the values that were loaded, if the database does not do that.
     fn advance_sequences(&mut self, _table: &[String], _columns: &BTreeSet<String>) -> Result<()> {
         Ok(())

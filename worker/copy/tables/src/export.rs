@@ -97,7 +97,8 @@ impl Exporter<'_> {
             }
         });
         failure.get().cloned().map_or(Ok(()), Err)?;
-        if self.tally.rows() == 0 && self.export.after.is_none() {
+        // If all rows are bad, the job fails. An empty file must not replace the last export then.
+        if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && self.export.after.is_none() {
             (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
         }
         Ok((mark, selection.columns))

@@ -1,12 +1,14 @@
 //! Loads local files into a table, in one transaction.
 
 mod fit;
+mod guessed_keys;
 mod loaded_files;
 mod mapping;
 mod mark;
 mod new_table;
 mod own_table;
 mod receipt;
+mod replace;
 
 use crate::database::{Login, Session, Target};
 use crate::error::{Error, Result};
@@ -18,7 +20,7 @@ use mapping::Mapping;
 pub(crate) use mark::Mark;
 pub use new_table::NewTable;
 use receipt::Receipt;
-use relais_copy_spec::{Load, TableCopy};
+use relais_copy_spec::{FileType, Load, TableCopy};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
@@ -54,6 +56,16 @@ struct Origin<'a> {
     /// A temporary file has no name, and its lines mean nothing to the user.
     name: Option<&'a str>,
     target: Target,
+    method: Method,
+}
+
+/// How the rows of a file get into the table.
+enum Method {
+    /// One statement inserts them, and in an upsert updates those with a known key.
+    Insert,
+    /// The rows with a known key are updated in `table`, and only the others are inserted. That is slower. But a database
+    /// checks a row for `NOT NULL` and `CHECK` before it looks for the key, which a row with only some columns can fail.
+    UpdateFirst { table: String },
 }
 
 impl Origin<'_> {
@@ -82,17 +94,11 @@ impl Loader {
                 return Ok(None);
             }
         }
-        if load.replace
-            && let Some(key) = session.cascades(table)?.first()
-        {
-            return Err(Error::Fatal(format!(
-                "`replace` would delete or change rows of another table through the foreign key {key}; update the rows \
-                 with `upsert` (--upsert KEY)"
-            )));
-        }
-        if load.replace && writes {
-            // TRUNCATE would commit in MySQL, and block the readers in PostgreSQL.
-            session.execute(&format!("DELETE FROM {}", session.quote_table(table)))?;
+        if load.replace {
+            replace::check(&mut *session, table, &tally)?;
+            if writes {
+                replace::delete_rows(&mut *session, table)?;
+            }
         }
         Ok(Some(Self { session, spec, load, mapping, filled: BTreeSet::new(), receipt, loaded_files, tally }))
     }
@@ -135,8 +141,12 @@ impl Loader {
         let mut columns: Vec<Column> = reader.columns().to_vec();
         let of_folders =
             if columns.is_empty() { Vec::new() } else { self.mapping.add_partition(&mut columns, partition) };
-        let (origin, columns) = (Origin { name, target: self.mapping.target(&*self.session, &columns)? }, &columns);
+        let columns = &columns;
+        let mut origin = Origin { name, target: self.mapping.target(&*self.session, columns)?, method: Method::Insert };
         self.filled.extend(origin.target.columns.iter().map(|column| column.name.clone()));
+
+        let good_before = self.tally.rows();
+        let bad_before = self.tally.bad_rows();
         let (mut read, mut fitted) = (Row::default(), Row::default());
         let (mut rows, mut lines, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(line) = reader.read(&mut read)? {
@@ -146,8 +156,10 @@ impl Loader {
                     None => read.push_null(),
                 }
             }
-            let fit = fit::row(&read, columns, &self.spec, &mut fitted);
-            match fit.and_then(|()| self.mapping.check_key(&origin.target, &fitted)) {
+            let checked = fit::row(&read, columns, &self.spec, &mut fitted)
+                .and_then(|()| self.mapping.check_key(&origin.target, &fitted))
+                .and_then(|()| self.check_guessed_key(&origin, columns, &read));
+            match checked {
                 Ok(()) => {
                     rows.push(fitted.clone());
                     lines.push(line);
@@ -156,7 +168,7 @@ impl Loader {
             }
             bytes += read.memory();
             if bytes >= BATCH_BYTES {
-                self.insert(&origin, &rows, &lines)?;
+                self.insert(&mut origin, &rows, &lines)?;
                 rows.clear();
                 lines.clear();
                 bytes = 0;
@@ -165,12 +177,38 @@ impl Loader {
         if reader.has_left_out_rows() {
             self.tally.warn("rows without any value were left out; `format.keep_empty_rows` loads them");
         }
-        self.insert(&origin, &rows, &lines)
+        self.insert(&mut origin, &rows, &lines)?;
+
+        if name.is_some() && self.tally.rows() == good_before && self.tally.bad_rows() > bad_before {
+            self.tally.warn("all rows of a file are bad; the file with the bad rows names it");
+        }
+        Ok(())
+    }
+
+    fn check_guessed_key(&self, origin: &Origin, columns: &[Column], read: &Row) -> Result<()> {
+        // Parquet and another database state their types.
+        let is_guessed = self.load.create && origin.name.is_some() && self.spec.format.kind != FileType::Parquet;
+        if !is_guessed || self.spec.allow_inexact || self.mapping.key.is_empty() {
+            return Ok(());
+        }
+
+        for (column, value) in columns.iter().zip(read.values()) {
+            if self.mapping.is_key(column) {
+                guessed_keys::check(column, value.unwrap_or_default(), &self.tally)?;
+            }
+        }
+        Ok(())
     }
 
     /// Inserts a batch. If the database refuses it, its halves are tried until the bad rows are found.
-    fn insert(&mut self, origin: &Origin, rows: &[Row], lines: &[u64]) -> Result<()> {
+    fn insert(&mut self, origin: &mut Origin, rows: &[Row], lines: &[u64]) -> Result<()> {
+        let may_lack_columns =
+            matches!(origin.method, Method::Insert) && self.mapping.updates_some_columns(&origin.target);
         match self.insert_all_or_none(origin, rows) {
+            Err(Error::BadRow(_)) if may_lack_columns => {
+                origin.method = Method::UpdateFirst { table: self.session.own_rows(&self.load.table)? };
+                self.insert(origin, rows, lines)
+            }
             Err(Error::BadRow(why)) if rows.len() == 1 => {
                 self.tally.reject(origin.place(lines[0]), &origin.target.columns, &rows[0], &why)
             }
@@ -188,7 +226,7 @@ impl Loader {
             return self.keep_alive();
         }
         self.session.execute("SAVEPOINT batch")?;
-        let result = self.session.insert(&origin.target, rows);
+        let result = self.write(origin, rows);
         match result {
             Ok(()) => {}
             Err(Error::BadRow(_)) => self.session.execute("ROLLBACK TO SAVEPOINT batch")?,
@@ -197,10 +235,26 @@ impl Loader {
         self.session.execute("RELEASE SAVEPOINT batch").and(result)
     }
 
+    fn write(&mut self, origin: &Origin, rows: &[Row]) -> Result<()> {
+        let Method::UpdateFirst { table } = &origin.method else { return self.session.insert(&origin.target, rows) };
+
+        let known = self.session.update_known(table, &origin.target, rows)?;
+        let new = rows.iter().enumerate().filter(|(position, _)| !known.contains(position));
+        let new: Vec<Row> = new.map(|(_, row)| row.clone()).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+
+        match self.session.insert(&origin.target, &new) {
+            Err(Error::BadRow(why)) => Err(Error::BadRow(format!("its key is new, and {why}"))),
+            result => result,
+        }
+    }
+
     /// Makes the rows visible.
     ///
     /// # Errors
-    /// If the database fails, or the load would replace the table's rows with none.
+    /// If the database fails, all rows are bad, or the load would replace the table's rows with none.
     pub fn commit(&mut self) -> Result<()> {
         if self.load.replace && self.tally.rows() == 0 {
             let why = self.tally.first_problem().map(|problem| format!(" ({problem})")).unwrap_or_default();
@@ -208,6 +262,8 @@ impl Loader {
                 "the source has no good row{why}, so `replace` would empty the table; check the source"
             )));
         }
+        self.tally.check_any_good()?;
+
         let Some(receipt) = &self.receipt else { return Ok(()) };
         receipt.fill(&mut *self.session, self.tally.rows(), self.tally.bad_rows())?;
         self.session.execute("SAVEPOINT sequences")?;

@@ -49,6 +49,19 @@ impl Tally {
         self.warnings.lock().clone()
     }
 
+    /// Checks that the copy has done some of its work. A source without rows passes.
+    ///
+    /// # Errors
+    /// If each row was put aside.
+    pub fn check_any_good(&self) -> Result<()> {
+        match self.first_problem() {
+            Some(problem) if self.rows() == 0 => Err(Error::Fatal(format!(
+                "all rows are bad, so none was copied ({problem}); correct the source or the target"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn warn(&self, warning: &'static str) {
         self.warnings.lock().insert(warning);
     }

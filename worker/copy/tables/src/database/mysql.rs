@@ -1,5 +1,7 @@
 //! MySQL and MariaDB. Rows are read in the binary protocol, because the text protocol rounds a `FLOAT`.
 
+mod update;
+
 use super::network::{Driver, authorities};
 use super::{Login, SILENCE_MAX_SECONDS, Session, Target};
 use crate::error::{Error, Result};
@@ -13,6 +15,10 @@ use std::fmt;
 
 const BINARY_CHARACTER_SET: u16 = 63;
 const SUBQUERY_HAS_MANY_ROWS: u16 = 1_242;
+/// The type of a new column of text.
+const TEXT: &str = "longtext CHARACTER SET utf8mb4";
+/// The collations of MariaDB and of MySQL that tell all texts apart. Even `utf8mb4_bin` ignores spaces at the end.
+const EXACT_COLLATIONS: &str = "'utf8mb4_nopad_bin', 'utf8mb4_0900_bin'";
 
 pub(super) struct Mysql {
     connection: Conn,
@@ -146,7 +152,7 @@ impl Session for Mysql {
         )))
     }
 
-    fn type_name(&self, kind: &Type, is_key: bool) -> String {
+    fn type_name(&self, kind: &Type) -> String {
         match *kind {
             Type::Decimal { precision: precision @ ..=65, scale: scale @ 0..=30 } if scale <= precision => {
                 return format!("decimal({precision}, {scale})");
@@ -162,13 +168,27 @@ impl Session for Mysql {
             Type::Float64 => "double",
             Type::Decimal { .. } | Type::Numeric => "decimal(65, 30)",
             Type::Date => "date",
-            Type::Bytes if is_key => "varbinary(255)",
             Type::Bytes => "longblob",
-            // With the usual collation, an upsert would take `a` and `A` for one key.
-            _ if is_key => "varchar(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
-            _ => "longtext CHARACTER SET utf8mb4",
+            _ => TEXT,
         }
         .to_owned()
+    }
+
+    fn key_type_name(&mut self, kind: &Type) -> Result<String> {
+        if *kind == Type::Bytes {
+            return Ok("varbinary(255)".to_owned());
+        }
+        let usual = self.type_name(kind);
+        if usual != TEXT {
+            return Ok(usual);
+        }
+
+        let query = format!(
+            "SELECT collation_name FROM information_schema.collations \
+             WHERE collation_name IN ({EXACT_COLLATIONS}) ORDER BY 1 DESC"
+        );
+        let exact: Option<String> = self.driver.run(self.connection.query_first(query))?;
+        Ok(format!("varchar(255) CHARACTER SET utf8mb4 COLLATE {}", exact.as_deref().unwrap_or("utf8mb4_bin")))
     }
 
     fn begin_writing(&mut self) -> Result<()> {
@@ -204,6 +224,10 @@ impl Session for Mysql {
             }
             result => Ok(result?),
         }
+    }
+
+    fn update_known(&mut self, table: &str, target: &Target, rows: &[Row]) -> Result<BTreeSet<usize>> {
+        update::known_rows(self, table, target, rows)
     }
 
     fn quote(&self, name: &str) -> String {

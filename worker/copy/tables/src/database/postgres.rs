@@ -3,8 +3,10 @@
 //! Behind a connection pool, each transaction may get another connection to the server. So no prepared statement may outlive
 //! one. The driver keeps some to look up the types of a query, which is why a load reads its types from the catalog.
 
+mod upsert;
+
 use super::network::Driver;
-use super::{Login, SILENCE_MAX_SECONDS, Session, Target, tls};
+use super::{Heirs, Login, SILENCE_MAX_SECONDS, Session, Target, tls};
 use crate::error::{Error, Result};
 use crate::row::{Column, Guard, Row, Type};
 use bytes::Bytes;
@@ -23,6 +25,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 const SETTINGS: &str = "SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO'; SET LOCAL IntervalStyle = 'postgres'; \
     SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = 'hex'; SET LOCAL tcp_keepalives_idle = 60; \
     SET LOCAL tcp_keepalives_interval = 10";
+/// The bit in `pg_trigger.tgtype` of a trigger that an insert fires.
+const ON_INSERT: u8 = 4;
 
 pub(super) struct Postgres {
     client: Client,
@@ -51,24 +55,6 @@ impl Postgres {
 
     fn texts(&mut self, query: &str) -> Result<Vec<String>> {
         Ok(self.values(query)?.into_iter().flatten().collect())
-    }
-
-    /// `COPY` can't update, and a temporary table would need another privilege.
-    fn upsert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
-        let value = |value: Option<&str>| value.map_or_else(|| "NULL".to_owned(), literal);
-        let row = |row: &Row| format!("({})", row.values().map(value).collect::<Vec<_>>().join(","));
-        let values = rows.iter().map(row).collect::<Vec<_>>().join(",");
-        if values.contains('\0') {
-            return Err(Error::BadRow("a text has a NUL character, which PostgreSQL can't store".to_owned()));
-        }
-        let sql = format!("INSERT INTO {} OVERRIDING SYSTEM VALUE VALUES {values}{}", target.sql, target.on_conflict());
-        match self.driver.run(self.client.batch_execute(&sql)) {
-            // Two rows have one key. The halves of the batch then go in one after the other, and the later row wins.
-            Err(error) if error.code() == Some(&SqlState::CARDINALITY_VIOLATION) => {
-                Err(Error::BadRow(Error::from(error).to_string()))
-            }
-            result => Ok(result?),
-        }
     }
 }
 
@@ -158,11 +144,33 @@ impl Session for Postgres {
 
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         self.texts(&format!(
-            "WITH RECURSIVE parts(id) AS (SELECT {}::oid UNION SELECT inhrelid FROM pg_inherits, parts WHERE inhparent = id) \
+            "WITH RECURSIVE parts(id) AS (SELECT {}::oid UNION SELECT inhrelid FROM pg_inherits, parts, pg_class \
+                 WHERE inhparent = id AND pg_class.oid = id AND relkind = 'p') \
              SELECT conname || ' of ' || conrelid::regclass FROM pg_constraint \
              WHERE confdeltype IN ('c', 'n', 'd') AND confrelid IN (TABLE parts) AND conrelid NOT IN (TABLE parts)",
             self.class(table)
         ))
+    }
+
+    fn heirs(&mut self, table: &[String]) -> Result<Heirs> {
+        let class = self.class(table);
+        let heirs = self.texts(&format!(
+            "SELECT inhrelid FROM pg_inherits JOIN pg_class ON pg_class.oid = inhparent \
+             WHERE inhparent = {class} AND relkind <> 'p' LIMIT 1"
+        ))?;
+        if heirs.is_empty() {
+            return Ok(Heirs::None);
+        }
+
+        let mut triggers = self.texts(&format!(
+            "SELECT tgname FROM pg_trigger \
+             WHERE tgrelid = {class} AND NOT tgisinternal AND tgenabled <> 'D' AND tgtype & {ON_INSERT} <> 0"
+        ))?;
+        Ok(triggers.pop().map_or(Heirs::Separate, Heirs::BehindTrigger))
+    }
+
+    fn update_known(&mut self, table: &str, target: &Target, rows: &[Row]) -> Result<BTreeSet<usize>> {
+        upsert::update_known(self, table, target, rows)
     }
 
     fn advance_sequences(&mut self, table: &[String], columns: &BTreeSet<String>) -> Result<()> {
@@ -183,7 +191,7 @@ impl Session for Postgres {
         Ok(())
     }
 
-    fn type_name(&self, kind: &Type, _is_key: bool) -> String {
+    fn type_name(&self, kind: &Type) -> String {
         match *kind {
             Type::Decimal { precision, scale } if (0..=precision).contains(&scale) => {
                 return format!("numeric({precision}, {scale})");
@@ -214,7 +222,7 @@ impl Session for Postgres {
 
     fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
         if !target.key.is_empty() {
-            return self.upsert(target, rows);
+            return upsert::insert_or_update(self, target, rows);
         }
         let mut data = Vec::new();
         rows.iter().for_each(|row| encode(row, &mut data));

@@ -5,6 +5,7 @@ use crate::error::{Error, Result};
 use crate::row::{self, Column, Guard, Row, Type};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A float holds each whole number up to this one.
@@ -119,7 +120,7 @@ impl Session for Sqlite {
         self.names(query, table)
     }
 
-    fn type_name(&self, kind: &Type, _is_key: bool) -> String {
+    fn type_name(&self, kind: &Type) -> String {
         match kind {
             Type::Bool => "BOOLEAN",
             Type::Int32 | Type::Int64 | Type::Uint64 => "INTEGER",
@@ -148,6 +149,37 @@ impl Session for Sqlite {
             statement.raw_execute()?;
         }
         Ok(())
+    }
+
+    fn update_known(&mut self, table: &str, target: &Target, rows: &[Row]) -> Result<BTreeSet<usize>> {
+        let mut conditions = Vec::new();
+        let mut changes = Vec::new();
+        for (index, column) in target.columns.iter().enumerate() {
+            let name = self.quote(&column.name);
+            let list = if target.key.contains(&name) { &mut conditions } else { &mut changes };
+            list.push(format!("{name} = ?{}", index + 1));
+        }
+
+        let has_key = conditions.join(" AND ");
+        let sql = if changes.is_empty() {
+            format!("SELECT 1 FROM {table} WHERE {has_key}")
+        } else {
+            format!("UPDATE {table} SET {} WHERE {has_key}", changes.join(", "))
+        };
+
+        let mut statement = self.0.prepare(&sql)?;
+        let mut known = BTreeSet::new();
+        for (position, row) in rows.iter().enumerate() {
+            for (index, (column, value)) in target.columns.iter().zip(row.values()).enumerate() {
+                bind(&mut statement, index + 1, column, value)?;
+            }
+            let is_known =
+                if changes.is_empty() { statement.raw_query().next()?.is_some() } else { statement.raw_execute()? > 0 };
+            if is_known {
+                known.insert(position);
+            }
+        }
+        Ok(known)
     }
 }
 

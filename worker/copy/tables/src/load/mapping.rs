@@ -15,6 +15,8 @@ pub(super) struct Mapping {
     renamed: BTreeMap<String, String>,
     /// The columns of the key of an upsert, by their names in the table.
     pub(super) key: Vec<String>,
+    /// The number of columns that the table does not compute itself.
+    writable_columns: usize,
 }
 
 impl Mapping {
@@ -29,7 +31,18 @@ impl Mapping {
             renamed.extend(column.map(|column| (name.clone(), column.name.clone())));
         }
         let key = load.upsert.iter().map(|name| Ok(row::find(&columns, name)?.name.clone())).collect::<Result<_>>()?;
-        Ok(Self { table: session.quote_table(&load.table), accepted, renamed, key })
+        let writable_columns = columns.iter().filter(|column| column.kind != Type::LeftOut).count();
+        Ok(Self { table: session.quote_table(&load.table), accepted, renamed, key, writable_columns })
+    }
+
+    /// Returns whether this is an upsert that leaves some columns of a known row as they are.
+    pub(super) fn updates_some_columns(&self, target: &Target) -> bool {
+        !self.key.is_empty() && target.columns.len() < self.writable_columns
+    }
+
+    /// Returns whether a column of a file belongs to the key.
+    pub(super) fn is_key(&self, column: &Column) -> bool {
+        self.key.contains(self.in_table(column))
     }
 
     /// Adds the columns that only the folders of a file have, such as `country=DE`. Returns their values.

@@ -1,10 +1,11 @@
 //! Creates the table of a load from the columns of its source.
 
+use super::guessed_keys;
 use crate::database::{Login, Session};
 use crate::error::{Error, Result};
 use crate::format;
 use crate::row::{self, Column, Type};
-use relais_copy_spec::{Format, Load};
+use relais_copy_spec::{FileType, Format, Load};
 use std::fs::File;
 
 /// The table of a load, which does not exist yet.
@@ -45,13 +46,22 @@ impl NewTable {
                 columns.push(Column { name, kind: Type::Text });
             }
         }
-        self.create(columns).map(Some)
+
+        let mut columns = self.in_table(columns)?;
+        if format.kind != FileType::Parquet {
+            guessed_keys::keep_apart(&mut columns, &self.load.upsert)?;
+        }
+        self.create_with(&columns).map(Some)
     }
 
     /// Creates the table for these columns of the source, and returns the statement.
     pub(crate) fn create(&self, columns: Vec<Column>) -> Result<String> {
+        self.create_with(&self.in_table(columns)?)
+    }
+
+    fn create_with(&self, columns: &[Column]) -> Result<String> {
         let mut session = self.login.connect()?;
-        let statement = self.statement(&*session, &self.in_table(columns)?)?;
+        let statement = self.statement(&mut *session, columns)?;
         // Another job may create it at the same time.
         if self.writes
             && let Err(error) = session.execute(&statement)
@@ -82,14 +92,16 @@ impl NewTable {
         Ok(columns)
     }
 
-    fn statement(&self, session: &dyn Session, columns: &[Column]) -> Result<String> {
+    fn statement(&self, session: &mut dyn Session, columns: &[Column]) -> Result<String> {
         let key = self.load.upsert.iter().map(|name| Ok(session.quote(&row::find(columns, name)?.name)));
         let key = key.collect::<Result<Vec<_>>>()?;
-        let definition = |column: &Column| {
-            let name = session.quote(&column.name);
-            format!("{name} {}", session.type_name(&column.kind, key.contains(&name)))
-        };
-        let mut parts: Vec<String> = columns.iter().map(definition).collect();
+
+        let mut parts = Vec::new();
+        for Column { name, kind } in columns {
+            let name = session.quote(name);
+            let type_name = if key.contains(&name) { session.key_type_name(kind)? } else { session.type_name(kind) };
+            parts.push(format!("{name} {type_name}"));
+        }
         parts.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
         Ok(format!("CREATE TABLE {} ({})", session.quote_table(&self.load.table), parts.join(", ")))
     }

@@ -115,3 +115,53 @@ fn a_query_gets_the_date_of_its_job() {
     database.query("SELECT '{date}' AS day", &folder.end().at("{date}.txt")).set("to.format", "csv").run().ok();
     assert_eq!(folder.read("2020-01-02.txt"), "day\n2020-01-02\n");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn replace_leaves_the_tables_that_inherit_but_empties_partitions() {
+    let database = postgres();
+    let folder = Folder::new();
+    folder.write("a.csv", "id\n9\n", THEN);
+    let replace = |table| database.load(&folder.end().at("a.csv"), table).set("to.replace", true).run();
+    database.sql(
+        "CREATE TABLE towns (id int PRIMARY KEY); CREATE TABLE capitals (twin int) INHERITS (towns);
+         INSERT INTO towns VALUES (1); INSERT INTO capitals VALUES (2);
+         CREATE TABLE visits (id int) PARTITION BY LIST (id); CREATE TABLE rest PARTITION OF visits DEFAULT;
+         INSERT INTO visits VALUES (1)",
+    );
+
+    assert!(replace("towns").ok().warning().contains("inherit"));
+    assert_eq!(database.sql("TABLE towns ORDER BY id"), "2\n9");
+    assert_eq!(replace("visits").ok().warning(), "");
+    assert_eq!(database.sql("TABLE visits"), "9");
+
+    database.sql(
+        "CREATE FUNCTION route() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN INSERT INTO capitals VALUES (NEW.id); RETURN NULL; END';
+         CREATE TRIGGER routing BEFORE INSERT ON towns FOR EACH ROW EXECUTE FUNCTION route()",
+    );
+    replace("towns").fails(2, "the trigger routing");
+    database.sql("ALTER TABLE capitals ADD FOREIGN KEY (twin) REFERENCES towns ON DELETE CASCADE");
+    replace("towns").fails(2, "foreign key");
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_load_fails_if_all_its_rows_are_bad() {
+    let database = sqlite();
+    let folder = Folder::new();
+    database.sql("CREATE TABLE t (id int)");
+    let load = || database.load(&folder.end(), "t").set("from.format", "csv").set("to.bad_rows", "bad/");
+
+    folder.write("a.csv", "id\n", THEN);
+    load().run().ok();
+
+    folder.write("a.csv", "id\none\ntwo\n", THEN);
+    for dry_run in [true, false] {
+        load().set("dry_run", dry_run).run().fails(2, "all rows are bad").fails(2, "line 2");
+    }
+    assert!(folder.names().iter().any(|name| name.contains("_bad-rows-")));
+
+    folder.write("b.csv", "id\n3\n", THEN);
+    assert!(load().run().ok().warning().contains("all rows of a file"));
+}

@@ -65,3 +65,32 @@ fn a_later_file_loses_no_leading_zeros_in_a_column_that_was_guessed() {
     database.load(&folder.end(), "t").set("from.format", "csv").set("to.create", true).run().fails(2, "leading zeros");
     assert_eq!(database.sql("SELECT count(*) FROM t"), "0");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn keys_that_are_written_differently_stay_apart() {
+    for database in all() {
+        let folder = Folder::new();
+        let load = |table: &str, file: &str, text: &str| {
+            folder.write(file, text, THEN);
+            let load = database.load(&folder.end().at(file), table).set("to.create", true);
+            load.set("to.columns", json!({"k": "Id"})).set("to.upsert", "id")
+        };
+
+        for (table, file, text) in [
+            ("versions", "a.csv", "k\n3\n3.0\n3.00\n"),
+            ("chapters", "a.ndjson", "{\"k\": 2.5}\n{\"k\": 2.50}\n{\"k\": 25e-1}\n"),
+            ("words", "a.csv", "k\ntrue\nTrue\nTRUE\n"),
+            ("padded", "a.csv", "k\nx\nx \nx  \n"),
+            ("numbers", "a.csv", "k\n1\n2\n-3\n"),
+        ] {
+            load(table, file, text).run().ok();
+            assert_eq!(database.sql(&format!("SELECT count(*) FROM {table}")), "3", "{table}");
+        }
+
+        load("numbers", "a.csv", "k\n2.0\n").run().fails(2, "another key");
+        load("numbers", "a.csv", "k\n2.0\n").set("to.allow_inexact", true).run().ok();
+        database.sql("CREATE TABLE chosen (id decimal(5, 2) PRIMARY KEY)");
+        assert!(load("chosen", "a.csv", "k\n2.50\n").run().ok().warning().contains("are one key"));
+    }
+}

@@ -127,6 +127,9 @@ fn what_parquet_cannot_hold_is_refused_or_put_aside() {
     assert_eq!(database.sql("SELECT * FROM t"), "1.50|{1}|NULL\n3|{}|2020-01-02");
     copy.run().ok();
     assert_eq!(folder.names(), ["a.parquet"], "an attempt without bad rows removes those of the one before");
+
+    database.query("SELECT 'infinity'::date", &file).set("to.bad_rows", "bad/").run().fails(2, "all rows are bad");
+    assert_eq!(database.load(&file, "t").run().ok().result["rows"], 2, "the last export stays");
 }
 
 #[test]
@@ -215,8 +218,8 @@ fn a_value_is_stored_as_it_was_meant_or_its_row_is_bad() {
     ] {
         database.sql(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t (v {kind})"));
         folder.write("a.ndjson", &format!("{{\"v\": {json}}}"), THEN);
-        let ended = database.load(&folder.end().at("a.ndjson"), "t").set("to.bad_rows", "bad/").run().ok();
-        let found = (database.sql("SELECT v FROM t"), ended.result["bad_rows"] == 1);
+        let ended = database.load(&folder.end().at("a.ndjson"), "t").set("to.bad_rows", "bad/").run();
+        let found = (database.sql("SELECT v FROM t"), ended.message.contains("all rows are bad"));
         assert_eq!(found, (stored.unwrap_or_default().to_owned(), stored.is_none()), "{json} into {kind}");
     }
 }

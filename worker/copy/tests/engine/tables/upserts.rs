@@ -2,7 +2,7 @@
 
 use super::bad_rows;
 use crate::run::{Folder, THEN};
-use crate::servers::databases::all;
+use crate::servers::databases::{all, postgres};
 use serde_json::json;
 
 #[test]
@@ -43,4 +43,56 @@ fn an_upsert_changes_only_the_row_with_its_key() {
         assert_eq!(database.sql("SELECT * FROM t ORDER BY b"), "1|1|x|0\n1|2|y|5");
         load(json!(["a", "b"])).set("to.columns", json!({"b": null})).run().fails(2, "has no column \"b\"");
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn known_rows_are_updated_although_the_file_lacks_a_required_column() {
+    for database in all() {
+        for rule in ["NOT NULL", "CHECK (shelf IS NOT NULL)"] {
+            let folder = Folder::new();
+            database.sql(&format!(
+                "DROP TABLE IF EXISTS stock;
+                 CREATE TABLE stock (site char(3), item int, shelf text {rule}, amount int CHECK (amount >= 0),
+                     counted date, PRIMARY KEY (site, item));
+                 INSERT INTO stock VALUES ('n', -1, 'top', 0, NULL), ('n', 2, 'low', 0, NULL), ('s''w', 2, 'mid', 0, NULL)"
+            ));
+            let load = |text: &str| {
+                folder.write("a.csv", text, THEN);
+                database.load(&folder.end().at("a.csv"), "stock").set("to.upsert", ["item", "site"])
+            };
+            let stored = || database.sql("SELECT shelf, amount, counted FROM stock ORDER BY site, item");
+
+            let twice_and_unchanged = "amount,item,counted,site\n4,-1,,n\n0,2,,n\n5,-1,2026-01-02,n\n6,2,,s'w\n";
+            assert_eq!(load(twice_and_unchanged).run().ok().result["rows"], 4);
+            load("site,item\nn,2\n").run().ok();
+            load("site,item,amount\nn,2,1\nw,9,1\n").run().fails(2, "line 3: its key is new");
+            load("site,item,amount\nn,2,1\nn,-1,-1\nn,2,2\n").run().fails(2, "line 3");
+            assert_eq!(stored(), "top|5|2026-01-02\nlow|0|NULL\nmid|6|NULL");
+
+            let mixed = "site,item,amount\nn,2,7\nn,-1,-1\nw,9,1\ns'w,2,8\n";
+            let bad = bad_rows(&folder, &load(mixed).set("to.bad_rows", "bad/").run().ok());
+            assert_eq!(bad.iter().map(|row| row["line"].clone()).collect::<Vec<_>>(), [3, 4]);
+            assert_eq!(stored(), "top|5|2026-01-02\nlow|7|NULL\nmid|8|NULL");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_update_of_some_columns_cuts_no_value_and_changes_no_other_row() {
+    let database = postgres();
+    let folder = Folder::new();
+    database.sql(
+        "CREATE DOMAIN label AS text NOT NULL;
+         CREATE TABLE cars (id int PRIMARY KEY, maker label, plate varchar(3), extras json, color label);
+         CREATE TABLE sold () INHERITS (cars);
+         INSERT INTO cars VALUES (1, 'a', 'old', NULL, 'red'); INSERT INTO sold TABLE cars",
+    );
+    folder.write("a.csv", "id,plate,extras,color\n1,new,[1],tan\n1,longer,[2],red\n1,x,[,red\n", THEN);
+    let load = |key| database.load(&folder.end().at("a.csv"), "cars").set("to.upsert", key).set("to.bad_rows", "bad/");
+
+    load("color").run().fails(2, "no unique");
+    assert_eq!(load("id").run().ok().result["bad_rows"], 2);
+    assert_eq!(database.sql("SELECT * FROM cars ORDER BY plate"), "1|a|new|[1]|tan\n1|a|old|NULL|red");
 }

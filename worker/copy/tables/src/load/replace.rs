@@ -1,0 +1,36 @@
+//! Empties the table of a load with `replace`, and no other table.
+
+use crate::database::{Heirs, Session};
+use crate::error::{Error, Result};
+use crate::tally::Tally;
+
+/// Checks that the rows of the table can be replaced by themselves.
+pub(super) fn check(session: &mut dyn Session, table: &[String], tally: &Tally) -> Result<()> {
+    if let Some(key) = session.cascades(table)?.first() {
+        return Err(Error::Fatal(format!(
+            "`replace` would delete or change rows of another table through the foreign key {key}; update the rows \
+             with `upsert` (--upsert KEY)"
+        )));
+    }
+
+    match session.heirs(table)? {
+        Heirs::None => {}
+        Heirs::Separate => {
+            tally
+                .warn("other tables inherit from this one; their rows stay, and a query without ONLY still shows them");
+        }
+        Heirs::BehindTrigger(trigger) => {
+            return Err(Error::Fatal(format!(
+                "`replace` keeps the rows of the tables that inherit from this one, and the trigger {trigger} may add \
+                 the new rows to them; replace each of those tables by itself, or empty them and load without `replace`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// `TRUNCATE` would commit in MySQL, and block the readers in PostgreSQL.
+pub(super) fn delete_rows(session: &mut dyn Session, table: &[String]) -> Result<()> {
+    let own_rows = session.own_rows(table)?;
+    session.execute(&format!("DELETE FROM {own_rows}"))
+}
