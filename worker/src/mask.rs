@@ -7,6 +7,7 @@
 
 mod spellings;
 mod starts;
+pub mod traces;
 
 use parking_lot::Mutex;
 use relais_protocol::json_text::{self, Replacement, Token};

@@ -1,13 +1,14 @@
 //! The calls about secrets and checkpoints: any node makes them, and the dispatcher answers.
 //!
-//! An order has the payload as it is stored. If that is sealed, or the job has run before, the worker asks for the input
-//! of its attempt. So values in clear travel only to the node on which the attempt runs at that moment. Those of
-//! the far end of a copy travel only to the node that serves it.
+//! An order has the payload as it is stored. If that is sealed, or the job has run before or is a step with files, the
+//! worker asks for the input of its attempt. So values in clear travel only to the node on which the attempt runs at that
+//! moment. Those of the far end of a copy travel only to the node that serves it.
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::jobs::checkpoints::JobCheckpoints;
 use crate::jobs::copy_tasks::{self, Side};
+use crate::jobs::kept_secrets::KeptSecrets;
 use crate::jobs::secrets::Secrets;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -40,6 +41,7 @@ pub(crate) struct JobInputs {
     client: Arc<DispatcherClient>,
     /// The secrets.
     pub(crate) secrets: Arc<Secrets>,
+    kept_secrets: KeptSecrets,
     /// The checkpoints.
     pub(crate) checkpoints: Arc<JobCheckpoints>,
     /// The latest checkpoints of this node's attempts that have a secret, until they are sealed.
@@ -53,7 +55,8 @@ impl JobInputs {
     pub(crate) fn new(node: Arc<Node>, client: Arc<DispatcherClient>, secrets: Arc<Secrets>) -> Arc<Self> {
         let (checkpoints, unsealed, has_unsealed) =
             (JobCheckpoints::new(node.clone()), Mutex::default(), Notify::new());
-        Arc::new(Self { node, client, secrets, checkpoints, unsealed, has_unsealed })
+        let kept_secrets = KeptSecrets::new(node.clone(), secrets.keys.clone());
+        Arc::new(Self { node, client, secrets, kept_secrets, checkpoints, unsealed, has_unsealed })
     }
 
     /// Sends a call to the dispatcher, and to the next one if it dies.
@@ -147,13 +150,15 @@ impl JobInputs {
             return Ok(input);
         }
         let mut access = self.secrets.access(&job, Some(node));
-        let input = if job.spec.kind == COPY {
+        let mut input = if job.spec.kind == COPY {
             copy_tasks::input(&self.node, &mut access, fence, node, Side::Near).await?
         } else if job.spec.fields.sealed().is_some() || !references(&job.spec.kind, &job.spec.payload).is_empty() {
             access.open().await?
         } else {
             AttemptInput::default()
         };
+        self.kept_secrets.add_to(&mut input.secrets, &mut access).await?;
+
         self.seal_checkpoints().await;
         let records = [access.records(), self.checkpoints.resume(id, fence)].concat();
         self.node.commit_here(records).await.map_err(InputError::Unavailable)?;

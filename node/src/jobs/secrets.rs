@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// out all other entries.
 const AUDIT_ENTRY_MS: u64 = 3_600_000;
 /// The most bytes that the secrets of one attempt may have together.
-const OPENED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const OPENED_BYTES_MAX: usize = 4 << 20;
 
 /// Opens secrets for jobs.
 pub(crate) struct Secrets {

@@ -11,6 +11,7 @@
 //!
 //! [`relais_protocol::workflow`] says how the ledger stores all that.
 
+pub mod earlier_secrets;
 pub mod params;
 pub mod periods;
 pub mod rounds;

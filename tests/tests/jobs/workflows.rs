@@ -4,6 +4,7 @@ mod apply;
 mod crontab;
 mod failover;
 mod files;
+mod kept_secrets;
 mod memory;
 mod runs;
 mod starts;

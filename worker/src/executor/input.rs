@@ -70,7 +70,9 @@ async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> R
         task.kind == COPY || task.fields.sealed().is_some() || !references(&task.kind, &task.payload).is_empty();
     let may_resume =
         task.attempt > 1 && JobRole::of_order(&task.fields).resumes() && !matches!(task.kind.as_str(), "noop" | "http");
-    if !is_sealed && !may_resume {
+    // An earlier step may have written a secret into them.
+    let may_have_kept_files = JobRole::of_order(&task.fields).step().is_some() && task.fields.files().is_some();
+    if !is_sealed && !may_resume && !may_have_kept_files {
         return Ok(AttemptInput::default());
     }
     tokio::select! {

@@ -71,6 +71,16 @@ fn common_spellings_are_masked() {
         ("it's (so) <b>", r"it'\''s (so) <b>"),
         ("it's (so) <b>", r"it's (so) \u003cb\u003e"),
         ("it's (so) <b>", "it&#x27;s (so) &lt;b&gt;"),
+        ("it's (so) <b>", "it&#39;s (so) &lt;b&gt;"),
+        ("it's (so) <b>", "it%27s+(so)+%3cb%3e"),
+        ("it's (so) <b>", r"it\'s\ \(so\)\ \<b\>"),
+        ("Up/Down:É", "Up%2fDown%3a%c3%89"),
+        ("a#b,c=~d!", r"a#b\,c=\~d\!"),
+        ("5$ \"net\"", r#"5\$ \"net\""#),
+        ("5$ \"net\"", r#"5$ ""net"""#),
+        ("5$ \"net\"", r#"5$ \\\"net\\\""#),
+        ("Zm9v+w==", r"Zm9v\u002Bw=="),
+        ("Zm9v+w==", r"Zm9v+w\u003d\u003d"),
         ("12345678", "3132333435363738"),
         ("12345678", "MTIzNDU2Nzg="),
         ("12345678", "MTIzNDU2NzgK"),
@@ -114,4 +124,17 @@ async fn a_mask_is_built_once_for_equal_values() {
     let of = async |value: &str| masks.of(&[Plaintext(value.to_owned())]).await.unwrap().spellings;
     let (first, other, again) = (of("first").await, of("other").await, of("first").await);
     assert!(Arc::ptr_eq(&first, &again) && !Arc::ptr_eq(&first, &other));
+}
+
+#[test]
+fn the_traces_of_a_secret_are_no_more_than_the_files_have() {
+    let secret = r#"{"password": "p@ss word", "token": "Xk29vLq7"}"#;
+    let traces_in = |file: &str| -> Vec<String> {
+        let files = [b"other".to_vec(), file.as_bytes().to_vec()];
+        traces::of(&Plaintext(secret.to_owned()), &files).into_iter().map(|trace| trace.0).collect()
+    };
+
+    assert!(traces_in("no password").is_empty());
+    assert_eq!(traces_in("url=db?p=p%40ss+word"), ["p%40ss+word", "p@ss word"]);
+    assert_eq!(traces_in(&STANDARD.encode(secret)), [secret]);
 }
