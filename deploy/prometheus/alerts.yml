@@ -122,7 +122,7 @@ groups:
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais logs ID`."
 
       - alert: RelaisScheduleFallsBehind
-        expr: max by (schedule) (relais_schedule_status{job="relais", status=~"skipping|missed|waiting|cancelled"})
+        expr: max by (schedule) (relais_schedule_status{job="relais", status=~"skipping|missed|waiting|cancelled|incomplete"})
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -4,9 +4,10 @@
 mod differences;
 pub(crate) mod export;
 mod objects;
+mod pruned;
 
 use crate::commit::wait_until_applied;
-use crate::http::problem::{Problem, ProblemKind};
+use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
@@ -41,6 +42,8 @@ pub(crate) struct ApplyBody {
     documents: Vec<Box<RawValue>>,
     /// Delete the objects of the project that have no document.
     prune: Option<bool>,
+    /// Treat warnings as errors.
+    strict: Option<bool>,
 }
 
 /// What has happened to each object, or would in a dry run.
@@ -150,6 +153,13 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     Problem::first_or_all(problems)?;
     objects.extend(pruned);
     planner.check_totals(&objects)?;
+
+    warnings.extend(pruned::check_users(api, &request.caller, &objects).await?);
+    if body.strict == Some(true) && !warnings.is_empty() {
+        let errors = warnings.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail });
+        return Err(Problem::invalid_fields(errors.collect()));
+    }
+
     let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
     commit_objects(api, objects, dry_run).await?;
     Response::json(&applied)

@@ -3,6 +3,7 @@
 pub(crate) mod channels;
 pub(crate) mod connections;
 pub(crate) mod secrets;
+pub(crate) mod uses;
 
 use crate::commit::commit_and_wait;
 use crate::http::problem::{Problem, ProblemKind};
@@ -11,6 +12,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
+use relais_core::ledger::Ledger;
 use relais_protocol::document::{
     DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, check_name,
 };
@@ -21,12 +23,13 @@ use relais_spec::access::missing;
 use relais_spec::json;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use uses::{User, Users};
 use utoipa::ToSchema;
 
 /// The maximum number of queues to which a definition can be limited.
 const QUEUES_MAX: usize = 64;
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 5] = ["name", "version", "updated_at", "last_used_at", "last_used_by"];
+const READ_ONLY: [&str; 7] = ["name", "version", "updated_at", "last_used_at", "last_used_by", "used_by", "lacks"];
 
 /// A secret, a connection or a channel, without its content.
 #[derive(Serialize, ToSchema)]
@@ -45,6 +48,12 @@ pub(crate) struct DefinitionView {
     last_used_at: Option<Time>,
     /// The job that used it last.
     last_used_by: Option<Id>,
+    /// What names it. Only a `GET` has this field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    used_by: Vec<User>,
+    /// The secrets, connections and channels that it names but can't use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lacks: Vec<String>,
 }
 
 impl DefinitionView {
@@ -57,6 +66,8 @@ impl DefinitionView {
             updated_at: Time(row.updated_at),
             last_used_at: row.last_use.map(|(at, _)| Time(at)),
             last_used_by: row.last_use.map(|(_, job)| Id(job)),
+            used_by: Vec::new(),
+            lacks: Vec::new(),
         }
     }
 }
@@ -71,18 +82,37 @@ struct SettingsView {
 }
 
 impl SettingsView {
-    fn of(found: (&DocumentRow, &Document)) -> Self {
+    fn of(found: (&DocumentRow, &Document), ledger: &Ledger, users: &Users) -> Self {
         let settings = serde_json::from_str(&found.1.text).unwrap_or_default();
-        Self { definition: DefinitionView::of(found), settings }
+        let lacks = uses::lacks_of_settings(ledger, found.1);
+        let definition = DefinitionView { used_by: users.of(&found.0.id), lacks, ..DefinitionView::of(found) };
+        Self { definition, settings }
     }
+}
+
+/// Finds the users of all secrets, connections and channels.
+pub(crate) async fn users(api: &Api) -> Result<Users, Problem> {
+    let backend = api.backend.clone();
+    let uses = api.uses.clone();
+    read::in_turn(api, move || uses.users(&*backend)).await
+}
+
+/// Returns all connections or all channels.
+async fn all_settings(api: &Api, kind: DocumentKind) -> Result<Vec<SettingsView>, Problem> {
+    let users = users(api).await?;
+    let ledger = api.backend.ledger();
+    Ok(ledger.documents(kind).map(|found| SettingsView::of(found, &ledger, &users)).collect())
 }
 
 /// `GET` for a connection or a channel.
 pub(crate) async fn show(api: &Api, request: &Request, kind: DocumentKind) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let (ledger, id) = (api.backend.ledger(), kind.named(&request.object));
+    let users = users(api).await?;
+
+    let ledger = api.backend.ledger();
+    let id = kind.named(&request.object);
     let not_found = || freshness.not_found(Problem::new(ProblemKind::NotFound, missing(&ledger, &id)));
-    let view = SettingsView::of(ledger.document(&id).ok_or_else(not_found)?);
+    let view = SettingsView::of(ledger.document(&id).ok_or_else(not_found)?, &ledger, &users);
     Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
 }
 

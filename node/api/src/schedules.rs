@@ -4,6 +4,7 @@ pub(crate) mod edit;
 pub(crate) mod view;
 
 use crate::commit::{commit, commit_and_wait, wait_until_applied};
+use crate::definitions::uses;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -52,7 +53,9 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
             let (row, log) = ledger.schedule(name).filter(|(row, _)| {
                 row.schedule.kind() == DefinitionKind::Schedule && caller.may_use_job(&row.schedule.job)
             })?;
-            let is_listed = !only_troubled || ledger.schedule_status(row, log).needs_attention();
+            let status =
+                || uses::status_with(ledger.schedule_status(row, log), &uses::lacks_of(&ledger, &row.schedule));
+            let is_listed = !only_troubled || status().needs_attention();
             is_listed.then(|| Snapshot::of(&ledger, name, RUNS_SHOWN))?
         };
         let later = names.iter().filter(|name| name.as_str() > after.as_str());

@@ -53,6 +53,7 @@ async fn find_current(api: &Api, request: &Request) -> Result<ScheduleRow, Probl
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (backend, caller) = (api.backend.clone(), request.caller.clone());
+    let uses = api.uses.clone();
     let page = move || {
         let is_listed =
             |schedule: &Schedule| schedule.kind() == DefinitionKind::Workflow && caller.may_use_job(&schedule.job);
@@ -62,7 +63,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
             .filter(|(row, _)| is_listed(&row.schedule))
             .map(|(_, log)| log.name.clone())
             .collect();
-        let workflows = names.iter().filter_map(|name| Some(WorkflowView::read(&*backend, name)?.without_steps()));
+        let workflows =
+            names.iter().filter_map(|name| Some(WorkflowView::read(&*backend, &uses, name)?.without_steps()));
         Response::json(&WorkflowPage { workflows: workflows.collect() })
     };
     Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
@@ -172,7 +174,7 @@ pub(crate) async fn pause(api: &Api, request: &Request, on: bool) -> HandlerResu
 
 /// If this node has not applied a change yet, the response has only the name.
 fn result(api: &Api, name: &ScheduleName, status: StatusCode, checked: Option<ValidWorkflow>) -> HandlerResult {
-    match WorkflowView::read(&*api.backend, name) {
+    match WorkflowView::read(&*api.backend, &api.uses, name) {
         Some(view) => Response::json_with_status(status, &view.with_warnings(checked.map(|checked| checked.warnings))),
         None => Response::json_with_status(status, &serde_json::json!({ "workflow": name.as_str() })),
     }

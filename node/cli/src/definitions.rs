@@ -9,6 +9,31 @@ use relais_client::{Client, Request};
 use relais_protocol::document::{DocumentKind, check_name};
 use serde_json::{Map, Value, json};
 
+/// So many users are named in a row of a table.
+const USERS_IN_TABLE: usize = 2;
+
+/// Names the first users of a definition, if it has any.
+fn users_of(definition: &Definition, most: usize) -> Option<String> {
+    let users = &definition.used_by;
+    let mut named: Vec<String> = users.iter().take(most).map(|user| format!("{} {}", user.kind, user.name)).collect();
+    if users.len() > most {
+        named.push(format!("{} more", users.len() - most));
+    }
+    (!named.is_empty()).then(|| named.join(", "))
+}
+
+/// Says what an object lacks, if anything.
+pub(crate) fn lacking(lacks: &[String]) -> Option<String> {
+    (!lacks.is_empty()).then(|| format!("it lacks {}", lacks.join(", ")))
+}
+
+/// Warns of a connection or a channel whose secret is deleted.
+pub(crate) fn warn_of_lacks(definition: &Definition) {
+    if let Some(why) = lacking(&definition.lacks) {
+        tell!("relais: warning: {}: {why}; use `relais secrets set`", definition.name);
+    }
+}
+
 /// Parses the name of a secret, a connection or a channel.
 pub(crate) fn name(text: &str) -> Result<String, String> {
     check_name(text).map(|()| text.to_owned()).map_err(str::to_owned)
@@ -48,8 +73,11 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
         }
         Format::Table => {}
     }
-    let mut table = Table::new(printer, &["NAME", "VERSION", "QUEUES", "NODES", "CHANGED", "LAST USED", "BY JOB"]);
+    let mut table =
+        Table::new(printer, &["NAME", "VERSION", "QUEUES", "NODES", "CHANGED", "LAST USED", "BY JOB", "USED BY"]);
     for row in rows {
+        let users = users_of(&row, USERS_IN_TABLE);
+        warn_of_lacks(&row);
         let nodes: Vec<String> = row.nodes.iter().map(|(key, value)| format!("{key}={value}")).collect();
         table.row([
             row.name,
@@ -59,6 +87,7 @@ pub(crate) async fn list(printer: Printer, client: &Client, kind: DocumentKind) 
             relative_time(Some(&row.updated_at), response.date),
             relative_time(row.last_used_at.as_deref(), response.date),
             or_dash(row.last_used_by),
+            or_dash(users),
         ]);
     }
     table.print()
@@ -72,7 +101,12 @@ pub(crate) async fn show(printer: Printer, client: &Client, kind: DocumentKind, 
         Format::Quiet => printer.line(name),
         Format::Table => {
             let mut table = Table::key_values(printer);
-            for (field, value) in response.json::<Map<String, Value>>()? {
+            let definition: Definition = response.json()?;
+            let mut fields: Map<String, Value> = response.json()?;
+            fields.insert("used_by".to_owned(), users_of(&definition, usize::MAX).into());
+            fields.insert("lacks".to_owned(), definition.lacks.join(", ").into());
+
+            for (field, value) in fields {
                 if ![Value::Null, json!([]), json!({})].contains(&value) {
                     table.field(&field, value.as_str().unwrap_or(&value.to_string()));
                 }
@@ -98,15 +132,21 @@ pub(crate) async fn set(
     }
 }
 
-/// Deletes definitions.
+/// Deletes definitions, and names the users that are left without them.
 pub(crate) async fn delete(
     printer: Printer,
     client: &Client,
     kind: DocumentKind,
     names: &[String],
 ) -> Result<(), Failure> {
+    let plural = format!("{}s", kind.as_str());
+    let stored: Vec<Definition> = client.send(&Request::get(format!("/v1/{plural}"))).await?.rows(&plural)?;
+
     for name in names {
-        client.send(&Request::delete(format!("/v1/{}s/{name}", kind.as_str()))).await?;
+        client.send(&Request::delete(format!("/v1/{plural}/{name}"))).await?;
+        if let Some(users) = stored.iter().find(|one| one.name == *name).and_then(|one| users_of(one, usize::MAX)) {
+            tell!("relais: warning: {name} is still used by {users}; change that, or use `relais {plural} set {name}`");
+        }
         match printer.format {
             Format::Json | Format::Jsonl => {}
             Format::Quiet => printer.line(name)?,

@@ -112,6 +112,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("name", &workflow.name);
     table.field("description", workflow.description.as_deref().unwrap_or_default());
     table.field("status", &workflow.status);
+    table.field("lacks", &workflow.lacks.join(", "));
     table.field("version", &workflow.version);
     table.field("project", workflow.project.as_deref().unwrap_or_default());
     table.field("times", &workflow.times);

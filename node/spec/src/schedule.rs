@@ -22,7 +22,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them. They are ignored.
-pub const READ_ONLY: [&str; 12] = [
+pub const READ_ONLY: [&str; 13] = [
     "name",
     "description",
     "warnings",
@@ -31,6 +31,7 @@ pub const READ_ONLY: [&str; 12] = [
     "last",
     "counts",
     "status",
+    "lacks",
     "runs",
     "last_success_at",
     "consecutive_failures",

@@ -18,7 +18,7 @@ use std::ops::RangeInclusive;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them. They are ignored.
-pub const READ_ONLY: [&str; 7] = ["name", "status", "healthy", "instances", "channels", "project", "warnings"];
+pub const READ_ONLY: [&str; 8] = ["name", "status", "lacks", "healthy", "instances", "channels", "project", "warnings"];
 const HOUR_MS: u64 = 3_600_000;
 
 /// A program that is kept running. `null` is the same as an omitted field. The other fields of a response are ignored.

@@ -1,6 +1,6 @@
 //! Compares the document of one object with what is stored, and makes the record that changes it.
 
-use crate::definitions::{self, channels};
+use crate::definitions;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::route::Permission;
@@ -298,17 +298,6 @@ impl<'a> Planner<'a> {
         for (kind, of) in DOCUMENTS {
             for (row, _) in ledger.documents(of).filter(|(row, _)| is_pruned(kind, &row.id.name, row.fields.project()))
             {
-                // The objects of this project are checked with their documents, or are deleted, too.
-                let stays = |is_queue: bool, name: &str, project: Option<&String>| {
-                    project != self.project.as_ref()
-                        && !is_named(if is_queue { Kind::Queue } else { Kind::Schedule }, name)
-                };
-                if let Some(user) = channels::user_of(&ledger, &row.id.name, stays).filter(|_| kind == Kind::Channel) {
-                    return Err(Problem::new(
-                        ProblemKind::Conflict,
-                        format!("the {} can't be pruned: {user} sends its alerts there", row.id),
-                    ));
-                }
                 let change = DocumentChange {
                     id: row.id.clone(),
                     version: row.version + 1,

@@ -1,14 +1,12 @@
 //! `/v1/channels`: sets, lists, tests and deletes the places where alerts go.
 
-use super::{Change, RawSettings, SettingsView, missing};
+use super::{Change, RawSettings, SettingsView, missing, uses};
 use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
-use relais_core::ledger::Ledger;
 use relais_protocol::alert::{Alert, AlertEvent, AlertMessage, Cause, Subject};
-use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::DocumentKind;
 use relais_spec::channel::Channel;
 use relais_spec::json::{self, EmptyBody};
@@ -38,7 +36,7 @@ pub(crate) struct ChannelTest {
 /// `GET /v1/channels`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let channels = api.backend.ledger().documents(DocumentKind::Channel).map(SettingsView::of).collect();
+    let channels = super::all_settings(api, DocumentKind::Channel).await?;
     Ok(Response::json(&ChannelPage { channels })?.with_staleness(freshness.stale_ms))
 }
 
@@ -63,37 +61,13 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
 /// `DELETE /v1/channels/{name}`. A channel that a rule names stays: its alerts would reach nobody.
 pub(crate) async fn delete(api: &Api, name: &str) -> HandlerResult {
     read::refresh(api, false).await;
-    let user = user_of(&api.backend.ledger(), name, |_, _, _| true);
-    if let Some(user) = user {
-        return Err(Problem::new(ProblemKind::Conflict, format!("{user} sends its alerts there; change that first")));
+    let id = DocumentKind::Channel.named(name);
+    let users = super::users(api).await?.of(&id);
+    if !users.is_empty() {
+        let detail = format!("the {id} gets the alerts of {}; change that first", uses::in_words(&users));
+        return Err(Problem::new(ProblemKind::Conflict, detail));
     }
-    super::delete(api, DocumentKind::Channel.named(name)).await
-}
-
-/// Names what sends its alerts to a channel. `counts` gets whether that is a queue, its name and its project.
-pub(crate) fn user_of(
-    ledger: &Ledger,
-    channel: &str,
-    counts: impl Fn(bool, &str, Option<&String>) -> bool,
-) -> Option<String> {
-    let has = |names: &[String]| names.iter().any(|name| name == channel);
-    let names = |rule: Option<&AlertRule>| rule.and_then(|rule| rule.to.as_deref()).is_some_and(has);
-    if has(&ledger.settings().alert_to) {
-        return Some("the cluster, with its setting `alert_to`,".to_owned());
-    }
-    if let Some(row) = ledger
-        .queue_rows()
-        .find(|row| names(row.config.fields.alert()) && counts(true, row.name.as_str(), row.config.fields.project()))
-    {
-        return Some(format!("the queue `{}`", row.name));
-    }
-    let mut schedules = ledger
-        .schedules()
-        .map(|(row, _)| &row.schedule)
-        .filter(|one| counts(false, one.name.as_str(), one.fields.project()));
-    let found = schedules
-        .find(|one| names(one.fields.alert()) || one.job.with_follow_up().any(|job| names(job.fields.alert())));
-    found.map(|one| format!("the {} `{}`", one.kind(), one.name))
+    super::delete(api, id).await
 }
 
 /// `POST /v1/channels/{name}:test`. The message takes the way of every alert, so the test also finds a dispatcher that can't

@@ -20,7 +20,7 @@ pub(crate) struct ConnectionPage {
 /// `GET /v1/connections`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let connections = api.backend.ledger().documents(DocumentKind::Connection).map(SettingsView::of).collect();
+    let connections = super::all_settings(api, DocumentKind::Connection).await?;
     Ok(Response::json(&ConnectionPage { connections })?.with_staleness(freshness.stale_ms))
 }
 

@@ -45,7 +45,12 @@ pub(crate) struct KeyRotation {
 /// `GET /v1/secrets`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    let secrets = api.backend.ledger().documents(DocumentKind::Secret).map(DefinitionView::of).collect();
+    let users = super::users(api).await?;
+
+    let mut secrets = Vec::new();
+    for (row, secret) in api.backend.ledger().documents(DocumentKind::Secret) {
+        secrets.push(DefinitionView { used_by: users.of(&row.id), ..DefinitionView::of((row, secret)) });
+    }
     Ok(Response::json(&SecretPage { secrets })?.with_staleness(freshness.stale_ms))
 }
 

@@ -1,8 +1,9 @@
 //! The metrics of schedules, services and alerts. At most a thousand schedules have rows of their own, first those that need attention.
 
 use crate::Api;
+use crate::definitions::uses;
 use crate::exposition::Page;
-use relais_core::ledger::{Ledger, ScheduleStatus};
+use relais_core::ledger::ScheduleStatus;
 use relais_protocol::run::Health;
 use relais_protocol::schedule::ScheduleName;
 
@@ -15,17 +16,24 @@ struct Row {
     duration_ms: Option<u64>,
 }
 
-fn row(ledger: &Ledger, name: ScheduleName) -> Option<Row> {
+fn row(api: &Api, name: ScheduleName) -> Option<Row> {
+    let lacks = api.uses.lacks(&*api.backend, &name);
+    let ledger = api.backend.ledger();
     let (row, log) = ledger.schedule(&name).filter(|(row, _)| row.schedule.definition().has_runs())?;
     let mut ends = log.firings.iter().rev().filter_map(|firing| firing.fields.ended());
     let duration_ms = ends.find_map(|end| Some(end.finished_at.since(end.started_at?)));
-    Some(Row { status: ledger.schedule_status(row, log), health: log.health(), duration_ms, name })
+    Some(Row {
+        status: uses::status_with(ledger.schedule_status(row, log), &lacks),
+        health: log.health(),
+        duration_ms,
+        name,
+    })
 }
 
 pub(super) fn add(api: &Api, page: &mut Page) {
     let names: Vec<ScheduleName> = api.backend.ledger().schedules().map(|(_, log)| log.name.clone()).collect();
     // One by one, because the node can't apply journal entries while the ledger is held.
-    let mut rows: Vec<Row> = names.into_iter().filter_map(|name| row(&api.backend.ledger(), name)).collect();
+    let mut rows: Vec<Row> = names.into_iter().filter_map(|name| row(api, name)).collect();
     page.gauges("relais_schedules", "Schedules by status.", |add| {
         for status in ScheduleStatus::ALL {
             add(&[("status", status.as_str())], rows.iter().filter(|row| row.status == status).count() as f64);

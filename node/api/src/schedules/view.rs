@@ -1,5 +1,6 @@
 //! Schedules in responses: the settings with all defaults, so that they can be sent back, the next times, and the last runs.
 
+use crate::definitions::uses;
 use crate::http::problem::FieldError;
 use crate::jobs::view::{JobTemplateView, non_empty};
 use crate::schema::{self, Duration, Id, Time};
@@ -54,6 +55,7 @@ pub(crate) struct Snapshot {
     row: ScheduleRow,
     log: FiringLog,
     status: ScheduleStatus,
+    lacks: Vec<String>,
     channels: Vec<String>,
     /// The states of the newest runs, newest first.
     states: Vec<Option<StateName>>,
@@ -65,7 +67,20 @@ impl Snapshot {
         let (row, log) = ledger.schedule(name)?;
         let states = log.firings.iter().rev().take(firings).map(|firing| ledger.state_of_run(firing)).collect();
         let channels = ledger.channels_for(row.schedule.fields.alert(), &row.schedule.job);
-        Some(Self { status: ledger.schedule_status(row, log), row: row.clone(), log: log.clone(), channels, states })
+        let lacks = uses::lacks_of(ledger, &row.schedule);
+        Some(Self {
+            status: ledger.schedule_status(row, log),
+            lacks,
+            row: row.clone(),
+            log: log.clone(),
+            channels,
+            states,
+        })
+    }
+
+    /// Sets what a workflow lacks, which its stored schedule does not show.
+    pub(crate) fn with_lacks(self, lacks: Vec<String>) -> Self {
+        Self { lacks, ..self }
     }
 
     pub(crate) fn schedule(&self) -> &Schedule {
@@ -150,6 +165,9 @@ pub(crate) struct ScheduleView<'a> {
     pub(crate) paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
     pub(crate) status: &'static str,
+    /// The secrets, connections and channels that it names but can't use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lacks: Vec<String>,
     pub(crate) last_success_at: Option<Time>,
     pub(crate) consecutive_failures: u32,
     created_at: Time,
@@ -223,7 +241,7 @@ impl<'a> ScheduleView<'a> {
     }
 
     pub(crate) fn of(snapshot: &'a Snapshot, now: UnixMs) -> Self {
-        let Snapshot { row, log, status, channels, .. } = snapshot;
+        let Snapshot { row, log, status, lacks, channels, .. } = snapshot;
         let (schedule, counts, health) = (&row.schedule, log.counts, log.health());
         let times = Timetable::of(schedule);
         let (description, mut warnings) = match &times {
@@ -262,7 +280,8 @@ impl<'a> ScheduleView<'a> {
             alert,
             channels,
             paused: row.paused,
-            status: status.as_str(),
+            status: uses::status_with(*status, lacks).as_str(),
+            lacks: lacks.clone(),
             last_success_at: health.succeeded_at.map(Time),
             consecutive_failures: health.failures,
             created_at: Time(row.created_at),

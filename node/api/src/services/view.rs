@@ -1,5 +1,6 @@
 //! Services in responses.
 
+use crate::definitions::uses;
 use crate::jobs::view::JobTemplateView;
 use crate::schema::{self, Duration, Id, Time};
 use relais_core::ledger::{InstanceState, Ledger};
@@ -20,6 +21,9 @@ pub(crate) struct ServiceView {
     pub(super) name: String,
     #[schema(value_type = schema::ServiceStatus)]
     pub(super) status: &'static str,
+    /// The secrets, connections and channels that it names but can't use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) lacks: Vec<String>,
     /// The number of healthy instances.
     pub(super) healthy: usize,
     pub(super) instances: Vec<InstanceView>,
@@ -123,6 +127,7 @@ impl ServiceView {
         Some(Self {
             name: name.to_owned(),
             status: status.as_str(),
+            lacks: uses::lacks_of(ledger, schedule),
             healthy,
             instances: ledger.instances(name).into_iter().filter_map(view).collect(),
             channels: ledger.channels_for(schedule.fields.alert(), &schedule.job),

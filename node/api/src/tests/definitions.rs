@@ -1,4 +1,4 @@
-//! Who may use a secret or a connection after it was set again.
+//! Who may use a secret or a connection after it was set again, and who does use it.
 
 use super::audit::with;
 use super::harness::TestServer;
@@ -23,4 +23,69 @@ async fn queues_and_nodes_that_are_left_out_stay() {
             assert_eq!(json!({"queues": set["queues"], "nodes": set["nodes"]}), expected, "{path} {given}: {set}");
         }
     }
+}
+
+async fn put(server: &TestServer, path: &str, body: Value) {
+    let answer = server.send_json("PUT", &format!("/v1/{path}"), &body).await;
+    assert!(answer.status < 300, "{path}: {}", answer.text);
+}
+
+#[actix_web::test]
+async fn a_secret_names_its_users_and_they_say_when_they_lack_it() {
+    let server = TestServer::current(0);
+    let key = json!({"secret": "key"});
+    let copy = json!({"from": {"connection": "far", "path": "a/"}, "to": {"connection": "far", "path": "b/"}});
+    let notified = json!({"kind": "noop", "payload": {}, "notify": {"webhook": {"url": key}}});
+    let users = [
+        ("channels/chat", json!({"type": "slack", "url": key})),
+        ("connections/far", json!({"type": "s3", "bucket": "far", "access_key_id": "id", "secret_access_key": key})),
+        ("schedules/tell", json!({"cron": "@daily", "job": notified})),
+        ("services/web", json!({"command": ["true"], "env": {"KEY": key}})),
+        ("workflows/copies", json!({"steps": {"a": {"copy": copy}}})),
+        ("workflows/hooked", json!({"on": {"webhook": {"secret": key}}, "steps": {"a": {"run": "true"}}})),
+        ("workflows/shared", json!({"defaults": {"env": {"KEY": key}}, "steps": {"a": {"run": "true"}}})),
+    ];
+    put(&server, "secrets/key", json!({"value": "hush"})).await;
+    for (path, body) in &users {
+        put(&server, path, body.clone()).await;
+    }
+    let listed = server.get("/v1/secrets").await.json();
+    assert_eq!(listed["secrets"][0]["used_by"].as_array().unwrap().len(), users.len(), "{listed}");
+
+    assert_eq!(server.delete("/v1/secrets/key").await.status, 204);
+    let troubled = server.get("/v1/schedules?needs_attention=true").await.json();
+    assert_eq!(troubled["schedules"][0]["status"], "incomplete");
+    assert!(server.get("/metrics").await.text.contains(r#"schedule="copies",status="incomplete""#));
+    let mut answers = Vec::new();
+    for (path, _) in &users {
+        let shown = server.get(&format!("/v1/{path}")).await.json();
+        assert_eq!(shown["lacks"], json!(["the secret `key`"]), "{path}");
+        answers.push((path, shown));
+    }
+
+    put(&server, "secrets/key", json!({"value": "hush", "queues": ["other"]})).await;
+    assert!(server.get("/v1/workflows/shared").await.text.contains("access to the secret `key`"));
+    put(&server, "secrets/key", json!({"value": "hush", "queues": []})).await;
+    assert_eq!(server.get("/v1/workflows/shared").await.json()["status"], "new");
+    for (path, shown) in answers {
+        put(&server, path, shown).await;
+    }
+}
+
+#[actix_web::test]
+async fn pruning_names_the_users_outside_of_the_project() {
+    let server = TestServer::current(0);
+    let inbox = json!({"connection": "inbox", "type": "file", "path": "/srv"});
+    server.send_json("POST", "/v1/apply", &json!({"project": "p", "documents": [inbox]})).await;
+    let on = json!({"files": {"connection": "inbox", "path": "new/"}});
+    let watcher = json!({"params": {"file": {"type": "string"}}, "on": on, "steps": {"a": {"run": "true"}}});
+    put(&server, "workflows/watcher", watcher).await;
+
+    let prune = |strict: bool| json!({"project": "p", "prune": true, "strict": strict, "documents": [{"queue": "q"}]});
+    let refused = server.send_json("POST", "/v1/apply", &prune(true)).await.problem(400);
+    assert!(refused.to_string().contains("the workflow `watcher`"), "{refused}");
+    assert_eq!(server.get("/v1/connections/inbox").await.status, 200);
+
+    assert_eq!(server.send_json("POST", "/v1/apply", &prune(false)).await.json()["warnings"][0]["pointer"], "/prune");
+    assert_eq!(server.get("/v1/workflows/watcher").await.json()["lacks"], json!(["the connection `inbox`"]));
 }

@@ -1,6 +1,7 @@
 //! Workflows in responses: the definition, so that it can be sent back, and how its runs fare.
 
 use crate::backend::Backend;
+use crate::definitions::uses::Uses;
 use crate::jobs::members;
 use crate::schedules::view::{RunView, ScheduleView};
 use crate::schema::{self, Id, Time};
@@ -12,13 +13,14 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 13] = [
+const READ_ONLY: [&str; 14] = [
     "name",
     "version",
     "project",
     "times",
     "paused",
     "status",
+    "lacks",
     "last_success_at",
     "consecutive_failures",
     "channels",
@@ -60,6 +62,9 @@ pub(crate) struct WorkflowView {
     paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
     status: &'static str,
+    /// The secrets, connections and channels that it names but can't use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lacks: Vec<String>,
     last_success_at: Option<Time>,
     consecutive_failures: u32,
     /// The channels that hear of its trouble.
@@ -82,8 +87,9 @@ struct FailedScan {
 }
 
 impl WorkflowView {
-    pub(super) fn read(backend: &dyn Backend, name: &ScheduleName) -> Option<Self> {
+    pub(super) fn read(backend: &dyn Backend, uses: &Uses, name: &ScheduleName) -> Option<Self> {
         let (snapshot, text) = super::snapshot(&backend.ledger(), name)?;
+        let snapshot = snapshot.with_lacks(uses.lacks(backend, name));
         let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
@@ -102,6 +108,7 @@ impl WorkflowView {
             times: view.description,
             paused: view.paused,
             status: view.status,
+            lacks: view.lacks,
             last_success_at: view.last_success_at,
             consecutive_failures: view.consecutive_failures,
             channels: view.channels.to_vec(),

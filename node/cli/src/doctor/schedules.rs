@@ -1,8 +1,9 @@
-//! Finds schedules, workflows and services whose work is not done.
+//! Finds schedules, workflows and services whose work is not done, and connections and channels that lack a secret.
 
+use crate::definitions::lacking;
 use crate::doctor::Finding;
 use crate::schedules::trouble;
-use relais_client::types::{Schedule, Service};
+use relais_client::types::{Definition, Schedule, Service};
 use relais_client::{Client, Request};
 use serde::de::DeserializeOwned;
 
@@ -15,6 +16,8 @@ pub(super) async fn check(client: &Client) -> Vec<Finding> {
         read(client, "/v1/schedules?needs_attention=true", "schedules").await.map(schedules),
         read(client, "/v1/workflows", "workflows").await.map(workflows),
         read(client, "/v1/services", "services").await.map(services),
+        read(client, "/v1/connections", "connections").await.map(|all| definitions("connection", &all)),
+        read(client, "/v1/channels", "channels").await.map(|all| definitions("channel", &all)),
     ];
     found.into_iter().flat_map(|findings| findings.unwrap_or_else(|skipped| vec![skipped])).collect()
 }
@@ -29,7 +32,11 @@ fn schedules(schedules: Vec<Schedule>) -> Vec<Finding> {
     let warning = |schedule: &Schedule| {
         let unheard = if schedule.channels.is_empty() { ", and no channel hears of it" } else { "" };
         let (name, why) = (&schedule.name, trouble(schedule)?);
-        Some(Finding::warning(format!("schedule {name}"), why + unheard, format!("see `relais schedules show {name}`")))
+        Some(Finding::warning(
+            format!("schedule {name}"),
+            why + unheard,
+            next_step(&schedule.lacks, &format!("schedules show {name}")),
+        ))
     };
     let more = schedules.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
     let more =
@@ -40,7 +47,11 @@ fn schedules(schedules: Vec<Schedule>) -> Vec<Finding> {
 fn services(services: Vec<Service>) -> Vec<Finding> {
     let warning = |service: Service| {
         let (name, why) = (&service.name, crate::services::trouble(&service)?);
-        Some(Finding::warning(format!("service {name}"), why, format!("see `relais services logs {name}`")))
+        Some(Finding::warning(
+            format!("service {name}"),
+            why,
+            next_step(&service.lacks, &format!("services logs {name}")),
+        ))
     };
     services.into_iter().filter_map(warning).take(NAMED_MAX).collect()
 }
@@ -49,7 +60,27 @@ fn services(services: Vec<Service>) -> Vec<Finding> {
 fn workflows(workflows: Vec<Schedule>) -> Vec<Finding> {
     let warning = |workflow: Schedule| {
         let (name, why) = (&workflow.name, trouble(&workflow)?);
-        Some(Finding::warning(format!("workflow {name}"), why, format!("see `relais runs --workflow {name}`")))
+        Some(Finding::warning(
+            format!("workflow {name}"),
+            why,
+            next_step(&workflow.lacks, &format!("runs --workflow {name}")),
+        ))
     };
     workflows.into_iter().filter_map(warning).take(NAMED_MAX).collect()
+}
+
+fn definitions(kind: &str, all: &[Definition]) -> Vec<Finding> {
+    let warning = |one: &Definition| {
+        Some(Finding::warning(format!("{kind} {}", one.name), lacking(&one.lacks)?, "use `relais secrets set`"))
+    };
+    all.iter().filter_map(warning).take(NAMED_MAX).collect()
+}
+
+/// `command` shows the trouble of an object that lacks nothing.
+fn next_step(lacks: &[String], command: &str) -> String {
+    if lacks.is_empty() {
+        format!("see `relais {command}`")
+    } else {
+        "set what it lacks with `relais secrets set`, `connections set` or `channels set`".to_owned()
+    }
 }

@@ -1,16 +1,16 @@
 //! `relais apply` and `relais diff`: make the cluster match the files of a project, or say where it does not.
 
-use super::documents::{self, Document, Documents, PROJECT_FILE};
+use super::changes;
+use super::documents::{self, Document, Documents, PROJECT_FILE, Project};
+use super::sent::Lookalike;
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::output::Format;
-use relais_client::Request;
+use crate::output::humanize::plural;
 use relais_client::types::{Applied, AppliedObject};
-use serde_json::{Value, json};
+use relais_client::{Request, Response};
+use serde_json::json;
 use std::path::PathBuf;
-
-/// A difference shows so many characters of a value.
-const VALUE_CHARS_MAX: usize = 200;
 
 /// Create or change workflows, schedules, queues, connections and channels from YAML files
 #[derive(clap::Args)]
@@ -19,7 +19,8 @@ It checks everything first, and then changes all or nothing.
 
 Examples:
   relais apply orders.yaml
-  relais apply . --prune --dry-run")]
+  relais apply . --prune --dry-run
+  relais apply . --strict")]
 pub(crate) struct Apply {
     #[command(flatten)]
     files: Files,
@@ -47,6 +48,9 @@ struct Files {
     /// Also delete the objects of this project that have no document any more
     #[arg(long)]
     prune: bool,
+    /// Fail on any warning, and then change nothing
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -74,37 +78,67 @@ fn place<'a>(all: &'a [Document], pointer: &str) -> Option<(&'a Document, String
     Some((all.get(number.parse::<usize>().ok()?)?, pointer.to_owned()))
 }
 
+fn print_warnings(all: &[Document], applied: &Applied) {
+    for warning in &applied.warnings {
+        let detail = format!("warning: {}", warning.detail);
+        match place(all, &warning.pointer) {
+            Some((document, pointer)) => tell!("{}", document.message(&pointer, &detail)),
+            None => tell!("relais: {detail}"),
+        }
+    }
+}
+
 impl Files {
+    async fn post(&self, documents: &Documents, dry_run: bool) -> Result<Response, Failure> {
+        let project = json!(documents.project.as_ref().map(|project| &project.name));
+        let list = documents.all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
+        // The server catches a warning that has come up since the dry run.
+        let strict = if self.strict && !dry_run { r#""strict":true,"# } else { "" };
+        let body = format!(r#"{{"project":{project},"prune":{},{strict}"documents":[{list}]}}"#, self.prune);
+
+        let request = Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body);
+        let response = self.options.client()?.send(&request).await;
+        response.map_err(|error| documents::refused(error, |pointer| place(&documents.all, pointer)))
+    }
+
+    /// Refuses what a dry run has planned if it prunes an object that still has a document, or breaks `--strict`.
+    fn check_plan(&self, documents: &Documents, plan: &Applied) -> Result<(), Failure> {
+        for Lookalike { path, kind, name } in &documents.lookalikes {
+            if plan.objects.iter().any(|one| one.action == "delete" && one.kind == *kind && one.name == *name) {
+                return Err(Failure::Usage(format!(
+                    "--prune would delete the {kind} `{name}`, although {} still has it; nothing was changed",
+                    path.display()
+                )));
+            }
+        }
+
+        let warnings = documents.warnings + plan.warnings.len();
+        if self.strict && warnings > 0 {
+            print_warnings(&documents.all, plan);
+            let count = plural(warnings, "warning");
+            return Err(Failure::Usage(format!("{count}, and --strict allows none; nothing was changed")));
+        }
+        Ok(())
+    }
+
     /// Returns whether anything differs.
     async fn send(&self, dry_run: bool, shows_unchanged: bool) -> Result<bool, Failure> {
-        let (printer, Documents { project, all }) = (self.options.printer(), Documents::read(&self.path)?);
-        if self.prune && !project.as_ref().is_some_and(|(_, is_whole)| *is_whole) {
+        let documents = Documents::read(&self.path)?;
+        if self.prune && !documents.project.as_ref().is_some_and(Project::is_whole) {
             return Err(Failure::Usage(format!(
                 "--prune needs the whole project: give the folder that has {PROJECT_FILE}, with `project: NAME`"
             )));
         }
-        let list = all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
-        let body = format!(
-            r#"{{"project":{},"prune":{},"documents":[{list}]}}"#,
-            json!(project.map(|(name, _)| name)),
-            self.prune
-        );
-        let request = Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body);
-        let response = self
-            .options
-            .client()?
-            .send(&request)
-            .await
-            .map_err(|error| documents::refused(error, |pointer| place(&all, pointer)))?;
-        let applied: Applied = response.json()?;
-        for warning in &applied.warnings {
-            let detail = format!("warning: {}", warning.detail);
-            tell!(
-                "{}",
-                place(&all, &warning.pointer)
-                    .map_or(detail.clone(), |(document, pointer)| document.message(&pointer, &detail))
-            );
+        if self.strict || self.prune && !documents.lookalikes.is_empty() {
+            let plan: Applied = self.post(&documents, true).await?.json()?;
+            self.check_plan(&documents, &plan)?;
         }
+
+        let response = self.post(&documents, dry_run).await?;
+        let applied: Applied = response.json()?;
+        print_warnings(&documents.all, &applied);
+
+        let printer = self.options.printer();
         let is_changed = |object: &&AppliedObject| object.action != "unchanged";
         let mut shown = applied
             .objects
@@ -129,14 +163,9 @@ fn lines(object: &AppliedObject, dry_run: bool) -> Vec<String> {
         (action, false) => format!("{action}d"),
     };
     let mut lines = vec![format!("{} {} {what}", object.kind, object.name)];
-    let shown = |value: &Value| match value.to_string() {
-        _ if value.is_null() => "nothing".to_owned(),
-        long if long.chars().count() > VALUE_CHARS_MAX => long.chars().take(VALUE_CHARS_MAX).chain(['…']).collect(),
-        short => short,
-    };
     for difference in &object.differences {
         let field = difference.pointer.trim_start_matches('/').replace('/', ".").replace("~1", "/");
-        lines.push(format!("  {field}: {} -> {}", shown(&difference.before), shown(&difference.after)));
+        lines.extend(changes::describe(&field, &difference.before, &difference.after));
     }
     if object.action == "update" && object.differences.is_empty() {
         lines.push(

@@ -1,12 +1,13 @@
 //! Reads the YAML documents of a file or a folder, with the files that they name.
 
-use super::positions;
+use super::ignored::Ignored;
+use super::sent::{Lookalike, Role, Sent};
+use super::{numbers, positions};
 use crate::failure::{Failure, one_line};
 use crate::submit::files::JobFiles;
 use crate::submit::input::tree::Node;
-use crate::submit::input::yaml;
+use crate::submit::input::{pitfalls, yaml};
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
@@ -74,9 +75,25 @@ struct File {
 
 /// The documents of a path.
 pub(crate) struct Documents {
-    /// The project that they belong to, and whether they are all of its documents.
-    pub(crate) project: Option<(String, bool)>,
+    pub(super) project: Option<Project>,
     pub(crate) all: Vec<Document>,
+    pub(super) lookalikes: Vec<Lookalike>,
+    /// The number of warnings that were printed.
+    pub(super) warnings: usize,
+}
+
+/// The project that a path belongs to.
+pub(super) struct Project {
+    pub(super) name: String,
+    /// That path, from the folder of the project.
+    part: PathBuf,
+    ignored: Ignored,
+}
+
+impl Project {
+    pub(super) fn is_whole(&self) -> bool {
+        self.part.as_os_str().is_empty()
+    }
 }
 
 impl Document {
@@ -121,48 +138,76 @@ impl File {
 }
 
 impl Documents {
-    /// Reads a file, or all YAML files in a folder and below it.
+    /// Reads a file, or all YAML files in a folder and below it. Prints the warnings about them.
     ///
     /// # Errors
     /// If one of them can't be read, or there is no document.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        let project = project_of(path)?;
+        let is_ignored = |found: &Path| {
+            let below = found.strip_prefix(path).unwrap_or(found);
+            project.as_ref().is_some_and(|project| project.ignored.has(&project.part.join(below)))
+        };
         let mut paths = Vec::new();
+        let mut warnings = Vec::new();
         if path.is_dir() {
-            find_files(path, &mut paths)?
+            find_files(path, &is_ignored, &mut paths, &mut warnings)?;
         } else {
-            paths.push(path.to_owned())
+            paths.push(path.to_owned());
         }
-        let mut sent = BTreeSet::new();
+
+        let mut sent = Sent::default();
         let read: Vec<_> = paths.iter().map(|path| read_file(path, &mut sent)).collect();
         let mut all = Vec::new();
-        for (path, documents) in paths.iter().zip(read) {
-            // A YAML file that travels with a step is the data of that step.
-            if paths.len() == 1 || !sent.iter().any(|named| path.starts_with(named)) {
-                all.extend(documents?);
+        let mut lookalikes = Vec::new();
+        for (path, content) in paths.iter().zip(read) {
+            match sent.role_of(path) {
+                Role::Data(found) if paths.len() > 1 => lookalikes.extend(found),
+                _ => {
+                    let (documents, of_file) = content?;
+                    all.extend(documents);
+                    warnings.extend(of_file);
+                }
             }
         }
+
+        for Lookalike { path, kind, name } in &lookalikes {
+            warnings.push(format!(
+                "{}: warning: the {kind} `{name}` is not applied, because `files` sends this file as data; move the file, \
+                 or list it under `ignore` in {PROJECT_FILE}",
+                path.display()
+            ));
+        }
+        warnings.iter().for_each(|warning| tell!("{}", one_line(warning)));
+
         if all.is_empty() {
             return Err(Failure::Usage(format!("{} has no YAML document; nothing was changed", path.display())));
         }
-        Ok(Self { project: project_of(path)?, all })
+        Ok(Self { project, all, lookalikes, warnings: warnings.len() })
     }
 }
 
 /// Adds the YAML files of a folder. Hidden folders and those of other projects are left out.
-fn find_files(folder: &Path, found: &mut Vec<PathBuf>) -> Result<(), Failure> {
+fn find_files(
+    folder: &Path,
+    is_ignored: &dyn Fn(&Path) -> bool,
+    found: &mut Vec<PathBuf>,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
     let entries =
         fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>());
     let mut entries = entries.map_err(|error| Failure::Usage(format!("can't read {}: {error}", folder.display())))?;
     entries.sort();
     for path in entries {
         let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-        if name.starts_with('.') || name == PROJECT_FILE || path.join(PROJECT_FILE).exists() {
+        if name.starts_with('.') || name == PROJECT_FILE || path.join(PROJECT_FILE).exists() || is_ignored(&path) {
             continue;
         }
         if path.is_dir() && path.is_symlink() {
-            tell!("relais: warning: {} is a link to a folder, so its documents are not read", path.display());
+            let detail = "is a link to a folder, so its documents are not read; list it under `ignore` if it has none";
+            warnings.push(format!("relais: warning: {} {detail}", path.display()));
         } else if path.is_dir() {
-            find_files(&path, found)?;
+            find_files(&path, is_ignored, found, warnings)?;
         } else if name.ends_with(".yaml") || name.ends_with(".yml") {
             found.push(path);
         }
@@ -171,31 +216,55 @@ fn find_files(folder: &Path, found: &mut Vec<PathBuf>) -> Result<(), Failure> {
 }
 
 /// Finds the project file in the folder of a path, or above it.
-fn project_of(path: &Path) -> Result<Option<(String, bool)>, Failure> {
+fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
     let whole = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let Some(root) = whole.ancestors().find(|folder| folder.join(PROJECT_FILE).is_file()) else { return Ok(None) };
     let (file, nodes) = File::read(&root.join(PROJECT_FILE))?;
-    match nodes.iter().map(|node| &**node).collect::<Vec<_>>()[..] {
-        [Node::Map(entries)] if entries.len() == 1 && entries[0].0 == "project" => {
-            Ok(Some((entries[0].1.as_text().to_owned(), root == whole)))
+    let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(0, pointer, why));
+    let usage = "must have `project: NAME`, and may have `ignore: [PATTERN, …]`";
+    let [settings] = &nodes[..] else { return Err(wrong("", usage)) };
+    let Node::Map(entries) = &**settings else { return Err(wrong("", usage)) };
+    let name = settings.get("project").ok_or_else(|| wrong("", usage))?.as_text().to_owned();
+
+    let mut ignored = Ignored::default();
+    for (key, value) in entries {
+        match (key.as_str(), &**value) {
+            ("project", _) => {}
+            ("ignore", Node::List(patterns)) => {
+                for (at, pattern) in patterns.iter().enumerate() {
+                    ignored.add(pattern.as_text()).map_err(|why| wrong(&format!("/ignore/{at}"), &why))?;
+                }
+            }
+            _ => return Err(wrong(&format!("/{key}"), &format!("this file {usage}"))),
         }
-        _ => Err(Failure::Usage(file.message(0, "", "must have only one line: `project: NAME`"))),
     }
+    Ok(Some(Project { name, part: whole.strip_prefix(root).unwrap_or(&whole).to_owned(), ignored }))
 }
 
-fn read_file(path: &Path, sent: &mut BTreeSet<PathBuf>) -> Result<Vec<Document>, Failure> {
+/// Returns the documents of a file, and the warnings about them.
+fn read_file(path: &Path, sent: &mut Sent) -> Result<(Vec<Document>, Vec<String>), Failure> {
     let (file, nodes) = File::read(path)?;
-    let document = |(number, node): (usize, &Rc<Node>)| {
+    let mut warnings = Vec::new();
+    for (line, detail) in pitfalls::find(&file.text) {
+        warnings.push(format!("{}:{line}: warning: {detail}", path.display()));
+    }
+
+    let mut documents = Vec::new();
+    for (number, node) in nodes.iter().enumerate() {
+        let node = numbers::with_items_as_written(node);
+        for (pointer, detail) in numbers::warnings(&node) {
+            warnings.push(file.message(number, &pointer, &format!("warning: {detail}")));
+        }
+
         let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(number, pointer, why));
         let mut read = |pointer: &str, item: &Node| {
-            let local = path.parent().unwrap_or(Path::new("")).join(item.as_text());
-            sent.insert(local.clone());
+            let local = sent.add(path, item.as_text());
             files_of(&local, item.as_text()).map_err(|why| wrong(pointer, &why))
         };
-        let json = to_json(&*with_files(node, &mut Vec::new(), &mut read)?).map_err(|why| wrong("", &why))?;
-        Ok(Document { json, file: file.clone(), number })
-    };
-    nodes.iter().enumerate().map(document).collect()
+        let json = to_json(&*with_files(&node, &mut Vec::new(), &mut read)?).map_err(|why| wrong("", &why))?;
+        documents.push(Document { json, file: file.clone(), number });
+    }
+    Ok((documents, warnings))
 }
 
 /// Returns the JSON text of a document.
@@ -280,6 +349,13 @@ pub(crate) fn refused<'a>(
         return error.into();
     };
     messages.iter().for_each(|message| tell!("{message}"));
+    if problem
+        .errors
+        .iter()
+        .any(|wrong| wrong.pointer.starts_with("/documents/") && wrong.pointer.matches('/').count() == 2)
+    {
+        tell!("relais: if a file is not meant for Relais, list it under `ignore` in {PROJECT_FILE}");
+    }
     let count = messages.len() as u64 + problem.omitted_errors.unwrap_or(0);
     Failure::Usage(format!("{count} mistake{}; nothing was changed", if count == 1 { "" } else { "s" }))
 }

@@ -2,14 +2,18 @@
 //!
 //! What cron takes from its machine is written out: the time zone, the user, the home folder, the umask and the node.
 
+mod names;
+mod passwords;
+
 use super::crontab::{self, Entry};
 use super::writer;
 use crate::args::ClientOptions;
 use crate::failure::{Failure, one_line};
 use crate::submit::input::yaml;
+use names::Names;
 use nix::unistd::{User, getuid};
 use relais_client::Request;
-use relais_client::types::Node;
+use relais_client::types::{Node, Schedule};
 use relais_host::config::NodeName;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -19,9 +23,8 @@ use std::path::{Path, PathBuf};
 const SYSTEM_FILE: &str = "/etc/crontab";
 /// Cron gets variables from these files through PAM.
 const SYSTEM_VARIABLES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
-/// The words of a command that say nothing about it.
-const PLAIN_WORDS: [&str; 12] =
-    ["cd", "test", "sh", "bash", "python", "python3", "env", "nice", "exec", "flock", "timeout", "command"];
+const PASSWORD_ADVICE: &str = "store it with `relais secrets set NAME`, pass it in `env` as `{secret: NAME}`, and remove it \
+    from the output before you share that";
 
 /// Print the work of another scheduler as YAML for `relais apply`; it changes nothing
 #[derive(clap::Args)]
@@ -60,7 +63,8 @@ impl Import {
         let (origin, bytes) = crontab.read()?;
         let text =
             relais_protocol::text::decode(&bytes).map_err(|error| Failure::Usage(format!("{origin}: {error}")))?;
-        let machine = ThisMachine { node: crontab.node().await, origin: &origin };
+        let (node, schedules) = futures::join!(crontab.node(), crontab.schedules());
+        let machine = ThisMachine { node, schedules: schedules.unwrap_or_default(), origin: &origin };
         let documents = convert(&text, crontab.system, &machine);
         let documents = documents.map_err(|(line, why)| Failure::Usage(format!("{origin}:{line}: {why}")))?;
         if documents.is_empty() {
@@ -80,11 +84,16 @@ pub trait Machine {
     fn user(&self, name: Option<&str>) -> Option<(String, String)>;
     /// Returns the variables that all commands get.
     fn variables(&self) -> Vec<(String, String)>;
+    /// Returns the schedules that its cluster already has.
+    fn schedules(&self) -> &[Schedule] {
+        &[]
+    }
     /// Tells the person at this machine about a line.
     fn warn(&self, line: usize, what: &str);
 }
 
 struct ThisMachine<'a> {
+    schedules: Vec<Schedule>,
     node: String,
     /// The name of the crontab.
     origin: &'a str,
@@ -111,6 +120,10 @@ impl Machine for ThisMachine<'_> {
         lines.filter_map(crontab::variable).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
+    fn schedules(&self) -> &[Schedule] {
+        &self.schedules
+    }
+
     fn warn(&self, line: usize, what: &str) {
         tell!("{}:{line}: warning: {what}", self.origin);
     }
@@ -122,11 +135,16 @@ impl Machine for ThisMachine<'_> {
 /// The number of a wrong line, and what is wrong.
 pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Vec<String>, (usize, String)> {
     let lines: Vec<&str> = text.lines().collect();
-    let mut names = BTreeMap::new();
+    let mut names = Names::new(machine.node(), machine.schedules());
+    let mut lines_done = 0;
     let mut documents = Vec::new();
 
-    for entry in crontab::read(text, has_users)? {
-        let mut document = comment(lines[entry.line - 1]);
+    let entries = crontab::read(text, has_users)?;
+    warn_of_passwords(&lines, machine);
+    for entry in entries {
+        let mut document = comments_in(&lines[lines_done..entry.line]) + &comment(lines[entry.line - 1]);
+        lines_done = entry.line;
+
         let mut warn = |what: &str| {
             machine.warn(entry.line, what);
             document += &comment(what);
@@ -145,13 +163,39 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
         }
 
         let wrong = |why: String| (entry.line, why);
-        let name = json!(name_for(&entry.command, machine.node(), &mut names));
         let zone = json!(time_zone(&entry, machine));
         let job = job(&entry, machine).map_err(wrong)?;
+        let name = json!(names.add(&entry, &job["payload"]));
         let json = format!(r#"{{"schedule":{name},"cron":{},"time_zone":{zone},"job":{job}}}"#, json!(cron));
         documents.push(document + &writer::write(&yaml::read(&json).map_err(wrong)?[0]));
     }
+
+    if let Some(last) = documents.last_mut() {
+        *last += &comments_in(&lines[lines_done..]);
+    }
+    for (line, what) in names.warnings() {
+        machine.warn(line, &what);
+    }
     Ok(documents)
+}
+
+/// The warnings don't repeat the password, since they may end up in a log.
+fn warn_of_passwords(lines: &[&str], machine: &impl Machine) {
+    for (number, line) in (1..).zip(lines) {
+        if passwords::is_in_line(line) {
+            machine.warn(number, &format!("this line seems to have a password; {PASSWORD_ADVICE}"));
+        }
+    }
+    for (name, value) in machine.variables() {
+        if passwords::is_in_setting(&name, &value) {
+            machine.warn(1, &format!("this machine's variable {name} seems to have a password; {PASSWORD_ADVICE}"));
+        }
+    }
+}
+
+/// Returns the comments among some lines of a crontab, as YAML comments.
+fn comments_in(lines: &[&str]) -> String {
+    lines.iter().filter_map(|line| line.trim_start().strip_prefix('#')).map(comment).collect()
 }
 
 /// Returns a line with a YAML comment. A comment has no escapes, so it loses the characters that YAML forbids.
@@ -183,6 +227,11 @@ impl Crontab {
         Ok((origin, bytes))
     }
 
+    /// The import also works without a cluster.
+    async fn schedules(&self) -> Option<Vec<Schedule>> {
+        self.options.client().ok()?.send(&Request::get("/v1/schedules")).await.ok()?.rows("schedules").ok()
+    }
+
     /// Returns the node that the cluster has on this machine. Without an answer, that is the name which a new one would get.
     async fn node(&self) -> String {
         let own = async {
@@ -203,34 +252,6 @@ fn time_zone(entry: &Entry, machine: &impl Machine) -> String {
         machine.warn(entry.line, "the time zone of this machine has no name, so this line gets UTC");
         "UTC".to_owned()
     })
-}
-
-/// Returns a new name after the node and the program, so that the crontabs of several machines don't replace each other.
-/// `taken` has each name with the last number that was put behind it.
-fn name_for(command: &str, node: &str, taken: &mut BTreeMap<String, usize>) -> String {
-    let mut words = command
-        .split([' ', '\t', ';', '&', '|', '('])
-        .filter(|word| !word.is_empty() && !word.contains('=') && !word.starts_with('-'));
-    let mut program = String::new();
-    while program.is_empty()
-        && let Some(word) = words.next()
-    {
-        let name = word.rsplit('/').next().unwrap_or_default().split('.').next().unwrap_or_default().to_lowercase();
-        match name.as_str() {
-            "cd" => drop(words.next()),
-            plain if PLAIN_WORDS.contains(&plain) => {}
-            _ => program = name.chars().filter(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).take(28).collect(),
-        }
-    }
-    let base = format!("{node:.28}.{}", if program.is_empty() { "cron" } else { &program });
-    let mut name = base.clone();
-    while taken.contains_key(&name) {
-        let number = taken.entry(base.clone()).or_default();
-        *number += 1;
-        name = format!("{base}-{number}");
-    }
-    taken.insert(name.clone(), 1);
-    name
 }
 
 fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, String> {

@@ -43,10 +43,20 @@ fn schema() -> Value {
         schema
     };
     let mut root = json!({"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "A document for relais apply", "anyOf": KINDS.map(document)});
+    if let Some(kinds) = root["anyOf"].as_array_mut() {
+        kinds.push(project_file());
+    }
     let mut used = Map::new();
     link(&mut root, &known, &mut used);
     root["$defs"] = used.into();
     root
+}
+
+fn project_file() -> Value {
+    json!({"type": "object", "required": ["project"], "additionalProperties": false, "properties": {
+        "project": {"type": "string", "description": "In relais.yaml: the name of the project."},
+        "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and folders without documents."},
+    }})
 }
 
 /// Points all references to `$defs`, and adds the schemas that they name to `used`.

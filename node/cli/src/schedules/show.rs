@@ -1,5 +1,6 @@
 //! `relais schedules ls` and `relais schedules show`.
 
+use crate::definitions::lacking;
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, joined_or, relative_time};
 use crate::output::table::Table;
@@ -28,6 +29,9 @@ pub(super) async fn one(printer: Printer, client: &Client, name: &str) -> Result
 
 /// Says why a schedule needs attention, if it does.
 pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
+    if !schedule.paused && !schedule.lacks.is_empty() {
+        return lacking(&schedule.lacks);
+    }
     Some(match schedule.status.as_str() {
         "failing" if schedule.consecutive_failures > 1 => {
             format!("its last {} runs have failed", schedule.consecutive_failures)
@@ -120,6 +124,9 @@ fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing], now: O
         "status",
         &trouble(schedule).map_or_else(|| schedule.status.clone(), |why| format!("{}: {why}", schedule.status)),
     );
+    if schedule.paused {
+        table.field("lacks", &schedule.lacks.join(", "));
+    }
     table.field("last success", &relative_time(schedule.last_success_at.as_deref(), now));
     table.field("cron", &format!("{} ({})", times(schedule), schedule.time_zone));
     table.field("times", &schedule.description);

@@ -1,5 +1,6 @@
 //! Prints services and their instances.
 
+use crate::definitions::lacking;
 use crate::failure::{Failure, one_line};
 use crate::output::humanize::{joined_or, relative_time};
 use crate::output::table::Table;
@@ -10,6 +11,9 @@ use serde_json::Value;
 
 /// Says what is wrong with a service, if anything is.
 pub(crate) fn trouble(service: &Service) -> Option<String> {
+    if service.status != "stopped" && !service.lacks.is_empty() {
+        return lacking(&service.lacks);
+    }
     let of_failure = service.instances.iter().filter(|one| one.failures >= 2).find_map(|one| one.error.as_ref());
     let why = of_failure.or_else(|| service.instances.iter().find_map(|one| one.reason.as_ref()));
     ["failing", "down", "degraded"].contains(&service.status.as_str()).then(|| match why {
@@ -65,6 +69,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
             other => table.field(field, &other.to_string()),
         }
     }
+    table.field("lacks", &service.lacks.join(", "));
     table.field("alerts go to", &joined_or(&service.channels, "nobody"));
     for one in &service.instances {
         let mut text = one.state.clone();

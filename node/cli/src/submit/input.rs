@@ -4,6 +4,7 @@
 //! fields of each job are checked by the server.
 
 mod comments;
+pub(crate) mod pitfalls;
 mod toml;
 pub(crate) mod tree;
 pub(crate) mod yaml;
@@ -50,7 +51,15 @@ impl Input {
         let text = relais_protocol::text::decode(&bytes)
             .map_err(|error| Failure::Usage(format!("{name}: {error}; nothing was submitted")))?;
         let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-        Self::parse(&text, extension).map_err(|reason| Failure::Usage(format!("{name}: {reason}")))
+        let input = Self::parse(&text, extension).map_err(|reason| Failure::Usage(format!("{name}: {reason}")))?;
+
+        // The first test spares a long JSON file another pass.
+        if !text.starts_with(['{', '[']) && Format::of(&text, extension) == Format::Yaml {
+            for (line, detail) in pitfalls::find(&text) {
+                tell!("{name}:{line}: warning: {detail}");
+            }
+        }
+        Ok(input)
     }
 
     /// Returns all jobs.

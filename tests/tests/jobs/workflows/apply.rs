@@ -71,3 +71,47 @@ fn the_schema_refers_only_to_its_own_parts() {
         assert!(schema.pointer(&format!("/{reference}")).is_some(), "{reference}");
     }
 }
+
+#[test]
+fn sending_a_folder_loses_no_document() {
+    let cluster = one_node();
+    let project = write(&cluster, "p/relais.yaml", "project: p\nignore: [charts/]\n").replace("/relais.yaml", "");
+    let sends =
+        |path: &str| write(&cluster, "p/w.yaml", format!("workflow: w\nsteps: {{a: {{run: ls, files: [{path}]}}}}"));
+    write(&cluster, "p/charts/web.yaml", "service: {{ name");
+    write(&cluster, "p/more/data.yaml", "colour: red");
+    write(&cluster, "p/more/queue.yaml", "queue: etl\nconcurrency: 2");
+    sends("./");
+    assert_eq!(relais(&cluster, 0, &["apply", &project, "--strict"]).matches("created").count(), 2);
+
+    sends("more");
+    assert!(relais(&cluster, 2, &["apply", &project, "--prune"]).contains("would delete the queue `etl`"));
+    assert!(relais(&cluster, 0, &["apply", &project]).contains("`etl` is not applied"));
+
+    sends("../p");
+    write(&cluster, "p/more/queue.yaml", "queue: etl\nconcurrency: [");
+    assert!(relais(&cluster, 2, &["apply", &project, "--prune"]).contains("invalid YAML"));
+}
+
+#[test]
+fn strict_changes_nothing_after_a_warning_of_either_side() {
+    let cluster = one_node();
+    for step in ["{run: ls, timeout: 5ms}", "{run: ls, metadata: {version: 1.20}}"] {
+        let file = write(&cluster, "w.yaml", format!("workflow: w\nsteps: {{a: {step}}}"));
+        let said = relais(&cluster, 2, &["apply", &file, "--strict"]);
+        assert!(said.contains("w.yaml:2:") && said.contains("1 warning"), "{said}");
+        assert_eq!(get(&cluster, "workflows")["workflows"], json!([]));
+    }
+}
+
+#[test]
+fn the_commands_name_the_users_of_a_deleted_secret() {
+    let cluster = one_node();
+    send(&cluster, "PUT", "secrets/key", &json!({"value": "hush"}));
+    send(&cluster, "PUT", "workflows/w", &json!({"steps": {"a": {"run": "cat", "stdin": {"secret": "key"}}}}));
+    assert!(relais(&cluster, 0, &["secrets", "rm", "key"]).contains("used by workflow w"));
+    assert!(relais(&cluster, 0, &["workflows", "show", "w"]).contains("the secret `key`"));
+
+    let findings = cluster.nodes[0].relais(&["doctor", "-o", "json"]).stdout;
+    assert!(String::from_utf8_lossy(&findings).contains("it lacks the secret `key`"));
+}

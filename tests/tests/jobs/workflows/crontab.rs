@@ -89,3 +89,26 @@ fn each_command_gets_the_same_arguments_input_folder_and_variables() {
         assert_eq!(seen, under_cron[&number], "command {number}");
     }
 }
+
+#[test]
+fn a_second_import_neither_replaces_nor_doubles_a_job() {
+    let cluster = one_node();
+    let import = |text: &str| {
+        let output = cluster.nodes[0].relais(&["import", "crontab", &write(&cluster, "tab", text), "--node", "web"]);
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"))
+    };
+    let apply = |yaml: &str| relais(&cluster, 0, &["apply", &write(&cluster, "cron.yaml", yaml)]);
+
+    let [north, warned] = import("# Ask Ada\nSITE=north\nAPI_TOKEN=hush\n0 0 29 2 * echo $SITE\n# The end\n");
+    let [south, _] = import("SITE=south\n0 0 29 2 * echo $SITE\n");
+    assert!(north.starts_with("# Ask Ada\n") && north.ends_with("# The end\n"), "{north}");
+    assert!(warned.contains("tab:3: warning") && !warned.contains("hush"), "{warned}");
+    assert!(apply(&north).contains("created") && apply(&south).contains("created"));
+    assert_eq!(import("SITE=south\n0 0 29 2 * echo $SITE\n")[0], south);
+    assert!(import("SITE=south\n5 0 29 2 * echo $SITE\n")[1].contains("both would run"));
+
+    let [dated, _] = import("0 0 29 2 * date\n");
+    let name = dated.lines().find_map(|line| line.strip_prefix("schedule: ")).expect("a name");
+    apply(&dated.replace(name, "web.date"));
+    assert!(apply(&import("0 0 29 2 * date\n")[0]).contains("web.date unchanged"));
+}

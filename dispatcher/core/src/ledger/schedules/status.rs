@@ -22,6 +22,8 @@ pub enum ScheduleStatus {
     Waiting,
     /// Its last run was cancelled.
     Cancelled,
+    /// It lacks a secret, a connection or a channel. The API finds that out, because the ledger does not read workflows.
+    Incomplete,
     /// Its last run has succeeded.
     Ok,
     /// No run is known to have ended.
@@ -30,7 +32,7 @@ pub enum ScheduleStatus {
 
 impl ScheduleStatus {
     /// All values.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Paused,
         Self::Failing,
         Self::Late,
@@ -38,6 +40,7 @@ impl ScheduleStatus {
         Self::Missed,
         Self::Waiting,
         Self::Cancelled,
+        Self::Incomplete,
         Self::Ok,
         Self::New,
     ];
@@ -53,6 +56,7 @@ impl ScheduleStatus {
             Self::Missed => "missed",
             Self::Waiting => "waiting",
             Self::Cancelled => "cancelled",
+            Self::Incomplete => "incomplete",
             Self::Ok => "ok",
             Self::New => "new",
         }

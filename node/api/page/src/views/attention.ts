@@ -36,12 +36,12 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
     const item = ofQueue(row);
     if (item !== null) items.push(item);
   }
-  const ofTrouble = (word: string, kind: string, name: string, href: string): Item => (
-    { word, tone: ["failing", "late", "down"].includes(word) ? "bad" : "warn", text: `${kind} ${name}`, href, link: `Show the ${kind}` }
+  const ofTrouble = (word: string, kind: string, name: string, href: string, lacks?: string[]): Item => (
+    { word, tone: ["failing", "late", "down", "incomplete"].includes(word) ? "bad" : "warn", text: `${kind} ${name}${lacks ? ` lacks ${lacks.join(", ")}` : ""}`, href, link: `Show the ${kind}` }
   );
-  for (const { name, status } of schedules) items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name })));
-  for (const { name, status } of workflows) items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name)));
-  for (const { name, status } of services) items.push(ofTrouble(status, "service", name, hrefOf("services")));
+  for (const { name, status, lacks } of schedules) items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name }), lacks));
+  for (const { name, status, lacks } of workflows) items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name), lacks));
+  for (const { name, status, lacks } of services) items.push(ofTrouble(status, "service", name, hrefOf("services"), lacks));
   const rank: Record<Tone, number> = { bad: 0, warn: 1, busy: 2, calm: 3, ok: 4 };
   return items.sort((a, b) => rank[a.tone] - rank[b.tone]);
 }

@@ -6,6 +6,7 @@ import type { GroupSubmitted, Job, Schedule } from "../api/types";
 import { count, plural } from "../format";
 import { useResource } from "../live/resource";
 import { confirmed, done, showNotice } from "../parts/dialogs";
+import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
 import { swap, where } from "../router";
 import { Details } from "./schedules/details";
@@ -86,7 +87,7 @@ function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; o
           <small>{row.description}</small>
         </th>
         <td class="schedule-status">
-          <Badge word={row.status} tone={STATUS_TONE[row.status]} />
+          <Badge word={row.status} tone={STATUS_TONE[row.status]} /><Lacks of={row} />
           {row.consecutive_failures > 1 && <small>{count(row.consecutive_failures)} in a row</small>}
           {row.warnings !== undefined && <small class="schedule-warning">has a warning</small>}
         </td>

@@ -4,6 +4,7 @@ import { requestJson } from "../api/client";
 import type { Instance, Service, ServicePage } from "../api/types";
 import { useResource } from "../live/resource";
 import { confirmed } from "../parts/dialogs";
+import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading, Prose, type Tone } from "../parts/widgets";
 import { hrefOfJob } from "../router";
 
@@ -20,6 +21,7 @@ const EFFECTS = {
 };
 
 export function isTroubled(row: Service): boolean {
+  if (row.lacks !== undefined && row.status !== "stopped") return true;
   return TONES[row.status] === "bad" || TONES[row.status] === "warn";
 }
 
@@ -49,7 +51,7 @@ export function Services() {
             {rows.map((row) => (
               <tr key={row.name} id={`service-${row.name}`}>
                 <th scope="row">{row.name}<small>{row.command.join(" ").slice(0, 80)}</small></th>
-                <td class="schedule-status"><Badge word={row.status} tone={TONES[row.status]} /></td>
+                <td class="schedule-status"><Badge word={row.status} tone={TONES[row.status]} /><Lacks of={row} /></td>
                 <td><div>{row.instances.map((one) => <InstanceLine key={one.job} one={one} />)}</div></td>
                 <td class="acts">{row.status === "stopped" ? button(row.name, "Start") : <>{button(row.name, "Restart")}{button(row.name, "Stop")}</>}</td>
               </tr>

@@ -2,6 +2,7 @@
 
 import type { WorkflowPage } from "../api/types";
 import { useResource } from "../live/resource";
+import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
 import { hrefOfWorkflow } from "../router";
 import { needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
@@ -25,7 +26,7 @@ export function Workflows() {
             {rows.map((row) => (
               <tr key={row.name}>
                 <th scope="row"><a href={hrefOfWorkflow(row.name)}>{row.name}</a><small>{row.description ?? row.times}</small></th>
-                <td class="schedule-status"><Badge word={row.status} tone={STATUS_TONE[row.status]} /></td>
+                <td class="schedule-status"><Badge word={row.status} tone={STATUS_TONE[row.status]} /><Lacks of={row} /></td>
                 <td class="schedule-runs"><Strip row={row} href={hrefOfWorkflow(row.name)} /></td>
                 <td class="when"><Ago at={row.last_success_at} tick={POLL_MS} /></td>
                 <td class="when"><Ago at={row.next[0]} tick={POLL_MS} /></td>

@@ -80,7 +80,12 @@ impl Reader {
                 if is_plain && text == MERGE_KEY && self.set_merge_key() {
                     return Ok(());
                 }
-                let (bytes, text) = (VALUE_BYTES + text.len(), text.into_owned());
+
+                // YAML would drop the `!` of `run: ! grep …`, and so turn a check into its opposite.
+                let is_negated = style == ScalarStyle::Plain && tag.is_some_and(|tag| tag.suffix == "!");
+                let text = if is_negated && self.is_at_script() { format!("! {text}") } else { text.into_owned() };
+
+                let bytes = VALUE_BYTES + text.len();
                 let node = if is_plain { Node::Plain { json: json(&text), written: text } } else { Node::Text(text) };
                 self.complete(anchor, Value { node: Rc::new(node), depth: 0, bytes })
             }
@@ -175,6 +180,11 @@ impl Reader {
         Ok(())
     }
 
+    fn is_at_script(&self) -> bool {
+        let around = self.open.last().map(|open| &open.content);
+        matches!(around, Some(Content::Map { key: Some(Key::Name(name)), .. }) if name == "run")
+    }
+
     /// Returns false if no key can be here.
     fn set_merge_key(&mut self) -> bool {
         match self.open.last_mut().map(|open| &mut open.content) {
@@ -225,7 +235,7 @@ fn is_plain(style: ScalarStyle, tag: Option<&Tag>) -> Result<bool, String> {
 
 fn unknown_tag(tag: &Tag) -> String {
     let name = if tag.is_yaml_core_schema() { format!("!!{}", tag.suffix) } else { tag.to_string() };
-    format!("the tag `{name}` has no meaning in a job; write the value itself")
+    format!("the tag `{name}` has no meaning in a job; write the value itself, in quotes if it begins with `!`")
 }
 
 /// Returns the JSON value of an unquoted scalar. What looks different as a JSON number stays text, such as `0123`.

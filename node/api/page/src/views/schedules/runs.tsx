@@ -6,7 +6,7 @@ import { type Tone, toneOf } from "../../parts/widgets";
 import { hrefOf, hrefOfJob } from "../../router";
 
 export const STATUS_TONE: Record<ScheduleStatus, Tone> = {
-  failing: "bad", late: "bad", skipping: "warn", missed: "warn", waiting: "warn", cancelled: "warn", ok: "ok", new: "calm", paused: "calm",
+  failing: "bad", late: "bad", skipping: "warn", missed: "warn", waiting: "warn", cancelled: "warn", incomplete: "bad", ok: "ok", new: "calm", paused: "calm",
 };
 const WITHOUT_JOB: Record<string, Tone> = { skipped: "warn", missed: "warn", refused: "bad" };
 /** The places in a strip, and the measures of each, in pixels. */

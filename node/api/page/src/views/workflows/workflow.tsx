@@ -6,6 +6,7 @@ import type { RunPage, Workflow, WorkflowRun } from "../../api/types";
 import { moment } from "../../format";
 import { useResource } from "../../live/resource";
 import { done } from "../../parts/dialogs";
+import { Lacks } from "../../parts/lacks";
 import { Badge, Empty, ErrorMessage, Loading, Panel, Prose, toneOf } from "../../parts/widgets";
 import { hrefOfJob, hrefOfWorkflowRun } from "../../router";
 import { STATUS_TONE } from "../schedules/runs";
@@ -39,7 +40,7 @@ export function WorkflowView({ name }: { name: string }) {
           <p class="job-title">{name}</p>
           <p class="muted">{workflow.description}</p>
         </div>
-        <p class="job-state"><Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} /><span class="muted">Runs {workflow.times}; version {workflow.version}</span></p>
+        <p class="job-state"><Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} /><Lacks of={workflow} /><span class="muted">Runs {workflow.times}; version {workflow.version}</span></p>
         <div class="buttons"><button type="button" onClick={() => void toggle()}>{workflow.paused ? "Resume" : "Pause"}</button></div>
       </div>
       {workflow.failed_scan && <p class="note" role="alert">New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed: <Prose text={workflow.failed_scan.error} /></p>}

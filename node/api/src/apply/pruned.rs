@@ -1,0 +1,47 @@
+//! Finds who still uses the connections and channels that an `apply` prunes.
+
+use super::objects::{DOCUMENTS, Kind, Object};
+use crate::definitions::{self, uses};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Caller;
+use crate::{Api, queue_access};
+use relais_protocol::document::DocumentKind;
+use relais_spec::Warning;
+use std::collections::BTreeSet;
+
+/// Follows the rules of `DELETE`: a channel in use stays, and a connection in use goes.
+pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) -> Result<Vec<Warning>, Problem> {
+    let deleted = |(kind, of): (Kind, DocumentKind)| {
+        let gone = objects.iter().filter(move |object| object.kind == kind && object.after.is_none());
+        gone.map(move |object| of.named(&object.name))
+    };
+    let pruned: Vec<_> = DOCUMENTS.into_iter().flat_map(deleted).collect();
+    if pruned.is_empty() {
+        return Ok(Vec::new());
+    }
+    if caller.is_limited() {
+        return Err(queue_access::refused(caller));
+    }
+
+    let users = definitions::users(api).await?;
+    // The objects of this request were checked with their documents, or are deleted, too.
+    let planned: BTreeSet<_> = objects.iter().map(|object| (object.kind.as_str(), object.name.as_str())).collect();
+
+    let mut warnings = Vec::new();
+    for id in pruned {
+        let mut left = users.of(&id);
+        left.retain(|user| !planned.contains(&(user.kind.as_str(), user.name.as_str())));
+        if left.is_empty() {
+            continue;
+        }
+
+        let left = uses::in_words(&left);
+        if id.kind == DocumentKind::Channel {
+            let detail = format!("the {id} can't be pruned: it gets the alerts of {left}; change that first");
+            return Err(Problem::new(ProblemKind::Conflict, detail));
+        }
+        let detail = format!("pruning the {id} breaks {left}; put its document back, or change what uses it");
+        warnings.push(Warning::new("/prune", detail));
+    }
+    Ok(warnings)
+}

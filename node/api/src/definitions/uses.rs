@@ -1,0 +1,232 @@
+//! Knows who uses a secret, a connection or a channel, and what a user lacks. Single jobs don't count as users.
+
+use crate::backend::Backend;
+use parking_lot::Mutex;
+use relais_copy_spec::Payload;
+use relais_core::ledger::{Ledger, ScheduleStatus};
+use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::document::{Document, DocumentId, DocumentKind};
+use relais_protocol::file::FileHash;
+use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
+use relais_protocol::secret::references;
+use relais_protocol::spec::{COPY, JobSpec, QueueName};
+use relais_workflow::{Workflow, check_scan, sample_job};
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// A message names so many users.
+const NAMED_MAX: usize = 20;
+
+/// Something that names a secret, a connection or a channel.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[schema(as = DefinitionUser)]
+pub(crate) struct User {
+    /// `schedule`, `workflow`, `service`, `queue`, `connection`, `channel` or `setting`.
+    pub(crate) kind: String,
+    pub(crate) name: String,
+}
+
+/// The users of everything that has some.
+#[derive(Default)]
+pub(crate) struct Users(BTreeMap<DocumentId, BTreeSet<User>>);
+
+impl Users {
+    pub(crate) fn of(&self, id: &DocumentId) -> Vec<User> {
+        self.0.get(id).into_iter().flatten().cloned().collect()
+    }
+
+    fn add(&mut self, kind: &str, name: &str, used: impl IntoIterator<Item = DocumentId>) {
+        for id in used {
+            self.0.entry(id).or_default().insert(User { kind: kind.to_owned(), name: name.to_owned() });
+        }
+    }
+}
+
+/// Names users in a message.
+pub(crate) fn in_words(users: &[User]) -> String {
+    let named: Vec<_> = users.iter().take(NAMED_MAX).map(|user| format!("the {} `{}`", user.kind, user.name)).collect();
+    match users.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+/// What some work names, each with the queue of the job that needs it.
+#[derive(Clone, Default)]
+struct Needs(BTreeSet<(DocumentId, QueueName)>);
+
+impl Needs {
+    /// Leaves out the steps and the starts of a workflow.
+    fn of(schedule: &Schedule) -> Self {
+        let mut needs = Self::default();
+        needs.add(&schedule.job.queue, channels_of(schedule.fields.alert()));
+        needs.add_job(&schedule.job);
+        needs
+    }
+
+    fn of_workflow(schedule: &Schedule, workflow: &Workflow) -> Self {
+        let mut needs = Self::of(schedule);
+        for job in workflow.steps.iter().filter_map(|step| sample_job(step).ok()) {
+            needs.add_job(&job.spec);
+        }
+        needs.add(&schedule.job.queue, workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret)));
+
+        if let Some(watch) = schedule.definition().watch() {
+            // A scan that can't be read never runs, so it uses nothing.
+            let _ = check_scan(watch, |scan| {
+                needs.add_job(scan);
+                Ok(())
+            });
+        }
+        needs
+    }
+
+    fn add(&mut self, queue: &QueueName, ids: impl IntoIterator<Item = DocumentId>) {
+        self.0.extend(ids.into_iter().map(|id| (id, queue.clone())));
+    }
+
+    fn add_job(&mut self, first: &JobSpec) {
+        for job in first.with_follow_up() {
+            let in_payload = references(&job.kind, &job.payload);
+            self.add(&job.queue, in_payload.iter().map(|one| DocumentKind::Secret.named(&one.reference.secret)));
+            self.add(&job.queue, channels_of(job.fields.alert()));
+
+            if let Some(webhook) = &job.options().notify {
+                let names = webhook.fields.secret_name().into_iter().chain(webhook.fields.url_secret());
+                self.add(&job.queue, names.map(|name| DocumentKind::Secret.named(name)));
+            }
+            if job.kind == COPY
+                && let Ok(payload) = Payload::parse(&job.payload)
+            {
+                self.add(
+                    &job.queue,
+                    payload.connections().into_iter().map(|name| DocumentKind::Connection.named(name)),
+                );
+            }
+        }
+    }
+
+    fn with_secrets_of_connections(mut self, ledger: &Ledger) -> Self {
+        let connections: Vec<_> =
+            self.0.iter().filter(|(id, _)| id.kind == DocumentKind::Connection).cloned().collect();
+        for (id, queue) in connections {
+            if let Some((_, connection)) = ledger.document(&id) {
+                self.add(&queue, secrets_of(connection));
+            }
+        }
+        self
+    }
+
+    fn lacks(self, ledger: &Ledger) -> Vec<String> {
+        let mut lacks = Vec::new();
+        for (id, queue) in self.with_secrets_of_connections(ledger).0 {
+            match ledger.document(&id) {
+                None => lacks.push(format!("the {id}")),
+                Some((_, stored)) if stored.check_queue(&id, &queue).is_err() => {
+                    lacks.push(format!("access to the {id} from the queue `{queue}`"));
+                }
+                Some(_) => {}
+            }
+        }
+        lacks.dedup();
+        lacks
+    }
+}
+
+fn channels_of(rule: Option<&AlertRule>) -> Vec<DocumentId> {
+    let names = rule.and_then(|rule| rule.to.as_deref()).unwrap_or_default();
+    names.iter().map(|name| DocumentKind::Channel.named(name)).collect()
+}
+
+/// Returns the secrets in the settings of a connection or a channel.
+fn secrets_of(document: &Document) -> BTreeSet<DocumentId> {
+    let settings: serde_json::Map<String, Value> = serde_json::from_str(&document.text).unwrap_or_default();
+    let nested = settings.values().filter_map(Value::as_object).flat_map(|map| map.values());
+    let names = settings.values().chain(nested).filter_map(|value| value["secret"].as_str());
+    names.map(|name| DocumentKind::Secret.named(name)).collect()
+}
+
+/// Returns what a connection or a channel lacks.
+pub(super) fn lacks_of_settings(ledger: &Ledger, document: &Document) -> Vec<String> {
+    let missing = secrets_of(document).into_iter().filter(|id| ledger.document(id).is_none());
+    missing.map(|id| format!("the {id}")).collect()
+}
+
+/// Returns what a schedule or a service lacks. A workflow needs [`Uses::lacks`].
+pub(crate) fn lacks_of(ledger: &Ledger, schedule: &Schedule) -> Vec<String> {
+    Needs::of(schedule).lacks(ledger)
+}
+
+/// Returns the status to show. Good runs in the past must not hide that the next run will fail.
+pub(crate) fn status_with(of_runs: ScheduleStatus, lacks: &[String]) -> ScheduleStatus {
+    match of_runs {
+        ScheduleStatus::Ok | ScheduleStatus::New if !lacks.is_empty() => ScheduleStatus::Incomplete,
+        other => other,
+    }
+}
+
+/// Remembers what the current version of each workflow needs, because finding that out checks all of its steps.
+///
+/// The methods lock the ledger for one object at a time, so the caller must not hold it.
+#[derive(Default)]
+pub(crate) struct Uses(Mutex<BTreeMap<ScheduleName, (FileHash, Needs)>>);
+
+impl Uses {
+    /// Returns what a schedule, a workflow or a service lacks.
+    pub(crate) fn lacks(&self, backend: &dyn Backend, name: &ScheduleName) -> Vec<String> {
+        let needs = self.needs(backend, name).unwrap_or_default();
+        needs.lacks(&backend.ledger())
+    }
+
+    /// Finds all users. Whoever uses a connection also uses the secrets of that connection.
+    pub(crate) fn users(&self, backend: &dyn Backend) -> Users {
+        let mut users = Users::default();
+        let stored: Vec<_> =
+            backend.ledger().schedules().map(|(row, log)| (row.schedule.kind(), log.name.clone())).collect();
+        for (kind, name) in stored {
+            let needs = self.needs(backend, &name).unwrap_or_default();
+            let needs = needs.with_secrets_of_connections(&backend.ledger());
+            users.add(&kind.to_string(), name.as_str(), needs.0.into_iter().map(|(id, _)| id));
+        }
+
+        let ledger = backend.ledger();
+        for (row, document) in ledger.documents(DocumentKind::Connection).chain(ledger.documents(DocumentKind::Channel))
+        {
+            users.add(row.id.kind.as_str(), &row.id.name, secrets_of(document));
+        }
+        for row in ledger.queue_rows() {
+            users.add("queue", row.name.as_str(), channels_of(row.config.fields.alert()));
+        }
+        users.add(
+            "setting",
+            "alert_to",
+            ledger.settings().alert_to.iter().map(|name| DocumentKind::Channel.named(name)),
+        );
+        users
+    }
+
+    fn needs(&self, backend: &dyn Backend, name: &ScheduleName) -> Option<Needs> {
+        let ledger = backend.ledger();
+        let schedule = &ledger.schedule(name)?.0.schedule;
+        let Some(version) = schedule.definition().version() else { return Some(Needs::of(schedule)) };
+        let hash = version.sha256;
+        if let Some((_, needs)) = self.0.lock().get(name).filter(|(known, _)| *known == hash) {
+            return Some(needs.clone());
+        }
+
+        let text = Workflow::stored_text(&ledger, version)?;
+        let schedule = schedule.clone();
+        drop(ledger);
+        let needs = Needs::of_workflow(&schedule, &Workflow::load(&text).ok()?);
+
+        // The entries of deleted workflows would pile up.
+        let mut known = self.0.lock();
+        if known.len() > SCHEDULES_MAX {
+            known.clear();
+        }
+        known.insert(name.clone(), (hash, needs.clone()));
+        Some(needs)
+    }
+}
