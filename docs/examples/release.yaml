@@ -6,6 +6,7 @@ params:
   target: {type: string, choices: [staging, production], default: staging}
 
 defaults:
+  shell: bash
   env: {VERSION: "${{ params.version }}", TARGET: "${{ params.target }}"}
 
 steps:
@@ -23,4 +24,5 @@ steps:
 
   clean_up:
     needs: {ship: finished}
+    without_approval: true
     run: echo "cleaned up"

@@ -4,6 +4,9 @@ description: Counts the letters of each word, and adds them up.
 params:
   text: {type: string, default: one two three}
 
+defaults:
+  shell: bash
+
 steps:
   count:
     for_each: ${{ params.text | split(' ') }}

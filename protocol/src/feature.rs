@@ -68,6 +68,8 @@ pub enum Feature {
     WorkerOnlyNodes,
     /// Nodes tell each other their addresses and their links, and leases grow with the round trips.
     NetworkReports,
+    /// Workflows have `shell`, `overlap`, `without_approval`, `recursive`, the condition `ran`, and webhooks with `if` and headers.
+    WorkflowOptions,
     /// A rejection has its own type of error, a purge leaves instances and scans alone, and the marks of copies hold nothing else.
     JobRoles,
     /// A step notes the executions that it builds on, and does not count if a merge replaces one of them.
@@ -108,7 +110,12 @@ impl Feature {
             | Self::Tasks
             | Self::DeletedQueues
             | Self::EpochsKeepTheirSide => 6,
-            Self::WorkerOnlyNodes | Self::NetworkReports | Self::JobRoles | Self::StepBases | Self::OrderedRuns => 7,
+            Self::WorkerOnlyNodes
+            | Self::NetworkReports
+            | Self::WorkflowOptions
+            | Self::JobRoles
+            | Self::StepBases
+            | Self::OrderedRuns => 7,
         }
     }
 

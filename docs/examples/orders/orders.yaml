@@ -14,6 +14,7 @@ on:
 alert: {to: [ops], late: 2h}
 
 defaults:
+  shell: bash
   queue: etl
   timeout: 30m
   retry: {max_attempts: 3}
@@ -56,4 +57,5 @@ steps:
 
   unlock:
     needs: {publish: finished}
+    without_approval: true
     http: {method: POST, url: "https://erp.example.org/unlock?day=${{ run.date }}"}

@@ -37,6 +37,7 @@ mod schedules;
 mod settings;
 mod tokens;
 mod values;
+mod workflow_checks;
 
 /// The smallest valid job.
 const NOOP: &str = r#"{"kind":"noop","payload":{}}"#;

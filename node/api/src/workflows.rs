@@ -7,7 +7,9 @@ pub(crate) mod hooks;
 pub(crate) mod start;
 pub(crate) mod view;
 
-use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
+mod reloads;
+
+use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -18,13 +20,15 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow, ScheduleSet};
+use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
-use relais_workflow::{ValidWorkflow, Workflow, check_scan, sample_job};
+use relais_workflow::{NewerParts, ValidWorkflow, Workflow, check_scan, sample_job};
 use view::{WorkflowPage, WorkflowView};
 
 /// Returns a stored workflow that the caller may use. The ledger should be current.
@@ -85,7 +89,7 @@ pub(crate) fn check(
     planned: &Planned,
 ) -> Result<ValidWorkflow, Problem> {
     let mut workflow = relais_workflow::check(text, name)?;
-    let mut warnings = Vec::new();
+    let mut warnings = check_upgrade(api, &workflow.newer)?;
     let mut problems = Vec::new();
     for step in &workflow.definition.steps {
         let authorized = sample_job(step).and_then(|mut valid| {
@@ -114,6 +118,7 @@ pub(crate) fn check(
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
     let of_files = schedule.definition().watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
     problems.extend([of_alert, of_hook, of_files].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
+    warnings.extend(reloads::warnings(&ledger, caller, &workflow, planned));
     drop(ledger);
     Problem::first_or_all(problems)?;
     queue_access::check_run(caller, &schedule.job)?;
@@ -124,6 +129,19 @@ pub(crate) fn check(
     workflow.warnings.sort_by(|one, other| (&one.pointer, &one.detail).cmp(&(&other.pointer, &other.detail)));
     workflow.warnings.dedup_by(|one, other| (&one.pointer, &one.detail) == (&other.pointer, &other.detail));
     Ok(workflow)
+}
+
+/// Refuses what some nodes don't know yet. A script with `#!` gets only a warning, because those nodes have accepted it.
+fn check_upgrade(api: &Api, newer: &NewerParts) -> Result<Vec<Warning>, Problem> {
+    match check_feature(api, Feature::WorkflowOptions, newer.field.as_deref().unwrap_or_default()) {
+        Ok(()) => Ok(Vec::new()),
+        Err(problem) if newer.field.is_some() => Err(problem),
+        Err(_) => {
+            let detail =
+                "until the upgrade of the cluster is finished, this script may run in `sh` despite its first line";
+            Ok(newer.scripts.iter().map(|pointer| Warning::new(pointer, detail)).collect())
+        }
+    }
 }
 
 /// Returns the stored workflow that a new one replaces.

@@ -117,6 +117,9 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("project", workflow.project.as_deref().unwrap_or_default());
     table.field("times", &workflow.times);
     table.field("next", &workflow.next.join(", "));
+    if let Some(overlap) = workflow.overlap.as_deref().or(workflow.on["schedule"]["overlap"].as_str()) {
+        table.field("overlap", overlap);
+    }
     if !workflow.on["webhook"].is_null() {
         table.field("webhook", &format!("POST /v1/hooks/{}", workflow.name));
     }

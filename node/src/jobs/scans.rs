@@ -26,6 +26,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A scan that no node has begun in so many ms fails, so that somebody hears of it.
 const START_MS_MAX: u64 = 1_800_000;
+/// How the names of the lists of taken files begin.
+const LIST_PREFIX: &str = "files_";
 
 /// Runs as long as the node does.
 pub(crate) async fn submit_when_due(node: Arc<Node>) {
@@ -114,13 +116,21 @@ fn records_if_due(node: &Node, ledger: &Ledger, name: &ScheduleName) -> Option<R
 
 /// Returns the document with the files that a workflow has taken from a connection.
 fn seen_id(watch: &Watch, scan: &ScanSpec) -> DocumentId {
-    DocumentKind::CopyMark
-        .named(&format!("files_{:.32}", hash(format!("{} {}", watch.workflow, scan.connection).as_bytes()).to_string()))
+    DocumentKind::CopyMark.named(&format!(
+        "{LIST_PREFIX}{:.32}",
+        hash(format!("{} {}", watch.workflow, scan.connection).as_bytes()).to_string()
+    ))
 }
 
-/// Returns the text of that document.
+/// Returns the text of that document, followed by those for the workflow's earlier connections: the same store may have had
+/// another name.
 pub(crate) fn seen(ledger: &Ledger, watch: &Watch, scan: &ScanSpec) -> String {
-    ledger.own_document(&seen_id(watch, scan)).unwrap_or_default().to_owned()
+    let own = seen_id(watch, scan);
+    let owner = Owner::Schedule(watch.workflow.clone());
+    let lists = ledger.documents(DocumentKind::CopyMark).filter(|(row, _)| row.id.name.starts_with(LIST_PREFIX));
+    let earlier = lists.filter(|(row, _)| row.id != own && row.fields.owner() == Some(&owner));
+
+    ledger.own_document(&own).into_iter().chain(earlier.map(|(_, list)| list.text.as_str())).collect()
 }
 
 /// Starts the runs for what a scan has found, and adds their files to the list `seen`.
@@ -151,7 +161,9 @@ pub(crate) async fn start_runs(
             _ => return Err(format!("the run for \"{path:.200}\" was refused; apply the workflow again")),
         }
     }
-    if seen != task.seen {
+
+    let is_stored = node.ledger.read().own_document(&list) == Some(seen.as_str());
+    if !is_stored {
         let change = DocumentChange::put(list, seen, Some(Owner::Schedule(watch.workflow.clone())));
         propose(Record::DocumentChanged(Box::new(change))).await?;
     }

@@ -3,15 +3,25 @@
 //! A stored version never comes here, so these checks may get stricter from release to release. They build on
 //! [`crate::definition`], which therefore can't use them: the modules of a package have no cycles.
 
+mod approvals;
+mod comparisons;
 mod expressions;
 mod fields;
 mod params;
 mod places;
+mod reachable;
+mod reloads;
+mod scripts;
+mod shell_code;
 mod starts;
 mod steps;
+mod truth;
+mod upgrade;
 mod watch;
 
+pub use reloads::WatchedFolder;
 pub use steps::sample_job;
+pub use upgrade::NewerParts;
 pub use watch::check_scan;
 
 use crate::definition::{Step, Workflow, Written};
@@ -33,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most steps, and the most bytes in the stored text.
 const STEPS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 2 << 20;
-const FIELDS: [&str; 7] = ["workflow", "description", "params", "on", "alert", "defaults", "steps"];
+const FIELDS: [&str; 8] = ["workflow", "description", "params", "on", "overlap", "alert", "defaults", "steps"];
 
 /// A new definition that has passed the checks.
 #[derive(Debug)]
@@ -48,6 +58,8 @@ pub struct ValidWorkflow {
     pub files: Vec<NewFile>,
     /// Values that may be mistakes.
     pub warnings: Vec<Warning>,
+    /// What nodes of the last release don't know.
+    pub newer: NewerParts,
 }
 
 /// Checks a new definition. `name` is the name that it must have, if there is one. [`sample_job`] checks the jobs.
@@ -96,8 +108,24 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let kind = WORKFLOW.to_owned();
     schedule.job = JobSpec { kind, queue, name: name.to_string(), payload: "{}".to_owned(), ..schedule.job };
     schedule.name = name;
-    let warnings = steps::warnings(&definition.steps);
-    Ok(ValidWorkflow { definition, schedule, text, files, warnings })
+    let warnings = warnings(&definition, &written);
+    let newer = NewerParts::of(&definition, &written);
+    Ok(ValidWorkflow { definition, schedule, text, files, warnings, newer })
+}
+
+fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
+    let conditions: Vec<_> = workflow.steps.iter().map(truth::condition_of).collect();
+    let mut warnings = comparisons::warnings(workflow, written);
+
+    // The warning of a wrong value already says why its step never starts.
+    let mut unreachable = reachable::warnings(workflow, &conditions);
+    unreachable.retain(|new| warnings.iter().all(|known| known.pointer != new.pointer));
+    warnings.extend(unreachable);
+
+    warnings.extend(approvals::warnings(workflow, &conditions));
+    warnings.extend(workflow.steps.iter().filter_map(scripts::warning));
+    warnings.extend(steps::warnings(&workflow.steps));
+    warnings
 }
 
 fn unknown_fields(text: &[u8]) -> Result<FieldErrors, SpecError> {
@@ -109,7 +137,7 @@ fn unknown_fields(text: &[u8]) -> Result<FieldErrors, SpecError> {
     Ok(errors)
 }
 
-/// Checks `on` and `alert`. Returns the schedule of the workflow, whose name and job are still to be set.
+/// Checks `on`, `overlap` and `alert`. Returns the schedule of the workflow, whose name and job are still to be set.
 fn check_starts(
     written: &Written,
     workflow: &Workflow,
@@ -121,15 +149,21 @@ fn check_starts(
         starts::check_hook(&hook, &workflow.params, errors);
     }
     let mut schedule = starts::check_schedule(workflow, &written.alert, errors);
+    if let Some(overlap) = starts::check_overlap(workflow, &written.overlap, errors)
+        && let Some(schedule) = &mut schedule
+    {
+        schedule.overlap = overlap;
+    }
 
     // The name of a scan has that of its workflow, which needs no second error.
     if let Some(folder) = written.on.member("files")
         && let Ok(name) = ScheduleName::parse(&workflow.name)
     {
-        let watch = watch::check(&folder, name.as_str(), queue, &workflow.params, errors);
+        let watch = watch::check(&folder, name.as_str(), queue, workflow, errors);
         let schedule = schedule.as_mut()?;
         if schedule.overlap == Overlap::Replace {
-            push(errors, "/on/schedule/overlap", "would let the run of one file cancel that of another; use `queue`");
+            let pointer = if written.overlap.is_null() { "/on/schedule/overlap" } else { "/overlap" };
+            push(errors, pointer, "would let the run of one file cancel that of another; use `queue`");
         }
         schedule.set_watch(watch);
     }

@@ -8,6 +8,7 @@
 
 mod graph;
 pub(crate) mod job;
+pub(crate) mod script;
 mod starts;
 mod step;
 
@@ -36,6 +37,8 @@ pub(crate) struct Written {
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) on: Json,
     #[serde(default, skip_serializing_if = "Json::is_null")]
+    pub(crate) overlap: Json,
+    #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) alert: Json,
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) defaults: Json,
@@ -56,6 +59,8 @@ pub struct Workflow {
     /// The webhook that starts it.
     pub hook: Option<Hook>,
     pub(crate) times: Times,
+    /// Whether `on.files` says which folders below the watched one count.
+    pub(crate) has_chosen_folders: bool,
 }
 
 impl Workflow {
@@ -72,6 +77,9 @@ impl Workflow {
             order,
             hook: Hook::read(&written.on.get("webhook")),
             times: Times::read(written.on.get("schedule")),
+            has_chosen_folders: ["recursive", "exclude"]
+                .iter()
+                .any(|field| written.on.get("files").given(field).is_some()),
         }
     }
 

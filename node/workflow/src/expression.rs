@@ -12,6 +12,7 @@ mod parser;
 pub(crate) use crate::value_type::Type;
 pub(crate) use eval::Scope;
 pub(crate) use fuel::{FUEL_BYTES, Fuel};
+pub(crate) use operators::is_equal;
 pub(crate) use parser::parse;
 
 use functions::Function;

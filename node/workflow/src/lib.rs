@@ -31,7 +31,7 @@ mod value_type;
 mod versions;
 mod work;
 
-pub use check::{ValidWorkflow, check, check_scan, sample_job};
+pub use check::{NewerParts, ValidWorkflow, WatchedFolder, check, check_scan, sample_job};
 pub use definition::{Hook, Need, Step, Workflow};
 pub use driver::Driver;
 pub use failure::failure_in_place_of;

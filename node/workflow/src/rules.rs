@@ -32,6 +32,7 @@ pub(crate) fn gate(workflow: &Workflow, step: &Step, all: &[Progress], cancels: 
         Need::Succeeded => all[*other] != Progress::Succeeded,
         Need::Failed => !has_failed(all[*other]),
         Need::Finished => false,
+        Need::Ran => !matches!(all[*other], Progress::Succeeded | Progress::Failed),
         Need::NotFailed => !matches!(all[*other], Progress::Succeeded | Progress::Skipped(Skip::Condition)),
     };
     let Some((other, need)) = step.needs.iter().filter(is_unmet).min_by_key(|(other, _)| !has_failed(all[*other]))

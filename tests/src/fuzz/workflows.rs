@@ -179,7 +179,7 @@ pub(super) fn expression(bytes: &[u8]) -> Outcome {
     drop(check(definition.as_bytes(), None));
 
     let hook = Workflow::load(definition.as_bytes()).expect("a definition").hook.expect("a webhook");
-    match hook.params(body.unwrap_or_default()) {
+    match hook.params(&body.unwrap_or_default(), &Json::default()) {
         Ok(values) => {
             serde_json::from_str::<serde::de::IgnoredAny>(values.text()).expect("a value is JSON");
             assert_eq!(Json::map(values.members()), values);

@@ -7,6 +7,7 @@ mod files;
 mod kept_secrets;
 mod memory;
 mod runs;
+mod scripts;
 mod starts;
 
 use relais_tests::cluster::{Cluster, Options};

@@ -3,7 +3,7 @@
 //!
 //! The node stores the text: a time, a space, and records in base64. A record is the hash of a file's name and version,
 //! and the day on which it was last listed. All files before the time count as taken. Each further line is the hash of a file
-//! that the node has added after a scan.
+//! that the node has added after a scan. A scan can get several such texts, one after the other.
 
 use crate::error::{Kind, Result};
 use crate::host;
@@ -43,14 +43,24 @@ pub(crate) fn hash(file: &Entry) -> u64 {
 }
 
 fn decode(text: &str) -> Option<(UnixMs, BTreeMap<u64, u16>)> {
-    let mut lines = text.lines();
-    let (floor, records) = lines.next()?.split_once(' ')?;
-    let records = BASE64_STANDARD.decode(records.trim_end()).ok()?;
-    let record =
-        |[hash @ .., high, low]: &[u8; RECORD_BYTES]| (u64::from_be_bytes(*hash), u16::from_be_bytes([*high, *low]));
-    let added = lines.map(|line| Some((u64::from_str_radix(line, 16).ok()?, day_of(host::now()))));
-    let all = records.as_chunks().0.iter().map(record).map(Some).chain(added);
-    Some((UnixMs(floor.parse().ok()?), all.collect::<Option<_>>()?))
+    let (floor, _) = text.split_once(' ')?;
+    let mut days = BTreeMap::<u64, u16>::new();
+    let mut note = |hash: u64, day: u16| {
+        let last = days.entry(hash).or_default();
+        *last = day.max(*last);
+    };
+
+    for line in text.lines() {
+        let Some((_, records)) = line.split_once(' ') else {
+            note(u64::from_str_radix(line, 16).ok()?, day_of(host::now()));
+            continue;
+        };
+        let records = BASE64_STANDARD.decode(records.trim_end()).ok()?;
+        for [hash @ .., high, low] in records.as_chunks::<RECORD_BYTES>().0 {
+            note(u64::from_be_bytes(*hash), u16::from_be_bytes([*high, *low]));
+        }
+    }
+    Some((UnixMs(floor.parse().ok()?), days))
 }
 
 fn day_of(time: UnixMs) -> u16 {

@@ -10,7 +10,9 @@ use relais_protocol::queue::{QueuePattern, selects};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::token::TokenRole;
 use relais_protocol::trace::Trace;
+use relais_workflow::Hook;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The caller of a request.
@@ -50,19 +52,28 @@ pub(crate) struct Signed {
     /// `None` for a signature of GitHub.
     pub(crate) timestamp: Option<String>,
     pub(crate) signature: String,
+    /// The headers that expressions may read. The signature does not cover them.
+    #[serde(default)]
+    pub(crate) headers: BTreeMap<String, String>,
 }
 
 impl Signed {
     /// Reads the headers of Standard Webhooks, or else those of GitHub.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
+        let names = headers.keys().map(|name| name.as_str()).filter(|name| !Hook::PRIVATE_HEADERS.contains(name));
+        let headers = names.filter_map(|name| Some((name.to_owned(), text(name)?))).collect();
+
         match text("webhook-signature") {
             Some(signature) => {
-                Some(Self { id: text("webhook-id")?, timestamp: Some(text("webhook-timestamp")?), signature })
+                Some(Self { id: text("webhook-id")?, timestamp: Some(text("webhook-timestamp")?), signature, headers })
             }
-            None => {
-                Some(Self { id: text("x-github-delivery")?, timestamp: None, signature: text("x-hub-signature-256")? })
-            }
+            None => Some(Self {
+                id: text("x-github-delivery")?,
+                timestamp: None,
+                signature: text("x-hub-signature-256")?,
+                headers,
+            }),
         }
     }
 }

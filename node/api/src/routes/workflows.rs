@@ -116,7 +116,7 @@ fn of_starts() -> Vec<Operation> {
             .header(&SIGNATURE)
             .optional_request_body(schema_of::<Anything>())
             .response(201, Json(schema_of::<HookAnswer>()), "The run is started.")
-            .response(200, Json(schema_of::<HookAnswer>()), "An earlier request with this id has started the run.")
+            .response(200, Json(schema_of::<HookAnswer>()), "An earlier request with this id has started the run, or the request is ignored.")
             .problems(&[401, 409, 422, 503]),
     ]
 }

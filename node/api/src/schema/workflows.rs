@@ -26,6 +26,7 @@ fn of_job() -> Value {
     let mut fields = json!({
         "name": text, "cwd": text, "user": text, "umask": text,
         "env": described("object", "Variables: texts, or `{secret: NAME}`."),
+        "shell": one_of("The program for `run`. Only `bash` notices a failure before a pipe.", &["bash", "sh", "python"]),
         "stdin": named("TextOrSecret"),
         "background": {"type": "string", "enum": ["kill", "keep"]},
         "files": {"type": "array", "description": "In a file, also the paths of files and folders beside it.",
@@ -58,10 +59,10 @@ fn of_job() -> Value {
 fn step() -> Value {
     let (text, mut fields) = (json!({"type": "string"}), of_job());
     let texts = json!({"type": "array", "items": text});
-    let need = one_of("How the step must end.", &["succeeded", "failed", "finished", "not_failed"]);
+    let need = one_of("How the step must end.", &["succeeded", "failed", "finished", "not_failed", "ran"]);
     let own = json!({
         "description": text,
-        "run": described("string", "A script for `sh -eu`. Values reach it through `env`."),
+        "run": described("string", "A script for its `shell`, or for the program after `#!`; by default for `sh -eu`. Values reach it through `env`."),
         "command": {"type": "array", "description": "A program and its arguments.", "items": {"type": ["string", "number", "boolean"]}},
         "http": described("object", "The payload of an `http` job."),
         "copy": described("object", "The payload of a `copy` job."),
@@ -72,6 +73,7 @@ fn step() -> Value {
         "for_each": {"description": "A list. The step has a job for each `item`.", "anyOf": [text, {"type": "array", "items": named("AnyValue")}]},
         "parallel": {"type": "integer", "minimum": 1, "description": "How many items run at a time."},
         "max_failures": {"type": "integer", "minimum": 0, "description": "How many items may fail."},
+        "without_approval": described("boolean", "The step is meant to start also if an approval before it is not given."),
         "allow_failure": described("boolean", "The run can succeed although this step fails."),
         "keep": {"type": "array", "items": text, "description": "The files and folders that later steps find in their folders."},
     });
@@ -91,7 +93,10 @@ fn workflow() -> Value {
     );
     let webhook = closed(
         "Signed requests to `/v1/hooks/NAME` start it.",
-        json!({"secret": named("TextOrSecret"), "params": named("Anything")}),
+        json!({
+            "secret": named("TextOrSecret"), "params": named("Anything"),
+            "if": {"type": ["string", "boolean"], "description": "An expression on `body` and `headers`. If it is false, no run starts."},
+        }),
     );
     let (text, texts) = (json!({"type": "string"}), json!({"type": "array", "items": {"type": "string"}}));
     let files = closed(
@@ -99,6 +104,7 @@ fn workflow() -> Value {
         json!({
             "connection": text, "path": text, "include": texts, "exclude": texts,
             "modified": closed("Leaves out older files.", json!({"since": named("Time")})),
+            "recursive": described("boolean", "Whether the folders in it count, too; by default they do."),
             "every": duration, "quiet": duration,
             "param": described("string", "The parameter that gets the path of the file; `file` by default."),
             "params": named("Anything"),
@@ -111,6 +117,7 @@ fn workflow() -> Value {
             "description": {"type": "string"},
             "params": by_name("ParamSpec"),
             "on": closed("What starts it without a person.", json!({"schedule": {"anyOf": [named("Cron"), schedule]}, "webhook": webhook, "files": files})),
+            "overlap": named("Overlap"),
             "alert": named("AlertSpec"),
             "defaults": closed("Fields for all steps that can have them.", of_job()),
             "steps": by_name("StepSpec"),

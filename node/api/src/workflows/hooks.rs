@@ -7,7 +7,7 @@ use crate::http::request::{Request, Signed};
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::hidden::ask_dispatcher;
 use crate::schema::Id;
-use crate::{Api, runs};
+use crate::{Api, audit, runs};
 use actix_web::http::StatusCode;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::record::Outcome;
@@ -27,9 +27,28 @@ const TOLERANCE_S: u64 = 300;
 /// The run that a webhook has started. It has no more, because its sender has no token.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct HookAnswer {
-    id: Id,
+    id: Option<Id>,
     /// Whether an earlier request with the same delivery id has started it.
     deduplicated: bool,
+    /// Why the request starts no run. Then `id` is `null`.
+    ignored: Option<String>,
+}
+
+/// The status is a success, because senders repeat a request that has failed, or switch their webhook off.
+fn ignored(why: &str) -> HandlerResult {
+    audit::nothing_changed();
+    Response::json_with_status(
+        StatusCode::OK,
+        &HookAnswer { id: None, deduplicated: false, ignored: Some(why.to_owned()) },
+    )
+}
+
+/// Returns whether GitHub only tests a new webhook. The body counts, too: a node of version 0.6.0 forwards no headers.
+fn is_ping(signed: &Signed, body: Option<&Json>) -> bool {
+    match signed.headers.get("x-github-event") {
+        Some(event) => event == "ping",
+        None => body.is_some_and(|body| body.given("zen").is_some() && body.given("hook_id").is_some()),
+    }
 }
 
 fn refused(why: &str) -> Problem {
@@ -75,21 +94,32 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
         return ask_dispatcher(api, request).await;
     };
     verify(signed, &secret.map_err(|_| unusable())?.0, &request.body, api.backend.now())?;
+
+    let body = if request.body.is_empty() { Ok(Json::default()) } else { serde_json::from_slice(&request.body) };
+    if is_ping(signed, body.as_ref().ok()) {
+        return ignored("a ping starts no run");
+    }
     if row.paused {
         return Err(Problem::new(
             ProblemKind::Conflict,
             "the workflow is paused; send the request again when it is resumed",
         ));
     }
-    let body = if request.body.is_empty() { Ok(Json::default()) } else { serde_json::from_slice(&request.body) };
+
     let body = body.map_err(|error| Problem::new(ProblemKind::Malformed, format!("the body is not JSON: {error}")))?;
-    let params = hook.params(body).map_err(|why| Problem::invalid_field("", why))?;
+    let headers = Json::of(&signed.headers);
+    let undecided = |why: String| Problem::invalid_field("", format!("the `if` of the webhook has failed: {why}"));
+    if !hook.takes(&body, &headers).map_err(undecided)? {
+        return ignored("the `if` of the webhook is false");
+    }
+
+    let params = hook.params(&body, &headers).map_err(|why| Problem::invalid_field("", why))?;
     let by = format!("hook/{}", row.schedule.name);
     let key = format!("{by}/{}", signed.id);
     match trigger(api, request, &workflow, RunBody::of(params), by, Some(key)).await? {
         (Outcome::Submitted { id, deduplicated, .. }, _) => {
             let status = if deduplicated { StatusCode::OK } else { StatusCode::CREATED };
-            Response::json_with_status(status, &HookAnswer { id: Id(id), deduplicated })
+            Response::json_with_status(status, &HookAnswer { id: Some(Id(id)), deduplicated, ignored: None })
         }
         _ => Err(crate::commit::unexpected_reply()),
     }

@@ -47,6 +47,7 @@ pub(crate) struct WorkflowView {
     params: Option<Box<RawValue>>,
     #[schema(value_type = Value)]
     on: Option<Box<RawValue>>,
+    overlap: Option<String>,
     #[schema(value_type = Value)]
     alert: Option<Box<RawValue>>,
     #[schema(value_type = Value)]
@@ -100,6 +101,7 @@ impl WorkflowView {
             description: definition.get("description").and_then(|json| serde_json::from_str(json).ok()),
             params: raw("params"),
             on: raw("on"),
+            overlap: definition.get("overlap").and_then(|json| serde_json::from_str(json).ok()),
             alert: raw("alert"),
             defaults: raw("defaults"),
             steps: raw("steps"),

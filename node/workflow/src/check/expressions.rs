@@ -1,6 +1,7 @@
 //! Finds the mistakes of expressions before anything runs: unknown names, types that don't fit, and forbidden places.
 
 use super::fields::{ERRORS_MAX, member_pointer};
+use crate::definition::Hook;
 use crate::expression::{Expr, Operator, Type};
 use crate::names::unknown;
 use crate::params::Param;
@@ -11,7 +12,7 @@ use relais_spec::json::Json;
 /// The fields of `run`.
 const OF_RUN: [&str; 5] = ["id", "workflow", "time", "date", "previous_time"];
 /// The states of a step that has ended.
-const STATES: [&str; 4] = ["succeeded", "failed", "cancelled", "skipped"];
+pub(super) const STATES: [&str; 4] = ["succeeded", "failed", "cancelled", "skipped"];
 
 /// What an expression can see at its place.
 #[derive(Clone, Copy)]
@@ -72,7 +73,7 @@ fn check_string(string: &str, place: Place, names: Names<'_>) -> Result<Option<T
 }
 
 /// Returns the type of an expression, if that is known before a run.
-fn check_expression(expression: &Expr, names: Names<'_>) -> Result<Option<Type>, String> {
+pub(super) fn check_expression(expression: &Expr, names: Names<'_>) -> Result<Option<Type>, String> {
     if let Some(path) = expression.path() {
         return check_path(&path.iter().map(String::as_str).collect::<Vec<_>>(), names);
     }
@@ -134,6 +135,10 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
             let known = || names.params.iter().map(|param| param.name.as_str());
             (Some(param.ok_or_else(|| unknown("parameter", name, known()))?.json_type()), rest)
         }
+        ["headers", name, ..] if Hook::PRIVATE_HEADERS.iter().any(|private| private.eq_ignore_ascii_case(name)) => {
+            return Err(format!("the header `{name}` has credentials, so a workflow can't read it"));
+        }
+        ["headers", _, rest @ ..] => (Some(Type::String), rest),
         ["run"] | ["run", "previous_time"] => (None, &[][..]),
         ["run", name, rest @ ..] if OF_RUN.contains(name) => (Some(Type::String), rest),
         ["run", name, ..] => return Err(unknown("field of `run`", name, OF_RUN)),

@@ -1,13 +1,14 @@
-//! Checks the fields `on.schedule`, `on.webhook` and `alert`.
+//! Checks the fields `on.schedule`, `on.webhook`, `overlap` and `alert`.
 
-use super::expressions::{Names, check_value};
+use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, member_pointer, only};
 use crate::definition::Workflow;
+use crate::expression::Type;
 use crate::names::unknown;
 use crate::params::{self, Param};
 use crate::template::Place;
 use relais_protocol::document::SecretRef;
-use relais_protocol::schedule::Schedule;
+use relais_protocol::schedule::{Overlap, Schedule};
 use relais_protocol::time::UnixMs;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
@@ -22,7 +23,11 @@ pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut Fie
     let given = workflow.times.fields();
     check_fields(given, "/on/schedule", &[&OF_SCHEDULE[..], &["params"]].concat(), errors);
 
-    let times = if given.is_null() { Json::map([("cron", "* * * * *".into())]) } else { only(given, &OF_SCHEDULE) };
+    let has_no_times = given.is_null() || workflow.times.has_only_overlap();
+    let mut times = only(given, &OF_SCHEDULE);
+    if has_no_times {
+        times = times.with("cron", "* * * * *".into());
+    }
     let job = Json::map([("kind", "noop".into()), ("payload", Json::map::<&str>([]))]);
     let body = times.with("alert", alert.clone()).with("job", job);
 
@@ -39,7 +44,7 @@ pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut Fie
     };
 
     let values = given.get("params");
-    if given.is_null() {
+    if has_no_times {
         schedule.cron.clear();
     } else if !values.is_null() && !values.is_map() {
         push(errors, "/on/schedule/params", "must be a map");
@@ -52,9 +57,26 @@ pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut Fie
     Some(schedule)
 }
 
+/// Returns the value of the field `overlap` beside `steps`, if there is one.
+pub(super) fn check_overlap(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) -> Option<Overlap> {
+    if given.is_null() {
+        return None;
+    }
+    if workflow.times.fields().given("overlap").is_some_and(|other| other != *given) {
+        push(errors, "/overlap", "differs from `on.schedule.overlap`, which means the same; remove one of them");
+    }
+
+    let name = given.as_str().unwrap_or(given.text().into());
+    let found = Overlap::ALL.into_iter().find(|overlap| overlap.as_str() == name);
+    if found.is_none() {
+        push(errors, "/overlap", &unknown("value", &name, Overlap::ALL.map(|overlap| overlap.as_str())));
+    }
+    found
+}
+
 pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErrors) {
     const AT_PARAMS: &str = "/on/webhook/params";
-    check_fields(fields, "/on/webhook", &["secret", "params"], errors);
+    check_fields(fields, "/on/webhook", &["secret", "if", "params"], errors);
 
     let given = fields.get("params");
     let known = || params.iter().map(|param| param.name.as_str());
@@ -68,8 +90,15 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
         push(errors, AT_PARAMS, &format!("needs `{}`, which has no default", param.name));
     }
 
-    let names = Names { roots: &["body"], params, step: &|_| Err(String::new()) };
+    let names = Names { roots: &["body", "headers"], params, step: &|_| Err(String::new()) };
     errors.extend(check_value(&given, &["on", "webhook", "params"], names, &|_| Ok(Place::Json)));
+
+    if let Some(condition) = fields.given("if") {
+        errors.extend(check_value(&condition, &["on", "webhook", "if"], names, &|_| Ok(Place::Json)));
+        if let Some(Err(why)) = known_type(&condition, names).map(|known| known.require(Type::Boolean)) {
+            push(errors, "/on/webhook/if", &format!("{why}; write the whole value as one `${{{{ … }}}}`"));
+        }
+    }
 
     if !SecretRef::parse(fields.get("secret").text()).is_some_and(|named| named.prefix.is_empty() && !named.file) {
         push(errors, "/on/webhook/secret", "must name the secret that signs the requests, like {secret: partner-hook}");

@@ -3,6 +3,7 @@
 use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
 use super::places::JobPlaces;
+use super::scripts;
 use crate::definition::job::{KINDS, OF_JOB, OF_PROCESS, WrittenJob, fits};
 use crate::definition::{Need, Step, Workflow};
 use crate::expression::Type;
@@ -20,8 +21,18 @@ use std::collections::BTreeSet;
 /// No further step is checked after so many errors, and none gets warnings after so many of those.
 const FINDINGS_MAX: usize = 2_000;
 /// The fields that only steps have.
-const OF_STEP: [&str; 8] =
-    ["description", "needs", "if", "for_each", "parallel", "max_failures", "allow_failure", "keep"];
+const OF_STEP: [&str; 10] = [
+    "description",
+    "needs",
+    "if",
+    "for_each",
+    "parallel",
+    "max_failures",
+    "allow_failure",
+    "keep",
+    "shell",
+    "without_approval",
+];
 /// The fields of jobs that steps don't have, and what stands in their place.
 const REPLACED: [(&str, &str); 4] = [
     ("depends_on", "only `needs` orders the steps"),
@@ -33,7 +44,8 @@ const REPLACED: [(&str, &str); 4] = [
 const PRIVATE_WORDS: [&str; 5] = ["PASSWORD", "SECRET", "TOKEN", "API_KEY", "AUTHORIZATION"];
 
 pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut FieldErrors) {
-    check_known_fields(defaults, "/defaults", &[&OF_PROCESS[..], &OF_JOB].concat(), errors);
+    check_known_fields(defaults, "/defaults", &[&OF_PROCESS[..], &OF_JOB, &["shell"]].concat(), errors);
+    scripts::check_name_of_shell(defaults, "/defaults", errors);
 
     // A mistake in the defaults is found with each step.
     let mut seen = BTreeSet::new();
@@ -63,6 +75,7 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
 
     let job = step.written_job();
     check_work(step, &pointer, errors);
+    scripts::check(step, &pointer, errors);
     check_expressions(workflow, step, &job, &pointer, errors);
     check_counts(step, &pointer, errors);
     check_together(step, &job, &pointer, errors);
@@ -157,8 +170,10 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
     let mut refuse = |field: &str, why: &str| push(errors, &format!("{pointer}/{field}"), why);
     let keep = step.keep();
 
-    if step.own.given("allow_failure").is_some_and(|value| value.as_bool().is_none()) {
-        refuse("allow_failure", "must be true or false");
+    for flag in ["allow_failure", "without_approval"] {
+        if step.own.given(flag).is_some_and(|value| value.as_bool().is_none()) {
+            refuse(flag, "must be true or false");
+        }
     }
     if step.own.given("keep").is_some_and(|value| !value.is_list()) {
         refuse("keep", "must be a list of files and folders");
@@ -210,15 +225,22 @@ pub fn sample_job(step: &Step) -> Result<ValidSpec, SpecError> {
     Ok(valid)
 }
 
+/// Returns whether a failure of `other` that is allowed skips a step with this need, where `ran` would not.
+fn stops_in_silence(other: &Step, need: Need) -> bool {
+    let needs_success = need == Need::Succeeded || need == Need::NotFailed && !other.has_condition();
+    // To stop the steps after it is what an approval is for.
+    other.allow_failure && needs_success && other.kind != APPROVAL
+}
+
 /// Returns the values that may be mistakes.
 pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for step in steps {
-        let may_fail = |(other, need): &&(usize, Need)| steps[*other].allow_failure && *need == Need::Succeeded;
+        let may_fail = |(other, need): &&(usize, Need)| stops_in_silence(&steps[*other], *need);
         if let Some((other, _)) = step.needs.iter().find(may_fail) {
             let other = &steps[*other].name;
             let detail = format!(
-                "if `{other}` fails, this step is skipped and the run still succeeds; to go on, write `needs: {{{other}: finished}}`"
+                "if `{other}` fails, this step is skipped and the run still succeeds; to go on, write `needs: {{{other}: ran}}`"
             );
             warnings.push(Warning::new(&format!("/steps/{}/needs", step.name), detail));
         }

@@ -1,9 +1,12 @@
 //! Checks the folder whose files start a workflow: the field `on.files`.
 
 use super::fields::{check_fields, only};
+use super::truth::Variable;
+use crate::definition::{Step, Workflow};
 use crate::names::unknown;
 use crate::params::{self, Param};
-use relais_protocol::spec::{JobSpec, QueueName};
+use crate::template::Template;
+use relais_protocol::spec::{COPY, JobSpec, QueueName};
 use relais_protocol::time::parse_duration_ms;
 use relais_protocol::watch::Watch;
 use relais_spec::fields::{FieldErrors, push};
@@ -16,10 +19,18 @@ const POINTER: &str = "/on/files";
 /// The fields that go into the payload of a scan.
 const OF_SCAN: [&str; 6] = ["connection", "path", "include", "exclude", "modified", "quiet"];
 const EVERY_MS: u64 = 60_000;
+/// The pattern for all folders in the watched one.
+const ALL_FOLDERS: &str = "/?*/";
 
 /// Returns what the ledger stores of the field. The scans of the workflow run in `queue`.
-pub(super) fn check(given: &Json, name: &str, queue: &QueueName, all: &[Param], errors: &mut FieldErrors) -> Watch {
-    check_fields(given, POINTER, &[&OF_SCAN[..], &["every", "param", "params"]].concat(), errors);
+pub(super) fn check(
+    given: &Json,
+    name: &str,
+    queue: &QueueName,
+    workflow: &Workflow,
+    errors: &mut FieldErrors,
+) -> Watch {
+    check_fields(given, POINTER, &[&OF_SCAN[..], &["every", "param", "params", "recursive"]].concat(), errors);
 
     let duration = |every: Json| parse_duration_ms(&every.as_str()?).ok().filter(|ms| *ms >= 1_000);
     let every_ms = given.given("every").map_or(Some(EVERY_MS), duration);
@@ -28,16 +39,70 @@ pub(super) fn check(given: &Json, name: &str, queue: &QueueName, all: &[Param], 
     }
 
     let param = given.given("param").unwrap_or_else(|| "file".into()).as_str().unwrap_or_default().into_owned();
-    let params = check_params(&param, &given.get("params"), all, errors).to_string();
+    let params = check_params(&param, &given.get("params"), &workflow.params, errors).to_string();
+    if given.given("recursive").is_some_and(|value| value.as_bool().is_none()) {
+        push(errors, "/on/files/recursive", "must be true or false");
+    }
 
     let job = json!({
         "kind": "copy", "name": format!("{name}.files"), "queue": queue.as_str(),
         "timeout": "30m", "retry": {"max_attempts": 3},
     });
-    let job = Json::of(&job).with("payload", Json::map([("scan", only(given, &OF_SCAN))])).to_string();
+    let job =
+        Json::of(&job).with("payload", Json::map([("scan", scan_of(given, &workflow.steps, &param))])).to_string();
     let watch = Watch { workflow: name.to_owned(), job, every_ms: every_ms.unwrap_or(EVERY_MS), params, param };
     errors.extend(check_scan(&watch, |_| Ok(())).err().into_iter().flat_map(|error| error.errors_under("")));
     watch
+}
+
+/// Returns the fields of a scan. The folders that don't count become patterns of `exclude`.
+fn scan_of(given: &Json, steps: &[Step], param: &str) -> Json {
+    let left_out: Vec<Json> = if given.get("recursive").as_bool() == Some(false) {
+        vec![ALL_FOLDERS.into()]
+    } else {
+        steps.iter().filter_map(|step| folder_for_finished_files(given, step, param)).map(Json::from).collect()
+    };
+
+    let scan = only(given, &OF_SCAN);
+    let own = given.given("exclude").unwrap_or_else(|| Json::list([]));
+    if left_out.is_empty() || !own.is_list() {
+        return scan;
+    }
+    scan.with("exclude", Json::list(own.items().chain(left_out)))
+}
+
+/// Returns the pattern of the folder below the watched one to which a step moves the file of each run. A step with `if` may
+/// move a file there for a second run on purpose.
+fn folder_for_finished_files(given: &Json, step: &Step, param: &str) -> Option<String> {
+    let copy = step.own.given(COPY)?;
+    let stays_in_store = ["from", "to"].iter().all(|end| copy.get(end).get("connection") == given.get("connection"));
+    let moves_file = copy.get("mode") == "move".into() && reads_param(&copy.get("from"), param);
+    if !stays_in_store || !moves_file || step.has_condition() {
+        return None;
+    }
+
+    let watched = as_folder(&given.get("path").as_str().unwrap_or_default());
+    let target = copy.get("to").get("path").as_str()?.into_owned();
+    // What follows an expression or a placeholder is not known yet, and the other signs have a meaning in patterns.
+    let fixed = target.trim_start_matches('/').split(['{', '}', '[', '*', '?', '\\']).next()?;
+    let (folder, _) = fixed.strip_prefix(&watched)?.rsplit_once('/')?;
+    Some(format!("/{folder}/"))
+}
+
+/// Returns a path below a root with a slash at its end, unless it is the root.
+pub(super) fn as_folder(path: &str) -> String {
+    format!("{}/", path.trim_end_matches('/')).trim_start_matches('/').to_owned()
+}
+
+/// Returns whether an expression in a value reads a parameter.
+pub(super) fn reads_param(value: &Json, name: &str) -> bool {
+    let Ok(template) = Template::of_json(value.clone()) else { return false };
+    let wanted = Some(Variable::Param(name.to_owned()));
+    let mut is_read = false;
+    for expression in template.expressions() {
+        expression.walk(&mut |inner| is_read |= Variable::of(inner) == wanted);
+    }
+    is_read
 }
 
 /// Returns the values of all parameters, with an empty path.

@@ -15,11 +15,13 @@ pub enum Need {
     Finished,
     /// It has succeeded, or was skipped although nothing has failed.
     NotFailed,
+    /// It has succeeded or failed, so it was neither skipped nor cancelled.
+    Ran,
 }
 
 impl Need {
     /// All conditions.
-    pub const ALL: [Self; 4] = [Self::Succeeded, Self::Failed, Self::Finished, Self::NotFailed];
+    pub const ALL: [Self; 5] = [Self::Succeeded, Self::Failed, Self::Finished, Self::NotFailed, Self::Ran];
 
     /// Returns its name in a definition.
     #[must_use]
@@ -29,6 +31,7 @@ impl Need {
             Self::Failed => "failed",
             Self::Finished => "finished",
             Self::NotFailed => "not_failed",
+            Self::Ran => "ran",
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The job of a step: puts it together from the step and the defaults, and knows how a value is put into each of its places.
 
+use super::script::Script;
 use crate::template::Place;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::json::Json;
@@ -55,7 +56,7 @@ impl WrittenJob {
         let work = own.get(kind);
         let called = if kind == "task" { called_task(&work) } else { None };
         let mut payload = match kind {
-            "run" => Json::map([("command", Json::list(["sh".into(), "-eu".into(), "-c".into(), work.clone()]))]),
+            "run" => Json::map([("command", Script::read(own, defaults).command())]),
             "command" => Json::map([("command", work.clone())]),
             APPROVAL => Json::map(["text", "by"].map(|field| (field, work.get(field)))),
             _ if called.is_some() => Json::map(work.members().filter(|(field, _)| field != "name")),

@@ -1,6 +1,6 @@
 //! What starts a workflow without a person: the field `on`.
 
-use crate::expression::{Fuel, Scope};
+use crate::expression::{Expr, Fuel, Scope, Type};
 use crate::template::Template;
 use relais_core::timetable::Timetable;
 use relais_protocol::document::SecretRef;
@@ -14,24 +14,69 @@ use std::collections::BTreeMap;
 pub struct Hook {
     /// The name of the secret that signs its requests.
     pub secret: String,
+    condition: Json,
     params: Json,
 }
 
 impl Hook {
+    /// The headers that its expressions don't get, because everybody who may read a run sees its parameters.
+    pub const PRIVATE_HEADERS: [&str; 5] =
+        ["authorization", "proxy-authorization", "cookie", "webhook-signature", "x-hub-signature-256"];
+
     /// Reads the field `on.webhook`.
     pub(super) fn read(fields: &Json) -> Option<Self> {
         let secret = SecretRef::parse(fields.get("secret").text())?.secret;
-        Some(Self { secret, params: fields.given("params").unwrap_or_else(|| Json::map::<&str>([])) })
+        let condition = fields.given("if").unwrap_or_else(|| true.into());
+        Some(Self { secret, condition, params: fields.given("params").unwrap_or_else(|| Json::map::<&str>([])) })
     }
 
-    /// Returns the map of parameters for the body of a request.
+    /// Returns whether a request passes its `if`. The names in the map `headers` are in lower case.
+    ///
+    /// # Errors
+    /// Says why the expression fails.
+    pub fn takes(&self, body: &Json, headers: &Json) -> Result<bool, String> {
+        let value = render(&self.condition, body, headers)?;
+        Type::of(&value).require(Type::Boolean)?;
+        Ok(value.as_bool() == Some(true))
+    }
+
+    /// Returns the map of parameters for a request.
     ///
     /// # Errors
     /// Says which expression fails.
-    pub fn params(&self, body: Json) -> Result<Json, String> {
-        let scope = Scope { names: &[("body", body)], steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() };
-        Template::of_json(self.params.clone())?.render(Some(scope))
+    pub fn params(&self, body: &Json, headers: &Json) -> Result<Json, String> {
+        render(&self.params, body, headers)
     }
+
+    /// Returns whether a parameter depends on a header.
+    pub(crate) fn reads_headers(&self) -> bool {
+        let Ok(template) = Template::of_json(self.params.clone()) else { return false };
+        let mut is_read = false;
+        for expression in template.expressions() {
+            expression.walk(&mut |inner| is_read |= matches!(inner, Expr::Name(name) if name == "headers"));
+        }
+        is_read
+    }
+}
+
+fn render(value: &Json, body: &Json, headers: &Json) -> Result<Json, String> {
+    let template = Template::of_json(value.clone())?;
+
+    // The case of a header's name means nothing, so each header is also there as the expressions spell it.
+    let mut spelt = BTreeMap::new();
+    for expression in template.expressions() {
+        expression.walk(&mut |inner| {
+            if let Some(name) = inner.as_string()
+                && let Some(header) = headers.member(&name.to_ascii_lowercase())
+            {
+                spelt.insert(name, header);
+            }
+        });
+    }
+    spelt.extend(headers.members().map(|(name, header)| (name.into_owned(), header)));
+
+    let names = [("body", body.clone()), ("headers", Json::map(spelt))];
+    template.render(Some(Scope { names: &names, steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() }))
 }
 
 /// The field `on.schedule`, as far as a run needs it. The ledger fires the schedule.
@@ -45,6 +90,11 @@ impl Times {
 
     pub(crate) fn fields(&self) -> &Json {
         &self.0
+    }
+
+    /// Returns whether it has `overlap`, and no times.
+    pub(crate) fn has_only_overlap(&self) -> bool {
+        self.0.given("overlap").is_some() && self.0.members().count() == 1
     }
 
     pub(crate) fn time_zone(&self) -> String {

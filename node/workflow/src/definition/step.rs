@@ -2,6 +2,7 @@
 
 use super::graph::{self, Need, Sorted};
 use super::job::{self, KINDS, WrittenJob};
+use super::script::Script;
 use crate::expression::{Expr, Scope};
 use crate::template::{Place, Template};
 use relais_protocol::spec::COPY;
@@ -90,6 +91,11 @@ impl Step {
     /// Returns whether it gets the files that earlier steps keep.
     pub(crate) fn has_folder(&self) -> bool {
         ["run", "command"].contains(&self.kind) && self.own_or_default("cwd").is_none()
+    }
+
+    /// Returns its script, if it has `run`.
+    pub(crate) fn script(&self) -> Option<Script> {
+        (self.kind == "run").then(|| Script::read(&self.own, &self.defaults))
     }
 
     /// Returns its job with the defaults, as it is written.

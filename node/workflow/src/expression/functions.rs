@@ -12,7 +12,7 @@ type Body = fn(&[Json], &Fuel) -> Result<Json, String>;
 /// A filter or a function.
 #[derive(Debug)]
 pub(crate) struct Function {
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// The types of its first value; empty for all.
     takes: &'static [Type],
     pub(crate) gives: Option<Type>,

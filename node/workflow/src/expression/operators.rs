@@ -101,7 +101,7 @@ pub(super) fn compare_numbers(one: &Number, other: &Number) -> Ordering {
     by_float.then(exactly)
 }
 
-fn is_equal(one: &Json, other: &Json) -> bool {
+pub(crate) fn is_equal(one: &Json, other: &Json) -> bool {
     let are_numbers = Type::of(one) == Type::Number && Type::of(other) == Type::Number;
     if are_numbers { compare(one, other).is_eq() } else { one == other }
 }

@@ -34,6 +34,14 @@ fn a_step_sees_only_the_steps_before_it() {
 }
 
 #[test]
+fn a_shell_must_fit_its_step() {
+    refused(&json!({"run": "true", "shell": "bsh"}), "/shell", "no shell `bsh`");
+    refused(&json!({"command": ["true"], "shell": "bash"}), "/shell", "with `run`");
+    refused(&json!({"run": "#!/usr/bin/perl\n1", "shell": "bash"}), "/shell", "`perl`");
+    refused(&json!({"run": "#!/usr/bin/perl\n${{ params.region }}"}), "/run", "`env`");
+}
+
+#[test]
 fn a_cycle_is_spelt_out() {
     let steps = json!({"a": {"run": "true", "needs": ["b"]}, "b": {"run": "true", "needs": ["a"]}});
     let said = read(&steps).expect_err("a cycle");

@@ -13,15 +13,16 @@ fn starts_after(progress: Progress, cancels: u8) -> Vec<&'static str> {
         let workflow = read(&steps).expect("a workflow");
         gate(&workflow, &workflow.steps[1], &[progress, Pending], cancels) == Gate::Start
     };
-    ["succeeded", "failed", "finished", "not_failed"].into_iter().filter(starts).collect()
+    ["succeeded", "failed", "finished", "not_failed", "ran"].into_iter().filter(starts).collect()
 }
 
 #[test]
 fn each_condition_holds_for_its_ends() {
     assert_eq!(starts_after(Open, 0), [""; 0]);
-    assert_eq!(starts_after(Succeeded, 0), ["succeeded", "finished", "not_failed"]);
+    assert_eq!(starts_after(Succeeded, 0), ["succeeded", "finished", "not_failed", "ran"]);
+    assert_eq!(starts_after(Failed, 0), ["failed", "finished", "ran"]);
     assert_eq!(starts_after(Skipped(Skip::Condition), 0), ["finished", "not_failed"]);
-    for failure in [Failed, Skipped(Skip::Failure), Cancelled] {
+    for failure in [Progress::Broken, Skipped(Skip::Failure), Cancelled] {
         assert_eq!(starts_after(failure, 0), ["failed", "finished"], "{failure:?}");
     }
 }

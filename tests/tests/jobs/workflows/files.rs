@@ -52,6 +52,42 @@ fn each_version_of_a_file_starts_one_run_also_through_a_failover() {
 }
 
 #[test]
+fn another_name_for_the_connection_repeats_no_file() {
+    let cluster = one_node();
+    write(&cluster, "deep/in/below/left-out", "1");
+    let mut expected = Vec::new();
+
+    for (round, connection) in ["old", "new", "old"].into_iter().enumerate() {
+        send(&cluster, "PUT", &format!("connections/{connection}"), &json!({"type": "file", "path": cluster.folder()}));
+        let files =
+            json!({"connection": connection, "path": "deep/in", "recursive": false, "every": "1s", "quiet": "100ms"});
+        let definition = json!({"params": {"file": {}}, "on": {"files": files}, "steps": {"a": {"run": "true"}}});
+        send(&cluster, "PUT", "workflows/w", &definition);
+
+        // The oldest file comes first, so a repeated one would have its run before this one.
+        expected.push(format!("deep/in/{round}"));
+        std::fs::rename(write(&cluster, "whole", "1"), cluster.folder().join(&expected[round])).expect("a file");
+        assert_eq!(files_of_runs(&cluster, expected.len()), expected);
+    }
+}
+
+#[test]
+fn a_file_that_its_run_puts_away_starts_no_other() {
+    let cluster = one_node();
+    send(&cluster, "PUT", "connections/share", &json!({"type": "file", "path": cluster.folder()}));
+    write(&cluster, "in/a", "1");
+    let end = |path: &str| json!({"connection": "share", "path": path});
+    let copy = json!({"mode": "move", "from": end("${{ params.file }}"), "to": end("in/old/${{ run.date }}/")});
+    let files = json!({"connection": "share", "path": "in", "every": "1s", "quiet": "100ms"});
+    let definition = json!({"params": {"file": {}}, "on": {"files": files}, "steps": {"a": {"copy": copy}}});
+    assert_eq!(send(&cluster, "PUT", "workflows/w", &definition)["warnings"], Value::Null);
+
+    assert_eq!(files_of_runs(&cluster, 1), ["in/a"]);
+    write(&cluster, "in/older/b", "1");
+    assert_eq!(files_of_runs(&cluster, 2), ["in/a", "in/older/b"]);
+}
+
+#[test]
 fn a_file_that_still_grows_waits() {
     let cluster = one_node();
     let (growing, mut content) = (write(&cluster, "in/growing.csv", "1"), "1".to_owned());

@@ -49,6 +49,47 @@ fn a_backfill_runs_each_past_time_that_has_not_succeeded() {
     assert_eq!(send(&cluster, "POST", "workflows/w:backfill", &days)["left_out"], 3);
 }
 
+fn github_signature(body: &str) -> String {
+    let script = r#"printf %s "$1" | openssl dgst -sha256 -r -hmac "$0""#;
+    let hex = Command::new("sh").args(["-c", script, SECRET, body]).output().expect("openssl").stdout;
+    format!("sha256={:.64}", String::from_utf8_lossy(&hex))
+}
+
+#[test]
+fn a_webhook_ignores_pings_and_what_its_condition_leaves_out() {
+    let mut cluster = one_node();
+    send(&cluster, "PUT", "secrets/hook", &json!({"value": SECRET}));
+    let hook = json!({
+        "secret": {"secret": "hook"},
+        "if": "${{ headers['X-GitHub-Event'] != 'star' and body.action == 'published' }}",
+        "params": {"event": "${{ headers['x-github-event'] }}"},
+    });
+    let definition = json!({"on": {"webhook": hook}, "params": {"event": {}}, "steps": {"a": {"run": "true"}}});
+    send(&cluster, "PUT", "workflows/w", &definition);
+
+    // This node has no ledger, so it forwards each request.
+    let mut worker = cluster.plan(1);
+    worker.set_worker_only();
+    worker.start();
+    cluster.nodes.insert(0, worker);
+    cluster.until("the worker to forward", |cluster| cluster.nodes[0].read("/v1/workflows/w"));
+
+    for (event, body, status) in [
+        ("ping", "payload=%7B%7D", 200),
+        ("star", "{}", 200),
+        ("release", r#"{"action": "edited"}"#, 200),
+        ("release", "{}", 400),
+        ("release", r#"{"action": "published"}"#, 201),
+    ] {
+        let signature = github_signature(body);
+        let headers = [("X-GitHub-Event", event), ("X-GitHub-Delivery", "1"), ("X-Hub-Signature-256", &signature)];
+        let answer = ask(&cluster, &headers, "POST /v1/hooks/w", body);
+        assert_eq!((answer.0, answer.1["ignored"].is_string()), (status, status == 200), "{event} {body}: {answer:?}");
+    }
+    let runs = &get(&cluster, "runs")["runs"];
+    assert_eq!((&runs[0]["params"]["event"], &runs[1]), (&json!("release"), &Value::Null));
+}
+
 #[test]
 fn a_webhook_needs_its_signature_and_starts_one_run_for_each_delivery() {
     let cluster = one_node();
@@ -62,9 +103,7 @@ fn a_webhook_needs_its_signature_and_starts_one_run_for_each_delivery() {
         &json!({"on": {"webhook": hook}, "params": params, "steps": {"a": {"run": "true"}}}),
     );
     let call = |delivery: &str, signed: &str, sent: &str| {
-        let script = r#"printf %s "$1" | openssl dgst -sha256 -r -hmac "$0""#;
-        let hex = Command::new("sh").args(["-c", script, SECRET, signed]).output().expect("openssl").stdout;
-        let signature = format!("sha256={:.64}", String::from_utf8_lossy(&hex));
+        let signature = github_signature(signed);
         ask(&cluster, &[("X-GitHub-Delivery", delivery), ("X-Hub-Signature-256", &signature)], "POST /v1/hooks/w", sent)
     };
     let (us, other) = (r#"{"region": "us"}"#, r#"{"region": "../x"}"#);

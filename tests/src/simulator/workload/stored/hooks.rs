@@ -50,7 +50,8 @@ impl Hooks {
             }
 
             let run = starts.request(now, work);
-            let params = hook.params(Json::of(&json!({"order": delivery.id}))).expect("a valid body");
+            let params =
+                hook.params(&Json::of(&json!({"order": delivery.id})), &Json::default()).expect("a valid body");
             let by = format!("hook/{}", self.workflow.schedule.name);
             let key = if is_planted("delivery-id-ignored") { run.to_string() } else { delivery.id.clone() };
             requests.push(vec![records::keyed_run(&self.workflow, run, &params, by, &key)]);

@@ -1,0 +1,86 @@
+//! The checks of a workflow that depend on the cluster.
+
+use super::harness::{TestResponse, TestServer};
+use serde_json::{Value, json};
+
+async fn put(server: &TestServer, name: &str, mut definition: Value) -> TestResponse {
+    if definition["steps"].is_null() {
+        definition["steps"] = json!({"a": {"run": "true"}});
+    }
+    server.send_json("PUT", &format!("/v1/workflows/{name}"), &definition).await
+}
+
+#[actix_web::test]
+async fn overlap_needs_no_schedule_and_survives_a_round_trip() {
+    let server = TestServer::current(1);
+    for (name, definition) in
+        [("a", json!({"overlap": "forbid"})), ("b", json!({"on": {"schedule": {"overlap": "forbid"}}}))]
+    {
+        let stored = put(&server, name, definition).await.json();
+        assert_eq!(stored["next"], json!([]), "{stored}");
+        assert_eq!(put(&server, name, stored.clone()).await.json()["version"], stored["version"]);
+
+        let path = format!("/v1/workflows/{name}:run");
+        assert_eq!(server.post(&path, "{}").await.status, 201);
+        assert_eq!(server.post(&path, "{}").await.status, 409);
+    }
+
+    let twice = json!({"overlap": "queue", "on": {"schedule": {"every": "1h", "overlap": "allow"}}});
+    for wrong in [json!({"overlap": "never"}), twice] {
+        assert_eq!(put(&server, "c", wrong).await.problem(400)["errors"][0]["pointer"], "/overlap");
+    }
+}
+
+#[actix_web::test]
+async fn what_an_earlier_version_would_ignore_waits_for_the_upgrade() {
+    let server = TestServer::current(1);
+    server.node.add_nodes_of(&["0.6.0"]);
+    for (pointer, definition) in [
+        ("/overlap", json!({"overlap": "queue"})),
+        ("/defaults/shell", json!({"defaults": {"shell": "bash"}})),
+        ("/on/webhook/if", json!({"on": {"webhook": {"secret": {"secret": "s"}, "if": "${{ body.ok }}"}}})),
+        ("/steps/b/needs", json!({"steps": {"a": {"run": "true"}, "b": {"run": "true", "needs": {"a": "ran"}}}})),
+    ] {
+        assert_eq!(put(&server, "w", definition).await.problem(409)["errors"][0]["pointer"], pointer);
+    }
+
+    let old = put(&server, "w", json!({"steps": {"a": {"run": "#!/bin/bash\ntrue"}}})).await;
+    assert!(old.status == 201 && old.text.contains("until the upgrade"), "{}", old.text);
+}
+
+#[actix_web::test]
+async fn a_file_that_can_start_a_second_run_gets_a_warning() {
+    let server = TestServer::current(1);
+    for (name, path) in [("nas", "/data"), ("alias", "/data/"), ("inner", "/data/drop")] {
+        server.send_json("PUT", &format!("/v1/connections/{name}"), &json!({"type": "file", "path": path})).await;
+    }
+    let copy = |connection: &str, path: &str| {
+        let from = json!({"connection": "nas", "path": "${{ params.file }}"});
+        json!({"copy": {"from": from, "to": {"connection": connection, "path": path}}})
+    };
+    let script = json!({"env": {"F": "${{ params.file }}"}, "run": "load\nmv \"$F\" old/"});
+    let all = json!({"connection": "nas", "path": "drop", "include": ["*.{xml,json}"]});
+    let flat = json!({"connection": "alias", "path": "drop", "recursive": false});
+    let inner = json!({"connection": "inner"});
+
+    for (name, files, step, expected) in [
+        ("w", &all, copy("nas", "drop/old/${{ run.date }}/"), Some("/steps/a/copy/to")),
+        ("w", &all, copy("inner", "old"), Some("/steps/a/copy/to")),
+        ("w", &all, copy("nas", "${{ params.file }}.bak"), None),
+        ("w", &all, copy("nas", "dropped/"), None),
+        ("w", &all, script.clone(), Some("/steps/a/run")),
+        ("w", &flat, script, None),
+        ("w", &flat, copy("nas", "drop/old/"), None),
+        ("w", &all, copy("nas", "out/"), Some("/on/files")),
+        ("w", &inner, copy("nas", "out/"), Some("/on/files/connection")),
+        ("renamed", &inner, copy("nas", "out/"), Some("/on/files")),
+    ] {
+        let definition = json!({"params": {"file": {}}, "on": {"files": files}, "steps": {"a": step}});
+        let answer = put(&server, name, definition).await.json();
+        assert_eq!(answer["name"], name, "{answer}");
+
+        let mut warnings = answer["warnings"].as_array().into_iter().flatten();
+        let found = warnings.find(|warning| warning["detail"].to_string().contains("file"));
+        assert_eq!(found.and_then(|warning| warning["pointer"].as_str()), expected, "{answer}");
+    }
+}

@@ -1,0 +1,160 @@
+//! Warns if a file that has started a run can start a second one: because a step puts it into the watched folder again, or
+//! because the workflow now watches other files. A scan knows a file by its path below the root of the connection.
+
+use super::watch::{as_folder, reads_param};
+use crate::definition::{Step, Workflow};
+use crate::expression::{Fuel, Scope};
+use crate::template::{Place, Text};
+use relais_copy_spec::{Payload, ScanSpec};
+use relais_protocol::spec::COPY;
+use relais_protocol::watch::Watch;
+use relais_spec::Warning;
+use relais_spec::json::Json;
+use std::collections::BTreeMap;
+
+/// The words by which a script or a command shows that it moves or copies a file.
+const MOVES: [&str; 5] = ["mv", "cp", "move", "moveto", "rename"];
+const LEAVE_OUT_OLD_FILES: &str = "to leave out the files that were loaded, set `modified.since` to the present time";
+
+/// Returns the root of the connection with a name, as a text that ends with `/`. The root of a local folder is its path.
+pub type Roots<'a> = &'a dyn Fn(&str) -> String;
+
+/// The folder that a workflow watches.
+pub struct WatchedFolder<'a> {
+    watch: &'a Watch,
+    scan: ScanSpec,
+    /// The same scan as JSON.
+    fields: Json,
+    root: String,
+    /// The root and the path.
+    place: String,
+}
+
+impl<'a> WatchedFolder<'a> {
+    /// Reads what the ledger stores of `on.files`.
+    #[must_use]
+    pub fn of(watch: &'a Watch, roots: Roots<'_>) -> Option<Self> {
+        let payload = Json::parse(&watch.job).ok()?.get("payload");
+        let Payload::Scan(scan) = Payload::parse(payload.text()).ok()? else { return None };
+        let root = roots(&scan.connection);
+        let place = format!("{root}{}", as_folder(&scan.path));
+        Some(Self { watch, scan, fields: payload.get("scan"), root, place })
+    }
+
+    /// Warns of the steps that put files into it.
+    #[must_use]
+    pub fn warnings_of_steps(&self, workflow: &Workflow, roots: Roots<'_>) -> Vec<Warning> {
+        let fuel = Fuel::default();
+        let file = self.sample_file();
+        let warning = |step: &Step| match step.kind {
+            COPY if self.takes(&self.target_of(step, &file, roots, &fuel)?) => {
+                let detail = "this is in the watched folder, so the file starts another run there; choose another folder, or \
+                              leave it out of `on.files` by `exclude` or `recursive: false`";
+                Some(Warning::new(&step.pointer("/payload/to"), detail))
+            }
+            "run" | "command" if !workflow.has_chosen_folders && self.may_move_file(step) => {
+                let detail = "if this step puts the file into a folder below the watched one, the file starts another run; \
+                              add `recursive: false` or `exclude` to `on.files`, or `recursive: true` if it does not";
+                Some(Warning::new(&step.pointer("/payload/command"), detail))
+            }
+            _ => None,
+        };
+        workflow.steps.iter().filter_map(warning).collect()
+    }
+
+    /// Warns if it has files that the stored version of its workflow has known under another path, or has left out.
+    #[must_use]
+    pub fn warning_of_change(&self, before: &WatchedFolder<'_>, keeps_list: bool) -> Option<Warning> {
+        if self.scan.since > before.scan.since {
+            return None;
+        }
+
+        let excluded_before = before.fields.get("exclude");
+        let mut folders_left_out = excluded_before.items().filter_map(|pattern| Some(sample_name(&pattern.as_str()?)));
+        let is_taken_now = |folder: String| !self.scan.filter.excludes_folder(folder.trim_matches('/'));
+
+        let (field, cause) =
+            if self.root != before.root || self.scan.connection != before.scan.connection && !keeps_list {
+                ("/connection", "with this connection, the files that are there may count as new")
+            } else if self.place != before.place && before.place.starts_with(&self.place) {
+                ("/path", "this folder has more files than the one before, also those that were moved there")
+            } else if self.place == before.place && folders_left_out.any(is_taken_now) {
+                ("", "files that were left out count from now on, also those that were moved away after their run")
+            } else {
+                return None;
+            };
+        Some(Warning::new(
+            &format!("/on/files{field}"),
+            format!("{cause}, and each starts a run; {LEAVE_OUT_OLD_FILES}"),
+        ))
+    }
+
+    /// Warns a new workflow that may be `other` under a new name.
+    #[must_use]
+    pub fn warning_of_twin(&self, other: &WatchedFolder<'_>) -> Option<Warning> {
+        let has_same_files = self.place == other.place && self.fields.get("include") == other.fields.get("include");
+        (has_same_files && self.scan.since <= other.scan.since).then(|| {
+            let name = &other.watch.workflow;
+            let cause = format!("the files that the workflow `{name}` has taken start runs of this new one, too");
+            Warning::new("/on/files", format!("{cause}; {LEAVE_OUT_OLD_FILES}"))
+        })
+    }
+
+    fn takes(&self, place: &str) -> bool {
+        place.strip_prefix(&self.place).is_some_and(|name| self.scan.filter.takes(name))
+    }
+
+    /// Returns the path of a file that could start a run.
+    fn sample_file(&self) -> String {
+        let pattern = self.fields.get("include").item(0).unwrap_or_default();
+        let name = sample_name(&pattern.as_str().unwrap_or("*.x".into()));
+        format!("{}{}", as_folder(&self.scan.path), name.trim_start_matches('/'))
+    }
+
+    /// Returns where a copy step writes in the run for a file.
+    fn target_of(&self, step: &Step, file: &str, roots: Roots<'_>, fuel: &Fuel) -> Option<String> {
+        let copy = step.own.get(COPY);
+        let to = copy.get("to");
+        if copy.get("mode") == "check".into() || to.given("table").is_some() {
+            return None;
+        }
+
+        let params = Json::parse(&self.watch.params).ok()?.with(&self.watch.param, file.into());
+        let scope = Scope { names: &[("params", params)], steps: &BTreeMap::new(), item: None, fuel };
+        let text = Text::parse(&to.get("path").as_str().unwrap_or_default(), Place::Text).ok()?;
+        let path = text.render(Some(scope)).or_else(|_| text.render(None)).ok()?;
+
+        let root = to.get("connection").as_str().map_or_else(|| "/".to_owned(), |name| roots(&name));
+        let target = format!("{root}{}", path.as_str()?.trim_start_matches('/'));
+        if target.rsplit('/').next()?.contains('.') {
+            return Some(target);
+        }
+        Some(format!("{}/{}", target.trim_end_matches('/'), file.rsplit('/').next()?))
+    }
+
+    fn may_move_file(&self, step: &Step) -> bool {
+        let payload = step.written_job().payload;
+        let moves =
+            |text: &str| text.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| MOVES.contains(&word));
+        let command = payload.get("command");
+        command.items().any(|word| moves(&word.as_str().unwrap_or_default()))
+            && reads_param(&payload, &self.watch.param)
+    }
+}
+
+/// Returns a name that a usual pattern matches.
+fn sample_name(pattern: &str) -> String {
+    let mut name = String::new();
+    let mut rest = pattern;
+    while let Some((before, after)) = rest.split_once(['{', '[']) {
+        let (choices, after) = after.split_once(['}', ']']).unwrap_or((after, ""));
+        name += before;
+        if rest[before.len()..].starts_with('[') {
+            name.extend(choices.chars().next());
+        } else {
+            name.extend(choices.split(',').next());
+        }
+        rest = after;
+    }
+    (name + rest).replace("**/", "").replace(['*', '?'], "x")
+}

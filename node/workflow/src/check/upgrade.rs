@@ -1,0 +1,41 @@
+//! Finds the parts of a definition that version 0.6.0 would refuse, or would ignore in silence.
+
+use crate::definition::{Need, Workflow, Written};
+
+/// The pointers of those parts.
+#[derive(Debug)]
+pub struct NewerParts {
+    /// The first field that needs [`relais_protocol::feature::Feature::WorkflowOptions`].
+    pub field: Option<String>,
+    /// The scripts whose line with `#!` that version takes for a comment.
+    pub scripts: Vec<String>,
+}
+
+impl NewerParts {
+    pub(super) fn of(workflow: &Workflow, written: &Written) -> Self {
+        let steps = workflow.steps.iter();
+        let not_for_sh = steps.filter(|step| step.script().is_some_and(|script| script.program() != "sh"));
+        let scripts = not_for_sh.map(|step| format!("/steps/{}/run", step.name)).collect();
+        Self { field: first_field(workflow, written), scripts }
+    }
+}
+
+fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
+    let of_workflow = [
+        ("/overlap", !written.overlap.is_null()),
+        ("/on/schedule/overlap", workflow.times.has_only_overlap()),
+        ("/on/webhook/if", written.on.get("webhook").given("if").is_some()),
+        ("/on/webhook/params", workflow.hook.as_ref().is_some_and(|hook| hook.reads_headers())),
+        ("/on/files/recursive", written.on.get("files").given("recursive").is_some()),
+        ("/defaults/shell", written.defaults.given("shell").is_some()),
+    ];
+    if let Some((pointer, _)) = of_workflow.into_iter().find(|(_, is_used)| *is_used) {
+        return Some(pointer.to_owned());
+    }
+
+    workflow.steps.iter().find_map(|step| {
+        let needs_ran = step.needs.iter().any(|(_, need)| *need == Need::Ran);
+        let given = ["shell", "without_approval"].into_iter().find(|field| step.own.given(field).is_some());
+        given.or(needs_ran.then_some("needs")).map(|field| format!("/steps/{}/{field}", step.name))
+    })
+}

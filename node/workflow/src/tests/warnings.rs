@@ -1,0 +1,110 @@
+//! Definitions that are valid, but can succeed without their work.
+
+use serde_json::{Value, json};
+
+/// Returns the warnings of a workflow with these steps, one in each line.
+fn warnings(steps: &Value) -> String {
+    let params = json!({"size": {"choices": ["small", "large"]}, "count": {"type": "integer"}, "tag": {}, "dry": {"type": "boolean"}});
+    let text = json!({"workflow": "w", "params": params, "steps": steps}).to_string();
+    let valid = crate::check(text.as_bytes(), None).expect(&text);
+    valid.warnings.iter().map(|one| format!("{}: {}\n", one.pointer, one.detail)).collect()
+}
+
+/// Checks for one warning with these words, or for none if they are empty.
+#[track_caller]
+fn warns(steps: &Value, words: &str) {
+    let said = warnings(steps);
+    assert!(said.contains(words) && said.lines().count() == usize::from(!words.is_empty()), "{steps}: {said}");
+}
+
+#[test]
+fn a_path_around_an_approval_is_named() {
+    for (mut pay, words) in [
+        (json!({"needs": ["mail"]}), "`needs: {mail: ran}`"),
+        (json!({"needs": {"mail": "ran"}}), ""),
+        (json!({"needs": {"mail": "finished"}}), "`sign` is rejected, or the run is cancelled"),
+        (json!({"needs": {"sign": "ran"}}), "`sign` is rejected;"),
+        (json!({"needs": {"mail": "finished"}, "if": "${{ steps.sign.state != 'failed' }}"}), "still waits"),
+        (json!({"needs": {"mail": "finished"}, "if": "${{ params.dry and steps.sign.state == 'succeeded' }}"}), ""),
+        (json!({"needs": {"mail": "finished", "sign": "succeeded"}}), ""),
+        (json!({"needs": {"mail": "finished"}, "without_approval": true}), ""),
+        (json!({"needs": {"sign": "failed"}}), ""),
+    ] {
+        pay["run"] = json!("true");
+        let sign = json!({"approval": {"text": "Pay?"}, "allow_failure": true});
+        warns(
+            &json!({"sign": sign, "mail": {"needs": "sign", "run": "true", "allow_failure": true}, "pay": pay}),
+            words,
+        );
+    }
+}
+
+#[test]
+fn a_condition_that_is_decided_before_the_run_is_named() {
+    for (condition, words) in [
+        ("params.size != 'big'", "`choices`"),
+        ("'big' == params.size", "`choices`"),
+        ("params.size not in ['small', 'larg']", "\"larg\" never"),
+        ("params.dry in ['true']", "true or false"),
+        ("params.tag | lower == 'Main'", "lower case"),
+        ("steps.a.state in ['succeeded', 'skiped']", "`skipped`"),
+        ("steps.a.result != 'failure'", "`steps.a.state`"),
+        ("steps.a.state == 'failed'", "never start"),
+        ("params.tag == 'a' and steps.a.result.ok and params.tag == 'b'", "never start"),
+        ("params.count > 3 and params.count < 4", "never start"),
+        ("params.tag != 'a' or params.tag != 'b'", "always holds"),
+        ("params.count > 3 and params.count < 5", ""),
+        ("params.count > 3 and params.count % 50 == 0", ""),
+        ("params.tag | default('') == 'a'", ""),
+        ("params.size in ['small', 'large']", ""),
+        ("steps.a.result == 'full'", ""),
+        ("false", ""),
+    ] {
+        let step = json!({"needs": "a", "run": "true", "if": format!("${{{{ {condition} }}}}")});
+        warns(&json!({"a": {"run": "true"}, "b": step}), words);
+    }
+}
+
+#[test]
+fn needs_that_exclude_each_other_are_named() {
+    for (needs, words) in [
+        (json!(["wet", "dry"]), "never hold together"),
+        (json!(["wet", "undo"]), "`first` has failed and has not"),
+        (json!({"wet": "not_failed", "dry": "not_failed"}), ""),
+        (json!({"wet": "failed", "first": "succeeded"}), ""),
+    ] {
+        let steps = json!({
+            "first": {"run": "true"},
+            "dry": {"needs": "first", "if": "${{ params.dry }}", "run": "true"},
+            "wet": {"needs": "first", "if": "${{ not params.dry }}", "run": "true"},
+            "undo": {"needs": {"first": "failed"}, "run": "true"},
+            "join": {"needs": needs, "run": "true"},
+            "last": {"needs": "join", "run": "true"},
+        });
+        warns(&steps, words);
+    }
+}
+
+#[test]
+fn pipes_and_bash_count_only_in_the_code_of_a_script() {
+    for (script, words) in [
+        ("dump|zip", "pipe"),
+        ("rows=\"$(query | wc -l)\"", "pipe"),
+        ("# don't\ncat <<'END'\nit's\nEND\na | b", "pipe"),
+        ("case $a in x) b;; esac; c | d", "pipe"),
+        ("#!/bin/bash\na | b", "set -o pipefail"),
+        ("if [ \"$a\" == b ]; then exit 1; fi", "`==`"),
+        ("if (( a > 1 )); then exit 1; fi", "`((`"),
+        ("#!/bin/sh\nload &> log", "`&>`"),
+        ("rm part{1..3}", "{1..9}"),
+        ("echo \"${a//x/y}\"", "${name/"),
+        ("a || grep 'x|y' \"[[ | \" \\| $((1 | 2)) ${b:-1,2} # c | d", ""),
+        ("case \"$a\" in x|y) b;;\n z | w) c;; esac", ""),
+        ("psql <<END\nselect 1 | 2\nEND", ""),
+        ("#!/bin/bash\nset -o pipefail\n[[ -e a ]] | b", ""),
+        ("#!/usr/bin/python3\nprint(1 | 2)", ""),
+    ] {
+        warns(&json!({"a": {"run": script}}), words);
+    }
+    warns(&json!({"a": {"run": "a | b", "shell": "sh"}, "b": {"run": "a | b", "shell": "bash"}}), "");
+}
