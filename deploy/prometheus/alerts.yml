@@ -126,7 +126,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The runs of schedule {{ $labels.schedule }} are skipped, missed or cancelled, or they wait"
+          summary: "The runs of schedule {{ $labels.schedule }} are skipped, missed or cancelled, or they wait or lack something"
           description: "No run has failed, but the work is not done either."
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais explain ID`."
 

@@ -103,7 +103,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, schedule: sync}
             exp_annotations:
-              summary: "The runs of schedule sync are skipped, missed or cancelled, or they wait"
+              summary: "The runs of schedule sync are skipped, missed or cancelled, or they wait or lack something"
               description: "No run has failed, but the work is not done either."
               next_step: "Run `relais schedules show sync`, then `relais explain ID`."
       - eval_time: 11m
