@@ -44,7 +44,7 @@ async fn a_cancel_by_filter_leaves_services_running() {
     let server = TestServer::current(4);
     let set = server.send_json("PUT", "/v1/services/web", &json!({"command": ["sleep", "600"]})).await;
     assert_eq!(set.status, 201, "{}", set.text);
-    server.send_json("POST", "/v1/jobs", &json!({"kind": "noop"})).await;
+    server.send_json("POST", "/v1/jobs", &json!({"kind": "noop", "payload": {}})).await;
 
     let outcome = server.send_json("POST", "/v1/jobs:cancel?state=running&queue=default", &json!({})).await.json();
     assert_eq!(outcome["changed"], 1);
@@ -55,7 +55,7 @@ async fn a_cancel_by_filter_leaves_services_running() {
 async fn a_retry_by_filter_takes_the_jobs_and_names_what_it_leaves_out() {
     let server = TestServer::current(4);
     start_run(&server, json!({"a": {"run": ":"}})).await;
-    server.send_json("POST", "/v1/jobs", &json!({"kind": "noop"})).await;
+    server.send_json("POST", "/v1/jobs", &json!({"kind": "noop", "payload": {}})).await;
     advance(&server, None);
 
     let outcome = server.send_json("POST", "/v1/jobs:retry?state=failed", &json!({})).await.json();

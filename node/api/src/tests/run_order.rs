@@ -133,8 +133,13 @@ async fn a_continued_run_waits_for_the_open_one_and_does_not_replace_it() {
 #[actix_web::test]
 async fn the_retried_job_of_a_schedule_waits_for_the_open_one() {
     let server = TestServer::current(4);
-    send(&server, "PUT", "/v1/schedules/s", json!({"cron": "0 0 1 1 *", "overlap": "forbid", "job": {"kind": "noop"}}))
-        .await;
+    send(
+        &server,
+        "PUT",
+        "/v1/schedules/s",
+        json!({"cron": "0 0 1 1 *", "overlap": "forbid", "job": {"kind": "noop", "payload": {}}}),
+    )
+    .await;
     let first = send(&server, "POST", "/v1/schedules/s:trigger", json!({})).await;
     advance(&server, None);
     send(&server, "POST", "/v1/schedules/s:trigger", json!({})).await;
