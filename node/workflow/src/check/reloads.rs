@@ -17,7 +17,7 @@ const MOVES: [&str; 5] = ["mv", "cp", "move", "moveto", "rename"];
 const LEAVE_OUT_OLD_FILES: &str = "to leave out the files that were loaded, set `modified.since` to the present time";
 
 /// Returns the root of the connection with a name, as a text that ends with `/`. The root of a local folder is its path.
-pub type Roots<'a> = &'a dyn Fn(&str) -> String;
+type Roots<'a> = &'a dyn Fn(&str) -> String;
 
 /// The folder that a workflow watches.
 pub struct WatchedFolder<'a> {
