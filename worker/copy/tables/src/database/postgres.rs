@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 use tokio_postgres::config::SslMode;
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Kind;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
