@@ -349,11 +349,10 @@ pub(crate) fn refused<'a>(
         return error.into();
     };
     messages.iter().for_each(|message| tell!("{message}"));
-    if problem
-        .errors
-        .iter()
-        .any(|wrong| wrong.pointer.starts_with("/documents/") && wrong.pointer.matches('/').count() == 2)
-    {
+
+    // The server refuses the file of another tool as a whole, but takes `services` of Compose for a typo.
+    let mut places = problem.errors.iter().filter_map(|wrong| place(&wrong.pointer));
+    if places.any(|(_, pointer)| pointer.is_empty() || pointer == "/services") {
         tell!("relais: if a file is not meant for Relais, list it under `ignore` in {PROJECT_FILE}");
     }
     let count = messages.len() as u64 + problem.omitted_errors.unwrap_or(0);

@@ -79,7 +79,7 @@ fn each_command_gets_the_same_arguments_input_folder_and_variables() {
     cron.wait().expect("cron ends");
 
     let yearly = write(&cluster, "yearly", text.replace("WHEN", "7 4 1 jan *"));
-    let imported = relais(&cluster, 0, &["import", "crontab", &yearly, "--system"]);
+    let imported = cluster.nodes[0].relais(&["import", "crontab", &yearly, "--system"]).stdout;
     relais(&cluster, 0, &["apply", &write(&cluster, "cron.yaml", imported)]);
     for schedule in get(&cluster, "schedules")["schedules"].as_array().expect("schedules") {
         let path = format!("schedules/{}:trigger", schedule["name"].as_str().expect("a name"));

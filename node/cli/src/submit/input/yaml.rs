@@ -234,6 +234,9 @@ fn is_plain(style: ScalarStyle, tag: Option<&Tag>) -> Result<bool, String> {
 }
 
 fn unknown_tag(tag: &Tag) -> String {
+    if tag.suffix == "!" {
+        return "a value that begins with `!` needs quotes".to_owned();
+    }
     let name = if tag.is_yaml_core_schema() { format!("!!{}", tag.suffix) } else { tag.to_string() };
     format!("the tag `{name}` has no meaning in a job; write the value itself, in quotes if it begins with `!`")
 }
