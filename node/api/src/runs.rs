@@ -5,6 +5,7 @@
 mod response;
 pub(crate) mod retry;
 pub(crate) mod view;
+pub(crate) mod work;
 
 use crate::commit::{commit, unexpected_reply, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};

@@ -24,6 +24,7 @@ mod driver;
 mod expression;
 mod failure;
 mod kept_files;
+mod masked;
 mod names;
 mod rules;
 mod template;

@@ -67,6 +67,8 @@ pub struct Plan {
     pub rounds: Rounds,
     /// The other steps, in an order in which they can run.
     pub repeated: Vec<Repetition>,
+    /// The ways in which the run could succeed without all of its work.
+    pub warnings: Vec<String>,
 }
 
 /// Why a run can't go on as wished.
@@ -136,7 +138,7 @@ pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, wis
     let pasts = read_past(source, run, old, new);
     let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
 
-    let mut plan = Plan::default();
+    let mut plan = Plan { warnings: dropped_failures(source, run, old, new), ..Plan::default() };
     let mut is_repeated = vec![false; new.steps.len()];
     // How each step ends if all that start succeed.
     let mut expected = vec![Progress::Pending; new.steps.len()];
@@ -172,6 +174,15 @@ pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, wis
             return Err(PlanError::CannotKeep(step.name.clone()));
         }
 
+        let follows_setup =
+            |other: usize| step.before[other] && !is_repeated[other] && expected[other] == Progress::Succeeded;
+        if repeats_success && step.cleans_up() && wish.from.is_none() && (0..new.steps.len()).any(follows_setup) {
+            plan.warnings.push(format!(
+                "if `{}` has cleaned up what an earlier step had prepared, continue from that step",
+                step.name
+            ));
+        }
+
         expected[at] = match gate(new, step, &expected, 0) {
             Gate::Skip(skip, _) => Progress::Skipped(skip),
             Gate::Start | Gate::Wait => Progress::Succeeded,
@@ -204,4 +215,23 @@ fn is_only_for_version(
     let came_before = |other: &Past<'_>| old.position(&other.old.name).is_ok_and(|other| own.old.before[other]);
     let followed_failure = pasts.iter().flatten().any(|other| other.is_unfinished && came_before(other));
     !(is_asked || followed_failure || *reason == Reason::Unfinished)
+}
+
+/// Names the failed steps that the new version does not have.
+fn dropped_failures(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow) -> Vec<String> {
+    let has_failed = |step: &&Step| {
+        matches!(
+            StepState::read(&source.ledger(), run, step).progress,
+            Progress::Failed | Progress::Broken | Progress::Cancelled
+        )
+    };
+    let dropped = old.steps.iter().filter(|step| new.position(&step.name).is_err()).filter(has_failed);
+    dropped
+        .map(|step| {
+            format!(
+                "`{}` has not succeeded, and the newest version drops it; the run can succeed without it",
+                step.name
+            )
+        })
+        .collect()
 }

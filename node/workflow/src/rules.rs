@@ -42,6 +42,7 @@ pub(crate) fn gate(workflow: &Workflow, step: &Step, all: &[Progress], cancels: 
     let (name, progress) = (&workflow.steps[*other].name, all[*other]);
     match progress {
         Progress::Skipped(Skip::Failure) => Gate::Skip(Skip::Failure, format!("a step before `{name}` has failed")),
+        Progress::Cancelled if has_failed(progress) => Gate::Skip(Skip::Failure, format!("`{name}` was cancelled")),
         _ if has_failed(progress) => Gate::Skip(Skip::Failure, format!("`{name}` has failed")),
         Progress::Cancelled | Progress::Skipped(Skip::Cancel) => cancelled(),
         _ if *need == Need::Failed => Gate::Skip(Skip::Condition, format!("`{name}` has not failed")),

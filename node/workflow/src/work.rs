@@ -3,10 +3,10 @@
 use crate::definition::job::WrittenJob;
 use crate::definition::{Step, Workflow, summary};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
-use crate::failure;
 use crate::kept_files::KeptFiles;
 use crate::state::{Progress, Source, StepState, each_job_of, each_success, groups_of, item_of, result_of, results_of};
 use crate::template::{Template, render_all};
+use crate::{failure, masked};
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::fields::field;
@@ -186,6 +186,14 @@ impl<S: Source> Decision<'_, S> {
         Ok(values)
     }
 
+    /// Returns whether the job of an earlier step names secrets or connections.
+    fn has_secrets(&self, step: &str) -> bool {
+        let Ok(position) = self.workflow.position(step) else { return false };
+        let state = StepState::read(&self.source.ledger(), self.run, &self.workflow.steps[position]);
+        let spec = state.job.as_ref().map(|job| &*job.spec).or(state.group.as_ref().map(|group| &group.spec.spec));
+        spec.is_some_and(access::names_any)
+    }
+
     fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {
         let step = self.step;
         let condition = step.template("if")?;
@@ -199,6 +207,7 @@ impl<S: Source> Decision<'_, S> {
 
         if let Some(condition) = condition {
             let of_condition = |why: String| format!("if: {why}");
+            masked::check(&condition, scope, |name| self.has_secrets(name)).map_err(of_condition)?;
             let value = condition.render(Some(scope)).map_err(of_condition)?;
             Type::of(&value).require(Type::Boolean).map_err(of_condition)?;
             if value.as_bool() == Some(false) {
@@ -213,7 +222,9 @@ impl<S: Source> Decision<'_, S> {
             return self.work(job, None);
         };
 
-        let list = for_each.render(Some(scope)).map_err(|why| format!("for_each: {why}"))?;
+        let of_list = |why: String| format!("for_each: {why}");
+        masked::check(&for_each, scope, |name| self.has_secrets(name)).map_err(of_list)?;
+        let list = for_each.render(Some(scope)).map_err(of_list)?;
         if !list.is_list() {
             return Err(format!("for_each: its value is {}, but must be a list", Type::of(&list).words()));
         }

@@ -96,6 +96,22 @@ impl Opened {
         self.call("GET", target, &Value::Null)
     }
 
+    /// Like [`Opened::get`], but adds runs, approvals and skipped steps to the figures of a queue. Version 0.6.0 counted them.
+    fn as_counted_before(&self, target: &str) -> Value {
+        let mut answer = self.get(target);
+        let Some(queue) = target.strip_prefix("/v1/queues/") else { return answer };
+
+        for job in self.get(&format!("/v1/jobs?queue={queue}&limit=500"))["jobs"].as_array().expect("jobs") {
+            let is_skipped = job["error"]["message"].as_str().is_some_and(|message| message.starts_with("skipped"));
+            let is_no_work = is_skipped || job["kind"] == "workflow" || job["kind"] == "approval";
+            let state = job["state"].as_str().expect("a state");
+            if is_no_work && let Some(count) = answer[state].as_u64() {
+                answer[state] = (count + 1).into();
+            }
+        }
+        answer
+    }
+
     /// Checks that the API shows all that the released program showed. The stored cluster is paused, so nothing moves on.
     fn assert_shows(&self, part: &str) {
         let answers = self.archive.stored[part].as_object().expect("answers");
@@ -103,7 +119,7 @@ impl Opened {
         for (target, shown) in answers {
             let mut found = None;
             look_for(LIMIT, || {
-                found = difference(&self.get(target), shown);
+                found = difference(&self.as_counted_before(target), shown);
                 found.is_none().then_some(())
             });
             assert_eq!(found, None, "{target}");

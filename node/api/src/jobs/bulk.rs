@@ -15,11 +15,12 @@ use relais_core::ledger::JobFilter;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal};
+use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::BulkAction;
 use relais_protocol::state::StateName;
 use relais_spec::json;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use utoipa::ToSchema;
 
 /// The number of jobs that one journal entry changes.
@@ -124,8 +125,14 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
 async fn select(api: &Api, filter: &JobFilter, action: BulkAction) -> Result<(Vec<Candidate>, Vec<LeftOut>), Problem> {
     let mut jobs = Vec::new();
     let mut left_out = BTreeMap::new();
+    let mut runs_to_stop = HashSet::new();
     let sort = |job: &Job| match job.role().left_out_of(action) {
-        None => jobs.push(Candidate::selected(job)),
+        None => {
+            if matches!(job.role(), JobRole::Run(_)) && job.cancel.is_none() {
+                runs_to_stop.insert(job.id);
+            }
+            jobs.push((Candidate::selected(job), job.role().step().map(|step| step.run.id)));
+        }
         Some(reason) => {
             let role = job.role().as_str();
             left_out.entry(role).or_insert(LeftOut { role, count: 0, reason }).count += 1;
@@ -133,7 +140,10 @@ async fn select(api: &Api, filter: &JobFilter, action: BulkAction) -> Result<(Ve
     };
 
     each_match(api, filter, sort).await?;
-    Ok((jobs, left_out.into_values().collect()))
+
+    // A run stops its own steps, and lets those finish that clean up.
+    jobs.retain(|(_, run)| run.is_none_or(|run| !runs_to_stop.contains(&run)));
+    Ok((jobs.into_iter().map(|(job, _)| job).collect(), left_out.into_values().collect()))
 }
 
 fn count(jobs: &[Candidate], outcomes: &[Outcome], total: &mut BulkOutcome) -> Result<(), Problem> {

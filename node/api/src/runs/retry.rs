@@ -1,5 +1,6 @@
 //! Continues a run, or only says which steps that would repeat.
 
+use super::work::{Work, timetable_of};
 use super::{changed, conflict, definition, find, record};
 use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
@@ -11,8 +12,9 @@ use actix_web::http::StatusCode;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
-use relais_protocol::schedule::{DefinitionKind, ScheduleName};
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::spec::JobSpec;
+use relais_protocol::state::StateName;
 use relais_protocol::workflow::RunChange;
 use relais_spec::json;
 use relais_workflow::params;
@@ -42,6 +44,8 @@ pub(crate) struct RetryPreview {
     /// The stored version of its workflow, if that is another one.
     newer_version: Option<String>,
     steps: Vec<RepeatedStep>,
+    /// The ways in which work could be left out or done twice.
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -78,19 +82,19 @@ fn version_of(spec: &JobSpec) -> Option<String> {
     Some(spec.role().workflow_run()?.version.name())
 }
 
-/// Returns the job of the stored workflow that has the name of a run's workflow.
-fn stored_workflow(api: &Api, run: &Job) -> Option<JobSpec> {
+/// Returns the stored workflow that has the name of a run's workflow.
+fn stored_workflow(api: &Api, run: &Job) -> Option<Schedule> {
     let name = ScheduleName::parse(&run.role().workflow_run()?.version.workflow).ok()?;
     let ledger = api.backend.ledger();
     let (row, _) = ledger.schedule(&name)?;
-    (row.schedule.kind() == DefinitionKind::Workflow).then(|| row.schedule.job.clone())
+    (row.schedule.kind() == DefinitionKind::Workflow).then(|| row.schedule.clone())
 }
 
 /// Returns the newest version of a run's workflow, with the parameters of the run that still exist.
 fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
     let not_stored =
         || Problem::of_field(ProblemKind::Conflict, "/latest", "needs a stored workflow; apply its file first");
-    let mut stored = stored_workflow(api, run).ok_or_else(not_stored)?;
+    let mut stored = stored_workflow(api, run).ok_or_else(not_stored)?.job;
     queue_access::check_run(&request.caller, &stored)?;
 
     let values = params::carried_over(&definition(api, &stored)?.params, &params::stored(&run.spec));
@@ -133,6 +137,16 @@ async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> 
     }
 }
 
+/// Returns whether another run has taken over the work of one that has not succeeded, if that can be known.
+fn is_done_by_another(api: &Api, schedule: &Schedule, run: &Job) -> Option<bool> {
+    let time = run.role().scheduled()?.time;
+    let workflow = definition(api, &schedule.job).ok()?;
+    let params = params::carried_over(&workflow.params, &params::stored(&run.spec)).ok()?;
+
+    let work = Work { schedule, workflow: &workflow, params: &params, repeats_successes: false };
+    Some(run.state.name() != StateName::Succeeded && work.is_covered_at(api, &timetable_of(schedule).ok()?, time))
+}
+
 /// Commits the next round of a run.
 pub(super) async fn commit_round(api: &Api, request: &Request) -> Result<(JobId, Index), Problem> {
     let NextRound { run, plan, fields, .. } = plan_round(api, request).await?;
@@ -152,8 +166,16 @@ pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
     audit::nothing_changed();
     let NextRound { run, plan, version, .. } = plan_round(api, request).await?;
 
-    let stored = stored_workflow(api, &run).filter(|stored| request.caller.may_use_job(stored));
-    let newer_version = stored.and_then(|stored| version_of(&stored)).filter(|stored| *stored != version);
+    let stored = stored_workflow(api, &run).filter(|stored| request.caller.may_use_job(&stored.job));
+    let mut warnings = plan.warnings;
+    if stored.as_ref().is_some_and(|stored| is_done_by_another(api, stored, &run) == Some(true)) {
+        warnings.push(
+            "another run for the same period and parameters has succeeded or goes on, so the work would be done twice"
+                .to_owned(),
+        );
+    }
+
+    let newer_version = stored.and_then(|stored| version_of(&stored.job)).filter(|stored| *stored != version);
     let steps = plan.repeated.into_iter().map(RepeatedStep::of).collect();
-    Response::json(&RetryPreview { id: Id(run.id), version, newer_version, steps })
+    Response::json(&RetryPreview { id: Id(run.id), version, newer_version, steps, warnings })
 }

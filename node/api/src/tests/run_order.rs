@@ -180,3 +180,51 @@ async fn a_deleted_workflow_starts_no_more_runs_and_its_open_one_still_alerts() 
         ledger.message_names().filter_map(|name| ledger.message(name)).map(|message| message.channel).collect();
     assert_eq!(channels, ["ops"]);
 }
+
+#[actix_web::test]
+async fn a_cancel_by_filter_lets_a_run_clean_up() {
+    let server = TestServer::current(4);
+    start_run(&server, json!({"a": {"run": ":"}, "tidy": {"needs": {"a": "finished"}, "run": ":"}})).await;
+    succeed(&server, "a", &[]);
+    decide(&server);
+
+    assert_eq!(send(&server, "POST", "/v1/jobs:cancel?state=running", json!({})).await["changed"], 1);
+    assert_eq!(running_step(&server, "tidy").cancel, None);
+}
+
+#[actix_web::test]
+async fn a_preview_warns_of_work_that_is_dropped_cleaned_up_or_done_by_another_run() {
+    let server = TestServer::current(4);
+    let steps = json!({"up": {"run": ":"}, "load": {"needs": ["up"], "run": ":"}, "down": {"needs": {"load": "finished"}, "run": ":"}});
+    send(&server, "PUT", "/v1/workflows/w", json!({"steps": steps})).await;
+    let run = send(&server, "POST", "/v1/workflows/w:run", json!({"time": "2021-05-02T09:00:00Z"})).await;
+    succeed(&server, "up", &[]);
+    server.node.finish(&running_step(&server, "load").id.to_string(), AttemptOutcome::Failed);
+    advance(&server, Some(&json!(1)));
+
+    let preview = format!("/v1/runs/{}:preview-retry", run["id"].as_str().unwrap());
+    let warnings = send(&server, "POST", &preview, json!({})).await["warnings"].to_string();
+    assert!(warnings.contains("`down` has cleaned up") && !warnings.contains("twice"), "{warnings}");
+
+    send(&server, "PUT", "/v1/workflows/w", json!({"steps": {"up": {"run": ":"}}})).await;
+    backfill(&server).await;
+    let warnings = send(&server, "POST", &preview, json!({"latest": true})).await["warnings"].to_string();
+    assert!(warnings.contains("`load` has not succeeded") && warnings.contains("twice"), "{warnings}");
+}
+
+#[actix_web::test]
+async fn a_masked_result_decides_no_step() {
+    let server = TestServer::current(4);
+    send(&server, "PUT", "/v1/secrets/pw", json!({"value": "warehouse"})).await;
+    let steps = json!({
+        "a": {"env": {"P": {"secret": "pw"}}, "run": ":"},
+        "compares": {"needs": ["a"], "if": "${{ steps.a.result.db == 'warehouse' }}", "run": ":"},
+        "loops": {"needs": ["a"], "for_each": "${{ steps.a.result.tables }}", "run": ":"},
+        "counts": {"needs": ["a"], "if": "${{ steps.a.result.rows > 0 }}", "run": ":"},
+    });
+    let run = start_run(&server, steps).await;
+    advance(&server, Some(&json!({"db": "***", "tables": ["***_orders"], "rows": 3})));
+
+    let steps = &server.get(&run).await.json()["steps"];
+    assert_eq!(["compares", "loops", "counts"].map(|name| &steps[name]["state"]), ["failed", "failed", "succeeded"]);
+}

@@ -1,26 +1,23 @@
 //! `POST /v1/workflows/{name}:backfill`: starts the runs of past times.
 //!
-//! A piece of work is a workflow, a [period](Period) and its parameters. A backfill leaves out the work that is done or under way.
+//! It leaves out the [work](Work) that is done or under way.
 
 use super::find_current;
 use crate::commit::commit_or_fail;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::runs::work::{Work, timetable_of};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, runs};
 use relais_core::timetable::Timetable;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::record::Record;
-use relais_protocol::schedule::{Firing, FiringOutcome, Schedule};
-use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json, Object};
-use relais_workflow::periods::{PERIOD_MS_MAX, Period};
-use relais_workflow::{Workflow, params};
+use relais_workflow::params;
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
 use utoipa::ToSchema;
 
 /// The most runs of one backfill. They fit into one journal entry, so a failover leaves none out.
@@ -66,17 +63,6 @@ struct BackfillRun {
     time: Time,
 }
 
-/// A workflow without a schedule has each midnight.
-fn timetable_of(schedule: &Schedule) -> Result<Timetable, Problem> {
-    let has_times = !schedule.cron.is_empty() || schedule.fields.every().is_some();
-    let timetable = if has_times {
-        Timetable::of(schedule)
-    } else {
-        Timetable::new("0 0 * * *", &schedule.time_zone, &Fields::default())
-    };
-    timetable.map_err(|error| Problem::new(ProblemKind::Conflict, error.to_string()))
-}
-
 fn too_many() -> Problem {
     Problem::invalid_field("/to", format!("makes more than {BACKFILL_MAX} runs; backfill fewer dates at a time"))
 }
@@ -97,68 +83,6 @@ fn past_times(timetable: &Timetable, zone: &str, body: &BackfillBody, now: UnixM
     let all = std::iter::successors(first, |time| timetable.next_after(*time));
     let times: Vec<UnixMs> = all.take_while(|time| *time <= to.min(now)).take(TIMES_MAX).collect();
     if times.len() == TIMES_MAX { Err(too_many()) } else { Ok(times) }
-}
-
-/// The work that a backfill asks for, in any period.
-struct Work<'a> {
-    schedule: &'a Schedule,
-    workflow: &'a Workflow,
-    params: &'a Json,
-    repeats_successes: bool,
-}
-
-impl Work<'_> {
-    fn is_covered_in(&self, state: StateName) -> bool {
-        !state.is_terminal() || state == StateName::Succeeded && !self.repeats_successes
-    }
-
-    fn has_params(&self, of_run: &Json) -> bool {
-        params::carried_over(&self.workflow.params, of_run).is_ok_and(|values| values == *self.params)
-    }
-
-    /// Returns the times near these for which a stored run covers the work.
-    fn stored_times(&self, api: &Api, wanted: &[UnixMs]) -> Vec<UnixMs> {
-        let Some((first, last)) = wanted.first().zip(wanted.last()) else { return Vec::new() };
-        let near = UnixMs(first.0.saturating_sub(PERIOD_MS_MAX))..=last.plus(PERIOD_MS_MAX);
-
-        let candidates: Vec<(JobId, UnixMs)> = {
-            let ledger = api.backend.ledger();
-            let own = ledger.runs(None).filter(|(_, run)| run.is_stored && run.workflow == self.schedule.name.as_str());
-            let covering = own.filter(|(_, run)| near.contains(&run.time) && self.is_covered_in(run.state));
-            covering.map(|(id, run)| (id, run.time)).collect()
-        };
-
-        let does_the_same = |id: JobId| {
-            self.workflow.params.is_empty()
-                || api.backend.ledger().job(id).is_some_and(|run| self.has_params(&params::stored(&run.spec)))
-        };
-        candidates.into_iter().filter(|(id, _)| does_the_same(*id)).map(|(_, time)| time).collect()
-    }
-
-    /// Returns the times of runs that retention has deleted, and that the log still knows. It has no parameters, so it speaks only
-    /// for those of the schedule.
-    fn logged_times(&self, api: &Api) -> Vec<UnixMs> {
-        let ledger = api.backend.ledger();
-        let is_as_scheduled = self.has_params(&params::stored(&self.schedule.job));
-        let covers = |firing: &&Firing| {
-            let is_deleted = matches!(firing.outcome, FiringOutcome::Job(id) if ledger.state_of_work(id).is_none());
-            let does_the_same = self.workflow.params.is_empty() || firing.by_hand.is_none() && is_as_scheduled;
-            is_deleted && does_the_same && firing.fields.ended().is_some_and(|end| self.is_covered_in(end.state))
-        };
-
-        let firings = ledger.schedule(&self.schedule.name).into_iter().flat_map(|(_, log)| &log.firings);
-        firings.filter(covers).map(|firing| firing.fields.time().copied().unwrap_or(firing.scheduled_at)).collect()
-    }
-
-    /// Returns the times whose period no run covers.
-    fn missing(&self, api: &Api, timetable: &Timetable, times: &[UnixMs]) -> Vec<UnixMs> {
-        let zone = &self.schedule.time_zone;
-        let done = self.stored_times(api, times).into_iter().chain(self.logged_times(api));
-        let covered: HashSet<Period> = done.flat_map(|time| Period::around(time, zone)).collect();
-
-        let periods = times.iter().zip(Period::of_times(times, timetable, zone));
-        periods.filter(|(_, period)| !covered.contains(period)).map(|(time, _)| *time).collect()
-    }
 }
 
 /// Each run waits for an earlier one, so that only `parallel` of them go on at a time.

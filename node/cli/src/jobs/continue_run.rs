@@ -25,7 +25,7 @@ pub(super) enum Review {
 }
 
 fn line(step: &RepeatedStep) -> String {
-    let verb = if step.repeats_success { "has succeeded, and runs again" } else { "runs" };
+    let verb = if step.repeats_success { "repeats work that has succeeded" } else { "runs" };
     format!("{} {verb}: {}", step.name, step.reason)
 }
 
@@ -60,10 +60,15 @@ pub(super) async fn review(
         );
     }
 
+    for warning in &preview.warnings {
+        tell!("relais: warning: {warning}");
+    }
+
     if consent == Consent::DryRun {
         match printer.format {
             Format::Json | Format::Jsonl => printer.json(&response)?,
             Format::Quiet => preview.steps.iter().try_for_each(|step| printer.line(&step.name))?,
+            Format::Table if preview.steps.is_empty() => printer.line("no step runs")?,
             Format::Table => preview.steps.iter().try_for_each(|step| printer.line(&line(step)))?,
         }
         printer.note("relais: all other steps would stay as they are; nothing was changed");
@@ -74,8 +79,9 @@ pub(super) async fn review(
     for step in &successes {
         tell!("relais: {}", line(step));
     }
-    let must_ask = !successes.is_empty() && consent == Consent::AskFirst && printer.can_ask();
-    if must_ask && !printer.confirm("repeat this work?")? {
+    let has_risk = !successes.is_empty() || !preview.warnings.is_empty();
+    let must_ask = has_risk && consent == Consent::AskFirst && printer.can_ask();
+    if must_ask && !printer.confirm("continue the run?")? {
         let could_keep = body["latest"] == true && body["keep_succeeded"] != true;
         let advice =
             if could_keep { "; with --keep-succeeded, a change of the workflow repeats no success" } else { "" };

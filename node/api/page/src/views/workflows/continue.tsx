@@ -42,10 +42,11 @@ function Steps({ plan }: { plan: Plan }) {
         {plan.preview.steps.map((step) => (
           <li key={step.name}>
             <code>{step.name}</code>
-            {step.repeats_success && <strong> has succeeded, and runs again</strong>}: <Prose text={step.reason} />
+            {step.repeats_success && <strong> repeats work that has succeeded</strong>}: <Prose text={step.reason} />
           </li>
         ))}
       </ul>
+      {plan.preview.warnings.map((warning) => <p key={warning}><strong>Warning:</strong> <Prose text={warning} /></p>)}
     </>
   );
 }
