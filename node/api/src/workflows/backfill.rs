@@ -4,7 +4,7 @@
 
 use super::find_current;
 use crate::commit::commit_or_fail;
-use crate::http::problem::{Problem, ProblemKind};
+use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::runs::work::{Work, timetable_of};
