@@ -53,7 +53,7 @@ pub(crate) fn in_words(users: &[User]) -> String {
     }
 }
 
-/// What some work names, each with the queue of the job that needs it.
+/// The documents that some work names, each with the queue of the job that needs it.
 #[derive(Clone, Default)]
 struct Needs(BTreeSet<(DocumentId, QueueName)>);
 

@@ -18,7 +18,7 @@ pub(super) struct Sent {
     mixed: BTreeSet<PathBuf>,
 }
 
-/// What a YAML file in a project is.
+/// The part that a YAML file plays in a project.
 pub(super) enum Role {
     Documents,
     /// The data of a job, with the objects that it seems to define.
