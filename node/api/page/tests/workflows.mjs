@@ -69,8 +69,16 @@ export async function workflows(given) {
     await shoot("form-and-grid");
     await page.locator(".run-grid .bad").first().click();
     writeFileSync(repaired, "");
+    // The newest version changes a step that has succeeded. By default the run gets that version, and keeps the success.
+    const mended = await ask(node, "/v1/workflows/orders");
+    mended.steps.prepare.env = { ...mended.steps.prepare.env, EDITION: look };
+    const version = await page.evaluate(async (body) => {
+      const answer = await fetch("v1/workflows/orders", { method: "PUT", headers: { "Content-Type": "application/json" }, body });
+      return (await answer.json()).version;
+    }, JSON.stringify(mended));
     await click("Continue from here");
     assert.match(await page.innerText(".planned-steps"), /publish: it comes after/);
+    assert.doesNotMatch(await page.innerText(".planned-steps"), /prepare/);
     await shoot("continue");
     await click("Continue it");
     await click("Approve");
@@ -78,7 +86,7 @@ export async function workflows(given) {
     await hasState("succeeded");
     const run = await ask(node, `/v1/runs/${id}`);
     assert.deepEqual(run.params, { region: "us", day: "2026-12-24", limit: 1000, note: MARKUP, publish: true });
-    assert.deepEqual([run.round, run.steps.publish.state], [1, "succeeded"]);
+    assert.deepEqual([run.round, run.steps.publish.state, run.version], [1, "succeeded", version]);
     quiet(seen);
     await context.close();
   }
