@@ -8,9 +8,10 @@ use crate::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::feature::rules_of;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
+use relais_protocol::job::AttemptOutcome;
 use relais_protocol::message::{Order, Report, ReportAnswer};
 use relais_protocol::node::NodeState;
-use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Outcomes, Record};
+use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcomes, Record};
 use relais_protocol::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -268,7 +269,10 @@ impl DispatcherCore {
         {
             let sent = worker.ordered.get(job).filter(|(sent, _)| sent == fence).map(|(_, at)| *at);
             let due = sent.is_none_or(|at| now.mono.since(at) >= reorder_ms);
-            if due && let Some(start) = ledger.start_order(*job, *fence) {
+            if due && is_displaced(ledger, (*job, *fence), &has) {
+                worker.ordered.insert(*job, (*fence, now.mono));
+                self.batches.add_own(vec![cancelled_before_start(*job, *fence, row.id)]);
+            } else if due && let Some(start) = ledger.start_order(*job, *fence) {
                 self.counts.orders_again += 1;
                 worker.ordered.insert(*job, (*fence, now.mono));
                 orders.push(Order::Start(Box::new(start)));
@@ -345,4 +349,31 @@ impl DispatcherCore {
     pub fn leases(&self, now: Mono) -> (Option<DispatcherTerm>, usize) {
         (self.dispatcher_term, self.workers.workers.values().filter(|worker| worker.lease_until > now).count())
     }
+}
+
+/// Returns whether a cancelled attempt can never start, because its worker runs another job of the same instance. A merge brings
+/// such attempts. No worker would report their end, and the next deploy of their service would wait for it.
+fn is_displaced(ledger: &Ledger, attempt: (JobId, Fence), running: &BTreeSet<(JobId, Fence)>) -> bool {
+    let instance_of = |(job, fence): (JobId, Fence)| {
+        let (job, _) = ledger.running_job(job, fence)?;
+        job.role().instance().map(|instance| (&instance.service, instance.number))
+    };
+
+    let Some(own) = instance_of(attempt) else { return false };
+    ledger.is_cancel_requested(attempt.0) && running.iter().any(|other| instance_of(*other) == Some(own))
+}
+
+fn cancelled_before_start(job: JobId, fence: Fence, node: NodeId) -> Record {
+    Record::Finish(Box::new(Finish {
+        job,
+        fence,
+        node,
+        outcome: AttemptOutcome::Cancelled,
+        exit_code: None,
+        signal: None,
+        error: None,
+        result: None,
+        progress: None,
+        output_tail: Vec::new(),
+    }))
 }
