@@ -33,9 +33,13 @@ impl Dice {
     fn step(&mut self, position: usize) -> Step {
         const CONDITIONS: [&str; 7] =
             ["succeeded", "succeeded", "succeeded", "failed", "finished", "not_failed", "ran"];
-        let needs = (0..position)
-            .filter_map(|need| self.chance(50).then(|| (need, CONDITIONS[self.below(CONDITIONS.len())])))
-            .collect();
+        let mut needs = Vec::new();
+        for need in 0..position {
+            if self.chance(50) {
+                needs.push((need, CONDITIONS[self.below(CONDITIONS.len())]));
+            }
+        }
+
         let is_approval = self.chance(20);
         let items = if !is_approval && self.chance(25) { 2 } else { 1 };
         Step { needs, is_approval, allows_failure: self.chance(20), has_false_if: self.chance(10), items, edition: 0 }

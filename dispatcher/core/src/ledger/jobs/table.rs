@@ -20,7 +20,7 @@ const ENCODED_EXTRA: usize = 64;
 /// From this number of queued jobs on, a new one will hardly start before the next checkpoint.
 const LONG_QUEUE: u64 = 25_000;
 
-/// The [row](job_rows) that the last change of a job writes.
+/// The [row](super::rows) that the last change of a job writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Changed {
     Whole,
