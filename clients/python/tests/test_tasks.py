@@ -22,10 +22,22 @@ def failure(job):
     return failed.value
 
 
+def results_of(group):
+    """Waits for as long as tasks succeed. Beside the tests of the browser, hundreds of them can take minutes."""
+    succeeded = 0
+    while True:
+        try:
+            return group.result(30)
+        except TimeoutError:
+            before = succeeded
+            succeeded = group.info()["counts"]["succeeded"]
+            assert succeeded > before, "the group has stalled"
+
+
 def test_results_come_back_as_they_were():
     assert add.submit(2**70, b=1).result(60) == 2**70 + 1
     assert add.submit("é", "😀").result(60) == "é😀"
-    assert add.map(range(600)).result(60) == list(range(600))
+    assert results_of(add.map(range(600))) == list(range(600))
     assert add.map([]).result() == []
     assert add.submit(1).output() == ""
     assert "TypeError" in str(failure(add.map([1, "a"])))
