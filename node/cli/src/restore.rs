@@ -5,7 +5,7 @@ use crate::failure::{Failure, one_line};
 use crate::output::{Format, Printer};
 use relais_host::clock::Clock;
 use relais_host::config::NodeName;
-use relais_host::data_dir::NewDataDir;
+use relais_host::data_dir::{NewDataDir, Owner};
 use relais_host::encryption::{Decryptor, decrypt_file};
 use relais_host::entropy::random_u128;
 use relais_journal::backup::{BackupReader, Manifest, restore};
@@ -27,8 +27,8 @@ running count as lost and run again. Stop the old cluster first if it still runs
 the same jobs. For a rehearsal, use --paused.
 
 Example:
-  relais restore cluster.backup --passphrase-file passphrase --data-dir /var/lib/relais
-  relais start --data-dir /var/lib/relais")]
+  relais restore cluster.backup --passphrase-file passphrase --data-dir /var/lib/relais/data
+  systemctl start relais")]
 pub(crate) struct Restore {
     /// The backup
     file: PathBuf,
@@ -92,7 +92,9 @@ impl Restore {
             }
             Format::Table => {
                 printer.line(&one_line(&format!("restored the cluster `{}` as it was at {at}", manifest.cluster)))?;
-                printer.line(&format!("start its first node, `{name}`:\n  relais start --data-dir {dir}"))?;
+                let user = Owner::of(&self.data_dir).map(|owner| format!(", as the user {owner}, who owns the data"));
+                let user = user.unwrap_or_default();
+                printer.line(&format!("start its first node, `{name}`{user}:\n  relais start --data-dir {dir}"))?;
                 printer.line("then let other machines join it with a new token:\n  relais token create")?;
                 printer.line(match self.paused {
                     true => "it does no work until:\n  relais cluster set paused=false",

@@ -20,6 +20,7 @@ mod local_access;
 mod marker;
 mod new;
 mod node_file;
+mod owner;
 
 pub use damaged::latest_damaged_journal;
 pub use folders::Folders;
@@ -27,6 +28,7 @@ pub use local_access::LocalAccess;
 pub use marker::Location;
 pub use new::NewDataDir;
 pub use node_file::NodeFile;
+pub use owner::{Owner, user_name};
 
 use crate::new_file::NewFile;
 use marker::Marker;

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::journal::inspect;
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
-use relais_host::data_dir::{DataDir, LockedDataDir, NodeFile, latest_damaged_journal};
+use relais_host::data_dir::{DataDir, LockedDataDir, NodeFile, Owner, latest_damaged_journal};
 use relais_journal::inspect::{InspectError, Report};
 use relais_protocol::ids::DispatcherTerm;
 use serde_json::json;
@@ -55,13 +55,19 @@ pub(super) async fn run(printer: Printer, data_dir: &Path, lost: &[String], yes:
     }
     drop(locked);
     let mut dir = DataDir::open(data_dir).map_err(failed)?;
+    let recovered = match &journal {
+        DamagedJournal::Readable { report, .. } => restore(&mut dir, &damaged_dir, report),
+        DamagedJournal::Unreadable(_) => reset(&mut dir),
+    };
+    // Also after a failure, since opening the directory has written to it.
+    let path = dir.folders().path();
+    let given = Owner::of(path).map_or(Ok(()), |owner| owner.give(path));
+    recovered.map_err(failed)?;
+    given.map_err(failed)?;
+
     let (done, message) = match &journal {
-        DamagedJournal::Readable { report, .. } => {
-            restore(&mut dir, &damaged_dir, report).map_err(failed)?;
-            ("restored", "the journal is restored; start the node")
-        }
+        DamagedJournal::Readable { .. } => ("restored", "the journal is restored; start the node"),
         DamagedJournal::Unreadable(_) => {
-            reset(&mut dir).map_err(failed)?;
             ("begun_anew", "start the node: it starts a new cluster and prints the command with which other nodes join")
         }
     };

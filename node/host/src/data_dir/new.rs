@@ -1,6 +1,6 @@
 //! A data directory that is filled before the first start of its node.
 
-use super::{DataDirError, Folders, LOCK_FILE, Marker, NODE_FILE, NodeFile};
+use super::{DataDirError, Folders, LOCK_FILE, Marker, NODE_FILE, NodeFile, Owner};
 use super::{Location, create, lock_file, missing_folders, refuse_foreign, write_atomically};
 use nix::fcntl::Flock;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -45,7 +45,8 @@ impl NewDataDir {
         &self.folders
     }
 
-    /// Writes `node.json`, and then the marker, which lets a node start.
+    /// Writes `node.json`, and then the marker, which lets a node start. If root has filled the directory in a folder
+    /// of another user, that user gets it.
     ///
     /// # Errors
     /// A file can't be written. The directory is then emptied.
@@ -57,9 +58,21 @@ impl NewDataDir {
         write_atomically(&file, &node.to_bytes(), 0o600).map_err(DataDirError::io("write", &file))?;
         let location = Location::of(path).map_err(DataDirError::io("read", path))?;
         Marker::write(path, location)?;
+
+        let created: Vec<PathBuf> = self.created.iter().filter_map(|folder| folder.canonicalize().ok()).collect();
+        let is_new = |folder: &&Path| created.iter().any(|new| new == folder) && holds_one_entry(folder);
+        let outermost = path.ancestors().skip(1).take_while(is_new).last().unwrap_or(path);
+        if let Some(owner) = outermost.ancestors().take(2).find_map(Owner::of) {
+            owner.give(outermost)?;
+        }
         self.is_finished = true;
         Ok(())
     }
+}
+
+/// Returns whether a folder on the way to the data directory has nothing else in it.
+fn holds_one_entry(folder: &Path) -> bool {
+    fs::read_dir(folder).is_ok_and(|entries| entries.count() == 1)
 }
 
 impl Drop for NewDataDir {
@@ -70,7 +83,7 @@ impl Drop for NewDataDir {
         // What can't be removed makes the directory look used, and the error message of the next attempt names it.
         let path = self.folders.path();
         self.folders.all().iter().for_each(|folder| drop(fs::remove_dir_all(folder)));
-        [NODE_FILE, LOCK_FILE].iter().for_each(|name| drop(fs::remove_file(path.join(name))));
+        [Marker::FILE_NAME, NODE_FILE, LOCK_FILE].iter().for_each(|name| drop(fs::remove_file(path.join(name))));
         let _ = self.created.iter().try_for_each(fs::remove_dir);
     }
 }
