@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// The label that has the name of a node, unless its operator gives it another value.
 pub const NODE_LABEL: &str = "node";
+/// The label of a node that can't run jobs as any user. It has the possible users, separated by commas.
+pub const USERS_LABEL: &str = "relais/users";
 
 /// A node, as stored in the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,8 @@
 //! The facts that a node reports about itself, and its default number of slots.
 
+use nix::unistd::geteuid;
 use relais_host::config::{SLOTS_MAX, StartConfig};
+use relais_host::data_dir::user_name;
 use relais_host::metrics::{machine_id, memory_total};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::node::NodeFacts;
@@ -34,6 +36,15 @@ pub(super) fn facts(config: &StartConfig, name: &str) -> NodeFacts {
         kinds: Vec::new(),
         fields: Fields::default().with_optional(units).with_optional(images),
     }
+}
+
+/// The value of the label with the users that jobs can run as. `None` if they can run as any.
+pub(super) fn possible_users(config: &StartConfig) -> Option<String> {
+    if !config.job_users.is_empty() {
+        return Some(config.job_users.join(","));
+    }
+    let own = geteuid();
+    (!own.is_root()).then(|| user_name(own))
 }
 
 /// One slot per core, but at most one per 512 MiB of memory, and at least one. Memory of unknown size (0) is no limit.

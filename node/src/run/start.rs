@@ -12,7 +12,7 @@ use crate::run::StartFailed;
 use crate::run::actors::NodeOfDispatcher;
 use crate::run::api_backend::ApiBackend;
 use crate::run::election_thread;
-use crate::run::facts::facts;
+use crate::run::facts::{facts, possible_users};
 use crate::run::identity::LoadedIdentity;
 use crate::run::inbound::NodeInbound;
 use crate::run::runtime::CoreRuntime;
@@ -32,7 +32,7 @@ use relais_host::entropy;
 use relais_journal::{Journal, OpenError, Opened, PlantedBug, RaftJournal, Store, StoreOptions, SyncMode};
 use relais_protocol::ids::{Incarnation, RaftId};
 use relais_protocol::limits::LABEL;
-use relais_protocol::node::NODE_LABEL;
+use relais_protocol::node::{NODE_LABEL, USERS_LABEL};
 use relais_transport::{Net, NetConfig, VersionRange};
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::executor::{JobUsers, clear_work_folder};
@@ -108,6 +108,13 @@ pub(super) async fn start(
     let accept_moved = std::env::var_os(ACCEPT_MOVED_ENV).is_some_and(|value| value == "1");
     let options = DirOptions { accept_moved, ..DirOptions::default() };
     let mut dir = open_dir(&config, &options)?;
+    if let Some(owner) = relais_host::data_dir::Owner::of(&config.data_dir) {
+        let path = config.data_dir.display();
+        tracing::warn!(
+            "this node runs as root in a data directory of the user {owner}; before it runs as that user again, run \
+             `chown -R {owner}: {path}`"
+        );
+    }
     let LoadedIdentity { identity, is_new_cluster } = match identity::load_or_create(&config, &mut dir, &clock).await {
         Ok(loaded) => loaded,
         Err(failed) => {
@@ -130,6 +137,7 @@ pub(super) async fn start(
     if !config.witness {
         let limited = groups.iter().map(|groups| (LABEL.to_owned(), groups.limited().to_owned()));
         facts.labels.extend(limited);
+        facts.labels.extend(possible_users(&config).map(|users| (USERS_LABEL.to_owned(), users)));
         facts.labels.entry(NODE_LABEL.to_owned()).or_insert_with(|| name.clone());
         facts.kinds = custom.iter().flat_map(|custom| custom.handlers.kinds()).map(str::to_owned).collect();
     }

@@ -162,6 +162,7 @@ fn changed_slots_and_labels_survive_failover_and_restart() {
         let node = cluster.retry_until_accepted("GET", "/v1/nodes/n2", &Value::Null);
         let mut labels = node["labels"].clone();
         labels.as_object_mut().map(|labels| labels.remove("relais/limits"));
+        labels.as_object_mut().map(|labels| labels.remove("relais/users"));
         (node["slots"].as_u64(), labels, node["started_with"]["slots"].as_u64())
     };
     let set = (Some(11), json!({"zone": "b", "gpu": "yes", "node": "n2"}), Some(8));

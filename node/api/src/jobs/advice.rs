@@ -1,5 +1,7 @@
 //! Warnings about valid jobs that depend on the time and on the cluster: times that are far away, queues with a
-//! misspelt name, requirements that no node meets, and limits that no node enforces.
+//! misspelt name, requirements that no node meets, limits that no node enforces, and users that nodes refuse.
+
+mod users;
 
 use crate::Api;
 use crate::http::request::Caller;
@@ -47,6 +49,9 @@ impl<'a> Reviewer<'a> {
         }
         if spec.fields.alert().is_some_and(|rule| rule.to.is_none()) {
             warnings.extend(self.unheard_alert(None, spec));
+        }
+        if let Some(user) = users::named_by(spec) {
+            warnings.extend(self.ledger().and_then(|ledger| users::refusal(ledger, spec, &user)));
         }
         let Some(options) = spec.options.as_deref() else { return };
         if options.start != StartTime::Now || options.expires_at.is_some() {

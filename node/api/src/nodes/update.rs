@@ -56,7 +56,8 @@ fn change(row: &NodeRow, changes: &Map<String, Value>) -> Result<NodeChange, Pro
     }
     let mut after = row.clone();
     after.change(change.clone(), Stamp::default());
-    if after.labels().keys().filter(|key| *key != relais_protocol::node::NODE_LABEL).count() > LABELS_MAX
+    let automatic = [relais_protocol::node::NODE_LABEL, relais_protocol::node::USERS_LABEL];
+    if after.labels().keys().filter(|key| !automatic.contains(&key.as_str())).count() > LABELS_MAX
         || after.set.labels.len() > LABELS_MAX
     {
         wrong("/labels".into(), format!("the node would have more than {LABELS_MAX} labels"));
