@@ -29,6 +29,7 @@ pub mod loop_disk;
 pub mod machine;
 pub mod network_namespaces;
 pub mod network_proxy;
+pub mod packaged;
 pub(crate) mod rng;
 pub mod runs_in_memory;
 pub mod simulator;

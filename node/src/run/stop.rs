@@ -24,7 +24,8 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(3);
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Waits for a signal, then stops the node. After SIGTERM or SIGINT, running jobs may finish within the stop timeout,
-/// and then get SIGTERM and their grace period; after SIGUSR1, they have as long as they need. A further SIGTERM or SIGINT kills them.
+/// and then get SIGTERM and their grace period; after SIGUSR1, they have until the node gets SIGTERM or SIGINT.
+/// A further one of these two kills them.
 /// SIGUSR2 is like SIGUSR1, but the node starts again in the same process.
 /// A node that has left the cluster for good stops by itself.
 pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending {
@@ -44,7 +45,7 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     };
     match limit {
         Some(_) => tracing::info!("stopping; a second signal kills the jobs that run here"),
-        None => tracing::info!("stopping as soon as the jobs that run here have ended; SIGTERM kills them"),
+        None => tracing::info!("stopping as soon as the jobs that run here have ended; SIGTERM ends the wait"),
     }
     // For the service manager, a node that starts again in the same process has not stopped.
     if !restart::is_requested() {
@@ -54,21 +55,9 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     if let Err(why) = node.services.departure.clone().give_up_vote().await {
         tracing::warn!(why, "could not give up the vote of this node; the other node takes over after its timeout");
     }
-    let out_of_time = async {
-        report_running_jobs(&node.services.node, limit).await;
-        tracing::info!("the stop timeout has passed; the jobs that run here get SIGTERM");
-        tokio::select! {
-            () = departure.terminate_jobs() => {}
-            () = report_running_jobs(&node.services.node, None) => {}
-        }
-    };
     tokio::select! {
         () = departure.clone().wait_for_jobs() => {}
-        () = stop_signal(&mut term, &mut int) => {
-            restart::set_requested(false);
-            tracing::warn!("second stop signal; killing the jobs that run here");
-        }
-        () = out_of_time => {}
+        () = end_jobs_after(&node, limit, &mut term, &mut int) => {}
     }
     // What is left is copied after the next start.
     let copy_limit = node.services.node.network.limit(COPY_LIMIT);
@@ -76,6 +65,34 @@ pub(super) async fn run_until_end(node: Running, signals: StopSignals) -> Ending
     let _ = timeout(copy_limit, node.services.output.wait_until_copied()).await;
     stop(node).await;
     Ending::Stopped
+}
+
+/// Lets the jobs run for `limit`, or without one until a stop signal. Then they get SIGTERM and their grace period.
+/// Returns when what still runs is to be killed.
+async fn end_jobs_after(node: &Running, limit: Option<Duration>, term: &mut Signal, int: &mut Signal) {
+    const KILLING: &str = "second stop signal; killing the jobs that run here";
+
+    tokio::select! {
+        () = report_running_jobs(&node.services.node, limit) => {
+            tracing::info!("the stop timeout has passed; the jobs that run here get SIGTERM");
+        }
+        () = stop_signal(term, int) => {
+            restart::set_requested(false);
+            if limit.is_some() {
+                tracing::warn!("{KILLING}");
+                return;
+            }
+            tracing::info!("a stop signal has ended the wait; the jobs that run here get SIGTERM");
+        }
+    }
+
+    tokio::select! {
+        () = node.services.departure.terminate_jobs() => {}
+        () = report_running_jobs(&node.services.node, None) => {}
+        () = stop_signal(term, int) => {
+            tracing::warn!("{KILLING}");
+        }
+    }
 }
 
 /// Logs the jobs that a stopping node waits for, and asks the service manager for more time, at a regular interval.

@@ -3,6 +3,7 @@
 mod behind_haproxy;
 mod changes;
 mod failures;
+mod stopping_node;
 
 use crate::workflows::{get, send};
 use relais_tests::cluster::Cluster;

@@ -1,10 +1,13 @@
 //! The Debian package, on machines with systemd: it is built, installed, started, upgraded and removed.
 
+mod upkeep;
+
 use relais_tests::cluster::TestPermit;
 use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::until;
 use relais_tests::machine::Machine;
 use relais_tests::network_namespaces::Namespaces;
+use relais_tests::packaged::guest_package;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +21,9 @@ const TRACES: &str = "find /etc /home /opt /run /srv /usr /var -name '*relais*' 
 
 /// Builds the package of the program under test.
 fn build(folder: &Path, revision: &str) -> PathBuf {
+    let cargo_deb = Command::new(env!("CARGO")).args(["deb", "--version"]).output();
+    assert!(cargo_deb.is_ok_and(|output| output.status.success()), "this needs `cargo install cargo-deb`");
+
     let package = folder.join(format!("relais_{revision}.deb"));
     let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/debian/build"))
         .args(["--no-build", "--fast", "--deb-revision", revision, "--output"])
@@ -45,13 +51,13 @@ fn boot(wires: &Namespaces) -> Vec<Machine> {
 #[ignore = "long: needs root, cargo-deb and systemd-container"]
 fn the_package_is_installed_started_upgraded_and_removed() {
     let _permit = TestPermit::shared();
-    let cargo_deb = Command::new(env!("CARGO")).args(["deb", "--version"]).output();
-    assert!(cargo_deb.is_ok_and(|output| output.status.success()), "this needs `cargo install cargo-deb`");
+
     let wires = Namespaces::lay(3).unwrap_or_else(|why| panic!("this needs root and the package iproute2: {why}"));
     let folder = tempfile::tempdir().expect("a folder");
     fs::create_dir(folder.path().join("dist")).expect("a folder");
     fs::copy(program(), folder.path().join("dist/relais")).expect("a copy of the program");
-    let [old, new] = ["1", "2"].map(|revision| build(folder.path(), revision));
+    let [old, new] =
+        ["1", "2"].map(|revision| guest_package(revision).unwrap_or_else(|| build(folder.path(), revision)));
     let machines = boot(&wires);
 
     let clean = machines[1].run(TRACES);

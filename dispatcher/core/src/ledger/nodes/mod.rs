@@ -292,6 +292,11 @@ impl Nodes {
     pub(in crate::ledger) fn instances_on(&self, node: NodeId) -> usize {
         self.running(node).filter(|(_, attempt)| attempt.is_instance).count()
     }
+
+    /// Returns whether a node runs anything that ends by itself.
+    pub(in crate::ledger) fn runs_jobs(&self, node: NodeId) -> bool {
+        self.running(node).any(|(_, attempt)| !attempt.is_instance)
+    }
 }
 
 /// Returns whether a node matches the required node, kind, image and labels.

@@ -11,6 +11,7 @@
 //! So a replica that was just loaded makes the same changes as the others. [`starts`] chooses the nodes, [`stops`] the
 //! instances that must go, and [`status`] describes them.
 
+mod leaving;
 mod starts;
 mod status;
 mod stops;
@@ -267,7 +268,7 @@ impl Ledger {
         }
 
         // The change of one service can free a port, or move the services that run with it.
-        if is_any_changed {
+        if is_any_changed || self.has_instance_on_leaving_node() {
             self.services.review_all();
         }
         self.services.due.extend(self.services.short_of_room.values().cloned());

@@ -88,7 +88,7 @@ impl Ledger {
     }
 
     /// Returns the node for an instance that waits.
-    fn node_for(&self, open: &Open) -> Option<&NodeRow> {
+    pub(super) fn node_for(&self, open: &Open) -> Option<&NodeRow> {
         let instance = &open.instance;
         let (_, service) = self.service(&instance.service)?;
         if instance.past.node.is_some() && is_planted("next-instance-gets-no-node") {

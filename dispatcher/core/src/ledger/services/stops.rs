@@ -41,7 +41,7 @@ impl Ledger {
         let change = (instance.of.version != service.version).then_some("its service was changed or restarted");
         let Some(node) = open.node.and_then(|node| self.nodes.row(node)) else { return change };
         if node.node_state == NodeState::Leaving {
-            return Some("its node is stopping");
+            return (!self.outlasts_jobs(open, node)).then_some("its node is stopping");
         }
         if node.facts.fields.unhealthy().is_some() {
             return Some("the health command of its node fails");
