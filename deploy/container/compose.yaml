@@ -10,7 +10,8 @@ x-node: &node
   build: {context: ../.., dockerfile: deploy/container/Dockerfile}
   init: true
   stop_grace_period: 1m
-  restart: on-failure
+  # Only with this policy do both Docker and Podman start a container again after a reboot.
+  restart: always
 
 x-environment: &environment
   RELAIS_HTTP: 0.0.0.0:7700
@@ -34,6 +35,7 @@ services:
   token:
     <<: *node
     user: root
+    restart: on-failure
     entrypoint:
       - sh
       - -c
