@@ -16,7 +16,8 @@ use crate::types::{self, Problem};
 use crate::url::Address;
 use relais_protocol::time::UnixMs;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use serde::de::DeserializeOwned;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -38,6 +39,8 @@ pub struct Client {
     current: AtomicUsize,
     token: Option<BearerToken>,
     retry_for: Duration,
+    on_outdated: fn(&Address),
+    has_seen_outdated: AtomicBool,
 }
 
 /// The result of one attempt at one node.
@@ -59,7 +62,8 @@ impl Answer for Response {
     async fn read(response: reqwest::Response) -> Result<Self, reqwest::Error> {
         let date = response.headers().get(DATE).and_then(|value| value.to_str().ok()).and_then(parse_http_date);
         let node = response.headers().get("relais-node").and_then(|value| value.to_str().ok()).map(str::to_owned);
-        Ok(Self { status: response.status().as_u16(), body: response.bytes().await?, date, node })
+        let outdated_ms = outdated_ms(&response);
+        Ok(Self { status: response.status().as_u16(), body: response.bytes().await?, date, node, outdated_ms })
     }
 }
 
@@ -121,7 +125,26 @@ impl Client {
             http = trust.apply(http);
         }
         let http = http.build().map_err(|error| Error::Setup(error.to_string()))?;
-        Ok(Self { http, addresses, current: AtomicUsize::new(0), token, retry_for })
+        Ok(Self {
+            http,
+            addresses,
+            current: AtomicUsize::new(0),
+            token,
+            retry_for,
+            on_outdated: |_| {},
+            has_seen_outdated: AtomicBool::new(false),
+        })
+    }
+
+    /// Calls `tell` with the address of the first node that responds from old data.
+    #[must_use]
+    pub fn on_outdated(self, tell: fn(&Address)) -> Self {
+        Self { on_outdated: tell, ..self }
+    }
+
+    /// Returns whether any response so far has come from old data.
+    pub fn has_seen_outdated(&self) -> bool {
+        self.has_seen_outdated.load(Ordering::Relaxed)
     }
 
     /// Returns the addresses of the nodes.
@@ -157,6 +180,28 @@ impl Client {
     /// If a node refuses the request, or no node responds within the retry time.
     pub async fn send(&self, request: &Request) -> Result<Response, Error> {
         self.send_with_retries(request, None).await
+    }
+
+    /// Takes one look at something that the caller waits for. Old data may let the wait go on, but never ends it.
+    ///
+    /// # Errors
+    /// See [`Client::send`]. Also if only old data says that the wait `is_over`.
+    pub async fn poll<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        is_over: impl Fn(&T) -> bool,
+    ) -> Result<(Response, T), Error> {
+        let mut response = self.send(request).await?;
+        if response.outdated_ms.is_some() {
+            // Another node may be on the side of the majority.
+            self.switch_node();
+            if is_over(&response.json()?) {
+                response = self.send(&request.clone().current()).await?;
+            }
+        }
+
+        let seen = response.json()?;
+        Ok((response, seen))
     }
 
     /// Sends a [`Request::stream`] until a node responds, and returns the response with its body unread.
@@ -250,6 +295,16 @@ impl Client {
             let failure = Error::Refused(Box::new(Problem::parse(status, &body)));
             return Ok(Attempt::Refused { retryable, failure });
         }
+
+        if outdated_ms(&response).is_some() {
+            let address = &self.addresses[index];
+            if !self.has_seen_outdated.swap(true, Ordering::Relaxed) {
+                (self.on_outdated)(address);
+            }
+            if request.needs_current {
+                return Ok(Attempt::Refused { retryable: true, failure: Error::Outdated(address.to_string()) });
+            }
+        }
         Ok(Attempt::Answered(T::read(response).await?))
     }
 
@@ -282,6 +337,16 @@ impl From<reqwest::Error> for Disconnected {
         };
         Self { unsent: error.is_connect(), cause }
     }
+}
+
+/// Returns the maximum age of a response's data, if that is old.
+fn outdated_ms(response: &reqwest::Response) -> Option<u64> {
+    let headers = response.headers();
+    let age_ms = headers.get("relais-staleness-ms")?.to_str().ok()?.parse().ok()?;
+
+    // Version 0.6.0 sends only the age. A local read has an age even if all is well.
+    let is_local = response.url().query_pairs().any(|(name, value)| name == "consistency" && value == "local");
+    (headers.contains_key("relais-outdated") || !is_local).then_some(age_ms)
 }
 
 /// Returns whether a response has events, and not the page of a proxy or of another service.

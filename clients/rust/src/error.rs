@@ -22,6 +22,9 @@ pub enum Error {
         /// How the connection ended.
         cause: String,
     },
+    /// The request needs current data, but the node at this address has only old data.
+    #[error("the outcome is not known: {0} reaches no dispatcher and has only old data; see `relais cluster status`")]
+    Outdated(String),
     /// The response does not match the API's description.
     #[error(
         "can't parse the response ({0}); check that the address is a Relais node and that its version matches this program's"

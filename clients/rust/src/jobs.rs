@@ -39,7 +39,7 @@ impl Client {
         let request =
             Request::get(format!("/v1/jobs/{id}?wait={}s", LONG_POLL.as_secs())).long_poll(self.retry_for_waiting());
         loop {
-            let job: Job = self.send(&request).await?.json()?;
+            let (_, job) = self.poll(&request, Job::is_terminal).await?;
             if job.is_terminal() {
                 return Ok(job);
             }

@@ -41,6 +41,8 @@ pub struct Request {
     pub(crate) stream: bool,
     /// Responses with an error status are returned as responses, too.
     pub(crate) accept_any_status: bool,
+    /// A response from old data counts as none.
+    pub(crate) needs_current: bool,
 }
 
 /// A response with status 2xx, or with any status to a [`Request::probe`].
@@ -54,6 +56,8 @@ pub struct Response {
     pub date: Option<UnixMs>,
     /// The name of the node that responded.
     pub node: Option<String>,
+    /// Set if the data is old, because the node reaches no dispatcher: its maximum age in ms.
+    pub outdated_ms: Option<u64>,
 }
 
 impl Request {
@@ -68,6 +72,7 @@ impl Request {
             retry_for: None,
             stream: false,
             accept_any_status: false,
+            needs_current: false,
         }
     }
 
@@ -128,6 +133,11 @@ impl Request {
         Self { idempotency_key: Some(key.into()), retry: RetryPolicy::UntilTimeout, ..self }
     }
 
+    /// Accepts no response from old data. The client tries all nodes for its retry time, and then fails.
+    pub fn current(self) -> Self {
+        Self { needs_current: true, ..self }
+    }
+
     /// Allows the response to take as long as a long poll, and repeats the request for up to `retry_for`.
     pub fn long_poll(self, retry_for: Duration) -> Self {
         Self {
@@ -181,8 +191,9 @@ mod tests {
     fn a_deeply_nested_result_does_not_spoil_a_list() {
         let deep = "[".repeat(30_000) + r#""]""# + &"]".repeat(30_000);
         let body = format!(r#"{{"jobs":[{{"id":1,"result":{deep}}},{{"id":2,"result":[[]]}}]}}"#);
-        let jobs: Vec<Value> =
-            Response { status: 200, body: body.into(), date: None, node: None }.rows("jobs").unwrap();
+        let jobs: Vec<Value> = Response { status: 200, body: body.into(), date: None, node: None, outdated_ms: None }
+            .rows("jobs")
+            .unwrap();
         assert_eq!((&jobs[0]["id"], &jobs[1]), (&1.into(), &serde_json::json!({"id": 2, "result": [[]]})));
         assert!(jobs[0]["result"].to_string().contains(r#"[\"]\"]"#));
     }

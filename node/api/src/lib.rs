@@ -199,7 +199,9 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
     if !api.backend.has_ledger() && (!request.route.is_local || request.route.is_batch && request.caller.is_limited()) {
         return match forwarding::forward(api, &request).await {
             // This node can still show its own view of the cluster.
-            Err(_) if request.route.path == "/v1/cluster" => cluster::show(api, &request),
+            Err(_) if request.route.path == "/v1/cluster" => {
+                cluster::show(api, &request).map(|own| read::outdated::mark(api, own))
+            }
             result => result,
         };
     }
@@ -208,8 +210,9 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
     }
     let allowed = queue_access::check(api, &mut request).await;
     let action = || audit::Action::of(request.route, &request.object);
-    let handler =
-        auth::long_requests::watch(api, &request, queue_access::scope(&request.caller, routes::call(api, &request)));
+    let handler = std::pin::pin!(routes::call(api, &request));
+    let handler = read::outdated::marked(api, request.route, handler);
+    let handler = auth::long_requests::watch(api, &request, queue_access::scope(&request.caller, handler));
     let result = match allowed {
         Err(problem) => Err(problem),
         Ok(()) if request.route.is_audited => {

@@ -5,6 +5,7 @@
 
 mod requests;
 mod schedules;
+mod services;
 
 pub(crate) use requests::RequestMetrics;
 
@@ -30,7 +31,6 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
     let mut page = Page::default();
     if api.backend.has_ledger() {
         add_ledger_metrics(api, &mut page);
-        schedules::add(api, &mut page);
     }
     let stand = api.backend.response_metadata();
     let dispatches = stand.dispatcher.as_ref() == Some(&stand.node);
@@ -52,12 +52,30 @@ pub(crate) fn metrics(api: &Api) -> HandlerResult {
 }
 
 fn add_ledger_metrics(api: &Api, page: &mut Page) {
+    let is_outdated = crate::read::is_cut_off(api);
+    let help = "1 if this node hears no dispatcher, and so leaves out the state of the cluster, otherwise 0.";
+    page.gauge("relais_data_outdated", help, is_outdated.into());
+
+    // Queries take the maximum over the nodes, so one old gauge would hide the current ones. An old counter does not.
+    if !is_outdated {
+        add_cluster_state(api, page);
+        schedules::add(api, page);
+    }
+    services::add(api, page, is_outdated);
+
+    let totals = *api.backend.ledger().metrics();
+    add_totals(page, &totals);
+    let applied = api.backend.ledger().applied().0;
+    page.gauge("relais_applied_index", "The last journal index that this node has applied.", applied as f64);
+}
+
+fn add_cluster_state(api: &Api, page: &mut Page) {
     let ledger = api.backend.ledger();
     let counts = ledger.work_counts();
     let queues: Vec<QueueView> = ledger.queues().collect();
-    let metrics = *ledger.metrics();
+
     let standings: Vec<NodeState> = ledger.nodes().map(|row| row.node_state).collect();
-    let applied = ledger.applied().0;
+
     drop(ledger);
     page.gauges("relais_jobs", "Jobs by state.", |row| {
         for (state, count) in StateName::ALL.iter().zip(counts) {
@@ -65,7 +83,7 @@ fn add_ledger_metrics(api: &Api, page: &mut Page) {
         }
     });
     add_queue_metrics(page, queues, api.backend.now());
-    add_totals(page, &metrics);
+
     let nodes_in_state = |standing| standings.iter().filter(|known| **known == standing).count() as f64;
     page.gauge("relais_nodes_online", "Nodes that can run jobs.", nodes_in_state(NodeState::Online));
     page.gauges("relais_nodes", "Nodes by state.", |row| {
@@ -73,7 +91,6 @@ fn add_ledger_metrics(api: &Api, page: &mut Page) {
             row(&[("standing", name)], nodes_in_state(standing));
         }
     });
-    page.gauge("relais_applied_index", "The last journal index that this node has applied.", applied as f64);
 }
 
 const NODE_STATES: [(NodeState, &str); 6] = [

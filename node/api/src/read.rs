@@ -1,5 +1,9 @@
 //! Reading jobs from the ledger, with the requested consistency.
 
+pub(crate) mod outdated;
+
+pub(crate) use outdated::is_cut_off;
+
 use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::response::HandlerResult;
@@ -31,15 +35,21 @@ pub(crate) struct Freshness {
     /// `true` if a linearizable read was requested but not possible. Then an object that this node does not know may
     /// still exist.
     may_miss_objects: bool,
+    is_outdated: bool,
 }
 
 /// Waits until the ledger of this node is current, unless `local` is set.
 pub(crate) async fn refresh(api: &Api, local: bool) -> Freshness {
     let limit = api.backend.limit(REFRESH_TIME_MAX);
     if !local && matches!(timeout(limit, api.backend.wait_until_current()).await, Ok(Ok(()))) {
-        return Freshness { stale_ms: None, may_miss_objects: false };
+        outdated::note_refresh(false);
+        return Freshness { stale_ms: None, may_miss_objects: false, is_outdated: false };
     }
-    Freshness { stale_ms: Some(api.backend.response_metadata().staleness_ms), may_miss_objects: !local }
+
+    let stale_ms = Some(api.backend.response_metadata().staleness_ms);
+    let freshness = Freshness { stale_ms, may_miss_objects: !local, is_outdated: !local || is_cut_off(api) };
+    outdated::note_refresh(freshness.is_outdated());
+    freshness
 }
 
 /// Does a piece of a long read on another thread. All long reads of a node take turns, so together they use one core at
@@ -79,6 +89,11 @@ pub(crate) async fn take_turn<T: Send + 'static>(
 }
 
 impl Freshness {
+    /// Returns whether the data is old: no dispatcher has confirmed it, or for a local read, the node hears none.
+    pub(crate) fn is_outdated(self) -> bool {
+        self.is_outdated
+    }
+
     /// Refuses a change that builds on the data of this node, if that may be outdated.
     pub(crate) fn require_current(self) -> Result<(), Problem> {
         let detail =

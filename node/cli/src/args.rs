@@ -65,7 +65,15 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
     /// If a setting or a file that it names is invalid.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let Target { addresses, token, trust } = self.target()?;
-        Ok(Client::new(addresses, token, &trust, self.retry_for)?)
+        Ok(Client::new(addresses, token, &trust, self.retry_for)?.on_outdated(warn_of_old_data))
+    }
+
+    /// Like [`ClientOptions::client`], for a command that shows the lack of a dispatcher in its own way.
+    ///
+    /// # Errors
+    /// See [`ClientOptions::client`].
+    pub(crate) fn client_without_warning(&self) -> Result<Client, Failure> {
+        Ok(self.client()?.on_outdated(|_| {}))
     }
 
     /// Creates a client of a single node, without retries.
@@ -115,6 +123,13 @@ impl<F: ValueEnum + Default + Send + Sync + 'static> ClientOptions<F> {
         let token = if self.context.is_some() { stored.or(variable) } else { variable.or(stored) };
         token.map(|(token, origin)| bearer_token(&token, origin)).transpose()
     }
+}
+
+fn warn_of_old_data(node: &Address) {
+    tell!(
+        "warning: {node} reaches no dispatcher and answers from old data; what it shows as running or healthy may \
+         have ended. `relais cluster status` shows the reason"
+    );
 }
 
 /// Returns an environment variable that is not empty.

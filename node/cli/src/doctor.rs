@@ -97,6 +97,14 @@ impl Finding {
         Self { level: Level::Skipped, ..Self::warning(subject, format!("not checked: {why}"), next) }
     }
 
+    /// Old data can show a problem, but not that there is none.
+    fn unconfirmed(self) -> Self {
+        match self.level {
+            Level::Good => Self::skipped(self.subject, "the data is old", ""),
+            _ => self,
+        }
+    }
+
     /// The finding for a check whose request has failed.
     fn unanswered(subject: impl Into<String>, failure: impl Into<Failure>) -> Self {
         match failure.into() {

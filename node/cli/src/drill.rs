@@ -78,7 +78,7 @@ impl Drill {
             return Err(Failure::Usage("`rolling` restarts all nodes, so it can't be combined with --node".to_owned()));
         }
         let printer = self.options.printer();
-        let client = self.options.client()?;
+        let client = self.options.client_without_warning()?;
         let cluster = check_cluster(&client).await?;
         if !self.yes && !printer.confirm(&format!("cluster {}: {}; continue?", cluster.id, self.description()))? {
             return Err(Failure::Usage("nothing was done; give --yes to start without confirmation".to_owned()));

@@ -67,7 +67,7 @@ impl Top {
                 "`relais top` has no other output formats; use `relais nodes` or `relais queues` with -o".to_owned(),
             ));
         }
-        let client = self.options.client()?;
+        let client = self.options.client_without_warning()?;
         if self.once || !printer.terminal {
             for line in fetch(&client, printer).await? {
                 printer.styled_line(&line)?;
@@ -143,6 +143,9 @@ async fn fetch(client: &Client, printer: Printer) -> Result<Vec<String>, Failure
     let response = jobs::list::newest(client, "state=running&consistency=local", expected..=MAX_JOBS).await?;
     let running = response.rows::<types::Job>("jobs")?;
     let mut lines = vec![heading(&cluster, &queues), String::new()];
+    if response.outdated_ms.is_some() {
+        lines.insert(1, "warning: this is old data, because the node reaches no dispatcher".to_owned());
+    }
     lines.extend(nodes::table(printer, &nodes).lines());
     lines.push(String::new());
     if !queues.is_empty() {

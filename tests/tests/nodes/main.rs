@@ -14,6 +14,7 @@ mod fencing;
 mod full_disk;
 mod handover;
 mod joining;
+mod old_data;
 mod old_versions;
 mod package;
 mod pair;

@@ -53,6 +53,7 @@ export function Shell() {
       <Side />
       <main id="main" tabIndex={-1}>
         <Gone />
+        <OldData />
         <h1 ref={heading} tabIndex={-1}>{title}</h1>
         <Body view={view} id={id} />
       </main>
@@ -124,7 +125,8 @@ function Connection() {
     return () => clearInterval(timer);
   }, []);
   const state = link.value;
-  const said = describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
+  const isOld = state === "live" && cluster.value?.dispatcher === null;
+  const said = isOld ? "old data" : describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
   // Read aloud when it changes, and not every second.
   return (
     <span class={`link ${state}`} id="link" data-state={state} title={`served by ${servingNode()}`}>
@@ -144,6 +146,17 @@ function Side() {
     <nav class="side" aria-label="Views">
       <ul>{VIEWS.map((view) => <li key={view}><a href={hrefOf(view)} aria-current={now === view ? "page" : undefined}>{label(view)}</a></li>)}</ul>
     </nav>
+  );
+}
+
+/** A node without a dispatcher still answers, but its ledger no longer follows what happens. */
+function OldData() {
+  if (cluster.value?.dispatcher !== null || link.value === "lost") return null;
+  return (
+    <div class="trouble" id="old-data" role="alert">
+      <p>This page shows old data, because {servingNode()} reaches no dispatcher. What it shows as running or healthy may have ended.</p>
+      <p>{cluster.value.reason}</p>
+    </div>
   );
 }
 

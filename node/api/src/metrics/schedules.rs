@@ -1,4 +1,4 @@
-//! The metrics of schedules, services and alerts. At most a thousand schedules have rows of their own, first those that need attention.
+//! The metrics of schedules and alerts. At most a thousand schedules have rows of their own, first those that need attention.
 
 use crate::Api;
 use crate::definitions::uses;
@@ -62,20 +62,7 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     by_schedule("relais_schedule_last_duration_seconds", "How long the last ended run of the schedule took.", |row| {
         row.duration_ms.map(|ms| ms as f64 / 1_000.0)
     });
-    add_services(api, page);
+
     let waiting = api.backend.ledger().message_names().len();
     page.gauge("relais_alerts_undelivered", "Messages that their channels have not taken yet.", waiting as f64);
-}
-
-fn add_services(api: &Api, page: &mut Page) {
-    let (ledger, now) = (api.backend.ledger(), api.backend.now());
-    let names = ledger.services().map(|(row, _)| row.schedule.name.to_string());
-    let rows: Vec<_> = names.filter_map(|name| Some((ledger.service_status(&name, now)?, name))).collect();
-    drop(ledger);
-    page.gauges("relais_service_status", "Always 1; the label says how the service fares.", |add| {
-        rows.iter().for_each(|((status, _), name)| add(&[("service", name), ("status", status.as_str())], 1.0));
-    });
-    page.gauges("relais_service_healthy_instances", "The healthy instances of the service.", |add| {
-        rows.iter().for_each(|((_, healthy), name)| add(&[("service", name)], *healthy as f64));
-    });
 }

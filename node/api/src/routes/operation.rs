@@ -360,7 +360,8 @@ impl Operation {
     }
 
     fn headers_of(&self, response: &ResponseSpec) -> Map<String, Value> {
-        let stale = self.query.iter().any(|one| one.name == "consistency").then_some("Relais-Staleness-Ms");
+        let reads_ledger = self.query.iter().any(|one| one.name == "consistency");
+        let stale = reads_ledger.then_some(["Relais-Staleness-Ms", "Relais-Outdated"]).into_iter().flatten();
         let tag = (response.status == 200 && self.may_be_unchanged()).then_some("ETag");
         headers(parameter::ALWAYS.into_iter().chain(stale).chain(tag).chain(response.headers.iter().copied()))
     }

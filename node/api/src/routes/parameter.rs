@@ -306,6 +306,14 @@ pub(crate) fn headers() -> Map<String, Value> {
                 count(),
             ),
         ),
+        (
+            "Relais-Outdated",
+            header(
+                "Present if the data is old, because the node reaches no dispat\
+                 cher. What it shows as running may have ended.",
+                json!({"type": "boolean"}),
+            ),
+        ),
         ("Relais-Attempt", header("The number of the attempt that wrote the output.", count())),
         ("Relais-Output-Total", header("The total length of the output in bytes.", count())),
         (

@@ -41,8 +41,22 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
         findings.push(Finding::skipped(ALL_OF_THE_CLUSTER, "no node responds", ""));
         return Ok(findings);
     }
-    let client = options.client()?;
-    let warnings = match read::<types::Cluster>(&client, "/v1/cluster").await {
+
+    let client = options.client_without_warning()?;
+    let of_cluster = check_cluster(options, &client, data_dir).await?;
+    if client.has_seen_outdated() {
+        let detail = "is old, because the node reaches no dispatcher";
+        findings.push(Finding::bad("data", detail, "`relais cluster status` shows the reason"));
+        findings.extend(of_cluster.into_iter().map(Finding::unconfirmed));
+    } else {
+        findings.extend(of_cluster);
+    }
+    Ok(findings)
+}
+
+async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path) -> Result<Vec<Finding>, Failure> {
+    let mut findings = Vec::new();
+    let warnings = match read::<types::Cluster>(client, "/v1/cluster").await {
         Ok((cluster, now)) => {
             findings.extend(check_status(&cluster));
             findings.extend(check_backups(&cluster.backups, now));
@@ -54,22 +68,22 @@ pub(super) async fn check(options: &ClientOptions, data_dir: &Path) -> Result<Ve
             return Ok(findings);
         }
     };
-    findings.extend(check_nodes(options, &client, &warnings).await?);
-    findings.extend(check_rows(&client, "/v1/queues", "queues", check_queues).await);
-    findings.extend(schedules::check(&client).await);
-    findings.extend(check_rows(&client, "/v1/cluster/failovers", "failovers", check_failovers).await);
-    match read::<types::Certificates>(&client, "/v1/cluster/certificates").await {
+    findings.extend(check_nodes(options, client, &warnings).await?);
+    findings.extend(check_rows(client, "/v1/queues", "queues", check_queues).await);
+    findings.extend(schedules::check(client).await);
+    findings.extend(check_rows(client, "/v1/cluster/failovers", "failovers", check_failovers).await);
+    match read::<types::Certificates>(client, "/v1/cluster/certificates").await {
         Ok((certificates, now)) => findings.extend(check_certificates(&certificates, now)),
         Err(failure @ Failure::Refused(_)) => findings.push(Finding::unanswered("certificates", failure)),
         Err(failure) => findings.push(Finding::bad("certificates", failure.to_string(), "try again")),
     }
-    findings.extend(connections::check(&client, data_dir).await);
+    findings.extend(connections::check(client, data_dir).await);
     match client.send(&Request::get("/v1/tokens")).await {
         Ok(response) => {
             let tokens: Vec<types::Token> = response.rows("tokens")?;
             findings.push(check_tokens(&tokens, response.date));
             if tokens.iter().all(|token| token.kind == "join") {
-                findings.extend(check_rows(&client, "/v1/nodes", "nodes", check_open_nodes).await);
+                findings.extend(check_rows(client, "/v1/nodes", "nodes", check_open_nodes).await);
             }
         }
         Err(failure) => findings.push(Finding::unanswered("tokens", failure)),

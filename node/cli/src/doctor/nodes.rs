@@ -248,8 +248,13 @@ mod tests {
     fn no_node_answers_for_another_one() {
         let why = |machine: String, address: &str, responder: Option<&str>| {
             let node = parse(json!({"name": "b", "machine": machine}));
-            let answer =
-                |name: &str| Response { status: 200, body: Default::default(), date: None, node: Some(name.into()) };
+            let answer = |name: &str| Response {
+                status: 200,
+                body: Default::default(),
+                date: None,
+                node: Some(name.into()),
+                outdated_ms: None,
+            };
             let response = responder.map(answer).ok_or(Failure::Unreachable(Vec::new()));
             why_not_asked(&node, &address.parse().unwrap(), &response).map(|finding| (finding.level, finding.detail))
         };

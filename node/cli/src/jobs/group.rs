@@ -125,8 +125,7 @@ async fn until_ended(
     let mut bar = None;
     loop {
         let start = Instant::now();
-        let response = client.send(&request).await?;
-        let group: Group = response.json()?;
+        let (response, group) = client.poll(&request, has_ended).await?;
         if has_ended(&group) {
             return Ok((response, group));
         }

@@ -82,8 +82,8 @@ pub(crate) async fn until_ended(client: &Client, id: &str) -> Result<(Response, 
     loop {
         let start = Instant::now();
         let path = format!("/v1/jobs/{id}?wait={}s", LONG_POLL.as_secs());
-        let response = client.send(&Request::get(path).long_poll(client.retry_for_waiting())).await?;
-        let job: types::Job = response.json()?;
+        let request = Request::get(path).long_poll(client.retry_for_waiting());
+        let (response, job) = client.poll(&request, types::Job::is_terminal).await?;
         if job.is_terminal() {
             return Ok((response, job));
         }
@@ -104,8 +104,7 @@ pub(crate) async fn until_ended_with_progress(
     let request = Request::get(format!("/v1/jobs/{id}")).long_poll(client.retry_for_waiting());
     let progress = Progress::spinner(printer);
     loop {
-        let response = client.send(&request).await?;
-        let job: types::Job = response.json()?;
+        let (response, job) = client.poll(&request, types::Job::is_terminal).await?;
         if job.is_terminal() {
             return Ok((response, job));
         }

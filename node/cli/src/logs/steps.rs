@@ -39,9 +39,9 @@ async fn read(
     has_results: bool,
 ) -> Result<(Response, WorkflowRun), Failure> {
     let path = format!("/v1/runs/{id}?wait={}ms&without_results={}", wait.as_millis(), !has_results);
-    let response = client.send(&Request::get(path).long_poll(client.retry_for_waiting())).await?;
-    let run = response.json()?;
-    Ok((response, run))
+    let request = Request::get(path).long_poll(client.retry_for_waiting());
+    let ends_wait = |run: &WorkflowRun| !wait.is_zero() && has_ended(&run.state);
+    Ok(client.poll(&request, ends_wait).await?)
 }
 
 /// Prints the steps that have begun, with their output so far.

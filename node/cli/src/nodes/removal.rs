@@ -33,8 +33,8 @@ pub(super) async fn drain(client: &Client, name: &str, deadline: Option<Duration
 pub(super) async fn wait_until_idle(printer: Printer, client: &Client, name: &str) -> Result<Response, Failure> {
     let mut told = 0;
     loop {
-        let response = client.send(&Request::get(path(name)?).long_poll(client.retry_for_waiting())).await?;
-        let node: types::Node = response.json()?;
+        let request = Request::get(path(name)?).long_poll(client.retry_for_waiting());
+        let (response, node) = client.poll(&request, |node: &types::Node| node.running == 0 || !node.draining).await?;
         let running = node.running;
         if running == 0 {
             return Ok(response);

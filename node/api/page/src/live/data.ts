@@ -31,8 +31,6 @@ export const queueCount = signal(0);
 export const counts = signal<JobCounts | null>(null);
 /** Why the last request failed; `null` when it did not. */
 export const dataError = signal<string | null>(null);
-/** The greatest possible age of the data, if it was read without the dispatcher. */
-export const staleMs = signal<number | null>(null);
 /** Grows with each round of requests, for charts over time. */
 export const round = signal(0);
 

@@ -24,7 +24,7 @@ pub(super) async fn retry<T>(limit: Duration, step: impl AsyncFn() -> Result<T, 
 }
 
 pub(super) async fn nodes(client: &Client) -> Result<Vec<types::Node>, Failure> {
-    Ok(client.send(&Request::get("/v1/nodes")).await?.rows("nodes")?)
+    Ok(client.send(&Request::get("/v1/nodes").current()).await?.rows("nodes")?)
 }
 
 /// Whether a node does not run, and the cluster does not need it.
@@ -54,7 +54,7 @@ pub(super) async fn wait_until_well(
     version: &str,
     limit: Duration,
 ) -> Result<(), Failure> {
-    let request = Request::get(path(name)?);
+    let request = Request::get(path(name)?).current();
     let check = async |index| check_node(&client.send(&request).await?.json()?, version, index).map_err(Failure::Local);
     retry(limit, async || {
         check(None).await?;

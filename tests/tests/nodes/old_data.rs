@@ -1,0 +1,44 @@
+//! What commands say at a node that has lost the majority.
+
+use relais_tests::cluster::{Cluster, Options};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+#[test]
+fn commands_say_that_their_data_is_old_and_a_wait_ends_only_with_a_majority() {
+    let mut cluster = Cluster::start(3, Options::default());
+    let id = cluster.nodes[0].submit(&json!({"kind": "noop", "payload": {}}));
+    assert!(cluster.nodes[0].relais(&["wait", &id]).status.success());
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    let node = &cluster.nodes[0];
+    cluster.until("old data", |_| node.figure("relais_data_outdated").filter(|outdated| *outdated == 1));
+
+    let address = node.http.to_string();
+    let mut wait = Command::new(relais_tests::cluster::program::program());
+    let mut wait = wait
+        .args(["wait", &id, "--addr", &address, "--retry-for", "10m"])
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("relais runs");
+    let mut notes = BufReader::new(wait.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    assert!(notes.any(|line| line.contains("old data")));
+
+    for command in [&["queues", "-o", "json"][..], &["workers"], &["top", "--once"]] {
+        let output = node.relais(command);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(said.matches("old data").count(), 1, "{command:?}: {said}");
+    }
+    assert_eq!(node.ask("GET", "/readyz", "").expect("an answer").status, 503);
+
+    let doctor = node.relais(&["doctor", "-o", "json", "--retry-for", "1ms"]);
+    let report: Value = serde_json::from_slice(&doctor.stdout).expect("JSON");
+    let findings = report["findings"].as_array().expect("findings");
+    let first = findings.iter().position(|finding| finding["what"] == "data").expect("a finding about the data");
+    assert!(!doctor.status.success() && findings[first..].iter().all(|finding| finding["level"] != "ok"), "{report}");
+
+    assert!(wait.try_wait().expect("a process").is_none(), "old data has ended the wait");
+    cluster.nodes[1].start();
+    assert!(wait.wait().expect("a process").success());
+}
