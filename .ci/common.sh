@@ -12,7 +12,6 @@ export PATH=$PATH:$cache/servers/bin:$cache/python/bin
 # The only skips that are allowed. No script can install these parts, so a test that needs one is listed as not run on
 # a machine that lacks it. Each entry has the words of the test's reason, and a command that finds the part.
 declare -A may_lack=(
-    ["cgroup v2"]="grep -qsw memory /sys/fs/cgroup/cgroup.controllers"
     ["IPv6"]="grep -qs '^0\{31\}1' /proc/net/if_inet6"
 )
 
@@ -100,14 +99,15 @@ timed() {
     env "CARGO_TARGET_${host}_RUNNER=$PWD/.ci/timed" "$@" 2>&1 | tee -a target/tests.log
 }
 
-# Sorts the ignored tests into the arrays `needing`, `long` and `lacking`, by their reasons. The arguments go to cargo.
+# Sorts the ignored tests into the arrays `needing`, `long`, `guest_only` and `lacking`, by their reasons. The arguments go
+# to cargo.
 sort_ignored_tests() {
     local listed names name reason part
     listed=$(cargo test --quiet --workspace --tests "$@" -- --list --ignored)
     mapfile -t names < <(sed -n 's/: test$//p' <<<"$listed")
     # Only a run prints the reasons. These tests are ignored, so it runs none of them.
     listed=$(cargo test --workspace --tests "$@" -- --exact "${names[@]}" 2>/dev/null)
-    needing=() long=() lacking=() not_run=()
+    needing=() long=() guest_only=() lacking=() not_run=()
     while read -r name reason; do
         for part in "${!may_lack[@]}"; do
             if [[ $reason == *"$part"* ]] && ! eval "${may_lack[$part]}"; then
@@ -115,9 +115,13 @@ sort_ignored_tests() {
                 continue 2
             fi
         done
-        if [[ $reason == long:* ]]; then long+=("$name"); else needing+=("$name"); fi
+        case $reason in
+        *guest* | *"cgroup v2"*) guest_only+=("$name") ;;
+        long:*) long+=("$name") ;;
+        *) needing+=("$name") ;;
+        esac
     done < <(sed -n 's/^test \(.*\) \.\.\. ignored, /\1 /p' <<<"$listed")
-    [ $((${#needing[@]} + ${#long[@]} + ${#lacking[@]})) = ${#names[@]} ] || {
+    [ $((${#needing[@]} + ${#long[@]} + ${#guest_only[@]} + ${#lacking[@]})) = ${#names[@]} ] || {
         echo "An ignored test has no reason, so no command would run it." >&2
         exit 1
     }
