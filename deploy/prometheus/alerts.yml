@@ -21,6 +21,15 @@ groups:
           description: "No job is accepted or started. Running jobs continue until their leases expire."
           next_step: "Run `relais cluster status` to see how many voters are missing. Start them, or repair the network between them. If they are lost for good, run `relais cluster recover`."
 
+      - alert: RelaisNodeCutOff
+        expr: relais_data_outdated{job="relais"} == 1 and on () max(relais_has_dispatcher{job="relais"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} answers from old data"
+          description: "The other nodes have a dispatcher, but this node does not hear it."
+          next_step: "Run `relais doctor` at that node, and repair its network."
+
       - alert: RelaisSeveralDispatchers
         expr: sum(relais_is_dispatcher{job="relais"}) > 1
         for: 1m

@@ -131,3 +131,19 @@ tests:
               summary: "20% of the jobs fail"
               description: "This is the share over 15 minutes. Attempts that are retried don't count."
               next_step: "Run `relais jobs --state failed` to list them, and `relais logs ID` to see the output of one."
+
+  - name: a node that is cut off is named, unless no node has a dispatcher
+    interval: 1m
+    input_series:
+      - {series: 'relais_data_outdated{job="relais", instance="a"}', values: '1x10'}
+      - {series: 'relais_has_dispatcher{job="relais", instance="b"}', values: '1x5 0x4'}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RelaisNodeCutOff
+        exp_alerts:
+          - exp_labels: {severity: warning, job: relais, instance: a}
+            exp_annotations:
+              summary: "a answers from old data"
+              description: "The other nodes have a dispatcher, but this node does not hear it."
+              next_step: "Run `relais doctor` at that node, and repair its network."
+      - {eval_time: 9m, alertname: RelaisNodeCutOff, exp_alerts: []}

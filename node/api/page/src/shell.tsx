@@ -125,7 +125,7 @@ function Connection() {
     return () => clearInterval(timer);
   }, []);
   const state = link.value;
-  const isOld = state === "live" && cluster.value?.dispatcher === null;
+  const isOld = ["live", "polling"].includes(state) && cluster.value?.dispatcher === null;
   const said = isOld ? "old data" : describeConnection(state, lastResponseAt.value, Math.max(time.value, lastResponseAt.value));
   // Read aloud when it changes, and not every second.
   return (
