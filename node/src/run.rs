@@ -8,8 +8,10 @@
 mod actors;
 mod addresses;
 mod api_backend;
+mod container_engine;
 mod election_thread;
 mod facts;
+mod gpus;
 mod identity;
 mod inbound;
 mod join_request;

@@ -70,6 +70,8 @@ pub enum Feature {
     NetworkReports,
     /// Workflows have `shell`, `overlap`, `without_approval`, `recursive`, the condition `ran`, and webhooks with `if` and headers.
     WorkflowOptions,
+    /// A container can have mounts and a size of `/dev/shm`, and can run the command of its image.
+    ContainerOptions,
     /// A rejection has its own type of error, a purge leaves instances and scans alone, and the marks of copies hold nothing else.
     JobRoles,
     /// A step notes the executions that it builds on, and does not count if a merge replaces one of them.
@@ -113,6 +115,7 @@ impl Feature {
             Self::WorkerOnlyNodes
             | Self::NetworkReports
             | Self::WorkflowOptions
+            | Self::ContainerOptions
             | Self::JobRoles
             | Self::StepBases
             | Self::OrderedRuns => 7,

@@ -26,6 +26,7 @@ pub mod lease;
 pub mod limits;
 pub mod merge;
 pub mod message;
+pub mod mount;
 pub mod network;
 pub mod node;
 pub mod old_form;

@@ -179,6 +179,8 @@ fn payloads() -> Vec<Object> {
                 "background": [5, "", "leave", true],
                 "user": [5, "", [], true],
                 "image": [5, "", "a b", "--privileged", []],
+                "mounts": [5, "/a", ["a"], ["/a/../b"]],
+                "shm_size": ["much", "0", []],
                 "umask": ["999", "rwx", "", [], true],
             },
         ),

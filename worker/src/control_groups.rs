@@ -1,5 +1,5 @@
 //! Control groups (cgroup v2): they hold the processes of an attempt to the memory and the cores that its job has
-//! reserved.
+//! reserved, and to a number of processes.
 //!
 //! ```text
 //!   the node's own group, if nobody else uses it     or, for root: the top of the hierarchy
@@ -12,8 +12,10 @@
 //! spawner creates the other groups when it needs them.
 
 mod attempt;
+mod shortage;
 
 pub use attempt::{AttemptGroup, MemoryShortage, remove_all};
+pub(crate) use shortage::{MemoryKills, OomScore, Shortages};
 
 use relais_protocol::limits::Limits;
 use serde::{Deserialize, Serialize};
@@ -31,6 +33,8 @@ pub struct ControlGroups {
     jobs: PathBuf,
     /// Whether cores can be limited, too.
     limits_cpu: bool,
+    /// The most processes and threads of an attempt. With this limit, every attempt has a group.
+    processes: Option<u32>,
 }
 
 /// The group of an attempt, and its limits.
@@ -40,6 +44,8 @@ pub struct GroupSpec {
     pub folder: PathBuf,
     /// The limits.
     pub limits: Limits,
+    /// The most processes and threads.
+    pub processes: Option<u32>,
 }
 
 impl ControlGroups {
@@ -59,7 +65,8 @@ impl ControlGroups {
         }
         let home = home_of(&own).map_err(|error| format!("can't use the control group {}: {error}", own.display()))?;
         match home {
-            Some(home) => Self::below(&home, JOBS_GROUP),
+            Some(home) => Ok(Self::below(&home, JOBS_GROUP)?.with_processes(default_processes())),
+            // A group there takes a job out of the service that the node belongs to. So only a job with limits gets one.
             None if nix::unistd::geteuid().is_root() => Self::below(&top, &format!("relais-{}", std::process::id())),
             None => Err("other processes are in the control group of this node".to_owned()),
         }
@@ -67,7 +74,14 @@ impl ControlGroups {
 
     fn below(home: &Path, name: &str) -> Result<Self, String> {
         enable(home, "memory").map_err(|error| format!("can't limit memory below {}: {error}", home.display()))?;
-        Ok(Self { jobs: home.join(name), limits_cpu: enable(home, "cpu").is_ok() })
+        Ok(Self { jobs: home.join(name), limits_cpu: enable(home, "cpu").is_ok(), processes: None })
+    }
+
+    /// Sets the most processes and threads of an attempt, if the kernel can limit them. 0 is no limit.
+    #[must_use]
+    pub fn with_processes(self, most: u32) -> Self {
+        let is_limited = most > 0 && self.jobs.parent().is_some_and(|home| enable(home, "pids").is_ok());
+        Self { processes: is_limited.then_some(most), ..self }
     }
 
     /// Returns the resources that are limited, for people and for the label of the node.
@@ -80,8 +94,15 @@ impl ControlGroups {
     #[must_use]
     pub fn group(&self, name: &str, limits: Limits) -> Option<GroupSpec> {
         let limits = Limits { cpu_millis: if self.limits_cpu { limits.cpu_millis } else { 0 }, ..limits };
-        (limits != Limits::default()).then(|| GroupSpec { folder: self.jobs.join(name), limits })
+        let is_limited = limits != Limits::default() || self.processes.is_some();
+        is_limited.then(|| GroupSpec { folder: self.jobs.join(name), limits, processes: self.processes })
     }
+}
+
+/// Returns a quarter of the processes that the machine can have. By default, Linux allows one user half of them.
+fn default_processes() -> u32 {
+    let read = |name| fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse::<u32>().ok();
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(0) / 4
 }
 
 /// The top of the hierarchy, and the group of this process.
@@ -179,11 +200,17 @@ mod tests {
 
     #[test]
     fn only_limits_that_can_be_enforced_need_a_group() {
-        let groups = |limits_cpu| ControlGroups { jobs: "/g".into(), limits_cpu };
+        let groups = |limits_cpu| ControlGroups { jobs: "/g".into(), limits_cpu, processes: None };
         let both = Limits { cpu_millis: 500, memory_bytes: 1 << 20 };
         let cpu = Limits { memory_bytes: 0, ..both };
-        assert_eq!(groups(true).group("a", both), Some(GroupSpec { folder: "/g/a".into(), limits: both }));
+        assert_eq!(
+            groups(true).group("a", both),
+            Some(GroupSpec { folder: "/g/a".into(), limits: both, processes: None })
+        );
         assert_eq!(groups(false).group("a", both).map(|group| group.limits.cpu_millis), Some(0));
         assert_eq!(groups(false).group("a", cpu), None);
+
+        let counting = ControlGroups { processes: Some(9), ..groups(false) };
+        assert_eq!(counting.group("a", Limits::default()).unwrap().processes, Some(9));
     }
 }

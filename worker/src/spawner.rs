@@ -11,7 +11,7 @@
 //! standard ones. When the leader of the group ends, the spawner kills the rest of the group. It also kills descendants
 //! that have left the group, if it can find out which job they belong to. When the socket closes, because the node died
 //! or shut down, the spawner kills all descendants and exits. Exception: a job with [`KEEP_VARIABLE`] in its environment
-//! may leave processes running.
+//! may leave processes running. And after a SIGTERM, all processes of a job have its [grace] period.
 //!
 //! A process with limits gets a [control group](crate::control_groups). It and a process of another user start by a
 //! [launcher].
@@ -22,6 +22,8 @@
 mod clean_ups;
 mod client;
 mod clock;
+mod grace;
+pub(crate) mod init;
 mod launcher;
 mod messages;
 mod node_socket;
@@ -36,11 +38,17 @@ pub use processes::KEEP_VARIABLE;
 
 use std::process::ExitCode;
 
-/// Runs the spawner process, or a launcher that it has started. Call this at the start of `main`, before any thread or
+/// Runs the spawner process, a launcher that it has started, or the [first process of a container](init).
+///
+/// Call this at the start of `main`, before any thread or
 /// runtime exists, with one end of the node's socket pair as standard input. It closes all descriptors above 2. It
 /// returns once the other end of the socket is closed and no descendant is left.
 #[must_use]
 pub fn main() -> ExitCode {
+    if let Some(code) = init::main() {
+        return code;
+    }
+
     let mut last = std::env::args_os().rev();
     if let (Some(file), Some(flag)) = (last.next(), last.next())
         && flag == launcher::FLAG

@@ -20,7 +20,7 @@ const JOB_OPTIONS: [(&str, &str); 7] = [
         "Retries",
         "retries initial-interval backoff-coefficient maximum-interval jitter non-retryable on-lost max-lost on-disconnect",
     ),
-    ("The process", "env secret secret-file stdin image cwd user umask background"),
+    ("The process", "env secret secret-file stdin image mount shm-size cwd user umask background"),
     ("Jobs that must not run together", "concurrency unique unique-for on-conflict"),
     ("Where it runs", "require node slots cpu memory resource placement"),
     ("Notifications", "notify alert late"),

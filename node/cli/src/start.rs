@@ -83,6 +83,15 @@ pub(crate) struct Start {
     /// More arguments for its command `run`, separated by spaces
     #[arg(long, value_name = "ARGUMENTS", allow_hyphen_values = true)]
     container_options: Option<String>,
+    /// The folders from which jobs may mount into their containers; with :ro only to read [default: none]
+    #[arg(long, value_name = "FOLDER[:ro],…")]
+    container_mounts: Option<String>,
+    /// The time limit for the pull of an image [default: 30m]
+    #[arg(long, value_name = "DURATION")]
+    pull_timeout: Option<String>,
+    /// The most processes and threads of a job; 0 is no limit [default: a quarter of what the machine can have]
+    #[arg(long, value_name = "NUMBER")]
+    job_processes: Option<String>,
     /// A shell command that checks this machine; while it fails, the node takes no jobs and gives up its services
     #[arg(long, value_name = "COMMAND")]
     health_command: Option<String>,
@@ -171,6 +180,9 @@ impl Start {
             images: given("--images", self.images),
             container_runtime: given("--container-runtime", self.container_runtime),
             container_options: given("--container-options", self.container_options),
+            container_mounts: given("--container-mounts", self.container_mounts),
+            pull_timeout: given("--pull-timeout", self.pull_timeout),
+            job_processes: given("--job-processes", self.job_processes),
             health_command: given("--health-command", self.health_command),
             labels: Default::default(),
             witness: switch("--witness", self.witness),

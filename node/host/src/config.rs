@@ -77,6 +77,12 @@ pub struct StartConfig {
     pub container_runtime: Option<String>,
     /// More arguments for its command `run`.
     pub container_options: Vec<String>,
+    /// The folders from which jobs may mount into their containers.
+    pub container_mounts: Vec<relais_protocol::mount::Mount>,
+    /// The time limit for the pull of an image.
+    pub pull_timeout_ms: u64,
+    /// The most processes and threads of a job; 0 is no limit. `None` means a share of what the machine can have.
+    pub job_processes: Option<u32>,
     /// A command for `/bin/sh`. While it fails, the node is limited.
     pub health_command: Option<String>,
     /// At most [`LABELS_MAX`] labels, which jobs can require. [`FAILURE_DOMAIN_LABEL`] may be one of them.

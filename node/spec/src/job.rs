@@ -148,7 +148,9 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecErr
                 warnings.extend(follows.warnings.into_iter().map(|warning| warning.under("/on_complete")));
             }
             if let Some(image) = image_of(&spec.kind, &payload) {
-                spec.options.get_or_insert_default().requires.fields.set(field::Image(image));
+                let required = &mut spec.options.get_or_insert_default().requires.fields;
+                required.set(field::Image(image));
+                required.extend(newer_container_field(&payload).map(|_| field::Container(())));
             }
             spec.payload = payload;
             spec.fields.extend(list);
@@ -164,6 +166,17 @@ fn image_of(kind: &str, payload: &str) -> Option<String> {
     // Of two fields with one name, the executor reads the last.
     let (_, image) = fields.into_iter().rfind(|(name, _)| name == "image")?;
     serde_json::from_str(image).ok()
+}
+
+/// Returns the field of a valid payload with an image for which a node of version 0.6.0 would refuse it.
+#[must_use]
+pub fn newer_container_field(payload: &str) -> Option<&'static str> {
+    let fields = fields_of(payload)?;
+    let given = |wanted: &str| fields.iter().rfind(|(name, _)| name == wanted).map(|(_, json)| *json);
+
+    // It is `null`, or a list of strings.
+    let has_command = given("command").is_some_and(|json| json.contains('"'));
+    if has_command { ["mounts", "shm_size"].into_iter().find(|name| given(name).is_some()) } else { Some("command") }
 }
 
 /// Checks the format of an idempotency key.

@@ -124,6 +124,9 @@ schemas! {
         "description": "How many units of each counted resource the job gets."});
     Image = text("The image of a container. The node must allow it.", "^(?!.*\\.\\.)[A-Za-z0-9][A-Za-z0-9._/:@-]{0,499}$",
         "docker.io/library/python:3.13");
+    Mounts = json!({"type": "array", "maxItems": 64, "items": {"type": "string", "pattern": "^/"},
+        "example": ["/srv/models:/models:ro"],
+        "description": "The paths of the node that the container sees, as `SOURCE[:TARGET][:ro]`. The node must allow them."});
     InstanceCount = json!({"description": "The number of instances, or `every` for one on each suitable node.",
         "anyOf": [{"type": "integer", "minimum": 1, "maximum": 100}, {"type": "string", "enum": ["every"]}]});
     TcpCheck = json!({"description": "The port that must take a connection, or `true` for that of the service.",
@@ -141,11 +144,11 @@ schemas! {
             "prefix": {"type": "string", "description": "Text in front of the value, such as `Bearer `."},
             "file": {"type": "boolean", "description":
                 "The variable of an `exec` job gets the path of a file in memory, in place of the value."}}}]});
-    ExecPayload = json!({"type": "object", "required": ["command"], "additionalProperties": false,
+    ExecPayload = json!({"type": "object", "additionalProperties": false,
         "description": "The payload of the kind `exec`, which runs a program without a shell.",
         "properties": {
-            "command": {"type": "array", "minItems": 1, "items": {"type": "string"}, "example": ["echo", "hello"],
-                "description": "The program and its arguments."},
+            "command": {"type": ["array", "null"], "items": {"type": "string"}, "example": ["echo", "hello"],
+                "description": "The program and its arguments. Only a job with an `image` needs none."},
             "env": {"type": ["object", "null"],
                 "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"},
                 "description": "Additional environment variables. Names that begin with RELAIS_ are reserved, except RELAIS_ADDR \
@@ -157,6 +160,8 @@ schemas! {
             "background": {"type": ["string", "null"], "enum": ["kill", "keep", null], "description":
                 "What happens to processes that the program leaves running: `kill` (default), or `keep`."},
             "image": {"oneOf": [{"$ref": "#/components/schemas/Image"}, {"type": "null"}]},
+            "mounts": {"oneOf": [{"$ref": "#/components/schemas/Mounts"}, {"type": "null"}]},
+            "shm_size": {"oneOf": [{"$ref": "#/components/schemas/Size"}, {"type": "null"}]},
             "umask": {"type": ["string", "null"], "pattern": "^0?[0-7]{3}$", "default": "077", "description":
                 "The permissions that new files of the program don't get."},
             "user": {"type": ["string", "null"], "minLength": 1, "example": "backup", "description":

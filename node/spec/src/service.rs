@@ -26,8 +26,8 @@ const HOUR_MS: u64 = 3_600_000;
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = ServiceSpec)]
 pub struct RawService<'a> {
-    /// The program and its arguments.
-    #[schema(required = true, value_type = Vec<String>, min_items = 1, example = json!(["sleep", "3600"]))]
+    /// The program and its arguments. Only a service with an `image` needs none.
+    #[schema(value_type = Option<Vec<String>>, example = json!(["sleep", "3600"]))]
     #[serde(borrow)]
     command: Option<&'a RawValue>,
     #[schema(value_type = Option<BTreeMap<String, schema::TextOrSecret>>)]
@@ -42,6 +42,10 @@ pub struct RawService<'a> {
     umask: Option<&'a RawValue>,
     #[schema(value_type = Option<schema::Image>)]
     image: Option<&'a RawValue>,
+    #[schema(value_type = Option<schema::Mounts>)]
+    mounts: Option<&'a RawValue>,
+    #[schema(value_type = Option<schema::Size>)]
+    shm_size: Option<&'a RawValue>,
     #[schema(value_type = Option<Vec<RawFile>>, max_items = 1000)]
     files: Option<&'a RawValue>,
     /// It decides which tokens may change the service, and which secrets and channels that may use.
@@ -124,6 +128,8 @@ impl RawService<'_> {
             ("user", user),
             ("umask", umask),
             ("image", image),
+            ("mounts", self.mounts),
+            ("shm_size", self.shm_size),
         ];
         let others = [("files", files), ("queue", queue), ("labels", labels), ("grace", grace), ("requires", requires)];
         format!("{{\"kind\":\"exec\",\"payload\":{{{}}}{}}}", object(payload).trim_start_matches(','), object(others))

@@ -51,7 +51,17 @@ pub(crate) fn engine_env(node: &Node) -> impl Iterator<Item = (String, String)> 
 pub(crate) fn engine(task: String) -> ExecPayload {
     let command = ["/proc/self/exe", ENGINE_COMMAND].map(str::to_owned).into();
     let (stdin, background) = (Some(task), Background::Kill);
-    ExecPayload { command, env: Vec::new(), cwd: None, stdin, background, user: None, umask: None, image: None }
+    ExecPayload {
+        command,
+        env: Vec::new(),
+        cwd: None,
+        stdin,
+        background,
+        user: None,
+        umask: None,
+        image: None,
+        container: Default::default(),
+    }
 }
 
 /// Returns the end of a copy that a node does not see, if it sees the other one.

@@ -17,7 +17,8 @@ pub(super) fn facts(config: &StartConfig, name: &str) -> NodeFacts {
         true => (0, 0, 0),
         false => (config.slots.unwrap_or_else(|| slots_of(cpu_millis, memory_bytes)), cpu_millis, memory_bytes),
     };
-    let units = (!config.resources.is_empty()).then(|| field::Units(config.resources.clone()));
+    let resources = super::gpus::confine(config.resources.clone());
+    let units = (!resources.is_empty()).then_some(field::Units(resources));
     let images = (!config.images.is_empty()).then(|| field::Images(config.images.clone()));
     NodeFacts {
         name: name.to_owned(),

@@ -18,7 +18,7 @@ use crate::run::inbound::NodeInbound;
 use crate::run::runtime::CoreRuntime;
 use crate::run::service_manager;
 use crate::run::services::{Services, ServicesParts};
-use crate::run::worker::{CustomHandlers, JobSetup, containers, start_worker};
+use crate::run::worker::{CustomHandlers, JobSetup, start_worker};
 use ::{relais_api, relais_journal};
 use actix_rt::ArbiterHandle;
 use parking_lot::Mutex;
@@ -103,7 +103,7 @@ pub(super) async fn start(
     let users =
         JobUsers::only(config.job_users.clone()).map_err(|error| StartFailed(format!("--job-users: {error}")))?;
     // Before the spawner, which stays in the control group of this process.
-    let groups = if config.witness { None } else { control_groups() };
+    let groups = if config.witness { None } else { control_groups(config.job_processes) };
     let spawner = if config.witness { None } else { Some(spawner()?) };
     let accept_moved = std::env::var_os(ACCEPT_MOVED_ENV).is_some_and(|value| value == "1");
     let options = DirOptions { accept_moved, ..DirOptions::default() };
@@ -122,7 +122,6 @@ pub(super) async fn start(
             return Err(failed);
         }
     };
-    let containers = containers(&config, &identity).await.map_err(|why| StartFailed(format!("--images: {why}")))?;
     let store = open_store(&mut dir, identity.node).await?;
     let (id, name, incarnation) = (identity.node, dir.node().name.clone(), dir.node().incarnation);
     let output =
@@ -176,6 +175,7 @@ pub(super) async fn start(
     }
     let shutdown = Shutdown::default();
     start_dispatcher(&services, arbiter, journal.clone(), &shutdown);
+    let containers = super::container_engine::start(&node, &config);
     let setup = JobSetup { groups, users, containers, api: addresses::from_own_machine(config.http) };
     start_worker(&services, spawner.clone(), custom, setup, (folders.work(), dispatcher_term), &shutdown);
     if let Some(command) = config.health_command.clone() {
@@ -216,9 +216,12 @@ fn open_dir(config: &StartConfig, options: &DirOptions) -> Result<DataDir, Start
 }
 
 /// Returns the control groups that limit what jobs use. Says once if there are none.
-fn control_groups() -> Option<ControlGroups> {
+fn control_groups(job_processes: Option<u32>) -> Option<ControlGroups> {
     match ControlGroups::open() {
-        Ok(groups) => Some(groups),
+        Ok(groups) => Some(match job_processes {
+            Some(most) => groups.with_processes(most),
+            None => groups,
+        }),
         Err(reason) => {
             tracing::info!(
                 reason,

@@ -8,9 +8,7 @@ use crate::jobs::files::JobFiles;
 use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
-use relais_host::config::StartConfig;
 use relais_protocol::units::GPU;
-use relais_transport::identity::Identity;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
 use relais_worker::core::{Worker, WorkerConfig};
@@ -33,23 +31,13 @@ pub(super) struct CustomHandlers<'a> {
     pub(super) runtime: &'a Handle,
 }
 
-/// Finds the container runtime if the node allows images, and removes the containers of its last run.
-pub(super) async fn containers(config: &StartConfig, identity: &Identity) -> Result<Option<Containers>, String> {
-    if config.images.is_empty() {
-        return Ok(None);
-    }
-    let node = format!("{:.8}-{}", identity.cluster.to_string(), identity.node);
-    let containers = Containers::find(config.container_runtime.as_deref(), config.container_options.clone(), node)?;
-    containers.remove_leftovers().await.map(|()| Some(containers))
-}
-
 /// What the processes of jobs may use, which users they may run as, and where they reach this node.
 pub(super) struct JobSetup {
     /// The control groups; `None` if this node can't limit jobs.
     pub(super) groups: Option<ControlGroups>,
     pub(super) users: JobUsers,
     /// `None` if it allows no images.
-    pub(super) containers: Option<Containers>,
+    pub(super) containers: Option<Arc<Containers>>,
     pub(super) api: std::net::SocketAddr,
 }
 

@@ -198,4 +198,6 @@ fields! {
     pub WorkerOnly(()) as worker_only, since WorkerOnlyNodes, of [NodeRow JoinRequest Token];
     /// Of a step: the executions of earlier steps that it builds on.
     pub Basis(step::Basis) as basis, since StepBases, of [JobSpec];
+    /// Of requirements: the payload has `mounts` or `shm_size`, or has no command.
+    pub Container(()) as container, since ContainerOptions, of [Requires];
 }

@@ -28,7 +28,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("NodeRow", "deadline worker_only"),
     ("QueueConfig", "alert project deleted"),
     ("QueueRow", "set_at"),
-    ("Requires", "resources image task"),
+    ("Requires", "resources image task container"),
     ("Retry", "from_start"),
     ("Schedule", "alert every start_deadline random_delay skip_dates array project watch service"),
     ("ScheduleRow", "set_at"),

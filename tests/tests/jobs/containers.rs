@@ -1,5 +1,9 @@
 //! Jobs and services in containers of podman.
 
+mod engine;
+mod folders;
+mod lifetime;
+
 use crate::workflows::{get, one_node, relais, send};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
@@ -47,13 +51,21 @@ impl Podman {
         self.shell("podman ps --all --quiet").lines().count()
     }
 
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
     fn cluster(&self, count: usize) -> Cluster {
+        self.cluster_with(count, &[])
+    }
+
+    fn cluster_with(&self, count: usize, more: &[(&'static str, String)]) -> Cluster {
         let own = [
             ("RELAIS_IMAGES", "localhost/*"),
             ("RELAIS_CONTAINER_OPTIONS", "--pull=never"),
             ("RELAIS_RESOURCES", "gpu=a,"),
         ];
-        let all = [&self.env()[..], &own.map(|(name, value)| (name, value.to_owned()))].concat();
+        let all = [&self.env()[..], &own.map(|(name, value)| (name, value.to_owned())), more].concat();
         let env = (0..count).flat_map(|number| all.iter().map(move |(name, value)| (number, *name, value.clone())));
         Cluster::start(count, Options { env: env.collect(), ..Options::default() })
     }
@@ -63,9 +75,20 @@ fn in_container(script: &str) -> Value {
     json!({"kind": "exec", "payload": {"image": IMAGE, "command": ["sh", "-c", script]}, "retry": {"max_attempts": 1}})
 }
 
+/// Runs a job, and returns its row when it has ended.
+fn run(cluster: &Cluster, spec: Value) -> Value {
+    let id = cluster.submit_all(&[spec]).remove(0);
+    cluster.await_row(&id, "ended", |job| !job["finished_at"].is_null())
+}
+
+#[track_caller]
+fn assert_failed(job: &Value, reason: &str) {
+    assert!(job["state"] == "failed" && job["error"].to_string().contains(reason), "{reason}: {job}");
+}
+
 const CONTINUES: &str = r#"test ! -e /etc/debian_version && test "$PASSWORD $(cat "$KEY")" = "very-secret very-secret" || exit 9
 [ -s "$RELAIS_CHECKPOINT_FILE" ] || { echo halfway > "$RELAIS_CHECKPOINT_FILE"; echo 50% > "$RELAIS_PROGRESS_FILE"; trap '' TERM; sleep 600; }
-echo "$PASSWORD"; echo "\"$(cat data/input) $(cat "$RELAIS_CHECKPOINT_FILE") $CUDA_VISIBLE_DEVICES\"" > "$RELAIS_RESULT_FILE""#;
+echo "$PASSWORD"; echo "\"$(cat data/input) $(cat "$RELAIS_CHECKPOINT_FILE") $CUDA_VISIBLE_DEVICES $CUDA_DEVICE_ORDER\"" > "$RELAIS_RESULT_FILE""#;
 
 #[test]
 #[ignore = "needs root and podman"]
@@ -83,7 +106,7 @@ fn a_job_continues_on_another_node_after_a_kill_and_no_container_is_left() {
     let node = cluster.nodes.iter().position(|node| first["node"] == node.name.as_str()).expect("its node");
     cluster.nodes[node].kill();
     let job = cluster.await_row(&id, "ended", |job| !job["finished_at"].is_null());
-    assert!(job["result"] == "orders halfway a" && job["node"] != first["node"], "{job}");
+    assert!(job["result"] == "orders halfway a PCI_BUS_ID" && job["node"] != first["node"], "{job}");
     cluster.until("the removal of all containers", |_| (podman.containers() == 0).then_some(()));
     let output = cluster.nodes[cluster.others(node)[0]].ask("GET", &format!("/v1/jobs/{id}/logs?stream=stdout"), "");
     assert_eq!(output.expect("output").text(), "***\n");

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 const PERIOD_US: u64 = 100_000;
 /// The shortest share that Linux accepts, in µs.
 const SHARE_US_MIN: u64 = 1_000;
+/// How many levels of groups are removed below that of an attempt.
+const LEVELS_MAX: u32 = 8;
 
 /// The control group of an attempt.
 #[derive(Debug)]
@@ -30,7 +32,7 @@ pub enum MemoryShortage {
     OfNode {
         /// What the attempt had used at most, in bytes, if the kernel knows it.
         used: Option<u64>,
-        /// The limit, in bytes.
+        /// The limit, in bytes; 0 if it has none.
         limit: u64,
     },
 }
@@ -41,7 +43,7 @@ impl AttemptGroup {
     /// # Errors
     /// If the kernel refuses it.
     pub fn create(spec: &GroupSpec) -> io::Result<Self> {
-        let GroupSpec { folder, limits } = spec;
+        let GroupSpec { folder, limits, processes } = spec;
         match fs::create_dir(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 create_parent(folder)?;
@@ -54,6 +56,10 @@ impl AttemptGroup {
             0 => Ok(()),
             millis => fs::write(folder.join("cpu.max"), share_of_cpu(millis)),
         });
+        let limited = limited.and_then(|()| match processes {
+            None => Ok(()),
+            Some(most) => fs::write(folder.join("pids.max"), most.to_string()),
+        });
         match limited {
             Ok(()) => Ok(group),
             Err(error) => {
@@ -64,25 +70,39 @@ impl AttemptGroup {
     }
 
     fn limit_memory(&self) -> io::Result<()> {
-        if self.memory_bytes == 0 {
-            return Ok(());
+        if self.memory_bytes > 0 {
+            fs::write(self.folder.join("memory.max"), self.memory_bytes.to_string())?;
+            // Swap would only delay the end.
+            self.set_if_known("memory.swap.max", "0")?;
         }
-        fs::write(self.folder.join("memory.max"), self.memory_bytes.to_string())?;
-        // Swap would only delay the end. Without one process, the others of a job are rarely of use.
-        for (file, value) in [("memory.swap.max", "0"), ("memory.oom.group", "1")] {
-            // Not every kernel has these files. It answers a wish to create one with "permission denied".
-            let opened = fs::OpenOptions::new().write(true).open(self.folder.join(file));
-            match opened.and_then(|mut opened| opened.write_all(value.as_bytes())) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+        // A script that has lost one of its processes could still exit with 0.
+        self.set_if_known("memory.oom.group", "1")
+    }
+
+    /// Writes a file that not every kernel has. The kernel answers a wish to create one with "permission denied".
+    fn set_if_known(&self, file: &str, value: &str) -> io::Result<()> {
+        match fs::OpenOptions::new().write(true).open(self.folder.join(file)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            opened => opened?.write_all(value.as_bytes()),
         }
-        Ok(())
+    }
+
+    /// Returns whether the kernel has refused the group a process or a thread.
+    #[must_use]
+    pub fn lacked_processes(&self) -> bool {
+        value(&self.folder.join("pids.events"), "max") > Some(0)
     }
 
     /// Kills all processes of the group. Kernels before 5.14 can't do that.
     pub fn kill(&self) {
         fs::write(self.folder.join("cgroup.kill"), "1").ok();
+    }
+
+    /// Returns the processes of the group.
+    #[must_use]
+    pub fn processes(&self) -> Vec<i32> {
+        let listed = fs::read_to_string(self.folder.join("cgroup.procs")).unwrap_or_default();
+        listed.lines().filter_map(|pid| pid.parse().ok()).collect()
     }
 
     /// Returns whether a process is left in the group.
@@ -96,7 +116,7 @@ impl AttemptGroup {
     pub fn memory_shortage(&self) -> Option<MemoryShortage> {
         let events = self.folder.join("memory.events");
         let limit = self.memory_bytes;
-        if limit == 0 || value(&events, "oom_kill")? == 0 {
+        if value(&events, "oom_kill")? == 0 {
             return None;
         }
         if value(&events, "oom").is_some_and(|count| count > 0) {
@@ -108,7 +128,7 @@ impl AttemptGroup {
 
     /// Removes the group. Returns `false` if it still has processes.
     pub fn remove(&self) -> bool {
-        !matches!(fs::remove_dir(&self.folder), Err(error) if error.kind() != io::ErrorKind::NotFound)
+        !matches!(remove_group(&self.folder, LEVELS_MAX), Err(error) if error.kind() != io::ErrorKind::NotFound)
     }
 }
 
@@ -116,9 +136,22 @@ impl AttemptGroup {
 /// ignored: the kernel forgets all groups when the machine stops.
 pub fn remove_all(jobs: &Path) {
     for attempt in fs::read_dir(jobs).into_iter().flatten().flatten() {
-        fs::remove_dir(attempt.path()).ok();
+        remove_group(&attempt.path(), LEVELS_MAX).ok();
     }
     fs::remove_dir(jobs).ok();
+}
+
+/// Removes a group without processes, and the groups that a container engine has made in it.
+fn remove_group(group: &Path, levels: u32) -> io::Result<()> {
+    let removed = fs::remove_dir(group);
+    if removed.is_ok() || levels == 0 || value(&group.join("cgroup.events"), "populated") != Some(0) {
+        return removed;
+    }
+
+    for inner in fs::read_dir(group)?.flatten().filter(|entry| entry.path().is_dir()) {
+        remove_group(&inner.path(), levels - 1)?;
+    }
+    fs::remove_dir(group)
 }
 
 /// Creates the group that has the groups of all attempts.
@@ -127,8 +160,9 @@ fn create_parent(folder: &Path) -> io::Result<()> {
     create(jobs)?;
     let pass_on = |resource| enable(home, resource).and_then(|()| enable(jobs, resource));
     pass_on("memory")?;
-    // Where this fails, no attempt gets a limit for its cores.
+    // Where this fails, no attempt gets a limit for its cores or its processes.
     pass_on("cpu").ok();
+    pass_on("pids").ok();
     Ok(())
 }
 
@@ -140,7 +174,7 @@ fn share_of_cpu(millis: u32) -> String {
 }
 
 /// Returns the number after a name in a file with one name and number on each line.
-fn value(file: &Path, name: &str) -> Option<u64> {
+pub(super) fn value(file: &Path, name: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     text.lines().filter_map(|line| line.split_once(' ')).find(|(key, _)| *key == name)?.1.parse().ok()
 }
@@ -169,7 +203,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let folder = place.path().join("job-1");
         let limits = Limits { cpu_millis: 1_500, memory_bytes: 64 << 20 };
-        let group = AttemptGroup::create(&GroupSpec { folder: folder.clone(), limits }).unwrap();
+        let group = AttemptGroup::create(&GroupSpec { folder: folder.clone(), limits, processes: None }).unwrap();
         // The kernel creates them with the folder.
         for file in ["memory.swap.max", "memory.oom.group"] {
             fs::write(folder.join(file), "").unwrap();

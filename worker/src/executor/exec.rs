@@ -6,7 +6,7 @@
 //! ```
 //!
 //! It starts no shell; a job that needs one names it. Of the node's environment, the process gets only PATH, HOME, LANG
-//! and TZ.
+//! and TZ, and the variables that choose GPUs.
 
 mod container;
 mod diagnosis;
@@ -19,7 +19,7 @@ mod program;
 mod status;
 mod users;
 
-pub use container::Containers;
+pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
 pub use health::HealthyInstances;
 pub use job_files::FileStore;
@@ -33,6 +33,7 @@ use super::{
 };
 use crate::control_groups::ControlGroups;
 use crate::spawner::{Exit, Process, ProcessSpec, SpawnError, Spawner};
+use container::{Container, NeverRan, ReportFile};
 use diagnosis::{Command, Failure};
 use files::{AttemptFiles, SpareFolders};
 use futures::future::{BoxFuture, Fuse, FutureExt};
@@ -42,7 +43,7 @@ use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
 use relais_protocol::file::JobFile;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::role::JobRole;
-use status::{Cause, ended_by_stop_signal, killed_processes, not_prepared, status_of};
+use status::{Cause, TOO_MANY_PROCESSES, ended_by_stop_signal, killed_processes, not_prepared, status_of};
 use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::sync::Arc;
@@ -79,6 +80,7 @@ pub struct Exec {
     grace: Grace,
     store: Option<Arc<dyn FileStore>>,
     groups: Option<ControlGroups>,
+    containers: Option<Arc<Containers>>,
     users: Arc<JobUsers>,
     healthy: HealthyInstances,
     spare: Option<Arc<SpareFolders>>,
@@ -95,6 +97,7 @@ impl Exec {
             grace: Grace::default(),
             store: None,
             groups: None,
+            containers: None,
             users: Arc::default(),
             healthy: HealthyInstances::default(),
             spare: None,
@@ -109,11 +112,10 @@ impl Exec {
 
     /// Sets the runtime for jobs with an image, and whether the node counts its GPUs. Call it after [`Exec::with_address`].
     #[must_use]
-    pub fn with_containers_and_gpus(mut self, containers: Option<Containers>, counts_gpus: bool) -> Self {
-        let env = Arc::make_mut(&mut self.env);
-        env.containers = containers.map(Arc::new);
+    pub fn with_containers_and_gpus(mut self, containers: Option<Arc<Containers>>, counts_gpus: bool) -> Self {
+        self.containers = containers;
         if counts_gpus {
-            env.hide_gpus();
+            Arc::make_mut(&mut self.env).hide_gpus();
         }
         self
     }
@@ -186,28 +188,46 @@ impl Exec {
     /// Runs an attempt of another kind as this process.
     pub async fn run_process(&self, process: ExecPayload, task: Task, stop: StopSignal) -> AttemptResult {
         let started_at = (self.clock)();
-        let image = process.image.clone();
-        let status = self.attempt(process, &task, stop).await;
-        let mut ended = status.with(task.output, started_at, (self.clock)());
-        if let Some(image) = image.filter(|_| ended.outcome == Outcome::Failed)
-            && let Some(why) = container::why_not_started(ended.exit_code, &ended.output.tail)
-        {
-            let message = format!("node `{}` can't start a container of the image {image}: {why}", task.node_name);
-            ended.error = Some((ErrorKind::Spawn, message));
-        }
-        ended
+        let status = match self.container_for(&process, &task, stop.clone()).await {
+            Ok(container) => self.attempt(process, container, &task, stop).await,
+            Err(status) => status,
+        };
+        status.with(task.output, started_at, (self.clock)())
     }
 
-    async fn attempt(&self, payload: ExecPayload, task: &Task, stop: StopSignal) -> AttemptStatus {
+    /// Returns the container of a job with an image, once the node has that image.
+    async fn container_for(
+        &self,
+        payload: &ExecPayload,
+        task: &Task,
+        mut stop: StopSignal,
+    ) -> Result<Option<Container>, AttemptStatus> {
+        let Some(image) = &payload.image else { return Ok(None) };
+        let Some(containers) = &self.containers else {
+            let message = format!("node `{}` no longer runs images; see `relais start --images`", task.node_name);
+            return Err(AttemptStatus::failed(ErrorKind::Spawn, message));
+        };
+
+        tokio::select! {
+            container = containers.for_attempt(image, payload, task).boxed() => container.map(Some),
+            reason = wait_for_stop(&mut stop, None) => Err(AttemptStatus::stopped(reason)),
+        }
+    }
+
+    async fn attempt(
+        &self,
+        payload: ExecPayload,
+        container: Option<Container>,
+        task: &Task,
+        stop: StopSignal,
+    ) -> AttemptStatus {
         let list = task.fields.files().map_or(&[][..], Vec::as_slice);
         let limits = task.fields.limits().copied().unwrap_or_default();
         let background = payload.background;
         let context = Arc::new(AttemptContext::of(task, &self.users, &payload, self.spare.clone()));
-        // The runtime limits a container itself.
-        let containers = self.env.containers.as_ref().filter(|_| payload.image.is_some());
-        let group =
-            self.groups.as_ref().filter(|_| containers.is_none()).and_then(|all| all.group(context.name(), limits));
-        let inside = containers.map(|containers| containers.inside(context.name()).to_vec());
+        let group = self.groups.as_ref().and_then(|all| all.group(context.name(), limits));
+        let image = payload.image.clone().unwrap_or_default();
+        let inside = container.as_ref().map(Container::inside);
         let placed = if list.is_empty() {
             None
         } else {
@@ -217,13 +237,14 @@ impl Exec {
             }
         };
         let env = Arc::clone(&self.env);
-        let prepared = tokio::task::spawn_blocking(move || prepare(payload, &env, &context, placed, group)).await;
+        let prepared =
+            tokio::task::spawn_blocking(move || prepare(payload, &env, &context, placed, group, container)).await;
         let prepared = match prepared {
             Ok(Ok(prepared)) => prepared,
             Ok(Err(error)) => return not_prepared(&error),
             Err(_) => return AttemptStatus::stopped(StopReason::Shutdown),
         };
-        let PreparedProcess { start, stdout, stderr, files } = prepared;
+        let PreparedProcess { start, stdout, stderr, files, report } = prepared;
         let files = Arc::new(files);
         let command = Command::of(&start);
         let kept_pipes = match background {
@@ -233,9 +254,9 @@ impl Exec {
         let is_contained = inside.is_some();
         let health = self.health_watch(task, &start, inside);
         let mut process = self.spawner.run(start);
-        let (exit, cause) = {
+        let (mut exit, cause) = {
             let mut pump = pin!(task.output.pump(stdout, stderr));
-            let mut end = pin!(self.watch(&mut process, task, stop, &files, health));
+            let mut end = pin!(self.watch(&mut process, task, stop, &files, health, report.as_ref()));
             tokio::select! {
                 end = &mut end => {
                     tokio::time::timeout(DRAIN_TIMEOUT, pump).await.ok();
@@ -251,6 +272,10 @@ impl Exec {
             }
         };
         kept_pipes.into_iter().for_each(discard);
+        let never_ran = report.zip(exit.as_mut().ok()).and_then(|(report, exit)| report.correct(exit).err());
+        if exit.as_ref().is_ok_and(|exit| exit.lacked_processes) {
+            write_message(&task.output, TOO_MANY_PROCESSES).await;
+        }
         if let Some(text) =
             exit.as_ref().ok().filter(|_| !is_contained).and_then(|exit| killed_processes(&exit.left_running))
         {
@@ -268,6 +293,10 @@ impl Exec {
         let mut status = if self.ended_with_node(&exit).await {
             let exit = exit.unwrap_or_default();
             AttemptStatus { exit_code: exit.code, signal: exit.signal, ..AttemptStatus::stopped(StopReason::Shutdown) }
+        } else if let Some((NeverRan(why), containers)) = never_ran.zip(self.containers.as_ref()) {
+            let why = why.or_else(|| container::complaint(&task.output.tail()));
+            let why = why.as_deref().unwrap_or("the engine has ended before the command ran");
+            containers.not_started(&image, why, task).boxed().await
         } else {
             status_of(exit, cause, &command, &task.node_name)
         };
@@ -340,6 +369,7 @@ impl Exec {
         mut stop: StopSignal,
         files: &Arc<AttemptFiles>,
         health: Option<HealthWatch<'_>>,
+        report: Option<&ReportFile>,
     ) -> (Result<Exit, SpawnError>, Option<Cause>) {
         let mut cause: Option<Cause> = None;
         let mut stopping: Option<StopReason> = None;
@@ -347,7 +377,8 @@ impl Exec {
         let mut timeout = pin!(timeout(task.timeout_ms));
         let mut grace = pin!(tokio::time::sleep(Duration::MAX));
         let mut progress = pin!(watch_files(files, task));
-        let mut unhealthy = health.map_or_else(Fuse::terminated, |health| health.until_unhealthy().boxed().fuse());
+        let mut unhealthy = health
+            .map_or_else(Fuse::terminated, |health| once_started(report, health.until_unhealthy()).boxed().fuse());
         loop {
             let newly = tokio::select! {
                 // If the process has already ended, that takes precedence over any reason to stop it.
@@ -400,6 +431,14 @@ impl Executor for Exec {
         }
         .boxed()
     }
+}
+
+/// Begins `work` when the command runs. An engine can take long to start a container.
+async fn once_started<T>(report: Option<&ReportFile>, work: impl Future<Output = T>) -> T {
+    if let Some(report) = report {
+        report.until_started().await;
+    }
+    work.await
 }
 
 /// Passes on each change of the progress file and of the checkpoint file. Never returns.

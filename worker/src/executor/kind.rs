@@ -76,9 +76,13 @@ impl Kind for ExecKind {
     fn describe(&self, payload: &str) -> String {
         #[derive(Deserialize)]
         struct Described {
-            command: Vec<String>,
+            command: Option<Vec<String>>,
+            image: Option<String>,
         }
-        let words = serde_json::from_str(payload).map(|Described { command }| command.join(" "));
+        let words = serde_json::from_str(payload).map(|Described { command, image }| match command {
+            Some(words) if !words.is_empty() => words.join(" "),
+            _ => image.unwrap_or_default(),
+        });
         without_passwords(&words.unwrap_or_default()).into_owned()
     }
 

@@ -18,7 +18,9 @@ pub(super) const INDEX: &str = "RELAIS_ARRAY_INDEX";
 pub(super) const INPUT: &str = "RELAIS_ARRAY_INPUT";
 
 /// The variable with the GPUs that a CUDA program uses.
-pub(super) const VISIBLE_GPUS: &str = "CUDA_VISIBLE_DEVICES";
+pub const VISIBLE_GPUS: &str = "CUDA_VISIBLE_DEVICES";
+/// The variable that says how CUDA numbers the GPUs.
+pub(super) const GPU_ORDER: &str = "CUDA_DEVICE_ORDER";
 
 /// The variable with the W3C trace context.
 pub(super) const TRACE_PARENT: &str = "TRACEPARENT";

@@ -3,6 +3,10 @@
 //! Validation only looks at the JSON. So a valid payload can still fail on a node, for example because a command or a
 //! folder is missing there.
 
+mod container;
+
+pub use container::ContainerOptions;
+
 use super::origin;
 use relais_protocol::json_text::fields_of;
 use relais_protocol::time::parse_duration_ms;
@@ -23,7 +27,7 @@ pub struct PayloadError {
 /// The payload of an `exec` job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExecPayload {
-    /// The program and its arguments. Never empty.
+    /// The program and its arguments. If it is empty, the command of the image runs.
     pub command: Vec<String>,
     /// Additional environment variables.
     pub env: Vec<(String, String)>,
@@ -39,6 +43,8 @@ pub struct ExecPayload {
     pub umask: Option<u32>,
     /// The image of the container in which it runs, if any.
     pub image: Option<String>,
+    /// What it asks of that container.
+    pub container: ContainerOptions,
 }
 
 /// The variables of the command line that a job may set, although their names begin with `RELAIS_`.
@@ -194,8 +200,13 @@ impl ExecPayload {
         if payload.get("files").is_some() {
             return invalid("/payload/files", "belongs beside `payload`, not into it");
         }
-        let fields = fields(payload, &["command", "env", "cwd", "stdin", "background", "user", "umask", "image"])?;
-        let command = Self::command(fields.get("command"))?;
+        let fields = fields(
+            payload,
+            &["command", "env", "cwd", "stdin", "background", "user", "umask", "image", "mounts", "shm_size"],
+        )?;
+        let has_command = optional(fields, "command").is_some_and(|words| !words.as_array().is_some_and(Vec::is_empty));
+        let is_up_to_image = !has_command && optional(fields, "image").is_some();
+        let command = if is_up_to_image { Vec::new() } else { Self::command(fields.get("command"))? };
         let env = string_map(fields, "env")?;
         for (key, value) in &env {
             let pointer = format!("/payload/env/{}", escaped(key));
@@ -242,7 +253,17 @@ impl ExecPayload {
                 "can't be `keep` with an image, because the container ends with the command",
             );
         }
-        Ok(Self { command, env, cwd, stdin, background, user, umask, image })
+        Ok(Self {
+            command,
+            env,
+            cwd,
+            stdin,
+            background,
+            user,
+            umask,
+            image,
+            container: ContainerOptions::parse(fields)?,
+        })
     }
 
     fn image(value: &Value) -> Result<String, PayloadError> {

@@ -169,6 +169,11 @@ impl Capture {
         }
     }
 
+    /// Returns the end of the output so far.
+    pub(crate) fn tail(&self) -> Vec<u8> {
+        self.state.lock().tail.clone()
+    }
+
     /// Ends the output and returns its summary.
     #[must_use]
     pub fn finish(self) -> OutputSummary {

@@ -4,11 +4,20 @@ use super::clock::boot_ms;
 use super::messages::CleanUp;
 use super::processes;
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 /// A command that takes longer than this is killed, in ms.
 const LIMIT_MS: u64 = 30_000;
+
+/// Locks the lifeline of a container, until the returned file is closed.
+pub(super) fn hold_lifeline(clean_up: &CleanUp) -> io::Result<File> {
+    let file = File::open(&clean_up.lifeline)?;
+    file.try_lock()?;
+    Ok(file)
+}
 
 /// The commands that wait for the end of their processes, and those that run.
 #[derive(Default)]
@@ -26,7 +35,7 @@ impl CleanUps {
 
     /// Starts the command of a process, if it has one.
     pub(super) fn start(&mut self, token: u64) {
-        let Some(CleanUp { program, arguments, env }) = self.waiting.remove(&token) else { return };
+        let Some(CleanUp { program, arguments, env, .. }) = self.waiting.remove(&token) else { return };
         let mut command = Command::new(&program);
         command.args(arguments).env_clear().envs(env).current_dir("/").process_group(0);
         match command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {

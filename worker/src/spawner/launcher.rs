@@ -82,6 +82,7 @@ fn launch(file: &File) -> Result<Infallible, LaunchError> {
         |what: String| move |error: io::Error| LaunchError { errno: None, message: format!("{what}: {error}") };
     let request: StartRequest = read_json(file).map_err(failed("can't read its request".to_owned()))?;
     file.set_len(0).map_err(failed("can't empty its request".to_owned()))?;
+    control_groups::OomScore::open().become_job();
     if let Some(group) = &request.group {
         control_groups::enter(&group.folder).map_err(failed("can't enter its control group".to_owned()))?;
     }

@@ -63,6 +63,9 @@ pub(super) struct StartRequest {
 /// node has died.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CleanUp {
+    /// A file that the spawner keeps locked while the process runs. The container [ends with the lock](super::init), so its
+    /// end does not depend on this command.
+    pub lifeline: PathBuf,
     /// The program's path.
     pub program: PathBuf,
     /// Its arguments.
@@ -130,6 +133,10 @@ pub struct Exit {
     pub left_running: LeftRunning,
     /// Why the kernel killed it or other processes of its control group, if it did.
     pub memory_shortage: Option<MemoryShortage>,
+    /// Whether it has no control group, and got SIGKILL after the kernel had killed some process for memory.
+    pub may_have_lacked_memory: bool,
+    /// Whether it has reached its limit on processes.
+    pub lacked_processes: bool,
 }
 
 /// Processes that a command has left running.

@@ -103,6 +103,11 @@ impl Orphans {
         self.known.values().any(|owner| *owner == Owner::Token(token))
     }
 
+    /// Returns the orphans of this job.
+    pub(super) fn of(&self, token: u64) -> impl Iterator<Item = i32> {
+        self.known.iter().filter(move |(_, owner)| **owner == Owner::Token(token)).map(|(pid, _)| *pid)
+    }
+
     /// Returns the orphans to kill. `runs` tells whether a job is running, and `lowest_running` is the lowest running
     /// token.
     pub(super) fn to_kill(&self, runs: impl Fn(u64) -> bool, lowest_running: Option<u64>) -> Vec<i32> {

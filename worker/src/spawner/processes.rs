@@ -1,7 +1,7 @@
 //! System calls on processes: children, descendants, signals, and the tags of attempts.
 
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -26,6 +26,7 @@ const COMMAND_LINE_CHARS: usize = 80;
 const EXEC_WAIT_MS: u32 = 20;
 /// The numbers of fields in proc_pid_stat(5).
 const STAT_PARENT: usize = 4;
+const STAT_START_TIME: usize = 22;
 const STAT_MEMORY_SIZE: usize = 23;
 const STAT_START_OF_CODE: usize = 26;
 
@@ -232,6 +233,26 @@ fn read_from_start(file: &File) -> io::Result<String> {
             bytes.resize(length * 2, 0);
         }
     }
+}
+
+/// Returns these processes and their descendants. Unlike a scan of `/proc`, this costs little on a busy machine.
+pub(super) fn with_descendants(mut unvisited: Vec<i32>) -> BTreeSet<i32> {
+    let mut found = BTreeSet::new();
+    while let Some(pid) = unvisited.pop() {
+        if !found.insert(pid) {
+            continue;
+        }
+        for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
+            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            unvisited.extend(children.split_ascii_whitespace().filter_map(|child| child.parse::<i32>().ok()));
+        }
+    }
+    found
+}
+
+/// Returns when a process was started, in clock ticks, or `None` if it is gone.
+pub(super) fn start_time(pid: i32) -> Option<u64> {
+    stat_field(pid, STAT_START_TIME)
 }
 
 /// Returns all visible processes of the machine.

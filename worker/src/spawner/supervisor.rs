@@ -4,16 +4,20 @@
 //! An end is reported when no process of the job is left: its process group and the orphans known to belong to it are
 //! killed and have been waited for. Most jobs leave nothing behind; then this costs four short system calls.
 
-use super::clean_ups::CleanUps;
+mod running;
+mod stopping;
+
+use super::clean_ups::{CleanUps, hold_lifeline};
 use super::clock::boot_ms;
 use super::launcher::{Launch, LaunchError};
 use super::messages::{Event, Exit, LeftRunning, Request, StartRequest};
 use super::node_socket::NodeSocket;
 use super::orphans::Orphans;
 use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
-use crate::control_groups::{self, AttemptGroup};
+use crate::control_groups::{self, AttemptGroup, MemoryKills, OomScore};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
+use running::Running;
 use rustix::process::{Signal, WaitStatus};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::collections::{BTreeMap, HashMap};
@@ -40,19 +44,6 @@ const DESCRIBED_MAX: usize = 5;
 /// The longest lease: about thirty years.
 const LEASE_MS_MAX: u64 = 1 << 40;
 
-struct Running {
-    pid: i32,
-    tag: Option<AttemptTag>,
-    leased: bool,
-    signalled: bool,
-    fenced: bool,
-    /// Whether the processes that it leaves running may go on.
-    keeps: bool,
-    left_running: LeftRunning,
-    /// The launcher that starts its command, if it needs one.
-    launch: Option<Launch>,
-}
-
 /// An ended job that may have left processes behind.
 struct EndedJob {
     token: u64,
@@ -74,6 +65,8 @@ struct Supervisor {
     orphans: Orphans,
     clean_ups: CleanUps,
     children: Children,
+    oom_score: OomScore,
+    memory_kills: MemoryKills,
     lease: OwnedFd,
     /// When the lease expires, by a clock that includes the time asleep.
     lease_until_ms: u64,
@@ -104,6 +97,8 @@ pub(super) fn serve() -> io::Result<()> {
         orphans: Orphans::default(),
         clean_ups: CleanUps::default(),
         children: Children::open(),
+        oom_score: OomScore::open(),
+        memory_kills: MemoryKills::default(),
         lease: rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?,
         lease_until_ms: 0,
         fenced: false,
@@ -215,12 +210,7 @@ impl Supervisor {
         for request in batch {
             match request {
                 Request::Start(command) => self.start(command, &mut descriptors),
-                Request::Signal { token, signal } => {
-                    if let Some(running) = self.running.get_mut(&token) {
-                        running.signalled = true;
-                        processes::signal_group(running.pid, signal);
-                    }
-                }
+                Request::Signal { token, signal } => self.signal(token, signal),
                 Request::Lease { until_ms } => self.on_lease(until_ms)?,
             }
         }
@@ -243,6 +233,11 @@ impl Supervisor {
         }
         let variables = || command.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let (tag, keeps) = (AttemptTag::of(variables()), variables().any(|variable| variable == KEEP_VARIABLE));
+        let lifeline = match command.clean_up.as_ref().map(hold_lifeline).transpose() {
+            Ok(lifeline) => lifeline,
+            Err(error) => return self.failed(token, error.raw_os_error(), &error.to_string()),
+        };
+        let memory_kills = self.memory_kills.recent(boot_ms());
         let (mut process, launch) = match self.prepare(&command) {
             Ok(prepared) => prepared,
             Err(error) => return self.failed(token, error.errno, &error.message),
@@ -250,12 +245,12 @@ impl Supervisor {
         // The process inherits it. The spawner has no other thread that creates files meanwhile.
         let own_umask = command.umask.map(|mask| umask(Mode::from_bits_truncate(mask)));
         // Only use options that `posix_spawn` supports. Otherwise the standard library forks, which costs far more.
-        let spawned = process
+        process
             .stdin(stdin.map_or_else(Stdio::null, Stdio::from))
             .stdout(Stdio::from(stdout))
             .stderr(Stdio::from(stderr))
-            .process_group(0)
-            .spawn();
+            .process_group(0);
+        let spawned = if launch.is_some() { process.spawn() } else { self.oom_score.start_child(|| process.spawn()) };
         own_umask.map(umask);
         match spawned {
             Ok(child) => {
@@ -265,11 +260,11 @@ impl Supervisor {
                     pid,
                     tag,
                     leased: command.leased,
-                    signalled: false,
-                    fenced: false,
                     keeps,
-                    left_running: LeftRunning::default(),
                     launch,
+                    lifeline,
+                    memory_kills,
+                    ..Running::default()
                 };
                 self.running.insert(token, running);
                 self.clean_ups.add(token, command.clean_up);
@@ -344,17 +339,17 @@ impl Supervisor {
         (self.suspended, self.fenced) = (false, true);
         for running in self.running.values_mut().filter(|running| running.leased) {
             running.fenced = true;
-            processes::kill_group(running.pid);
+            running.signal(Signal::KILL);
         }
         Ok(())
     }
 
     /// Suspends or resumes all leased processes. This includes descendants that have left their process group but carry
     /// the tag of their attempt.
-    fn suspend(&self, signal: Signal) {
-        let leased: Vec<&Running> = self.running.values().filter(|running| running.leased).collect();
-        leased.iter().for_each(|running| processes::signal_group(running.pid, signal.as_raw()));
-        let tags: Vec<&AttemptTag> = leased.iter().filter_map(|running| running.tag.as_ref()).collect();
+    fn suspend(&mut self, signal: Signal) {
+        self.running.values_mut().filter(|running| running.leased).for_each(|running| running.signal(signal));
+        let leased = self.running.values().filter(|running| running.leased);
+        let tags: Vec<&AttemptTag> = leased.filter_map(|running| running.tag.as_ref()).collect();
         for pid in self.children.descendants(|_| false) {
             if AttemptTag::of_process(pid).is_some_and(|tag| tags.contains(&&tag)) {
                 processes::signal_process(pid, signal);
@@ -396,7 +391,7 @@ impl Supervisor {
     /// Kills the process group of a job whose leader has ended, and notes what was left of it.
     fn end_group(&mut self, leader: i32) {
         let Some(running) = self.tokens.get(&leader).and_then(|token| self.running.get(token)) else { return };
-        if self.is_released(running) {
+        if self.is_released(running) || running.grace.is_some() {
             return;
         }
         if self.ends_by_itself(running) {
@@ -431,12 +426,23 @@ impl Supervisor {
             self.orphans.remove(pid);
             return;
         };
+        match self.running.get_mut(&token) {
+            Some(running) if running.grace.is_some() => running.leader_status = Some(status),
+            _ => self.end_job(token, status),
+        }
+    }
+
+    fn end_job(&mut self, token: u64, status: WaitStatus) {
         let Some(running) = self.running.remove(&token) else { return };
         if let Some(error) = running.launch.as_ref().and_then(Launch::error) {
             self.orphans.ended(token, running.tag);
             return self.failed(token, error.errno, &error.message);
         }
         let is_released = self.is_released(&running);
+        let group = self.groups.get(&token);
+        // A shell reports the signal of its last command as 128 + N.
+        let signal = status.terminating_signal().or(status.exit_status().map(|code| code - 128));
+        let was_killed = signal == Some(Signal::KILL.as_raw());
         let exit = Exit {
             code: status.exit_status(),
             signal: status.terminating_signal(),
@@ -444,7 +450,9 @@ impl Supervisor {
             fenced: running.fenced,
             spawner_signalled: self.spawner_signalled.load(Ordering::Relaxed),
             left_running: running.left_running,
-            memory_shortage: self.groups.get(&token).and_then(AttemptGroup::memory_shortage),
+            memory_shortage: group.and_then(AttemptGroup::memory_shortage),
+            may_have_lacked_memory: was_killed && group.is_none() && self.memory_kills.current() > running.memory_kills,
+            lacked_processes: group.is_some_and(AttemptGroup::lacked_processes),
         };
         if is_released {
             self.register_orphans();
@@ -453,7 +461,7 @@ impl Supervisor {
             return;
         }
         self.orphans.ended(token, running.tag);
-        self.ended_jobs.push(EndedJob { token, pid, exit, checks: 0 });
+        self.ended_jobs.push(EndedJob { token, pid: running.pid, exit, checks: 0 });
     }
 
     /// Registers the children of this process that are not the processes of jobs.
@@ -468,6 +476,7 @@ impl Supervisor {
 
     /// Kills the remaining processes of ended jobs, and reports the jobs that have none.
     fn settle(&mut self) {
+        let any_has_grace = self.end_grace_periods();
         let groups_left: Vec<bool> = self.ended_jobs.iter().map(|job| processes::group_exists(job.pid)).collect();
         // After the groups were checked, the children of their last members have become children of this process.
         self.register_orphans();
@@ -493,12 +502,12 @@ impl Supervisor {
         self.ended_jobs = left;
         self.clean_ups.kill_overdue();
         self.groups.retain(|token, group| self.running.contains_key(token) || !group.remove());
-        self.check_again = !self.ended_jobs.is_empty() || !to_kill.is_empty();
+        self.check_again = any_has_grace || !self.ended_jobs.is_empty() || !to_kill.is_empty();
     }
 
     /// Kills all descendants, in any process group, until none is left but those that may go on.
     fn end_all(&mut self, wakeups: &mut UnixStream) {
-        self.running.values().for_each(|running| processes::kill_group(running.pid));
+        self.running.values_mut().for_each(|running| running.signal(Signal::KILL));
         loop {
             self.register_orphans();
             let left = self.children.descendants(|pid| self.orphans.is_released(pid) || self.clean_ups.has(pid));

@@ -121,6 +121,19 @@ async fn a_limited_command_that_cannot_run_is_explained() {
     assert_eq!(files, "0\n1\n2\n");
 }
 
+#[tokio::test]
+async fn the_kernel_prefers_a_job_to_the_spawner_when_memory_runs_out() {
+    let node = Node::start();
+    let score = |pid: u32| {
+        std::fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap().trim().parse::<i32>().unwrap()
+    };
+    let own = score(std::process::id());
+
+    let ended = node.run(node.shell("cat /proc/self/oom_score_adj; :")).await;
+    assert_eq!(text(&ended).trim().parse(), Ok((own + 500).min(1_000)));
+    assert_eq!(score(node.spawner.pid()), own);
+}
+
 /// Returns a node that can run jobs as another user.
 fn as_root(users: &[&str]) -> Node {
     assert!(nix::unistd::geteuid().is_root(), "this test needs root");

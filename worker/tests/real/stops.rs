@@ -58,6 +58,39 @@ async fn the_grace_of_a_job_replaces_that_of_the_node() {
 }
 
 #[tokio::test]
+async fn the_processes_behind_a_script_get_the_signal_and_the_grace() {
+    for start in ["sh app; :", "setsid sh app; :", "env -i setsid sh app & wait", "(setsid sh app &); sleep 600"] {
+        let node = Node::with_grace(Duration::from_secs(600));
+        // It saves only when the shell in front has gone.
+        let app = "trap 'while kill -0 $(cat front); do sleep 0.02; done; : > saved; exit' TERM
+            : > ready; while :; do sleep 0.02; done";
+        std::fs::write(node.path("app"), app).unwrap();
+
+        let script = format!("cd {}; echo $$ > front; {start}", node.folder.path().display());
+        let ended = node.time_out(node.shell(&script), || node.path("ready").exists()).await;
+        assert!(ended.outcome == Outcome::TimedOut && node.path("saved").exists(), "{start}: {ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_lease_ends_the_grace_of_a_process_behind_a_script() {
+    let node = Node::with_grace(Duration::from_secs(600));
+    let seen = node.path("pids");
+    let script =
+        format!("setsid sh -c 'trap \"\" TERM; echo $PPID >> {0}; echo $$ >> {0}; exec sleep 600'; :", seen.display());
+    let mut task = node.shell(&script);
+    task.leased = true;
+    let (ended, stop) = node.begin(task);
+    until("both run", || pids(&seen).len() == 2).await;
+
+    stop.send_replace(Some(StopReason::Cancel));
+    until("the script has ended", || !is_alive(pids(&seen)[0])).await;
+    node.spawner.lease(0);
+    assert_eq!(ended.await.unwrap().stopped, Some(StopReason::Fenced));
+    assert!(!is_alive(pids(&seen)[1]));
+}
+
+#[tokio::test]
 async fn a_suspended_process_gets_the_sigterm() {
     let node = Node::with_grace(Duration::from_secs(60));
     let seen = node.path("pid");

@@ -10,6 +10,7 @@ use relais_protocol::file::{FileHash, cut};
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
 use relais_protocol::spec::JobSpec;
 use relais_spec::job::NewFile;
+use relais_spec::job::newer_container_field;
 use std::collections::BTreeMap;
 
 /// Seals and commits records that submit jobs with these files, as [`commit_all`] does.
@@ -50,8 +51,12 @@ pub(crate) fn check_features(api: &Api, records: &[Record]) -> Result<(), Proble
             check_feature(api, field.feature(), &format!("/{}", field.name()))?;
         }
         for field in spec.options().requires.fields.iter() {
-            let parent = if field.name() == "image" { "payload" } else { "requires" };
-            check_feature(api, field.feature(), &format!("/{parent}/{}", field.name()))?;
+            let pointer = match field.name() {
+                "image" => "/payload/image".to_owned(),
+                "container" => format!("/payload/{}", newer_container_field(&spec.payload).unwrap_or("image")),
+                name => format!("/requires/{name}"),
+            };
+            check_feature(api, field.feature(), &pointer)?;
         }
     }
     Ok(())

@@ -90,6 +90,7 @@ fn schemas(operations: &[Operation]) -> Map<String, Value> {
         schema_of::<schema::Id>(),
         schema_of::<schema::BatchResult>(),
         schema_of::<schema::ExecPayload>(),
+        schema_of::<schema::Mounts>(),
         schema_of::<schema::DefinitionName>(),
         schema_of::<schema::TextOrSecret>(),
         schema_of::<schema::HttpPayload>(),

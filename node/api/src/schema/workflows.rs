@@ -34,6 +34,8 @@ fn of_job() -> Value {
     });
     let schemas = [
         ("image", "Image"),
+        ("mounts", "Mounts"),
+        ("shm_size", "Size"),
         ("queue", "QueueName"),
         ("labels", "Labels"),
         ("metadata", "Anything"),

@@ -133,7 +133,7 @@ impl ServiceView {
             channels: ledger.channels_for(schedule.fields.alert(), &schedule.job),
             project: schedule.fields.project().cloned(),
             warnings: Vec::new(),
-            command: command?,
+            command: command.unwrap_or_else(|| json!([])),
             count: count?,
             definition,
         })

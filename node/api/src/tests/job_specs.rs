@@ -378,6 +378,22 @@ fn omitted_fields_have_defaults() {
 }
 
 #[test]
+fn newer_fields_of_a_container_are_marked_and_need_an_image() {
+    let job = |fields: &str| check(format!(r#"{{"kind": "exec", "payload": {{{fields}}}}}"#).as_bytes(), None);
+    for (fields, is_newer) in [
+        (r#""command": ["true"]"#, false),
+        (r#""command": [ ]"#, true),
+        (r#""cwd": "/srv""#, true),
+        (r#""command": ["true"], "mounts": ["/a:/b:ro"]"#, true),
+        (r#""command": ["true"], "shm_size": "1GiB""#, true),
+    ] {
+        let spec = job(&format!(r#""image": "a", {fields}"#)).unwrap().spec;
+        assert_eq!(spec.options().requires.fields.container().is_some(), is_newer, "{fields}");
+        assert_eq!(job(fields).is_err(), is_newer, "{fields}");
+    }
+}
+
+#[test]
 fn a_job_requires_the_image_that_it_will_run_in() {
     for (fields, image) in [
         (r#""im\u0061ge": "a""#, Some("a")),

@@ -112,6 +112,7 @@ fn print_schedules(printer: Printer, response: &Response, schedules: &[Schedule]
 /// Returns the command of a job, or its kind and payload.
 fn work(job: &JobTemplate) -> String {
     match job.payload["command"].as_array().filter(|_| job.kind == "exec") {
+        Some(words) if words.is_empty() => job.payload["image"].as_str().unwrap_or_default().to_owned(),
         Some(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
         None => format!("{} {}", job.kind, job.payload),
     }

@@ -80,9 +80,15 @@ pub(crate) struct JobOptions {
     /// Give the job so many units of a counted resource, such as gpu=1 [default NUMBER: 1]
     #[arg(long, value_name = "NAME[=NUMBER]", value_parser = resource)]
     resource: Vec<(String, u32)>,
-    /// Run the command in a container of this image. The node must allow it
+    /// Run the command in a container of this image. Without a command, that of the image runs. The node must allow the image
     #[arg(long)]
-    image: Option<String>,
+    pub(super) image: Option<String>,
+    /// A folder or file of the node that the container sees. The node must allow it. Can be repeated
+    #[arg(long, value_name = "SOURCE[:TARGET][:ro]")]
+    mount: Vec<String>,
+    /// The size of /dev/shm in the container [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    shm_size: Option<String>,
     /// The amount of memory to reserve for the job. If it uses more, it is stopped. Some nodes can't enforce that, so
     /// there it may take more; `relais doctor` lists them
     #[arg(long, value_name = "SIZE", value_parser = size)]
@@ -209,6 +215,8 @@ impl JobOptions {
         put(&mut payload, "cwd", self.cwd.as_deref());
         put(&mut payload, "user", self.user.as_deref());
         put(&mut payload, "image", self.image.as_deref());
+        put(&mut payload, "mounts", (!self.mount.is_empty()).then(|| self.mount.clone()));
+        put(&mut payload, "shm_size", self.shm_size.as_deref());
         put(&mut payload, "umask", self.umask.as_deref());
         put(&mut payload, "background", self.background.as_deref());
         if let Some(path) = &self.stdin {

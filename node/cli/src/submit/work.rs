@@ -89,6 +89,11 @@ impl Work {
 
     /// Like [`Work::read`]. `typed` are the arguments of this program: only they show whether there was a `--`.
     fn read_as_typed(&self, typed: &[String]) -> Result<Input, Failure> {
+        // With --file, a job file was probably meant, and must not be taken for a file that travels.
+        if self.command.is_empty() && self.file.is_empty() && self.spec.image.is_some() {
+            return Ok(Input::One(self.spec.to_json(&[])?.to_string()));
+        }
+
         let Some(program) = self.command.first() else { return self.read_job_files() };
         let before = &typed[..typed.len().saturating_sub(self.command.len())];
         let mut files = JobFiles::default();

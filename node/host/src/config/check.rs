@@ -6,6 +6,7 @@ use super::layer::{Layer, Origin, RawSetting};
 use super::names::{LABELS_MAX, NodeName, check_label};
 use super::{JoinTarget, JoinToken, LogFormat, SLOTS_MAX, StartConfig};
 use crate::data_dir::Folders;
+use relais_protocol::mount::Mount;
 use relais_protocol::size;
 use relais_protocol::time::parse_duration_ms;
 use std::collections::BTreeMap;
@@ -17,6 +18,9 @@ const HTTP_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST)
 const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7800);
 const MIN_FREE_DEFAULT: u64 = 64 << 20;
 const STOP_TIMEOUT_DEFAULT_MS: u64 = 5_000;
+const PULL_TIMEOUT_DEFAULT_MS: u64 = 30 * 60_000;
+/// The highest limit on processes that Linux takes.
+const PROCESSES_MAX: u32 = 1 << 22;
 const MIN_MAX_OUTPUT: u64 = 1 << 20;
 const DATA_DIR_DEFAULT: &str = "./relais-data";
 
@@ -112,6 +116,9 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
             .flat_map(|given| given.text.split_whitespace())
             .map(str::to_owned)
             .collect(),
+        container_mounts: parsed("container_mounts", all.container_mounts, container_mounts)?.unwrap_or_default(),
+        pull_timeout_ms: parsed("pull_timeout", all.pull_timeout, pull_timeout)?.unwrap_or(PULL_TIMEOUT_DEFAULT_MS),
+        job_processes: parsed("job_processes", all.job_processes, job_processes)?,
         health_command: parsed("health_command", all.health_command, not_blank)?,
         labels: labels(all.labels)?,
         witness,
@@ -174,6 +181,26 @@ fn images(text: &str) -> Result<Vec<String>, String> {
             Err("is not a list of up to 64 images; write it like python:3.13,registry.example/* or * for all"
                 .to_owned())
         }
+    }
+}
+
+fn container_mounts(text: &str) -> Result<Vec<Mount>, String> {
+    let folder = |entry: &str| Mount::parse(entry.trim()).ok().filter(|mount| mount.source == mount.target);
+    let folders: Option<Vec<Mount>> = text.split(',').map(folder).collect();
+    folders.ok_or_else(|| "is not a list of folders; write it like /srv/data,/srv/models:ro".to_owned())
+}
+
+fn pull_timeout(text: &str) -> Result<u64, String> {
+    match duration(text)? {
+        0 => Err("leaves no time for a pull; write it like 30m".to_owned()),
+        ms => Ok(ms),
+    }
+}
+
+fn job_processes(text: &str) -> Result<u32, String> {
+    match text.parse() {
+        Ok(most @ ..=PROCESSES_MAX) => Ok(most),
+        _ => Err(format!("is not a number from 0 to {PROCESSES_MAX}")),
     }
 }
 

@@ -22,7 +22,7 @@ pub struct EffectiveSetting {
 pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSetting> {
     let derived = |text: &str| format!("({text})");
     let or_derived = |value: Option<String>, text: &str| value.unwrap_or_else(|| derived(text));
-    let settings: [(&str, &Option<RawSetting>, String); 25] = [
+    let settings: [(&str, &Option<RawSetting>, String); 28] = [
         ("name", &all.name, config.name.to_string()),
         ("data_dir", &all.data_dir, config.data_dir.display().to_string()),
         ("http", &all.http, config.http.to_string()),
@@ -46,6 +46,9 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
             or_derived(given(&all.container_runtime), "podman, or else docker"),
         ),
         ("container_options", &all.container_options, or_derived(given(&all.container_options), "none")),
+        ("container_mounts", &all.container_mounts, or_derived(given(&all.container_mounts), "none")),
+        ("pull_timeout", &all.pull_timeout, duration_text(config.pull_timeout_ms)),
+        ("job_processes", &all.job_processes, or_derived(given(&all.job_processes), "a quarter of the machine's")),
         ("health_command", &all.health_command, or_derived(given(&all.health_command), "none")),
         ("witness", &all.witness, config.witness.to_string()),
         ("worker_only", &all.worker_only, config.worker_only.to_string()),

@@ -43,6 +43,9 @@ pub struct Layer {
     pub images: Option<RawSetting>,
     pub container_runtime: Option<RawSetting>,
     pub container_options: Option<RawSetting>,
+    pub container_mounts: Option<RawSetting>,
+    pub pull_timeout: Option<RawSetting>,
+    pub job_processes: Option<RawSetting>,
     pub health_command: Option<RawSetting>,
     pub labels: BTreeMap<String, RawSetting>,
     pub witness: Option<RawSetting>,
@@ -88,6 +91,9 @@ impl Layer {
         replace(&mut self.images, upper.images);
         replace(&mut self.container_runtime, upper.container_runtime);
         replace(&mut self.container_options, upper.container_options);
+        replace(&mut self.container_mounts, upper.container_mounts);
+        replace(&mut self.pull_timeout, upper.pull_timeout);
+        replace(&mut self.job_processes, upper.job_processes);
         replace(&mut self.health_command, upper.health_command);
         self.labels.extend(upper.labels);
         replace(&mut self.witness, upper.witness);

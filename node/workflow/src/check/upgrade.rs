@@ -28,6 +28,8 @@ fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
         ("/on/webhook/params", workflow.hook.as_ref().is_some_and(|hook| hook.reads_headers())),
         ("/on/files/recursive", written.on.get("files").given("recursive").is_some()),
         ("/defaults/shell", written.defaults.given("shell").is_some()),
+        ("/defaults/mounts", written.defaults.given("mounts").is_some()),
+        ("/defaults/shm_size", written.defaults.given("shm_size").is_some()),
     ];
     if let Some((pointer, _)) = of_workflow.into_iter().find(|(_, is_used)| *is_used) {
         return Some(pointer.to_owned());
@@ -35,7 +37,11 @@ fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
 
     workflow.steps.iter().find_map(|step| {
         let needs_ran = step.needs.iter().any(|(_, need)| *need == Need::Ran);
-        let given = ["shell", "without_approval"].into_iter().find(|field| step.own.given(field).is_some());
+        let given = ["shell", "without_approval", "mounts", "shm_size"]
+            .into_iter()
+            .find(|field| step.own.given(field).is_some());
+        let is_up_to_image = step.own.given("command").is_some_and(|words| words.items().next().is_none());
+        let given = given.or(is_up_to_image.then_some("command"));
         given.or(needs_ran.then_some("needs")).map(|field| format!("/steps/{}/{field}", step.name))
     })
 }

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, HashSet};
 /// The fields that say what a step does. It has exactly one of them.
 pub(crate) const KINDS: [&str; 6] = ["run", "command", "http", "copy", "task", "approval"];
 /// The fields that go into the payload of a process.
-pub(crate) const OF_PROCESS: [&str; 7] = ["env", "cwd", "stdin", "user", "umask", "background", "image"];
+pub(crate) const OF_PROCESS: [&str; 9] =
+    ["env", "cwd", "stdin", "user", "umask", "background", "image", "mounts", "shm_size"];
 /// The fields of a job.
 pub(crate) const OF_JOB: [&str; 19] = [
     "name",

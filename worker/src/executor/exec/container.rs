@@ -1,171 +1,139 @@
 //! Runs the command of a job in a container, by the command line of podman or docker.
 //!
-//! The container has the network of the node. The files of the attempt are mounted at the paths that they have outside. The
-//! runtime runs as the user of the node and with its environment, so the job's variables reach only the container. When the
-//! runtime has ended, the spawner removes the container, also if the node has died.
+//! An attempt gets its [image], and then the spawner starts the [engine] with the [arguments] for it. In the container,
+//! [init](crate::spawner::init) starts the command and leaves a [report]. This module knows whether the engine works.
 
-use super::files::AttemptFiles;
-use super::program::search;
-use crate::spawner::{CleanUp, ProcessSpec};
-use relais_protocol::limits::Limits;
-use relais_protocol::size::cores_text;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+mod arguments;
+mod engine;
+mod image;
+mod mounts;
+mod own_program;
+mod report;
+
+pub(super) use arguments::Container;
+pub(super) use mounts::MountError;
+pub(super) use report::{NeverRan, ReportFile};
+
+use crate::executor::payload::ExecPayload;
+use crate::executor::{AttemptStatus, Task};
+use engine::Engine;
+use relais_protocol::job::ErrorKind;
+use relais_protocol::mount::Mount;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{OnceCell, watch};
 
-/// The label of a container that names its node.
-const NODE_LABEL: &str = "relais.node";
-/// The variables by which the spawner knows the processes of an attempt.
-const TAG: [&str; 2] = ["RELAIS_JOB_ID", "RELAIS_FENCE"];
-/// The longest line of a file with variables that the runtimes read, in bytes.
-const LINE_BYTES_MAX: usize = 60_000;
-/// The exit code of a runtime that could not start the container.
-const NOT_STARTED: i32 = 125;
-/// The time for a look at the containers of an earlier run.
-const LEFTOVERS_LIMIT: Duration = Duration::from_secs(30);
-
-/// The container runtime of a node.
-#[derive(Debug)]
-pub struct Containers {
-    program: PathBuf,
+/// The settings of a node for containers.
+#[derive(Clone, Debug, Default)]
+pub struct ContainerSettings {
+    /// The engine; `None` for podman, or else docker.
+    pub program: Option<String>,
     /// More arguments for its command `run`.
-    options: Vec<String>,
+    pub options: Vec<String>,
+    /// The folders from which jobs may mount.
+    pub mounts: Vec<Mount>,
+    /// The time limit of a pull.
+    pub pull_timeout_ms: u64,
     /// What tells this node from others on the machine.
-    node: String,
-    env: Vec<(String, String)>,
+    pub node: String,
 }
 
-/// The container of one attempt.
-pub(super) struct Container<'a> {
-    pub(super) image: &'a str,
-    /// A name that is unique on this node.
-    pub(super) attempt: &'a str,
-    pub(super) limits: Limits,
+/// The containers of a node.
+pub struct Containers {
+    settings: ContainerSettings,
+    /// The engine, or why it does not work. `None` until the first check has ended.
+    engine: watch::Sender<Option<Result<Arc<Engine>, String>>>,
+    leftovers_removed: OnceCell<()>,
 }
 
 impl Containers {
-    /// Finds the runtime: `program`, or else podman or docker. `node` must differ between the nodes of one machine.
-    ///
-    /// # Errors
-    /// If it is not installed.
-    pub fn find(program: Option<&str>, options: Vec<String>, node: String) -> Result<Self, String> {
-        let (path, here) = (std::env::var("PATH").unwrap_or_default(), std::env::current_dir().unwrap_or_default());
-        let names = program.map_or(vec!["podman", "docker"], |name| vec![name]);
-        let found = names.iter().find_map(|name| search(name, &path, &here).ok());
-        let program = found.ok_or_else(|| {
-            format!("{} was not found; install it, or give its path with --container-runtime", names.join(" or "))
-        })?;
-        let env = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        // A runtime would tell the service manager that the container is this service.
-        let env = env.filter(|(name, _)| !name.starts_with("RELAIS_") && name != "NOTIFY_SOCKET").collect();
-        Ok(Self { program, options, node, env })
+    /// The pause between two checks of an engine that does not work.
+    pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+    /// Attempts wait for the first call of [`Containers::check`].
+    #[must_use]
+    pub fn new(settings: ContainerSettings) -> Self {
+        Self { settings, engine: watch::Sender::new(None), leftovers_removed: OnceCell::new() }
     }
 
-    /// Removes the containers that an earlier run of this node has left, as after a power cut.
+    /// Finds and tries the engine. The first time that it works, this removes the containers of the node's last run.
     ///
     /// # Errors
-    /// If the runtime does not work.
-    pub async fn remove_leftovers(&self) -> Result<(), String> {
-        let filter = format!("label={NODE_LABEL}={}", self.node);
-        let listed = self.call(["ps", "--all", "--quiet", "--filter", &filter].map(str::to_owned).into()).await?;
-        for id in listed.split_whitespace() {
-            self.call(self.removal(id)).await?;
-        }
-        Ok(())
+    /// Says why the engine does not work.
+    pub async fn check(&self) -> Result<(), String> {
+        let found = self.working_engine().await;
+        self.engine.send_replace(Some(found.clone()));
+        found.map(drop)
     }
 
-    async fn call(&self, arguments: Vec<String>) -> Result<String, String> {
-        let mut command = tokio::process::Command::new(&self.program);
-        command.args(&arguments).env_clear().envs(self.env.clone()).stdin(Stdio::null()).kill_on_drop(true);
-        let why = match tokio::time::timeout(LEFTOVERS_LIMIT, command.output()).await {
-            Ok(Ok(ended)) if ended.status.success() => return Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
-            Ok(Ok(ended)) => String::from_utf8_lossy(&ended.stderr).trim().to_owned(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "it did not answer".to_owned(),
+    async fn working_engine(&self) -> Result<Arc<Engine>, String> {
+        let engine = Engine::find(self.settings.clone()).await?;
+        let listed = engine.own_containers().await?;
+        let remove_leftovers = || async {
+            for id in listed.split_whitespace() {
+                engine.remove(id).await;
+            }
         };
-        Err(format!("`{} {}` has failed: {why}", self.program.display(), arguments.join(" ")))
+        self.leftovers_removed.get_or_init(remove_leftovers).await;
+        Ok(Arc::new(engine))
     }
 
-    fn is_podman(&self) -> bool {
-        self.program.file_name().is_some_and(|name| name.to_string_lossy().contains("podman"))
+    /// Waits until an attempt has found that the engine does not work.
+    pub async fn until_broken(&self) {
+        // The channel can't close, since `self` has its sender.
+        self.engine.subscribe().wait_for(|engine| matches!(engine, Some(Err(_)))).await.ok();
     }
 
-    /// Returns the arguments that kill a container at once and remove it.
-    fn removal(&self, name: &str) -> Vec<String> {
-        let at_once = self.is_podman().then_some("--time=0");
-        ["rm", "--force", "--volumes"].into_iter().chain(at_once).chain([name]).map(str::to_owned).collect()
-    }
-
-    fn name_of(&self, attempt: &str) -> String {
-        format!("relais-{}-{attempt}", self.node)
-    }
-
-    /// Returns whether a variable can be a line of the file that the runtime reads.
-    pub(super) fn fits_file((name, value): &(String, String)) -> bool {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-        name.chars().all(is_plain) && !value.contains(['\n', '\r']) && name.len() + value.len() < LINE_BYTES_MAX
-    }
-
-    /// Changes a process so that it runs in a container. The variables that [fit](Self::fits_file) go into a file in memory,
-    /// and the others through the environment of the runtime.
-    pub(super) fn wrap(
+    /// Gets the image of an attempt, and returns its container, which has not started.
+    pub(super) async fn for_attempt(
         &self,
-        container: &Container<'_>,
-        start: &mut ProcessSpec,
-        files: &mut AttemptFiles,
-        work: &Path,
-    ) -> io::Result<()> {
-        let name = self.name_of(container.attempt);
-        let mut argv = vec![self.program.to_string_lossy().into_owned()];
-        argv.extend(
-            ["run", "--rm", "--init", "--network=host", "--entrypoint=", "--log-driver=none"].map(str::to_owned),
-        );
-        argv.extend([format!("--name={name}"), format!("--label={NODE_LABEL}={}", self.node)]);
-        argv.extend(start.stdin.iter().map(|_| "--interactive".to_owned()));
-        argv.push(format!("--workdir={}", start.cwd.display()));
-        let mount = |(path, may_change): (PathBuf, bool)| {
-            format!("--volume={0}:{0}:{1}", path.display(), if may_change { "rw" } else { "ro" })
+        image: &str,
+        payload: &ExecPayload,
+        task: &Task,
+    ) -> Result<Container, AttemptStatus> {
+        let checked = self.engine.subscribe().wait_for(Option::is_some).await.ok().and_then(|engine| engine.clone());
+        let engine =
+            checked.unwrap_or_else(|| Err("it was not checked".to_owned())).map_err(|why| broken(task, &why))?;
+        let name = format!("relais-{}-{}-{}", self.settings.node, task.job, task.fence);
+
+        let found = match image::get(&engine, image, &name, task).await {
+            Ok(found) => found,
+            Err(why) => return Err(self.not_started(image, &why, task).await),
         };
-        argv.extend(files.mounts().map(mount));
-        argv.extend(start.user.take().map(|user| format!("--user={}:{}", user.uid, user.gid)));
-        if self.is_podman() {
-            argv.push(format!("--umask={:04o}", start.umask.unwrap_or(0o077)));
-            argv.extend((!nix::unistd::geteuid().is_root()).then(|| "--userns=keep-id".to_owned()));
+        if payload.command.is_empty() && found.command.is_empty() {
+            let message = format!("the image {image} has no command of its own; give the job a `command`");
+            return Err(AttemptStatus::failed(ErrorKind::Spawn, message));
         }
-        let Limits { cpu_millis, memory_bytes } = container.limits;
-        argv.extend((cpu_millis > 0).then(|| format!("--cpus={}", cores_text(cpu_millis))));
-        argv.extend((memory_bytes > 0).then(|| format!("--memory={memory_bytes}")));
-        let (lines, others): (Vec<_>, Vec<_>) = std::mem::take(&mut start.env).into_iter().partition(Self::fits_file);
-        let mut file: String = lines.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-        files.write_secrets(work, &format!("{}.env", container.attempt), vec![&mut file])?;
-        argv.push(format!("--env-file={file}"));
-        argv.extend(others.iter().map(|(name, _)| format!("--env={name}")));
-        argv.extend(self.options.iter().cloned().chain([container.image.to_owned()]));
-        argv.append(&mut start.argv);
-        let tag = lines.into_iter().filter(|(name, _)| TAG.contains(&name.as_str()));
-        (start.argv, start.env) = (argv, self.env.iter().cloned().chain(others).chain(tag).collect());
-        (start.program, start.cwd, start.umask) = (self.program.clone(), PathBuf::from("/"), None);
-        start.clean_up =
-            Some(CleanUp { program: self.program.clone(), arguments: self.removal(&name), env: self.env.clone() });
-        Ok(())
+
+        Ok(Container {
+            engine,
+            name,
+            image: found,
+            cwd: payload.cwd.as_ref().map(Into::into),
+            options: payload.container.clone(),
+            limits: task.fields.limits().copied().unwrap_or_default(),
+        })
     }
 
-    /// Returns the words that run a command in the container of an attempt.
-    pub(super) fn inside(&self, attempt: &str) -> [String; 3] {
-        [self.program.to_string_lossy().into_owned(), "exec".to_owned(), self.name_of(attempt)]
+    /// Returns the end of an attempt whose container has not started. If the engine is broken, the job is not at fault.
+    pub(super) async fn not_started(&self, image: &str, why: &str, task: &Task) -> AttemptStatus {
+        if let Err(why) = self.check().await {
+            return broken(task, &why);
+        }
+        let message = format!("node `{}` can't start a container of the image {image}: {why}", task.node_name);
+        AttemptStatus::failed(ErrorKind::Spawn, message)
     }
 }
 
-/// Says why a container has not started, by the exit code of its runtime and the end of its output.
-pub(super) fn why_not_started(code: Option<i32>, output: &[u8]) -> Option<String> {
+fn broken(task: &Task, why: &str) -> AttemptStatus {
+    AttemptStatus::node_fault(format!("the container engine of node `{}` does not work: {why}", task.node_name))
+}
+
+/// Returns the line of an engine's output that says what went wrong.
+pub(super) fn complaint(output: &[u8]) -> Option<String> {
     let output = String::from_utf8_lossy(output);
-    let mut lines = output.lines().rev().take(5).map(str::trim);
-    if code == Some(NOT_STARTED) {
-        return lines
-            .find_map(|line| line.strip_prefix("Error: ").or(line.strip_prefix("docker: ")))
-            .map(str::to_owned);
-    }
-    let is_missing = output.lines().count() == 1 && lines.any(|line| line.contains("failed to exec pid1"));
-    is_missing.then(|| "the image has no such program, or can't run it".to_owned())
+    let mut lines =
+        output.lines().rev().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("relais: pulling "));
+    let marked = lines.clone().find_map(|line| line.strip_prefix("Error: ").or(line.strip_prefix("docker: ")));
+    marked.or(lines.next()).map(str::to_owned)
 }

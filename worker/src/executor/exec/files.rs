@@ -33,7 +33,7 @@ use crate::spawner::RunAs;
 use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
 use removal::remove_tree;
 use ring::rand::{SystemRandom, generate};
-use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
@@ -74,6 +74,8 @@ pub(super) struct AttemptFiles {
     secrets: Vec<PathBuf>,
     /// Set if the job runs as another user.
     outside: Option<Outside>,
+    /// `systemd-tmpfiles` deletes old temporary files, but not those in a locked folder.
+    locks: Vec<File>,
 }
 
 /// The place of files that another user can reach.
@@ -98,6 +100,7 @@ impl AttemptFiles {
             secrets: Vec::new(),
             folder: private.then_some(folder),
             outside: None,
+            locks: Vec::new(),
         };
         files.remove()?;
         if let Some(folder) = &files.folder {
@@ -125,6 +128,7 @@ impl AttemptFiles {
             secrets: Vec::new(),
             folder: private.then(|| of_user.join("folder")),
             outside: Some(Outside { user, folder: folder.clone(), link: link.clone() }),
+            locks: lock(&folder).into_iter().collect(),
         };
         let made = symlink(&folder, &link)
             .and_then(|()| fs::set_permissions(&folder, Permissions::from_mode(0o711)))
@@ -186,6 +190,7 @@ impl AttemptFiles {
         let name = format!("{name}.secrets");
         let (folder, link) = (make_outside_folder(Path::new(MEMORY_FOLDER), &name)?, work.join(name));
         self.secrets.extend([folder.clone(), link.clone()]);
+        self.locks.extend(lock(&folder));
         symlink(&folder, link)?;
         for (number, value) in values.into_iter().enumerate() {
             let file = folder.join(number.to_string());
@@ -300,6 +305,13 @@ fn make_outside_folder(place: &Path, name: &str) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
+/// Locks a folder until the result is dropped. A job also runs on a file system that has no locks.
+fn lock(folder: &Path) -> Option<File> {
+    let opened = File::open(folder).ok()?;
+    opened.lock_shared().ok()?;
+    Some(opened)
+}
+
 /// Returns a name for a file that nobody can guess.
 fn random_name() -> io::Result<String> {
     let random = generate(&SystemRandom::new()).map_err(|_| io::Error::other("the system has no random numbers"))?;
@@ -391,6 +403,18 @@ mod tests {
             assert_eq!(clear_work_folder(work.path()).unwrap(), 2);
             assert!(!folders.iter().any(|folder| folder.exists()));
         }
+    }
+
+    #[test]
+    fn temporary_folders_are_locked_against_cleaners() {
+        let place = tempfile::tempdir().unwrap();
+        let mut files = as_user(place.path(), 1);
+        files.write_secrets(place.path(), "job-1", Vec::new()).unwrap();
+
+        for link in ["job-1", "job-1.secrets"] {
+            assert!(File::open(place.path().join(link)).unwrap().try_lock().is_err(), "{link}");
+        }
+        files.remove().unwrap();
     }
 
     #[test]

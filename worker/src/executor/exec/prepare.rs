@@ -1,16 +1,15 @@
 //! Prepares an attempt of an `exec` job: finds the program, creates files and pipes, and explains what is missing.
 
-use super::super::origin::{VISIBLE_GPUS, field_vars, is_trace_var, unit_and_instance_vars};
+use super::super::origin::{GPU_ORDER, VISIBLE_GPUS, field_vars, is_trace_var, unit_and_instance_vars};
 use super::super::payload::{Background, ExecPayload, string_bytes_max};
 use super::super::{Task, TaskInput};
-use super::container::{Container, Containers};
+use super::container::{Container, MountError, ReportFile};
 use super::files::{AttemptFiles, MEMORY_FOLDER, SpareFolders};
 use super::program::{ProgramError, find_program};
 use super::users::{JobUser, JobUsers, UserError};
 use crate::control_groups::GroupSpec;
 use crate::spawner::{KEEP_VARIABLE, ProcessSpec};
 use nix::unistd::{AccessFlags, User, geteuid};
-use relais_protocol::limits::Limits;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::net::SocketAddr;
@@ -44,13 +43,8 @@ pub(super) enum PrepareError {
         "the user of node `{node}` has no access to the working folder `{cwd}`; change its permissions there, or omit `cwd`"
     )]
     NoAccess { cwd: String, node: String },
-    #[error("node `{node}` no longer runs images; see `relais start --images`")]
-    NoContainers { node: String },
-    #[error(
-        "the variable {name} has several lines, is very long or has an unusual name, so it can't reach the container of \
-         another user; pass it as a secret with `file`"
-    )]
-    VariableNotPassed { name: String },
+    #[error("node `{node}`: {source}")]
+    Mount { node: String, source: MountError },
     #[error("node `{node}`: {source}")]
     User { node: String, source: UserError },
     #[error("node `{node}` can't create files for the job in {}: {source}; check the free space and the permissions there", work.display())]
@@ -77,7 +71,6 @@ pub(super) fn is_resource_shortage(errno: i32) -> bool {
 #[derive(Clone)]
 pub(super) struct NodeEnv {
     env_vars: Vec<(String, String)>,
-    pub(super) containers: Option<Arc<Containers>>,
 }
 
 impl NodeEnv {
@@ -87,17 +80,22 @@ impl NodeEnv {
         let set = |key: &str| std::env::var(key).ok().filter(|value| !value.is_empty());
         let path = set("PATH").unwrap_or_else(|| DEFAULT_PATH.to_owned());
         let mut env_vars = vec![("PATH".to_owned(), path)];
-        env_vars.extend(["HOME", "LANG", "TZ"].iter().filter_map(|key| Some(((*key).to_owned(), set(key)?))));
+        env_vars
+            .extend(["HOME", "LANG", "TZ", GPU_ORDER].iter().filter_map(|key| Some(((*key).to_owned(), set(key)?))));
+        // An empty value hides all GPUs.
+        env_vars.extend(std::env::var(VISIBLE_GPUS).ok().map(|gpus| (VISIBLE_GPUS.to_owned(), gpus)));
         // A container can run with a number that has no name.
         let user = User::from_uid(geteuid()).ok().flatten().map(|user| user.name).or_else(|| set("USER"));
         env_vars.extend(user.iter().flat_map(|user| ["USER", "LOGNAME"].map(|key| (key.to_owned(), user.clone()))));
         env_vars.extend(address.map(|address| ("RELAIS_ADDR".to_owned(), address.to_string())));
-        Self { env_vars, containers: None }
+        Self { env_vars }
     }
 
     /// Hides all GPUs from the jobs that have not asked for one.
     pub(super) fn hide_gpus(&mut self) {
         self.env_vars.push((VISIBLE_GPUS.to_owned(), String::new()));
+        // As `nvidia-smi` numbers them. By default, CUDA puts the fastest first.
+        self.env_vars.push((GPU_ORDER.to_owned(), "PCI_BUS_ID".to_owned()));
     }
 }
 
@@ -112,7 +110,6 @@ pub(super) struct AttemptContext {
     /// The user that the job names.
     user: Option<String>,
     image: Option<String>,
-    limits: Limits,
     input: TaskInput,
     spare: Option<Arc<SpareFolders>>,
 }
@@ -142,7 +139,6 @@ impl AttemptContext {
             users: Arc::clone(users),
             user: payload.user.clone(),
             image: payload.image.clone(),
-            limits: task.fields.limits().copied().unwrap_or_default(),
             input: task.input.clone(),
             spare,
         }
@@ -178,23 +174,15 @@ impl AttemptContext {
         files.write_secrets(&self.work, &self.name, values.collect()).map_err(failed)
     }
 
-    /// Puts the process into its container, if it has an image.
+    /// Puts the process into its container.
     fn contain(
         &self,
-        node_env: &NodeEnv,
+        container: &Container,
         start: &mut ProcessSpec,
         files: &mut AttemptFiles,
-    ) -> Result<(), PrepareError> {
-        let Some(image) = &self.image else { return Ok(()) };
-        let containers =
-            node_env.containers.as_ref().ok_or_else(|| PrepareError::NoContainers { node: self.node.clone() })?;
-        // The runtime has more rights than such a job, so the job must not set its environment.
-        let is_other_user = start.user.as_ref().is_some_and(|user| user.uid != geteuid().as_raw());
-        if let Some((name, _)) = start.env.iter().find(|variable| is_other_user && !Containers::fits_file(variable)) {
-            return Err(PrepareError::VariableNotPassed { name: name.clone() });
-        }
-        let container = Container { image, attempt: &self.name, limits: self.limits };
-        containers.wrap(&container, start, files, &self.work).map_err(|source| self.no_files(source))
+    ) -> Result<ReportFile, PrepareError> {
+        let mounts = container.mounts().map_err(|source| PrepareError::Mount { node: self.node.clone(), source })?;
+        container.wrap(start, mounts, files, &self.work).map_err(|source| self.no_files(source))
     }
 
     fn no_files(&self, source: io::Error) -> PrepareError {
@@ -209,6 +197,8 @@ pub(super) struct PreparedProcess {
     pub(super) stdout: OwnedFd,
     pub(super) stderr: OwnedFd,
     pub(super) files: AttemptFiles,
+    /// Set if it runs in a container.
+    pub(super) report: Option<ReportFile>,
 }
 
 /// Finds the working folder and the program, and creates files and pipes. `placed` is the private folder if it exists
@@ -222,6 +212,7 @@ pub(super) fn prepare(
     context: &AttemptContext,
     placed: Option<AttemptFiles>,
     group: Option<GroupSpec>,
+    container: Option<Container>,
 ) -> Result<PreparedProcess, PrepareError> {
     if let Some(cwd) = payload.cwd.as_ref().filter(|_| payload.image.is_none()) {
         check_folder(cwd, &context.node)?;
@@ -229,11 +220,13 @@ pub(super) fn prepare(
     let mut files = placed.map_or_else(|| context.make_files(payload.cwd.is_none()), Ok)?;
     let started =
         context.write_input(&mut files, &mut payload.env).and_then(|()| open(payload, node_env, context, &files));
-    let started = started.and_then(|mut opened| context.contain(node_env, &mut opened.0, &mut files).map(|()| opened));
+    let started = started.and_then(|(mut start, stdout, stderr)| {
+        start.group = group;
+        let report = container.map(|container| context.contain(&container, &mut start, &mut files)).transpose()?;
+        Ok((start, stdout, stderr, report))
+    });
     match started {
-        Ok((start, stdout, stderr)) => {
-            Ok(PreparedProcess { start: ProcessSpec { group, ..start }, stdout, stderr, files })
-        }
+        Ok((start, stdout, stderr, report)) => Ok(PreparedProcess { start, stdout, stderr, files, report }),
         Err(error) => {
             if let Err(error) = files.remove() {
                 tracing::warn!(%error, "failed to remove the private folder of an attempt that could not start");
@@ -307,8 +300,9 @@ fn environment(
     let has_trace = named.iter().any(|(key, _)| is_trace_var(key));
     let own = context.own_env.iter().filter(|(key, _)| !(has_trace && is_trace_var(key)));
     // An image has its own PATH, HOME and so on.
-    let is_passed =
-        |(key, _): &(String, String)| context.image.is_none() || key == "RELAIS_ADDR" || key == VISIBLE_GPUS;
+    let is_passed = |(key, _): &(String, String)| {
+        context.image.is_none() || ["RELAIS_ADDR", VISIBLE_GPUS, GPU_ORDER].contains(&key.as_str())
+    };
     let of_node = node_env.env_vars.iter().cloned().chain(files.user().into_iter().flat_map(user_variables));
     let all = of_node.filter(is_passed).chain(named).chain(own.cloned()).chain([
         file("RELAIS_PROGRESS_FILE", &files.progress),

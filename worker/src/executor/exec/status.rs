@@ -9,6 +9,10 @@ use nix::sys::signal::Signal;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::size::rough_bytes_text;
 
+/// Explains why the kernel has refused a job a process.
+pub(super) const TOO_MANY_PROCESSES: &str =
+    "the job has reached its limit on processes and threads; start fewer, or increase `--job-processes` of the node";
+
 /// The reason why a process was told to end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -57,14 +61,14 @@ pub(super) fn status_of(
     let cause = if exit.fenced { Some(Cause::StopRequest(StopReason::Fenced)) } else { cause };
     // If the process ended before the signal reached it, its own result counts, unless the lease expired.
     let cause = cause.filter(|cause| exit.signalled || *cause == Cause::StopRequest(StopReason::Fenced));
-    let status = match (cause, &exit) {
+    let mut status = match (cause, &exit) {
         (Some(Cause::StopRequest(reason)), _) => AttemptStatus::stopped(reason),
         (Some(Cause::Timeout(ms)), _) => AttemptStatus::timed_out(ms),
         (Some(Cause::Unhealthy(why)), _) => AttemptStatus::failed(ErrorKind::Worker, why),
-        (None, Exit { code: Some(0), .. }) => AttemptStatus::succeeded(),
         (None, Exit { memory_shortage: Some(shortage), .. }) => {
             AttemptStatus::failed(ErrorKind::Signal, out_of_memory(*shortage))
         }
+        (None, Exit { code: Some(0), .. }) => AttemptStatus::succeeded(),
         (None, Exit { signal: Some(number), .. }) => {
             let name = Signal::try_from(*number).map_or("a real-time signal", Signal::as_str);
             AttemptStatus::failed(ErrorKind::Signal, format!("ended by signal {number} ({name})"))
@@ -73,11 +77,25 @@ pub(super) fn status_of(
             AttemptStatus::failed(ErrorKind::Exit, format!("exit code {}", code.unwrap_or_default()))
         }
     };
+
+    if let Some((ErrorKind::Exit | ErrorKind::Signal, message)) = &mut status.error {
+        if exit.may_have_lacked_memory && exit.memory_shortage.is_none() {
+            message.push_str(
+                "; probably out of memory: the kernel has killed a process for that, see `dmesg` on the node",
+            );
+        }
+        if exit.lacked_processes {
+            message.push_str(&format!("; {TOO_MANY_PROCESSES}"));
+        }
+    }
     AttemptStatus { exit_code: exit.code, signal: exit.signal, ..status }
 }
 
 fn out_of_memory(shortage: MemoryShortage) -> String {
     match shortage {
+        MemoryShortage::OfJob { limit: 0 } | MemoryShortage::OfNode { limit: 0, .. } => {
+            "out of memory: the node had none left; reserve what the job needs with `requires.memory`".to_owned()
+        }
         MemoryShortage::OfJob { limit } => {
             let limit = rough_bytes_text(limit);
             format!("out of memory: used {limit} of {limit}; if the job needs more, increase `requires.memory`")

@@ -83,7 +83,10 @@ impl Ledger {
         }
         let is_allowed = |image: &&String| accepting_work.iter().any(|row| row.allows_image(image));
         if let Some(image) = requires.fields.image().filter(|image| !is_allowed(image)) {
-            return Some(format!("no online node allows the image {image}; see `relais start --images`"));
+            return Some(format!(
+                "no online node allows the image {image}; see `relais start --images`. A node whose container \
+                 engine does not work allows none, and says why in its log"
+            ));
         }
         let offered = |key: &str, value: &str| accepting_work.iter().any(|row| row.label(key) == Some(value));
         let missing = requires.labels.iter().find(|(key, value)| !offered(key, value));

@@ -1,0 +1,81 @@
+//! Checks the folders of the node that a job wants in its container.
+
+use relais_protocol::mount::Mount;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why a container can't have a folder.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::executor::exec) enum MountError {
+    #[error("`{0}` can't be mounted: {1}; create it there, or choose another node with `requires.labels`")]
+    Missing(PathBuf, io::Error),
+    #[error(
+        "jobs may not mount `{0}`; add it to `--container-mounts` there, or choose another node with `requires.labels`"
+    )]
+    NotAllowed(PathBuf),
+    #[error("jobs may only read `{0}`; add `:ro` to the mount")]
+    ReadOnly(PathBuf),
+    #[error("`{0}` can't be mounted, because it has a colon or is the root; use another folder")]
+    UnfitName(PathBuf),
+    #[error(
+        "working folder `{0}` is no folder there, so its files would vanish with the container; create it, or omit `cwd`"
+    )]
+    NoWorkingFolder(PathBuf),
+}
+
+/// Returns the mount with the real path of its source, if the node allows that path. The closest entry decides.
+pub(super) fn allowed(wanted: &Mount, list: &[Mount]) -> Result<Mount, MountError> {
+    let source = wanted.source.canonicalize().map_err(|error| MountError::Missing(wanted.source.clone(), error))?;
+    let entries = list.iter().filter_map(|entry| Some((entry.source.canonicalize().ok()?, entry.is_read_only)));
+    let closest = entries.filter(|(folder, _)| source.starts_with(folder)).max();
+
+    match closest {
+        None => Err(MountError::NotAllowed(source)),
+        Some((_, is_read_only)) if is_read_only && !wanted.is_read_only => Err(MountError::ReadOnly(source)),
+        Some(_) if has_colon(&source) => Err(MountError::UnfitName(source)),
+        Some(_) => Ok(Mount { source, ..wanted.clone() }),
+    }
+}
+
+/// Returns the mount for `cwd`. There is none if `cwd` names the image's own folder, and the node has no such folder.
+pub(super) fn working_folder(cwd: &Path, of_image: &Path) -> Result<Option<Mount>, MountError> {
+    let is_root = cwd.parent().is_none();
+    if cwd == of_image && (is_root || matches!(cwd.try_exists(), Ok(false))) {
+        return Ok(None);
+    }
+
+    if is_root || has_colon(cwd) {
+        return Err(MountError::UnfitName(cwd.to_owned()));
+    }
+    if !cwd.is_dir() {
+        return Err(MountError::NoWorkingFolder(cwd.to_owned()));
+    }
+    Ok(Some(Mount { source: cwd.to_owned(), target: cwd.to_owned(), is_read_only: false }))
+}
+
+/// An engine would take a colon for the end of the path.
+fn has_colon(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().contains(&b':')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_real_paths_below_the_listed_folders_are_allowed() {
+        let place = tempfile::tempdir().unwrap();
+        for folder in ["data/in", "data/out", "database"] {
+            std::fs::create_dir_all(place.path().join(folder)).unwrap();
+        }
+        std::os::unix::fs::symlink("../database", place.path().join("data/link")).unwrap();
+        let mount = |text: &str| Mount::parse(&format!("{}/{text}", place.path().display())).unwrap();
+        let check = |text| allowed(&mount(text), &[mount("data:ro"), mount("data/out")]);
+
+        assert!(check("data/in:/in:ro").is_ok() && check("data/out").is_ok());
+        assert!(matches!(check("data/in"), Err(MountError::ReadOnly(_))));
+        assert!(matches!(check("database:ro"), Err(MountError::NotAllowed(_))));
+        assert!(matches!(check("data/link:ro"), Err(MountError::NotAllowed(_))));
+        assert!(matches!(check("data/none:ro"), Err(MountError::Missing(..))));
+    }
+}
