@@ -1,5 +1,6 @@
 //! The Debian package, on machines with systemd: it is built, installed, started, upgraded and removed.
 
+mod containers;
 mod upkeep;
 
 use relais_tests::cluster::TestPermit;
