@@ -79,6 +79,8 @@ pub enum Feature {
     /// A continued run obeys `overlap`, a backfill keeps its width after a cancel, and the runs of a deleted workflow are
     /// cancelled or still alert.
     OrderedRuns,
+    /// A service has deploys, which are rolled back if they fail. It can report that it is ready, and go on while cut off.
+    Deploys,
 }
 
 impl Feature {
@@ -118,7 +120,8 @@ impl Feature {
             | Self::ContainerOptions
             | Self::JobRoles
             | Self::StepBases
-            | Self::OrderedRuns => 7,
+            | Self::OrderedRuns
+            | Self::Deploys => 7,
         }
     }
 

@@ -41,6 +41,20 @@ impl Job {
         self.spec_mut().fields.set_hidden(field::HealthyAt(at));
     }
 
+    /// Returns whether an instance has stayed healthy for its `healthy_for`. Instances that 0.6.0 has created have no such time.
+    #[must_use]
+    pub fn is_proven(&self) -> bool {
+        match self.spec.fields.healthy_for() {
+            Some(_) => self.spec.fields.hidden::<field::Proven>().is_some(),
+            None => self.healthy_at().is_some(),
+        }
+    }
+
+    /// Notes that an instance has stayed healthy.
+    pub fn set_proven(&mut self) {
+        self.spec_mut().fields.set_hidden(field::Proven(()));
+    }
+
     /// Returns the files that the last attempt of a step has kept.
     #[must_use]
     pub fn kept_files(&self) -> &[JobFile] {

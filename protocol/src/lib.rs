@@ -11,6 +11,7 @@ pub mod backup;
 pub mod cluster;
 pub mod codec;
 pub mod definition;
+pub mod deploy;
 pub mod document;
 pub mod failover;
 pub mod feature;

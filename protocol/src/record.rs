@@ -270,6 +270,10 @@ pub enum Record {
     LeaseEndWith(Box<LeaseEnd>, Box<crate::lease::EndDetails>),
     /// Like `Join`, for a worker-only node.
     JoinWorkerOnly(Box<Join>),
+    /// Notes that the attempt of an instance has stayed healthy for its `healthy_for`.
+    InstanceProven(JobId, Fence),
+    /// Gives a service the definition of its deploy with this number again.
+    ServiceRolledBack(ScheduleName, u32),
 }
 
 /// The value of a secret under two keys.
@@ -346,6 +350,8 @@ impl Record {
             | Self::LeaseEnd(_)
             | Self::SubmitGroup(_)
             | Self::CancelGroup { .. } => None,
+            Self::InstanceProven(..) | Self::ServiceRolledBack(..) => Some(Feature::Deploys),
+            Self::ScheduleSet(set) if set.schedule.field_that_needs_deploys().is_some() => Some(Feature::Deploys),
             Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),
             Self::BackupOverdue(_) | Self::MajorityWasLost(_) => Some(Feature::Alerts),
             Self::TokenCreated(token) => (token.role == TokenRole::Run).then_some(Feature::Workflows),

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const COUNT_MAX: u32 = 100;
 /// An instance that has been healthy for so many ms is stable: its earlier failures are forgotten.
 pub const STABLE_MS: u64 = 60_000;
+/// An instance is proven once it has stayed healthy for so many ms, unless its service sets `healthy_for`.
+pub const HEALTHY_FOR_MS: u64 = 10_000;
 
 /// What a service has besides its job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,6 +53,8 @@ pub enum Probe {
     Tcp(u16),
     /// Runs a command.
     Command(Vec<String>),
+    /// Waits for the program to send `READY=1` to its `NOTIFY_SOCKET`.
+    Notify,
 }
 
 /// The place of a job in its service.

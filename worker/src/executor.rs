@@ -14,8 +14,8 @@ pub mod origin;
 pub mod payload;
 
 pub use exec::{
-    ContainerSettings, Containers, Exec, FileStore, Grace, HealthyInstances, JobUsers, KeptFiles, UserError,
-    clear_work_folder,
+    ContainerSettings, Containers, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers, KeptFiles,
+    UserError, clear_work_folder,
 };
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};

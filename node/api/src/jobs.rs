@@ -16,6 +16,7 @@ pub(crate) mod logs;
 pub(crate) mod members;
 pub(crate) mod progress;
 mod relatives;
+pub(crate) mod resets;
 pub(crate) mod retry;
 pub(crate) mod secrets;
 pub(crate) mod short_id;

@@ -31,8 +31,15 @@ schemas! {
     RunState = one_of("The state of a run, or why its time had none. `unknown` is a job of an earlier version that was deleted.",
         &[&StateName::ALL.map(StateName::as_str)[..], &["skipped", "missed", "refused", "unknown"]].concat());
     ScheduleStatus = one_of("How a schedule fares: see the manual.", &Fares::ALL.map(Fares::as_str));
-    ServiceStatus = one_of("How a service fares: see the manual.", &relais_core::ledger::ServiceStatus::NAMES);
-    InstanceState = one_of("What an instance of a service does.", &relais_core::ledger::InstanceState::NAMES);
+    ServiceStatus = one_of("How a service fares: see the manual.",
+        &[&relais_core::ledger::ServiceStatus::NAMES[..], &[UNKNOWN]].concat());
+    InstanceState = one_of("What an instance of a service does.",
+        &[&relais_core::ledger::InstanceState::NAMES[..], &[UNKNOWN]].concat());
+    DeployState = one_of("How far a deploy has come.", &["running", "succeeded", "failed", "superseded"]);
+    DeployCause = one_of("Why a deploy began. `existing` is a definition from before the cluster kept deploys.",
+        &["create", "change", "restart", "rollback", "automatic_rollback", "existing"]);
+    ServiceChanges = json!({"type": "object", "example": {"count": 3, "health": {"every": "2s"}},
+        "description": "Some fields of a `ServiceSpec`. `null` gives a field its default again."});
     AlertEvent = one_of("What an alert says of its subject.", &["failed", "late", "recovered", "test"]);
     Durability = one_of("The disks that hold acknowledged data: those of a `majority` of the voters, or a `single` \
                          one.",
@@ -228,3 +235,6 @@ fn setting(key: &str) -> (Value, &'static str) {
         _ => (duration(), "The additional waiting time for each point of priority below 100: 1ms to 1d."),
     }
 }
+
+/// The status of a service, and the state of its instances, while the node that answers has only old data.
+pub(crate) const UNKNOWN: &str = "unknown";

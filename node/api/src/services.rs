@@ -1,7 +1,8 @@
-//! Services: showing, stopping, starting and deleting. [`edit`] sets them.
+//! Services: showing, stopping, starting and deleting. [`edit`] sets them, and [`deploys`] rolls them back.
 //!
 //! A service is stored as a schedule, so the two share their names.
 
+pub(crate) mod deploys;
 pub(crate) mod edit;
 pub(crate) mod view;
 
@@ -46,7 +47,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
         };
         // One by one, because the node can't apply journal entries while the ledger is held.
         let services = names.iter().filter_map(|name| ServiceView::of(&backend.ledger(), name.as_str(), backend.now()));
-        Response::json(&ServicePage { services: services.collect() })
+        Response::json(&ServicePage { services: services.map(|view| view.read_with(freshness)).collect() })
     };
     Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
 }
@@ -55,7 +56,9 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     let (row, freshness) = find(api, request).await?;
     let warnings = edit::split_warning(api).into_iter().collect();
-    Ok(result(api, &row.schedule.name, StatusCode::OK, warnings)?.with_staleness(freshness.stale_ms))
+    let view = ServiceView::of(&api.backend.ledger(), row.schedule.name.as_str(), api.backend.now());
+    let view = view.ok_or_else(|| Problem::new(ProblemKind::NotFound, "the service was deleted just now"))?;
+    Ok(Response::json(&ServiceView { warnings, ..view.read_with(freshness) })?.with_staleness(freshness.stale_ms))
 }
 
 /// `GET /v1/services/{name}/here`. It needs no ledger and no dispatcher.

@@ -55,6 +55,7 @@ mod start;
 mod submit;
 mod token;
 mod top;
+mod unset;
 mod workers;
 mod workflows;
 

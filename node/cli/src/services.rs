@@ -1,14 +1,17 @@
 //! `relais services`: keeps programs running.
 
+mod history;
 mod logs;
 mod set;
 mod show;
+mod wait;
 
 pub(crate) use show::trouble;
+pub(crate) use wait::Waiter;
 
 use crate::args::ClientOptions;
-use crate::failure::{Failure, one_line};
-use crate::output::Printer;
+use crate::failure::Failure;
+
 use relais_client::types::Service;
 use relais_client::{Client, Request, Response};
 use relais_protocol::schedule::{DefinitionKind, ScheduleName};
@@ -38,6 +41,11 @@ enum Command {
         after_help = "Example:\n  relais services set web --port 8080 --health-http / --wait -- python3 -m http.server 8080"
     )]
     Set(Box<set::Set>),
+    /// Change some settings of a service, and keep the others
+    #[command(
+        after_help = "Examples:\n  relais services update web --count 3\n  relais services update web --wait -- /srv/web/v2/server"
+    )]
+    Update(Box<set::Update>),
     /// List the services with their status and nodes
     #[command(after_help = "Example:\n  relais services ls -o json")]
     Ls,
@@ -53,6 +61,18 @@ enum Command {
     /// Replace the instances, one after the other
     #[command(after_help = "Example:\n  relais services restart web --wait")]
     Restart(Change),
+    /// List the last deploys of a service, with what they have changed
+    #[command(after_help = "Example:\n  relais services history web")]
+    History(Name),
+    /// Go back to the definition of an earlier deploy
+    #[command(after_help = "Examples:\n  relais services rollback web --wait\n  relais services rollback web --to 4")]
+    Rollback {
+        #[command(flatten)]
+        change: Change,
+        /// The number of the deploy [default: the last good one with another definition]
+        #[arg(long, value_name = "NUMBER")]
+        to: Option<u32>,
+    },
     /// Stop all instances, but keep the service
     #[command(after_help = "Example:\n  relais services stop web --wait")]
     Stop(Change),
@@ -75,7 +95,7 @@ struct Name {
 struct Change {
     #[command(flatten)]
     name: Name,
-    /// Wait until all instances have followed; fail if one keeps failing
+    /// Wait until all instances have followed and stayed healthy; fail if the deploy fails
     #[arg(long)]
     wait: bool,
 }
@@ -104,46 +124,34 @@ impl Services {
             Command::Where(name) => return show::places(printer, &name.get(&client).await?).map(|()| 0),
             Command::Logs(logs) => return logs.run(&client, &self.options).await,
             Command::Set(set) => (Request::put(set.change.name.path(), set.body()?.to_string()), set.change, "is set"),
+            Command::History(name) => return history::print(printer, &client, &name).await.map(|()| 0),
+            Command::Update(update) => {
+                let body = update.body(&client).await?.to_string();
+                (Request::patch(update.settings.change.name.path(), body), update.settings.change, "is set")
+            }
+            Command::Rollback { change, to } => {
+                let body = serde_json::json!({ "to": to }).to_string();
+                (Request::post(format!("{}:rollback", change.name.path()), body), change, "is rolling back")
+            }
             Command::Restart(change) => (action(&change, "restart"), change, "is restarting"),
             Command::Stop(change) => (action(&change, "stop"), change, "is stopping"),
             Command::Start(change) => (action(&change, "start"), change, "is starting"),
             Command::Rm(name) => (Request::delete(name.path()), Change { name, wait: false }, "is deleted"),
         };
-        let (mut response, mut done) = (client.send(&request).await?, done.to_owned());
+
+        let waiter = if change.wait { Some(Waiter::before_change(&client, &change.name.service).await?) } else { None };
+        let mut response = client.send(&request).await?;
+        let mut done = done.to_owned();
+
         let service = response.json::<Service>().unwrap_or_default();
         show::warn(printer, &service)?;
-        if change.wait {
-            response = wait(printer, &client, &change.name).await?;
+        if let Some(waiter) = waiter {
+            response = waiter.wait(printer, &client).await?;
             done = format!("is {}", response.json::<Service>()?.status);
         } else if service.status == "stopped" && done == "is set" {
             done += &format!(", but stopped; start it with `relais services start {}`", service.name);
         }
         printer.changed(&response, &change.name.service, &format!("{} {done}", change.name.service))?;
         Ok(0)
-    }
-}
-
-async fn wait(printer: Printer, client: &Client, name: &Name) -> Result<Response, Failure> {
-    let mut told = None;
-    loop {
-        let response = client.send(&Request::get(name.path()).long_poll(client.retry_for_waiting())).await?;
-        let service: Service = response.json()?;
-        let mut current = service.instances.iter().filter(|instance| !instance.outdated);
-        if let Some(error) =
-            current.find(|one| one.failures >= 2 && one.state != "healthy").and_then(|one| one.error.as_ref())
-        {
-            return Err(Failure::Local(one_line(&format!(
-                "{0} keeps failing: {error}; see `relais services logs {0}`",
-                service.name
-            ))));
-        }
-        if service.instances.iter().all(|one| service.status != "stopped" && one.state == "healthy" && !one.outdated) {
-            return Ok(response);
-        }
-        let waiting = service.instances.iter().find(|one| one.state == "waiting").and_then(|one| one.reason.clone());
-        if let Some(why) = waiting.filter(|why| told.as_ref() != Some(why)) {
-            printer.note(&one_line(&format!("an instance waits: {}", told.insert(why))));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

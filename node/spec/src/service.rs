@@ -8,6 +8,7 @@ use crate::json::{Json, Object};
 use crate::number::{number, text};
 use crate::schedule::ValidSchedule;
 use crate::schema;
+use relais_protocol::fields::field;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::service::{COUNT_MAX, HealthCheck, Probe, Service};
 use relais_protocol::spec::OnLost;
@@ -18,8 +19,11 @@ use std::ops::RangeInclusive;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them. They are ignored.
-pub const READ_ONLY: [&str; 8] = ["name", "status", "lacks", "healthy", "instances", "channels", "project", "warnings"];
+pub const READ_ONLY: [&str; 10] =
+    ["name", "deploy", "rolled_back", "status", "lacks", "healthy", "instances", "channels", "project", "warnings"];
 const HOUR_MS: u64 = 3_600_000;
+/// With the other defaults, a program has 90 s to report that it is ready, as under systemd.
+const NOTIFY_START_PERIOD_MS: u64 = 75_000;
 
 /// A program that is kept running. `null` is the same as an omitted field. The other fields of a response are ignored.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -66,6 +70,13 @@ pub struct RawService<'a> {
     port: Option<i64>,
     #[schema(value_type = Option<RawHealth>)]
     health: Option<Object<RawHealth>>,
+    /// How long a new instance must stay healthy before a deploy goes on: up to 1h, by default 10s.
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "text")]
+    healthy_for: Option<String>,
+    /// With `continue`, an instance goes on while its node is cut off. It may then run twice.
+    #[schema(value_type = Option<schema::OnDisconnect>)]
+    on_disconnect: Option<&'a RawValue>,
     /// The name of the service on whose node it runs.
     #[schema(value_type = Option<schema::QueueName>)]
     with: Option<String>,
@@ -73,7 +84,7 @@ pub struct RawService<'a> {
     alert: Option<Object<RawAlert>>,
 }
 
-/// A health check, with one of `http`, `tcp` and `command`.
+/// A health check, with one of `http`, `tcp`, `command` and `notify`.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object like {\"http\": \"/ready\"}")]
 #[schema(as = HealthSpec)]
@@ -86,6 +97,8 @@ struct RawHealth {
     /// A program with its arguments. It runs like the instance, and must exit with 0.
     #[schema(min_items = 1, max_items = 100)]
     command: Option<Vec<String>>,
+    /// The program itself says when it is ready, as under systemd: it sends `READY=1` to its `NOTIFY_SOCKET`.
+    notify: Option<bool>,
     /// The pause between two checks: 100ms to 1h, by default 5s.
     #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
@@ -131,7 +144,14 @@ impl RawService<'_> {
             ("mounts", self.mounts),
             ("shm_size", self.shm_size),
         ];
-        let others = [("files", files), ("queue", queue), ("labels", labels), ("grace", grace), ("requires", requires)];
+        let others = [
+            ("files", files),
+            ("queue", queue),
+            ("labels", labels),
+            ("grace", grace),
+            ("requires", requires),
+            ("on_disconnect", self.on_disconnect),
+        ];
         format!("{{\"kind\":\"exec\",\"payload\":{{{}}}{}}}", object(payload).trim_start_matches(','), object(others))
     }
 
@@ -163,6 +183,7 @@ impl RawService<'_> {
         }
         let port = self.port.map(|port| bounded(Some(port), "/port", 1, 65_535, 1, &mut errors) as u16);
         let health = self.health.and_then(|raw| raw.0.check(port, &mut errors));
+        let healthy_for = duration(self.healthy_for, "/healthy_for", 0..=HOUR_MS, &mut errors);
         let alert = self.alert.and_then(|alert| alert.0.check(&mut errors));
         let (Some(name), Ok(mut valid), true) = (parsed, valid, errors.is_empty()) else {
             return Err(SpecError::Fields(Cause::Invalid, errors));
@@ -184,6 +205,7 @@ impl RawService<'_> {
             fields: alert.into_iter().collect(),
         };
         schedule.make_service(service);
+        schedule.fields.extend(healthy_for.map(field::HealthyFor));
         Ok(ValidSchedule { set: ScheduleSet { schedule, paused: None }, files: valid.files, warnings: valid.warnings })
     }
 }
@@ -200,13 +222,12 @@ fn count(given: Option<Json>, errors: &mut FieldErrors) -> Option<u32> {
     number
 }
 
-fn duration(text: Option<String>, field: &str, range: RangeInclusive<u64>, errors: &mut FieldErrors) -> Option<u64> {
-    let pointer = format!("/health/{field}");
-    let ms = parse_duration_ms(&text?).map_err(|why| push(errors, &pointer, &why)).ok()?;
+fn duration(text: Option<String>, pointer: &str, range: RangeInclusive<u64>, errors: &mut FieldErrors) -> Option<u64> {
+    let ms = parse_duration_ms(&text?).map_err(|why| push(errors, pointer, &why)).ok()?;
     if !range.contains(&ms) {
         push(
             errors,
-            &pointer,
+            pointer,
             &format!("must be from {} to {}", duration_text(*range.start()), duration_text(*range.end())),
         );
     }
@@ -215,13 +236,18 @@ fn duration(text: Option<String>, field: &str, range: RangeInclusive<u64>, error
 
 impl RawHealth {
     fn check(self, port: Option<u16>, errors: &mut FieldErrors) -> Option<HealthCheck> {
-        let every_ms = duration(self.every, "every", 100..=HOUR_MS, errors).unwrap_or(5_000);
+        let every_ms = duration(self.every, "/health/every", 100..=HOUR_MS, errors).unwrap_or(5_000);
         let timeout_ms =
-            duration(self.timeout, "timeout", 10..=HOUR_MS, errors).unwrap_or(every_ms.clamp(1_000, 5_000));
-        let start_period_ms = duration(self.start_period, "start_period", 0..=24 * HOUR_MS, errors).unwrap_or(0);
+            duration(self.timeout, "/health/timeout", 10..=HOUR_MS, errors).unwrap_or(every_ms.clamp(1_000, 5_000));
+        let notifies = self.notify == Some(true);
+        let usual_start_ms = if notifies { NOTIFY_START_PERIOD_MS } else { 0 };
+        let start_period_ms =
+            duration(self.start_period, "/health/start_period", 0..=24 * HOUR_MS, errors).unwrap_or(usual_start_ms);
         let failures = bounded(self.failures, "/health/failures", 1, 1_000, 3, errors) as u16;
         let no_port = ("/port", "is missing, but the health check needs it");
         let probe = match (self.http, self.tcp, self.command) {
+            (None, None, None) if notifies => Ok(Probe::Notify),
+            _ if notifies => Err(("/health/notify", "can't be combined with `http`, `tcp` or `command`")),
             (Some(path), None, None)
                 if path.starts_with('/') && path.len() <= 1_000 && path.chars().all(|c| c.is_ascii_graphic()) =>
             {
@@ -240,7 +266,7 @@ impl RawHealth {
                     .then_some(Probe::Command(words))
                     .ok_or(("/health/command", "must be a program and up to 99 arguments"))
             }
-            _ => Err(("/health", "must have exactly one of `http`, `tcp` and `command`")),
+            _ => Err(("/health", "must have exactly one of `http`, `tcp`, `command` and `notify`")),
         };
         let probe = probe.map_err(|(pointer, detail)| push(errors, pointer, detail)).ok()?;
         Some(HealthCheck { probe, every_ms, timeout_ms, failures, start_period_ms })

@@ -1,7 +1,8 @@
-//! Tells the ledger which instances of services have become healthy on this node.
+//! Tells the ledger which instances of services have become healthy on this node, and which have stayed so.
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
+use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::record::Record;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,9 +16,14 @@ pub(crate) async fn report_health(node: Arc<Node>, client: Arc<DispatcherClient>
     let (mut healthy, mut told) = (node.healthy_instances.subscribe(), BTreeSet::new());
     loop {
         let term = node.election.view().dispatcher_term;
-        let all: BTreeSet<_> = healthy.borrow_and_update().keys().map(|attempt| (*attempt, term)).collect();
+        let all: BTreeSet<_> = healthy
+            .borrow_and_update()
+            .iter()
+            .map(|(attempt, instance)| (*attempt, instance.is_proven, term))
+            .collect();
         let records: Vec<Record> =
-            all.difference(&told).map(|((job, fence), _)| Record::InstanceHealthy(*job, *fence)).collect();
+            all.difference(&told).map(|&(attempt, is_proven, _)| record(attempt, is_proven)).collect();
+
         let is_idle = all.is_empty();
         if records.is_empty() || client.clone().propose(records).await.is_ok() {
             told = all;
@@ -27,4 +33,8 @@ pub(crate) async fn report_health(node: Arc<Node>, client: Arc<DispatcherClient>
             () = node.next_tick(INTERVAL), if !is_idle => {}
         }
     }
+}
+
+fn record((job, fence): (JobId, Fence), is_proven: bool) -> Record {
+    if is_proven { Record::InstanceProven(job, fence) } else { Record::InstanceHealthy(job, fence) }
 }

@@ -265,7 +265,7 @@ impl Backend for ApiBackend {
     }
 
     fn has_healthy_instance(&self, service: &str) -> bool {
-        self.0.node.healthy_instances.borrow().values().any(|name| name == service)
+        self.0.node.healthy_instances.borrow().values().any(|instance| instance.service == service)
     }
 
     fn readiness(&self) -> Readiness {

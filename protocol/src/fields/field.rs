@@ -16,7 +16,7 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
-use crate::{limits, run, service, step, units, watch};
+use crate::{deploy, limits, run, service, step, units, watch};
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
@@ -200,4 +200,10 @@ fields! {
     pub Basis(step::Basis) as basis, since StepBases, of [JobSpec];
     /// Of requirements: the payload has `mounts` or `shm_size`, or has no command.
     pub Container(()) as container, since ContainerOptions, of [Requires];
+    /// Of a service, an instance or its order: for so many ms an instance must stay healthy to be proven.
+    pub HealthyFor(u64) as healthy_for, since Deploys, of [Schedule JobSpec StartOrder];
+    /// Of an instance: it has stayed healthy for that time.
+    pub(crate) Proven(()) as proven, since Deploys, hidden in [JobSpec];
+    /// Of a stored service: its last deploys, oldest first.
+    pub Deploys(Vec<deploy::Deploy>) as deploys, since Deploys, of [ScheduleRow];
 }

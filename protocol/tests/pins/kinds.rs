@@ -22,7 +22,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "JobSpec",
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
-         instance healthy_at basis",
+         instance healthy_at basis healthy_for proven",
     ),
     ("NodeFacts", "units images unhealthy"),
     ("NodeRow", "deadline worker_only"),
@@ -30,11 +30,14 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("QueueRow", "set_at"),
     ("Requires", "resources image task container"),
     ("Retry", "from_start"),
-    ("Schedule", "alert every start_deadline random_delay skip_dates array project watch service"),
-    ("ScheduleRow", "set_at"),
+    ("Schedule", "alert every start_deadline random_delay skip_dates array project watch service healthy_for"),
+    ("ScheduleRow", "set_at deploys"),
     ("ScheduleTriggered", "time params key backfill"),
     ("SettingRow", "set_at"),
-    ("StartOrder", "files sealed limits grace alert late_at run parents step watch instance healthy_at units"),
+    (
+        "StartOrder",
+        "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for",
+    ),
     ("Token", "queues worker_only"),
     ("Webhook", "url_secret sealed secret_name"),
 ];

@@ -121,8 +121,14 @@ pub const WORKFLOW_FEATURES: &[&str] = &[
 ];
 
 /// The same for a profile with services.
-pub const SERVICE_FEATURES: &[&str] =
-    &["service: command changed", "service: count changed", "alert: failed", "alert: recovered", "alert: refused"];
+pub const SERVICE_FEATURES: &[&str] = &[
+    "service: command changed",
+    "service: count changed",
+    "service: rolled back",
+    "alert: failed",
+    "alert: recovered",
+    "alert: refused",
+];
 
 /// How often each feature was used.
 pub(crate) type FeatureCounts = BTreeMap<&'static str, u32>;

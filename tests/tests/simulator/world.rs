@@ -106,6 +106,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     // Services and units.
     ("next-instance-starts-early", "ledger's services", Profile::Services, 1),
     ("next-instance-gets-no-node", "ledger's services", Profile::Services, 1),
+    ("failed-deploy-stays", "ledger's services", Profile::Services, 1),
     ("pool-for-each-node", "ledger's units", Profile::Services, 1),
     // The pair.
     ("tail-dropped", "model of the journal's fork", Profile::Pair, 3),

@@ -21,7 +21,7 @@ mod users;
 
 pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
-pub use health::HealthyInstances;
+pub use health::{HealthyInstance, HealthyInstances};
 pub use job_files::FileStore;
 pub use kept::KeptFiles;
 pub use users::{JobUsers, UserError};
@@ -37,7 +37,7 @@ use container::{Container, NeverRan, ReportFile};
 use diagnosis::{Command, Failure};
 use files::{AttemptFiles, SpareFolders};
 use futures::future::{BoxFuture, Fuse, FutureExt};
-use health::{HealthWatch, Surroundings};
+use health::{HealthWatch, Sensors, Surroundings};
 use nix::sys::signal::Signal;
 use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
 use relais_protocol::file::JobFile;
@@ -216,11 +216,16 @@ impl Exec {
 
     async fn attempt(
         &self,
-        payload: ExecPayload,
+        mut payload: ExecPayload,
         container: Option<Container>,
         task: &Task,
         stop: StopSignal,
     ) -> AttemptStatus {
+        let sensors = match Sensors::prepare(task, &mut payload.env).await {
+            Ok(sensors) => sensors,
+            Err(error) => return AttemptStatus::node_fault(format!("its health check can't be set up: {error}")),
+        };
+
         let list = task.fields.files().map_or(&[][..], Vec::as_slice);
         let limits = task.fields.limits().copied().unwrap_or_default();
         let background = payload.background;
@@ -252,7 +257,7 @@ impl Exec {
             Background::Kill => Vec::new(),
         };
         let is_contained = inside.is_some();
-        let health = self.health_watch(task, &start, inside);
+        let health = self.health_watch(task, &sensors, &start, inside);
         let mut process = self.spawner.run(start);
         let (mut exit, cause) = {
             let mut pump = pin!(task.output.pump(stdout, stderr));
@@ -313,12 +318,15 @@ impl Exec {
     fn health_watch<'a>(
         &'a self,
         task: &'a Task,
+        sensors: &'a Sensors,
         start: &ProcessSpec,
         inside: Option<Vec<String>>,
     ) -> Option<HealthWatch<'a>> {
         Some(HealthWatch {
             instance: JobRole::of_order(&task.fields).instance()?,
             attempt: (task.job, task.fence),
+            healthy_for: task.fields.healthy_for().copied().map(Duration::from_millis),
+            sensors,
             surroundings: Surroundings::of(start, inside.unwrap_or_default()),
             spawner: &self.spawner,
             healthy: &self.healthy,

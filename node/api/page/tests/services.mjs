@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { ask, axe, harmless, quiet, until } from "./common.mjs";
 
 const SERVICES = {
-  history: { command: ["sleep", "600"], port: 8080, count: 2, health: { command: ["true"] } },
+  history: { command: ["sleep", "600"], port: 8080, count: 2, healthy_for: "0s", health: { command: ["true"] } },
   mailer: { command: ["sh", "-c", "exit 3 # <img src=x onerror=alert(1)>"] },
   trainer: { command: ["sleep", "600"], requires: { resources: { gpu: 1 } } },
 };
@@ -11,19 +11,32 @@ const SERVICES = {
 export async function services(given) {
   const [node] = given.nodes;
   await Promise.all(Object.entries(SERVICES).map(([name, body]) => ask(node, `/v1/services/${name}`, { method: "PUT", body })));
+  const deploy = async (changes) => {
+    await ask(node, "/v1/services/history", { method: "PATCH", body: changes });
+    await until("the end of a deploy", async () => (await ask(node, "/v1/services/history")).deploy.state === "succeeded");
+  };
+  await deploy({});
   const looks = { light: {}, dark: { colorScheme: "dark" }, narrow: { viewport: { width: 390, height: 844 } } };
   for (const [look, options] of Object.entries(looks)) {
     const { context, seen } = await given.watched(options);
     const page = await context.newPage();
     const click = (name) => page.getByRole("button", { name, exact: true }).click();
-    const hasStatus = (name, status) => page.locator(`#service-${name} .schedule-status`).getByText(status).waitFor();
+    const hasStatus = (name, status) => page.locator(`#service-${name} .schedule-status`).getByText(status, { exact: true }).waitFor();
+    await deploy({ env: { LOOK: look } });
+    await deploy({ command: ["false"], healthy_for: "1h" });
     await page.goto(node.url);
     await page.locator(".attention li", { hasText: "service trainer" }).getByRole("link").click();
     await Promise.all([hasStatus("history", "healthy"), hasStatus("mailer", "failing"), hasStatus("trainer", "down")]);
     assert.match(await page.locator("#service-trainer").innerText(), /gpu/);
+    await page.getByText("has failed and was rolled back").waitFor();
+    await page.getByLabel("Deploys of history").click();
+    await page.getByRole("button", { name: "Roll back to 1", exact: true }).waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${look}: nothing scrolls sideways`);
     if (given.long || look === "light") await axe(page, `services, ${look}`);
     await page.screenshot({ path: `${given.out}/services-${look}.png`, fullPage: true });
+    await click("Roll back to 1");
+    await click("Roll back");
+    await until("the rollback", async () => (await ask(node, "/v1/services/history")).deploy.restores === 1);
     await click("Stop history");
     await click("Stop it");
     await until("no instance", async () => (await ask(node, "/v1/services/history")).instances.length === 0);

@@ -4,6 +4,8 @@ use crate::http::route::{Permission, QueueAccess};
 use crate::routes::operation::Content::{Json, Text};
 use crate::routes::operation::{Handler, Operation, operation};
 use crate::routes::parameter::CONSISTENCY;
+use crate::schema::ServiceChanges;
+use crate::services::deploys::{self, DeployPage, RollbackRequest};
 use crate::services::view::{ServicePage, ServiceView};
 use crate::services::{self, edit};
 use crate::type_schema::schema_of;
@@ -49,6 +51,25 @@ pub(crate) fn operations() -> Vec<Operation> {
             .response_headers(&["Location"])
             .response(200, service(), "The service is changed. Its instances are replaced in turn, if they must.")
             .response_headers(&["Location"])
+            .problems(&[409]),
+        operation("PATCH", "/v1/services/{name}", "changeService", "Change some fields of a service")
+            .served(Permission::Submit, CHECKED, |api, request| edit::change(api, request).boxed())
+            .body_bytes_max(WITH_FILES)
+            .details(
+                "A JSON merge patch. In `health`, the fields `http`, `tcp`, `command` and `notify` replace each other.",
+            )
+            .request_body(schema_of::<ServiceChanges>())
+            .response(200, service(), "The service is changed. Its instances are replaced in turn, if they must.")
+            .response_headers(&["Location"])
+            .problems(&[409]),
+        operation("GET", "/v1/services/{name}/deploys", "listDeploys", "List the last deploys of a service")
+            .served(Permission::Read, CHECKED, |api, request| deploys::list(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<DeployPage>()), "The deploys."),
+        operation("POST", "/v1/services/{name}:rollback", "rollBackService", "Go back to an earlier deploy")
+            .served(Permission::Submit, CHECKED, |api, request| deploys::roll_back(api, request).boxed())
+            .optional_request_body(schema_of::<RollbackRequest>())
+            .response(200, service(), "The service. Its instances are replaced in turn.")
             .problems(&[409]),
         operation("DELETE", "/v1/services/{name}", "removeService", "Delete a service")
             .served(Permission::Submit, CHECKED, |api, request| services::remove(api, request).boxed())

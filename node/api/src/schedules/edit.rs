@@ -15,6 +15,7 @@ use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
 use crate::jobs::members::{self, find, is_same};
+use crate::jobs::resets;
 use crate::jobs::secrets::Authorizer;
 use crate::jobs::view::JobTemplateView;
 use crate::{Api, queue_access, read};
@@ -37,8 +38,6 @@ use std::collections::BTreeMap;
 const REPLACED: [&str; 3] = ["/job/array", "/job/metadata", "/job/on_complete"];
 /// The kinds whose payload is merged. That of others is the user's JSON, in which `null` is a value.
 const MERGED_KINDS: [&str; 4] = ["exec", "http", "noop", COPY];
-/// A warning shows so many characters of a value that was reset.
-const VALUE_CHARS_MAX: usize = 60;
 
 async fn stored(api: &Api, name: &str) -> Result<Option<Schedule>, Problem> {
     read::refresh(api, false).await;
@@ -142,31 +141,7 @@ pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Wa
 /// Names the values that a schedule loses because `body` leaves them out.
 fn resets_warning(before: &Schedule, after: &Schedule, body: &str) -> Option<Warning> {
     let shown = |schedule| Json::of(&SettingsView::of(schedule));
-    let mut resets = Vec::new();
-    find_resets("", &shown(before), &shown(after), Some(body), &mut resets);
-    let detail = format!(
-        "the whole schedule was replaced, which has reset {}; `relais schedules update`, or PATCH, changes single fields",
-        resets.join(", ")
-    );
-    (!resets.is_empty()).then(|| Warning::new("", detail))
-}
-
-fn find_resets(path: &str, before: &Json, after: &Json, given: Option<&str>, resets: &mut Vec<String>) {
-    if before == after || before.is_null() || ["cron", "every"].contains(&path) {
-        return;
-    }
-    if before.is_map() && after.is_map() {
-        let given = given.and_then(members::of).unwrap_or_default();
-        for (name, old) in before.members() {
-            let path = if path.is_empty() { name.to_string() } else { format!("{path}.{name}") };
-            // `null` says that a value should go.
-            find_resets(&path, &old, &after.get(&name), given.get(&*name).copied(), resets);
-        }
-    } else if given.is_none() {
-        let text = before.as_str().unwrap_or(before.text().into());
-        let more = if text.chars().count() > VALUE_CHARS_MAX { "…" } else { "" };
-        resets.push(format!("{path} (was {text:.VALUE_CHARS_MAX$}{more})"));
-    }
+    resets::warning("schedule", &shown(before), &shown(after), body)
 }
 
 /// Returns a body with the stored values of the schedule in place of `(left out)`.

@@ -1,24 +1,27 @@
 //! Checks the definition of a service, and stores it. `PUT` and `apply` share the checks.
 
-use crate::commit::{only_outcome, wait_until_applied};
+use super::view::definition;
+use crate::commit::{check_feature, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
 use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
-use crate::jobs::members;
 use crate::jobs::view::JobTemplateView;
+use crate::jobs::{members, resets};
 use crate::{Api, audit, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_core::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::service::{Probe, Service};
 use relais_protocol::settings::TakeoverPolicy;
 use relais_spec::access::{Access, Planned};
+use relais_spec::json::Json;
 use relais_spec::schedule::ValidSchedule;
 use relais_spec::service::{READ_ONLY, RawService, pointer_in_service};
 use relais_spec::{Warning, json};
@@ -27,6 +30,8 @@ use std::collections::BTreeMap;
 
 /// The most services in a cluster.
 const SERVICES_MAX: usize = 1_000;
+/// The fields of a health check that replace each other.
+const PROBES: [&str; 4] = ["http", "tcp", "command", "notify"];
 
 /// Services that are about to be set, or with `None` deleted, by name.
 pub(crate) type Changes = BTreeMap<String, Option<Service>>;
@@ -122,6 +127,9 @@ pub(crate) async fn check(
     let mut valid = raw.check(name, &job).map_err(Problem::from)?;
     let schedule = &mut valid.set.schedule;
     queue_access::check_spec(api, caller, &schedule.job)?;
+    if let Some(pointer) = schedule.field_that_needs_deploys() {
+        check_feature(api, Feature::Deploys, pointer)?;
+    }
     {
         let ledger = api.backend.ledger();
         let access = Access { ledger: &ledger, suggests: true, planned };
@@ -162,12 +170,50 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
         body = members::write(&given);
     }
     read::refresh(api, false).await.require_current()?;
-    let (ValidSchedule { set, files, warnings }, before) =
-        match check(api, &request.caller, (&request.object, &body), &Planned::new()).await {
+    store(api, request, &body).await
+}
+
+/// `PATCH /v1/services/{name}`.
+pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
+    json::read::<BTreeMap<String, IgnoredAny>>(&request.body)?;
+    let (row, freshness) = super::find(api, request).await?;
+    // Changes to an outdated service would undo those since.
+    freshness.require_current()?;
+
+    let text = String::from_utf8_lossy(&request.body);
+    let mut changes = members::of(&text).unwrap_or_default();
+    changes.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+
+    let mut stored = definition(&row.schedule);
+    let port = stored["port"].clone();
+    if let Some(health) = stored["health"].as_object_mut() {
+        // A check of the service's own port follows a change of that port.
+        if health.get("tcp") == Some(&port) {
+            health.insert("tcp".to_owned(), true.into());
+        }
+        if PROBES.iter().any(|probe| members::find(&changes, &format!("health/{probe}")).is_some()) {
+            health.retain(|field, _| !PROBES.contains(&field.as_str()));
+        }
+    }
+
+    let body = members::merged(&stored.to_string(), &members::write(&changes), "", &|_| true);
+    store(api, request, &body).await
+}
+
+async fn store(api: &Api, request: &Request, body: &str) -> HandlerResult {
+    let (ValidSchedule { set, files, mut warnings }, before) =
+        match check(api, &request.caller, (&request.object, body), &Planned::new()).await {
             Ok(checked) => checked,
             Err(NotRestored::NoKeys) => return hidden::ask_dispatcher(api, request).await,
             Err(NotRestored::Refused(problem)) => return Err(problem),
         };
+    if let Some(before) = &before
+        && request.method == "PUT"
+    {
+        let shown = |schedule| Json::of(&definition(schedule));
+        warnings.extend(resets::warning("service", &shown(before), &shown(&set.schedule), body));
+    }
+
     let name = set.schedule.name.clone();
     check_with(&api.backend.ledger(), &[(name.to_string(), set.schedule.definition().service().cloned())].into())?;
     if before.as_ref() == Some(&set.schedule) {

@@ -1,17 +1,25 @@
 //! Services in responses.
 
+use super::deploys::DeployView;
 use crate::definitions::uses;
 use crate::jobs::view::JobTemplateView;
+use crate::read::Freshness;
+use crate::schema::UNKNOWN;
 use crate::schema::{self, Duration, Id, Time};
 use relais_core::ledger::{InstanceState, Ledger};
+use relais_protocol::deploy::DeployCause;
+use relais_protocol::document::DocumentKind;
 use relais_protocol::job::Job;
 use relais_protocol::schedule::Schedule;
+use relais_protocol::secret::references;
 use relais_protocol::service::{HealthCheck, Probe};
+use relais_protocol::spec::OnDisconnect;
 use relais_protocol::time::UnixMs;
 use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
 /// A service. It also has the fields of its `ServiceSpec`, with `(left out)` for hidden values, so a client can send it back.
@@ -27,6 +35,10 @@ pub(crate) struct ServiceView {
     /// The number of healthy instances.
     pub(super) healthy: usize,
     pub(super) instances: Vec<InstanceView>,
+    /// Its newest deploy.
+    pub(super) deploy: Option<DeployView>,
+    /// The deploy that has failed, if the newest one is its automatic rollback.
+    pub(super) rolled_back: Option<DeployView>,
     /// The channels that hear of its trouble.
     pub(super) channels: Vec<String>,
     pub(super) project: Option<String>,
@@ -64,6 +76,10 @@ pub(crate) struct InstanceView {
     started_at: Option<Time>,
     /// Whether it still has an earlier definition.
     outdated: bool,
+    /// Whether it has stayed healthy for `healthy_for`.
+    proven: bool,
+    /// The secrets that were set after it started. It has their older values until it is restarted.
+    outdated_secrets: Vec<String>,
     /// How many jobs before this one have failed in a row, and why the last one has.
     failures: u32,
     error: Option<String>,
@@ -75,10 +91,22 @@ pub(crate) fn address(ledger: &Ledger, job: &Job) -> Option<String> {
     Some(format!("{host}:{}", job.role().instance()?.of.port?))
 }
 
+fn outdated_secrets(ledger: &Ledger, job: &Job) -> Vec<String> {
+    let Some(attempt) = job.attempts.last() else { return Vec::new() };
+    let is_newer = |name: &String| {
+        ledger.document(&DocumentKind::Secret.named(name)).is_some_and(|(row, _)| row.updated_at > attempt.started_at)
+    };
+
+    let names: BTreeSet<String> =
+        references(&job.spec.kind, &job.spec.payload).into_iter().map(|one| one.reference.secret).collect();
+    names.into_iter().filter(is_newer).collect()
+}
+
 fn health(check: &HealthCheck) -> Value {
     let (field, probe) = match &check.probe {
         Probe::Http(_, path) => ("http", json!(path)),
         Probe::Tcp(port) => ("tcp", json!(port)),
+        Probe::Notify => ("notify", json!(true)),
         Probe::Command(words) => ("command", json!(words)),
     };
     let [every, timeout, start_period] = [check.every_ms, check.timeout_ms, check.start_period_ms].map(Duration);
@@ -96,6 +124,12 @@ pub(crate) fn definition(schedule: &Schedule) -> Value {
     for field in ["files", "queue", "labels", "grace", "requires"] {
         all[field] = job[field].take();
     }
+    if schedule.job.options().on_disconnect == OnDisconnect::Continue {
+        all["on_disconnect"] = job["on_disconnect"].take();
+    }
+    if let Some(&ms) = schedule.fields.healthy_for() {
+        all["healthy_for"] = json!(Duration(ms));
+    }
     all["count"] = service.count.map_or(json!("every"), Value::from);
     (all["port"], all["with"]) = (json!(service.port), json!(service.with));
     (all["health"], all["alert"]) =
@@ -104,6 +138,22 @@ pub(crate) fn definition(schedule: &Schedule) -> Value {
 }
 
 impl ServiceView {
+    /// Old data says nothing of health: a node that has lost the majority kills its instances.
+    pub(super) fn read_with(mut self, freshness: Freshness) -> Self {
+        if !freshness.is_outdated() {
+            return self;
+        }
+
+        self.status = UNKNOWN;
+        self.healthy = 0;
+        for instance in &mut self.instances {
+            instance.reason =
+                Some(format!("this node reaches no dispatcher; the instance was last known as {}", instance.state));
+            instance.state = UNKNOWN;
+        }
+        self
+    }
+
     pub(super) fn of(ledger: &Ledger, name: &str, now: UnixMs) -> Option<Self> {
         let ((row, service), (status, healthy)) = (ledger.service(name)?, ledger.service_status(name, now)?);
         let view = |(job, state): (Job, InstanceState)| {
@@ -118,18 +168,29 @@ impl ServiceView {
                 fence: attempt.map(|attempt| attempt.fence.0),
                 started_at: attempt.map(|attempt| Time(attempt.started_at)),
                 outdated: instance.of.version != service.version,
+                proven: job.is_proven(),
+                outdated_secrets: outdated_secrets(ledger, &job),
                 failures: instance.past.failures,
                 error: instance.past.error.clone(),
             })
         };
         let (schedule, mut definition) = (&row.schedule, definition(&row.schedule));
         let [command, count] = ["command", "count"].map(|field| definition.as_object_mut()?.remove(field));
+        let rolled_back = match row.deploys() {
+            [.., failed, newest] if matches!(newest.cause, DeployCause::AutomaticRollback(_)) => Some(failed),
+            _ => None,
+        };
+        // Who may see the service may not see what it has printed in another queue.
+        let rolled_back =
+            rolled_back.filter(|failed| failed.revision.job().is_some_and(|job| job.queue == schedule.job.queue));
         Some(Self {
             name: name.to_owned(),
             status: status.as_str(),
             lacks: uses::lacks_of(ledger, schedule),
             healthy,
             instances: ledger.instances(name).into_iter().filter_map(view).collect(),
+            deploy: row.deploys().last().map(DeployView::of),
+            rolled_back: rolled_back.map(DeployView::of),
             channels: ledger.channels_for(schedule.fields.alert(), &schedule.job),
             project: schedule.fields.project().cloned(),
             warnings: Vec::new(),

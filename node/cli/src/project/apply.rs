@@ -7,12 +7,14 @@ use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::output::Format;
 use crate::output::humanize::plural;
+use crate::services::Waiter;
+use relais_client::types::Service;
 use relais_client::types::{Applied, AppliedObject};
 use relais_client::{Request, Response};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Create or change workflows, schedules, queues, connections and channels from YAML files
+/// Create or change workflows, schedules, services, queues, connections and channels from YAML files
 #[derive(clap::Args)]
 #[command(after_help = "\
 It checks everything first, and then changes all or nothing.
@@ -27,6 +29,9 @@ pub(crate) struct Apply {
     /// Only print what would change
     #[arg(long)]
     dry_run: bool,
+    /// Wait until the instances of all services in the files have stayed healthy; fail if a deploy fails
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
 }
 
 /// Show how the cluster differs from YAML files
@@ -57,13 +62,38 @@ struct Files {
 
 impl Apply {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        self.files.send(self.dry_run, true).await.map(|_| 0)
+        let documents = self.files.read()?;
+        let waiters = if self.wait { self.waiters(&documents).await? } else { Vec::new() };
+        self.files.send(&documents, self.dry_run, true).await?;
+
+        let printer = self.files.options.printer();
+        let client = self.files.options.client()?;
+        let wait_for = async |waiter: &Waiter| {
+            let service: Service = waiter.wait(printer, &client).await?.json()?;
+            printer.note(&format!("service {} is {}", service.name, service.status));
+            Ok::<(), Failure>(())
+        };
+        // The first failure ends the wait, since another service may wait for the failed one.
+        futures::future::try_join_all(waiters.iter().map(wait_for)).await?;
+        Ok(0)
+    }
+
+    async fn waiters(&self, documents: &Documents) -> Result<Vec<Waiter>, Failure> {
+        let client = self.files.options.client()?;
+        let plan: Applied = self.files.post(documents, true).await?.json()?;
+
+        let mut waiters = Vec::new();
+        for service in plan.objects.iter().filter(|object| object.kind == "service" && object.action != "delete") {
+            waiters.push(Waiter::before_change(&client, &service.name).await?);
+        }
+        Ok(waiters)
     }
 }
 
 impl Diff {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        match self.files.send(true, false).await {
+        let compared = async { self.files.send(&self.files.read()?, true, false).await };
+        match compared.await {
             Ok(differs) => Ok(differs.into()),
             Err(failure) if failure.exit_code() == 1 => Err(Failure::Usage(failure.to_string())),
             Err(failure) => Err(failure),
@@ -121,20 +151,24 @@ impl Files {
         Ok(())
     }
 
-    /// Returns whether anything differs.
-    async fn send(&self, dry_run: bool, shows_unchanged: bool) -> Result<bool, Failure> {
+    fn read(&self) -> Result<Documents, Failure> {
         let documents = Documents::read(&self.path)?;
         if self.prune && !documents.project.as_ref().is_some_and(Project::is_whole) {
             return Err(Failure::Usage(format!(
                 "--prune needs the whole project: give the folder that has {PROJECT_FILE}, with `project: NAME`"
             )));
         }
+        Ok(documents)
+    }
+
+    /// Returns whether anything differs.
+    async fn send(&self, documents: &Documents, dry_run: bool, shows_unchanged: bool) -> Result<bool, Failure> {
         if self.strict || self.prune && !documents.lookalikes.is_empty() {
-            let plan: Applied = self.post(&documents, true).await?.json()?;
-            self.check_plan(&documents, &plan)?;
+            let plan: Applied = self.post(documents, true).await?.json()?;
+            self.check_plan(documents, &plan)?;
         }
 
-        let response = self.post(&documents, dry_run).await?;
+        let response = self.post(documents, dry_run).await?;
         let applied: Applied = response.json()?;
         print_warnings(&documents.all, &applied);
 

@@ -4,6 +4,7 @@ use super::{print_warnings, schedule_name};
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use crate::submit::work::Work;
+use crate::unset::unset;
 use relais_client::types::Schedule;
 use relais_client::{Client, Request, Response};
 use serde_json::{Value, json};
@@ -105,7 +106,7 @@ impl Update {
         let mut body = self.settings.body(Work::read_changes)?;
         if !self.unset.is_empty() {
             let before: Value = client.send(&Request::get(self.settings.path())).await?.json()?;
-            self.unset.iter().try_for_each(|field| unset(&mut body, &before, field))?;
+            self.unset.iter().try_for_each(|field| unset("schedule", &mut body, &before, field))?;
         }
         if body == json!({"job": {}}) {
             return Err(Failure::Usage("nothing to change; give options as for `relais schedules set`".to_owned()));
@@ -113,20 +114,6 @@ impl Update {
         let response = client.send(&Request::patch(self.settings.path(), body.to_string())).await?;
         print_set(printer, &self.settings.schedule, &response)
     }
-}
-
-/// Adds the removal of a field to the changes. The API would accept a misspelt one and change nothing.
-fn unset(changes: &mut Value, before: &Value, field: &str) -> Result<(), Failure> {
-    let refused = |why| Failure::Usage(format!("--unset {field}: {why}"));
-    let known = field.split('.').try_fold(before, |value, name| value.get(name));
-    known.ok_or_else(|| refused("the schedule has no such field; `relais schedules show -o json` has all"))?;
-    let place = field
-        .split('.')
-        .try_fold(changes, |value, name| (value.is_null() || value.is_object()).then(|| &mut value[name]));
-    place
-        .filter(|place| place.is_null())
-        .map(drop)
-        .ok_or_else(|| refused("another option sets it; give only one of them"))
 }
 
 /// Prints a schedule that was just set.

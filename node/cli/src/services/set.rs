@@ -1,19 +1,23 @@
-//! `relais services set`: makes the definition of a service from the options of a job, and its own.
+//! `relais services set` and `update`: make the definition of a service from the options of a job, and its own.
 
 use super::{Change, service_name};
 use crate::failure::Failure;
 use crate::submit::work::Work;
-use serde_json::{Value, json};
+use crate::unset::unset;
+use relais_client::Client;
+use serde_json::{Map, Value, json};
 
 /// The options of a job that an instance can't have.
 const ONLY_OF_JOBS: &str = "priority timeout retries initial-interval backoff-coefficient maximum-interval jitter \
-    non-retryable on-lost max-lost on-disconnect concurrency unique unique-for on-conflict placement delay at expires-at \
+    non-retryable on-lost max-lost concurrency unique unique-for on-conflict placement delay at expires-at \
     background name metadata notify array inputs max-failures";
 
 fn for_service(option: clap::Arg) -> clap::Arg {
     match option.get_long() {
         Some(name) if ONLY_OF_JOBS.split(' ').any(|other| other == name) => option.hide(true),
         Some("slots") => option.help("The number of slots that an instance takes [default: none]"),
+        Some("on-disconnect") => option
+            .help("With `continue`, an instance goes on while its node is cut off, and may run twice [default: stop]"),
         Some("late") => option.help("Alert if an instance is not healthy for this time [default: 1m]"),
         Some("file") => option.help("A file or folder to send with the service, into its folder. Can be repeated"),
         _ => option,
@@ -35,26 +39,32 @@ pub(super) struct Set {
     #[arg(long, value_name = "SERVICE", value_parser = service_name)]
     with: Option<String>,
     /// It is healthy while this path on its port has a status below 400
-    #[arg(long, value_name = "PATH", group = "probe", requires = "port")]
+    #[arg(long, value_name = "PATH", group = "probe")]
     health_http: Option<String>,
     /// It is healthy while its port takes connections
-    #[arg(long, group = "probe", requires = "port")]
+    #[arg(long, group = "probe")]
     health_tcp: bool,
     /// It is healthy while this shell command succeeds
     #[arg(long, value_name = "COMMAND", group = "probe")]
     health_command: Option<String>,
+    /// It is healthy once it has sent READY=1 to its NOTIFY_SOCKET, as under systemd
+    #[arg(long, group = "probe")]
+    health_notify: bool,
     /// The pause between two checks [default: 5s]
-    #[arg(long, value_name = "DURATION", requires = "probe")]
+    #[arg(long, value_name = "DURATION")]
     health_every: Option<String>,
     /// The time limit of a check [default: that pause, but from 1s to 5s]
-    #[arg(long, value_name = "DURATION", requires = "probe")]
+    #[arg(long, value_name = "DURATION")]
     health_timeout: Option<String>,
     /// Replace an instance after so many failed checks in a row [default: 3]
-    #[arg(long, value_name = "NUMBER", requires = "probe")]
+    #[arg(long, value_name = "NUMBER")]
     health_failures: Option<u16>,
     /// The additional time that an instance has for its first successful check
-    #[arg(long, value_name = "DURATION", requires = "probe")]
+    #[arg(long, value_name = "DURATION")]
     health_start_period: Option<String>,
+    /// How long a new instance must stay healthy before a deploy goes on [default: 10s]
+    #[arg(long, value_name = "DURATION")]
+    healthy_for: Option<String>,
     #[command(flatten)]
     work: Work,
 }
@@ -65,26 +75,73 @@ impl Set {
             let text = "nothing to run; give a command after `--`, or a script. `relais apply FILE` reads a service from a file";
             return Err(Failure::Usage(text.to_owned()));
         }
-        let mut job = self.work.read_one()?;
-        let mut body = job["payload"].take();
-        for (field, value) in
-            job.as_object().into_iter().flatten().filter(|(field, _)| !["kind", "payload"].contains(&field.as_str()))
-        {
-            body[field] = value.clone();
+        if self.port.is_none() && (self.health_http.is_some() || self.health_tcp) {
+            return Err(Failure::Usage("this health check needs --port".to_owned()));
         }
-        body["count"] =
-            json!(self.count.as_ref().map(|count| count.parse::<u64>().map_or_else(|_| json!(count), Value::from)));
-        (body["port"], body["with"]) = (json!(self.port), json!(self.with));
-        if self.health_http.is_some() || self.health_tcp || self.health_command.is_some() {
-            body["health"] = json!({
-                "http": self.health_http,
-                "tcp": self.health_tcp.then_some(true),
-                "command": self.health_command.as_deref().map(|line| ["sh", "-c", line]),
-                "every": self.health_every,
-                "timeout": self.health_timeout,
-                "failures": self.health_failures,
-                "start_period": self.health_start_period,
-            });
+        let has_probe =
+            self.health_http.is_some() || self.health_tcp || self.health_command.is_some() || self.health_notify;
+        let body = self.given_with(self.work.read_one()?);
+        if !has_probe && !body["health"].is_null() {
+            let text =
+                "the health check needs one of --health-http, --health-tcp, --health-command and --health-notify";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        Ok(body)
+    }
+
+    /// Returns the fields of the options that were given. A `null` would say that a value should go.
+    fn given_with(&self, job: Value) -> Value {
+        let health = members(json!({
+            "http": self.health_http,
+            "tcp": self.health_tcp.then_some(true),
+            "command": self.health_command.as_deref().map(|line| ["sh", "-c", line]),
+            "notify": self.health_notify.then_some(true),
+            "every": self.health_every,
+            "timeout": self.health_timeout,
+            "failures": self.health_failures,
+            "start_period": self.health_start_period,
+        }));
+        let own = members(json!({
+            "count": self.count.as_ref().map(|count| count.parse::<u64>().map_or_else(|_| json!(count), Value::from)),
+            "port": self.port,
+            "with": self.with,
+            "healthy_for": self.healthy_for,
+            "health": (!health.is_empty()).then_some(health),
+        }));
+
+        let mut body = members(job);
+        body.remove("kind");
+        let payload = body.remove("payload").unwrap_or_default();
+        body.into_iter().chain(members(payload)).chain(own).collect()
+    }
+}
+
+/// Returns the members of an object that are not `null`.
+fn members(object: Value) -> Map<String, Value> {
+    let Value::Object(mut members) = object else { return Map::new() };
+    members.retain(|_, value| !value.is_null());
+    members
+}
+
+#[derive(clap::Args)]
+pub(super) struct Update {
+    /// Give this field its default again, like `health` or `env.DEBUG`. Can be repeated
+    #[arg(long, value_name = "FIELD")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    pub(super) settings: Set,
+}
+
+impl Update {
+    pub(super) async fn body(&self, client: &Client) -> Result<Value, Failure> {
+        let mut body = self.settings.given_with(self.settings.work.read_changes()?);
+        if !self.unset.is_empty() {
+            let before: Value = self.settings.change.name.get(client).await?.json()?;
+            self.unset.iter().try_for_each(|field| unset("service", &mut body, &before, field))?;
+        }
+
+        if body == json!({}) {
+            return Err(Failure::Usage("nothing to change; give options as for `relais services set`".to_owned()));
         }
         Ok(body)
     }

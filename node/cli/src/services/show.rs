@@ -16,10 +16,27 @@ pub(crate) fn trouble(service: &Service) -> Option<String> {
     }
     let of_failure = service.instances.iter().filter(|one| one.failures >= 2).find_map(|one| one.error.as_ref());
     let why = of_failure.or_else(|| service.instances.iter().find_map(|one| one.reason.as_ref()));
-    ["failing", "down", "degraded"].contains(&service.status.as_str()).then(|| match why {
-        Some(why) => one_line(&format!("it is {}: {why}", service.status)),
-        None => format!("it is {}", service.status),
-    })
+    if ["failing", "down", "degraded", "unknown"].contains(&service.status.as_str()) {
+        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        return Some(one_line(&format!("it is {}{why}", service.status)));
+    }
+    if service.status == "stopped" {
+        return None;
+    }
+    rolled_back(service).or_else(|| outdated_secrets(service))
+}
+
+fn rolled_back(service: &Service) -> Option<String> {
+    let failed = service.rolled_back.as_ref()?;
+    Some(one_line(&format!("deploy {} has failed and was rolled back: {}", failed.number, failed.error.as_ref()?)))
+}
+
+fn outdated_secrets(service: &Service) -> Option<String> {
+    let secret = service.instances.iter().flat_map(|one| &one.outdated_secrets).next()?;
+    Some(format!(
+        "an instance has an older value of the secret `{secret}`; `relais services restart {}` renews it",
+        service.name
+    ))
 }
 
 pub(super) fn warn(printer: Printer, service: &Service) -> Result<(), Failure> {
@@ -44,6 +61,7 @@ pub(super) fn list(printer: Printer, response: &Response) -> Result<(), Failure>
             for Service { name, status, healthy, instances, .. } in &services {
                 let nodes: Vec<&str> = instances.iter().filter_map(|one| one.node.as_deref()).collect();
                 let nodes = if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
+                let healthy = if status == "unknown" { "?".to_owned() } else { healthy.to_string() };
                 table.row([name, status, &format!("{healthy} of {}", instances.len()), &nodes]);
             }
             table.print()?;
@@ -62,12 +80,31 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
         Format::Table => {}
     }
     let mut table = Table::key_values(printer);
-    for field in ["name", "status", "project", "command", "image", "count", "port", "health", "with", "queue"] {
+    for field in [
+        "name",
+        "status",
+        "project",
+        "command",
+        "image",
+        "mounts",
+        "shm_size",
+        "count",
+        "port",
+        "health",
+        "healthy_for",
+        "on_disconnect",
+        "with",
+        "queue",
+    ] {
         match &all[field] {
             Value::Null => {}
             Value::String(text) => table.field(field, text.as_str()),
             other => table.field(field, &other.to_string()),
         }
+    }
+    if let Some(deploy) = &service.deploy {
+        table.field("deploy", &format!("{}, {}", deploy.number, deploy.state));
+        table.field("  why", &rolled_back(&service).unwrap_or_default());
     }
     table.field("lacks", &service.lacks.join(", "));
     table.field("alerts go to", &joined_or(&service.channels, "nobody"));
@@ -79,6 +116,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
         text.extend(one.outdated.then_some(", with an earlier definition"));
         table.field(&format!("instance {}", one.number), &format!("{text}; job {}", one.job));
         table.field("  why", one.reason.as_deref().unwrap_or_default());
+        table.field("  older secrets", &one.outdated_secrets.join(", "));
         one.error
             .iter()
             .for_each(|error| table.field("  last failure", &format!("{error} ({} in a row)", one.failures)));
@@ -90,6 +128,12 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
 pub(super) fn places(printer: Printer, response: &Response) -> Result<(), Failure> {
     let service: Service = response.json()?;
     let healthy: Vec<&Instance> = service.instances.iter().filter(|one| one.state == "healthy").collect();
+    if service.status == "unknown" {
+        let name = &service.name;
+        return Err(Failure::Local(format!(
+            "it is not known where {name} runs, because this node reaches no dispatcher; see `relais doctor`"
+        )));
+    }
     if healthy.is_empty() {
         let why = trouble(&service).unwrap_or_else(|| format!("it is {}", service.status));
         return Err(Failure::Local(format!("{} has no healthy instance; {why}", service.name)));

@@ -2,6 +2,7 @@
 //! services. The checks look at the processes, not at the ledger.
 
 mod changes;
+mod rollbacks;
 
 use super::alerts;
 use crate::rng::Rng;
@@ -53,6 +54,7 @@ impl PlannedServices {
             service("several", json!({"count": 3}), FOR_EVER_MS),
             service("everywhere", json!({"count": "every"}), FOR_EVER_MS),
             service("flaky", json!({"count": 2}), rng.range(300, 4_000)),
+            rollbacks::good_version(),
         ];
         let mut later = Vec::new();
         for _ in 0..4 {
@@ -97,11 +99,14 @@ impl PlannedServices {
             if self.are_back {
                 records.push(Record::ScheduleRemoved(name.clone()));
             }
-            let starting =
-                ledger.instances(name.as_str()).into_iter().filter(|(_, state)| *state == InstanceState::Starting);
-            records.extend(
-                starting.filter_map(|(job, _)| Some(Record::InstanceHealthy(job.id, job.attempts.last()?.fence))),
-            );
+            for (job, state) in ledger.instances(name.as_str()) {
+                let Some(fence) = job.attempts.last().map(|attempt| attempt.fence) else { continue };
+                if state == InstanceState::Starting {
+                    records.push(Record::InstanceHealthy(job.id, fence));
+                } else if state == InstanceState::Healthy && !job.is_proven() && !rollbacks::is_broken(&job) {
+                    records.push(Record::InstanceProven(job.id, fence));
+                }
+            }
         }
         records
     }
@@ -113,18 +118,26 @@ impl Simulation {
         if self.services.is_empty() {
             return;
         }
-        let is_rolled_out = self.services.changing.difference(&self.nodes).is_none();
+        let is_rolled_out =
+            self.services.changing.difference(&self.nodes).is_none() && rollbacks::difference(&self.nodes).is_none();
         self.services.are_back |=
             self.history.recovery.is_some() && self.missing_instances().is_empty() && is_rolled_out;
 
         for node in self.acting_dispatchers() {
             let Some(process) = self.nodes[node.0 as usize - 1].process.as_deref() else { continue };
             let mut records = self.services.wishes(&process.ledger);
+            let is_rolled_back = rollbacks::is_rolled_back(&process.ledger);
+            if !self.services.are_back {
+                records.extend(rollbacks::broken_deploy(&process.ledger));
+            }
             if !self.services.are_back
                 && let Some((change, feature)) = self.services.changing.change(&process.ledger, self.now)
             {
                 records.push(change);
                 self.uses(feature);
+            }
+            if is_rolled_back {
+                self.uses("service: rolled back");
             }
 
             records.extend(self.services.later.pop_if(|(at, _)| *at <= self.now).map(|(_, record)| record));
@@ -188,6 +201,9 @@ impl Simulation {
         }
         if let Some(difference) = self.services.changing.difference(&self.nodes) {
             self.report_violation("changes-are-rolled-out", difference);
+        }
+        if let Some(difference) = rollbacks::difference(&self.nodes) {
+            self.report_violation("failed-deploys-are-rolled-back", difference);
         }
     }
 }

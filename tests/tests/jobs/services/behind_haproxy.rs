@@ -1,17 +1,14 @@
 //! A singleton web server goes through faults, while a client asks HAProxy for it.
 
+use super::haproxy::{HaProxy, Instance};
 use super::lines;
-use crate::workflows::{send, write};
+use crate::workflows::send;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use relais_tests::cluster::http::Http;
 use relais_tests::cluster::{Cluster, Options, free_address};
 use relais_tests::network_proxy::Rule;
 use relais_tests::tier;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::process::{Child, Command};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,59 +25,6 @@ enum Fault {
 /// In this order no two failures of the process follow each other, which would add a pause.
 const FAULTS: [Fault; 6] =
     [Fault::Crash, Fault::NodeKilled, Fault::Hang, Fault::NodePaused, Fault::NodeCutOff, Fault::Drain];
-
-struct HaProxy(Child, SocketAddr);
-
-/// The instance that has answered a request.
-struct Instance {
-    fence: u64,
-    node: usize,
-    pid: Pid,
-}
-
-impl HaProxy {
-    fn start(cluster: &Cluster, port: u16) -> Self {
-        let address = free_address();
-        let mut text = format!(
-            "defaults\n mode http\n timeout connect 200ms\n timeout client 5s\n timeout server 5s\n timeout check 500ms\n \
-             retries 0\nlisten web\n bind {address}\n option httpchk GET /v1/services/web/here\n \
-             default-server check addr 127.0.0.1 inter 100ms rise 1 fall 1\n"
-        );
-        for (node, number) in cluster.nodes.iter().zip(1..) {
-            text += &format!(" server {} 127.0.1.{number}:{port} port {}\n", node.name, node.http.port());
-        }
-        let file = write(cluster, "haproxy.cfg", text);
-        Self(
-            Command::new("haproxy").args(["-q", "-db", "-n", "200", "-f", &file]).spawn().expect("haproxy runs"),
-            address,
-        )
-    }
-
-    fn ask(&self) -> Option<Instance> {
-        let answer = Http::new(self.1, Duration::from_millis(200)).send("GET", "/", &[], b"").ok()?;
-        let text = Some(answer.text()).filter(|_| answer.status == 200)?;
-        let [fence, node, pid] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let node = node[1..].parse::<usize>().ok()? - 1;
-        Some(Instance { fence: fence.parse().ok()?, node, pid: Pid::from_raw(pid.parse().ok()?) })
-    }
-
-    /// Asks until a later instance than `old` answers. Returns the longest time without an answer.
-    fn outage(&self, cluster: &Cluster, old: &Instance, began: Instant) -> Duration {
-        let (mut last, mut longest) = (began, Duration::ZERO);
-        cluster.until("an answer of the next instance", |_| {
-            let instance = self.ask()?;
-            (longest, last) = (longest.max(last.elapsed()), Instant::now());
-            (instance.fence > old.fence).then_some(longest)
-        })
-    }
-}
-
-impl Drop for HaProxy {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
 
 /// Causes a fault, or with `on` false, repairs it.
 fn switch(cluster: &mut Cluster, fault: Fault, at: &Instance, on: bool) {

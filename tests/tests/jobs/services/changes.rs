@@ -27,9 +27,8 @@ fn instances_take_turns_and_a_broken_version_replaces_only_one() {
     await_status(&cluster, "web", "healthy");
     assert_eq!(lines(&cluster, "events")[3..], ["stop 1", "start 2"].repeat(3));
     set_version(&cluster, "broken");
-    assert_eq!(await_status(&cluster, "web", "failing")["healthy"], 2);
-    set_version(&cluster, "2");
-    await_status(&cluster, "web", "healthy");
+    assert_eq!(await_status(&cluster, "web", "healthy")["rolled_back"]["number"], 3);
+    assert_eq!(lines(&cluster, "events")[9..], ["stop 2", "start broken", "stop broken", "start 2"]);
     relais(&cluster, 0, &["services", "stop", "web", "--wait"]);
     let events = lines(&cluster, "events");
     assert_eq!(events[events.len() - 3..], ["stop 2"; 3]);
@@ -64,7 +63,7 @@ fn a_service_is_applied_from_a_file_exported_and_deleted() {
     let file = write(
         &cluster,
         "project/web.yaml",
-        "service: web\ncommand: [sleep, '600']\nport: 8080\nhealth: {command: ['true']}\n",
+        "service: web\ncommand: [sleep, '600']\nport: 8080\nhealthy_for: 100ms\nhealth: {command: ['true']}\n",
     );
     relais(&cluster, 0, &["apply", &file]);
     let first = healthy(&cluster, "web");
@@ -127,6 +126,9 @@ fn a_limited_token_reaches_only_the_services_of_its_queues() {
         ("PUT", "services/foreign", &own),
         ("POST", "services/foreign:stop", &json!({})),
         ("POST", "services/foreign:restart", &json!({})),
+        ("PATCH", "services/foreign", &own),
+        ("GET", "services/foreign/deploys", &Value::Null),
+        ("POST", "services/foreign:rollback", &json!({})),
         ("DELETE", "services/foreign", &Value::Null),
         ("PUT", "services/new", &json!({"command": ["true"]})),
     ] {

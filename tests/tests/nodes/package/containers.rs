@@ -27,7 +27,8 @@ fn assert_fails(node: &Packaged, arguments: &str, reason: &str) {
 fn memory_and_processes_are_limited_with_and_without_a_container() {
     let node = with_image("job_processes = 40");
     for place in ["", "--image localhost/tools"] {
-        let take = |size| format!("{place} --memory 48MiB -- sh -c 'dd if=/dev/zero of=/dev/null bs={size} count=1; :'");
+        let take =
+            |size| format!("{place} --memory 48MiB -- sh -c 'dd if=/dev/zero of=/dev/null bs={size} count=1; :'");
         node.run(&format!("relais submit --follow {}", take("30M")));
         assert_fails(&node, &take("90M"), "out of memory: used 48 MiB");
 

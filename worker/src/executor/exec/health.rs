@@ -1,7 +1,14 @@
 //! Checks the health of a service's instance while it runs, and lists the healthy ones of this node.
 
+mod notify;
+mod port;
+
+use crate::executor::Task;
 use crate::spawner::{ProcessSpec, RunAs, Spawner};
+use notify::NotifySocket;
+use port::PortWatch;
 use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::role::JobRole;
 use relais_protocol::service::{HealthCheck, Instance, Probe};
 use relais_protocol::time::duration_text;
 use std::collections::BTreeMap;
@@ -11,18 +18,37 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// An instance without a health check is healthy once it has run for this time.
 const UNCHECKED_AFTER: Duration = Duration::from_secs(1);
 /// Until an instance is healthy, the pause between two checks is a quarter of its age, but at least this.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 
-/// The attempts on this node that are healthy instances, each with the name of its service.
-pub type HealthyInstances = watch::Sender<BTreeMap<(JobId, Fence), String>>;
+/// The attempts on this node that are healthy instances.
+pub type HealthyInstances = watch::Sender<BTreeMap<(JobId, Fence), HealthyInstance>>;
+
+/// An instance that has passed its health check.
+#[derive(Debug)]
+pub struct HealthyInstance {
+    /// The name of its service.
+    pub service: String,
+    /// Whether it has stayed healthy for the `healthy_for` of its order.
+    pub is_proven: bool,
+}
 
 /// The entry of an attempt in that list. Dropping it removes the entry.
 struct Listed<'a>(&'a HealthyInstances, (JobId, Fence));
+
+impl Listed<'_> {
+    fn set_proven(&self) {
+        self.0.send_modify(|all| {
+            if let Some(own) = all.get_mut(&self.1) {
+                own.is_proven = true;
+            }
+        });
+    }
+}
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
@@ -74,10 +100,37 @@ impl Surroundings {
     }
 }
 
+/// The parts of a health check that must exist before the process starts.
+#[derive(Default)]
+pub(super) struct Sensors {
+    notify: Option<NotifySocket>,
+    port: Option<PortWatch>,
+}
+
+impl Sensors {
+    /// Sets them up if the task is an instance, and adds the variables that its process needs to `env`.
+    pub(super) async fn prepare(task: &Task, env: &mut Vec<(String, String)>) -> std::io::Result<Self> {
+        let mut sensors = Self::default();
+        let Some(instance) = JobRole::of_order(&task.fields).instance() else { return Ok(sensors) };
+        let Some(check) = &instance.of.health else { return Ok(sensors) };
+
+        if check.probe == Probe::Notify {
+            sensors.notify = Some(NotifySocket::open(task.job, env)?);
+        } else if let Some(port) = instance.of.port {
+            let is_probed = matches!(check.probe, Probe::Http(probed, _) | Probe::Tcp(probed) if probed == port);
+            sensors.port = Some(PortWatch::begin(port, task.job, is_probed).await?);
+        }
+        Ok(sensors)
+    }
+}
+
 /// Watches one instance.
 pub(super) struct HealthWatch<'a> {
     pub(super) instance: &'a Instance,
     pub(super) attempt: (JobId, Fence),
+    /// `None` if the cluster does not know deploys yet.
+    pub(super) healthy_for: Option<Duration>,
+    pub(super) sensors: &'a Sensors,
     pub(super) surroundings: Surroundings,
     pub(super) spawner: &'a Spawner,
     pub(super) healthy: &'a HealthyInstances,
@@ -88,39 +141,83 @@ impl<'a> HealthWatch<'a> {
     pub(super) async fn until_unhealthy(self) -> String {
         let Some(check) = &self.instance.of.health else {
             sleep(UNCHECKED_AFTER).await;
-            let _listed = self.list();
+            let listed = self.list();
+            if let Some(healthy_for) = self.healthy_for {
+                sleep(healthy_for).await;
+                listed.set_proven();
+            }
             return std::future::pending().await;
         };
+
         let client =
             reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
         let client = match client.build() {
             Ok(client) => client,
             Err(error) => return format!("its health can't be checked: {error}"),
         };
-        let (began, every) = (Instant::now(), Duration::from_millis(check.every_ms));
+
+        match self.first_success(check, &client).await {
+            Ok(()) => self.keep_checking(check, &client).await,
+            Err(why) => why,
+        }
+    }
+
+    async fn first_success(&self, check: &HealthCheck, client: &reqwest::Client) -> Result<(), String> {
+        let began = Instant::now();
+        let every = Duration::from_millis(check.every_ms);
         let limit_ms = check.start_period_ms + check.every_ms * u64::from(check.failures);
-        while let Err(why) = self.check(check, &client).await {
-            if began.elapsed() >= Duration::from_millis(limit_ms) {
-                let limit = duration_text(limit_ms);
-                return format!(
-                    "it was not healthy within {limit}: {why}; if it needs longer, increase `health.start_period`"
-                );
+
+        loop {
+            let checked = match (self.check(check, client).await, &self.sensors.port) {
+                (Err(why), _) => Err(format!("{why}; if it needs longer, increase `health.start_period`")),
+                (Ok(()), Some(port)) => port.check_owner().await,
+                (Ok(()), None) => Ok(()),
+            };
+            let Err(why) = checked else { return Ok(()) };
+
+            let is_extended = self.sensors.notify.as_ref().is_some_and(NotifySocket::asks_for_more_time);
+            if began.elapsed() >= Duration::from_millis(limit_ms) && !is_extended {
+                return Err(format!("it was not healthy within {}: {why}", duration_text(limit_ms)));
             }
             sleep((began.elapsed() / 4).max(FIRST_PAUSE).min(every)).await;
         }
-        let (_listed, mut failures) = (self.list(), 0);
+    }
+
+    /// The instance is proven by two successful checks that lie `healthy_for` apart, with no failed one between them.
+    async fn keep_checking(&self, check: &HealthCheck, client: &reqwest::Client) -> String {
+        let listed = self.list();
+        let every = Duration::from_millis(check.every_ms);
+        let mut to_prove = self.healthy_for;
+        let mut passing_since = Some(Instant::now());
+        let mut failures = 0;
+
         loop {
-            sleep(every).await;
-            match self.check(check, &client).await {
-                Ok(()) => failures = 0,
-                Err(_) if failures + 1 < check.failures => failures += 1,
-                Err(why) => return format!("it has become unhealthy: {why}"),
+            let proof_at = passing_since.zip(to_prove).map(|(since, time)| since + time);
+            let regular_at = Instant::now() + every;
+            let check_at = proof_at.map_or(regular_at, |at| at.min(regular_at));
+            sleep_until(check_at).await;
+
+            if let Err(why) = self.check(check, client).await {
+                failures += 1;
+                passing_since = None;
+                if failures >= check.failures {
+                    return format!("it has become unhealthy: {why}");
+                }
+                continue;
+            }
+
+            failures = 0;
+            passing_since.get_or_insert_with(Instant::now);
+            if proof_at == Some(check_at) {
+                to_prove = None;
+                listed.set_proven();
             }
         }
     }
 
     fn list(&self) -> Listed<'a> {
-        self.healthy.send_modify(|all| drop(all.insert(self.attempt, self.instance.service.clone())));
+        let entry = HealthyInstance { service: self.instance.service.clone(), is_proven: false };
+        self.healthy.send_modify(|all| drop(all.insert(self.attempt, entry)));
         Listed(self.healthy, self.attempt)
     }
 
@@ -137,6 +234,7 @@ impl<'a> HealthWatch<'a> {
                     Err(error) if error.is_connect() => Err(format!("127.0.0.1:{port} takes no connection")),
                     Err(_) => Err(format!("GET {path} gets no HTTP response")),
                 },
+                Probe::Notify => self.sensors.notify.as_ref().ok_or("it has no NOTIFY_SOCKET")?.check(),
                 Probe::Command(command) => self.surroundings.run(self.spawner, command).await,
             }
         };

@@ -114,6 +114,7 @@ impl Ledger {
             Reporter::Itself | Reporter::Run => None,
         };
         match owner {
+            Some(name) if self.is_deploy_stuck_at(&job) => self.fail_deploy(name.as_str(), cause),
             Some(name) => self.raise_for_schedule(&name, AlertEvent::Late, cause),
             None => {
                 let to = self.channels_for(None, &job.spec);
@@ -204,6 +205,16 @@ impl Ledger {
         let Some((row, _)) = self.schedule(name) else { return };
         let to = self.channels_for(row.schedule.fields.alert(), &row.schedule.job);
         self.raise(self.subject_of_schedule(name), to, event, cause);
+    }
+
+    /// Tells of a failed deploy, also if its service was in trouble before.
+    pub(in crate::ledger) fn raise_for_deploy(&mut self, name: &ScheduleName, cause: Cause) {
+        self.raise_for_schedule(name, AlertEvent::Failed, cause);
+
+        let incident = self.incident(&self.subject_of_schedule(name));
+        if let Some(untold) = incident.filter(|incident| incident.alert.count > incident.told_count) {
+            self.tell(untold, Telling::News);
+        }
     }
 
     pub(in crate::ledger) fn resolve_for_schedule(&mut self, name: &ScheduleName, run: JobId) {

@@ -89,6 +89,11 @@ impl Ledger {
         self.supervise_services();
         self.process_follow_ups();
         self.process_due_alerts();
+        // A late instance can fail its deploy, and the rollback must begin in the same entry.
+        if self.entry_has(Feature::Deploys) && self.services.is_review_due() {
+            self.supervise_services();
+            self.process_follow_ups();
+        }
         self.place_jobs();
         self.write_queue_flows();
         self.write_head();

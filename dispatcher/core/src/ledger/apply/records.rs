@@ -69,6 +69,8 @@ impl Ledger {
             Record::FilesKept(job, fence, files) => self.keep_files(job, fence, files),
             Record::ServiceRestarted(name) => self.restart_service(&name),
             Record::InstanceHealthy(job, fence) => self.note_healthy(job, fence),
+            Record::InstanceProven(job, fence) => self.note_proven(job, fence),
+            Record::ServiceRolledBack(name, number) => self.roll_back_service(&name, number),
         }
     }
 }

@@ -198,7 +198,7 @@ impl Ledger {
             spec.needed_files().into_keys().for_each(|hash| *expected.entry(hash).or_default() += 1);
         };
         jobs.iter().for_each(|job| count(&job.spec));
-        self.schedules().for_each(|(row, _)| count(&row.schedule.job));
+        self.schedules().flat_map(|(row, _)| row.jobs_with_files()).for_each(|job| count(&job));
         self.each_group_spec(count);
         let mut stored = BTreeMap::new();
         self.overlay.scan(&[tables::FILE], &[tables::FILE + 1], false, |key, row| {

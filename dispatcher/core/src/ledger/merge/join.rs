@@ -233,11 +233,12 @@ pub(in crate::ledger) fn join_keys(a: &KeyRow, b: &KeyRow) -> KeyRow {
     KeyRow { ends_at: a.ends_at.max(b.ends_at), ..*first }
 }
 
-/// Joins two versions of a schedule. The later definition wins.
+/// Joins two versions of a schedule. The later definition wins, or else the one whose deploy has come further.
 #[must_use]
 pub(in crate::ledger) fn join_schedules(a: &ScheduleRow, b: &ScheduleRow) -> ScheduleRow {
     let order = |row: &ScheduleRow| {
-        (row.fields.set_at().copied(), row.defined, codec::encode(codec::FORMAT, &(&row.schedule, row.paused)))
+        let definition = codec::encode(codec::FORMAT, &(&row.schedule, row.paused));
+        (row.fields.set_at().copied(), row.defined, row.deploys().to_vec(), definition)
     };
     let (later, other) = if order(a) >= order(b) { (a, b) } else { (b, a) };
     ScheduleRow {

@@ -252,7 +252,9 @@ impl Nodes {
             let options = job.spec.options();
             let demand = Resources::required_by(&options.requires);
             let is_instance = job.role().starter() == Starter::Service;
-            let attempt = RunningAttempt { fence, demand, on_disconnect: options.on_disconnect, is_instance };
+            // Nobody waits for an instance on a silent node: one that goes on there may run twice.
+            let on_disconnect = if is_instance { OnDisconnect::Stop } else { options.on_disconnect };
+            let attempt = RunningAttempt { fence, demand, on_disconnect, is_instance };
             self.occupy(node, job.id, attempt);
             if let Some(units) = job.attempts.last().and_then(|last| last.fields.units()) {
                 self.units.occupy(node, job.id, units, is_instance);

@@ -55,7 +55,7 @@ impl Ledger {
         let removed = |entry: &&Entry| entry.row.schedule.name.number() == number && entry.row.defined <= up_to;
         let name = self.schedules.entries.values().find(removed).map(|entry| entry.row.schedule.name.clone());
         if let Some(removed) = name.and_then(|name| self.schedules.remove(&name)) {
-            self.release_files(&removed.row.schedule.job);
+            removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
             self.release_runs_of(&removed.row.schedule, &removed.log);
             self.events.push(Event::Schedule(removed.row.schedule.name));
         }

@@ -22,6 +22,7 @@ use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
 use relais_protocol::alert::Cause;
 use relais_protocol::codec;
+use relais_protocol::deploy::DeployCause;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Stamp;
@@ -34,7 +35,6 @@ use relais_protocol::schedule::{
     DueSchedule, FIRINGS_KEPT, Firing, FiringCounts, FiringLog, FiringOutcome, SCHEDULES_MAX, Schedule, ScheduleName,
     ScheduleRow, ScheduleSet, UNFINISHED_JOBS_MAX,
 };
-use relais_protocol::service::Service;
 use relais_protocol::time::UnixMs;
 use scheduled_runs::{NewRun, run_id};
 use std::collections::{BTreeMap, BTreeSet};
@@ -213,7 +213,8 @@ impl Ledger {
             let name = schedule.name.clone();
             let paused = paused.unwrap_or(false);
             let fields = self.set_now(None);
-            let row = ScheduleRow { schedule, paused, created_at: now, defined: stamp, changed: stamp, fields };
+            let mut row = ScheduleRow { schedule, paused, created_at: now, defined: stamp, changed: stamp, fields };
+            self.record_definition(&mut row, DeployCause::Create);
             self.store_schedule(Entry { row, log: empty_log(name, now, stamp) });
             return Outcome::Done;
         };
@@ -231,6 +232,7 @@ impl Ledger {
         }
         let fields = self.set_now(Some(&entry.row.fields));
         entry.row = ScheduleRow { schedule, paused, defined: stamp, changed: stamp, fields, ..entry.row };
+        self.record_definition(&mut entry.row, DeployCause::Change);
         entry.log.changed = stamp;
         self.store_schedule(entry);
         self.review_health(&name);
@@ -241,7 +243,7 @@ impl Ledger {
         let Some(removed) = self.schedules.remove(name) else {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
-        self.release_files(&removed.row.schedule.job);
+        removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
         self.release_runs_of(&removed.row.schedule, &removed.log);
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
@@ -268,19 +270,19 @@ impl Ledger {
         Outcome::Done
     }
 
-    /// Gives a service a new version, although nothing in it has changed.
-    pub(in crate::ledger) fn restart_service(&mut self, name: &ScheduleName) -> Outcome {
-        let (stamp, entry) = (self.stamp(), self.schedules.entries.get(name).cloned());
-        let Some((service, mut entry)) =
-            entry.and_then(|entry| Some((entry.row.schedule.definition().service()?.clone(), entry)))
-        else {
-            return Outcome::Refused(Refusal::NoSuchSchedule);
-        };
-        entry.row.schedule.make_service(Service { version: stamp, ..service });
-        (entry.row.defined, entry.row.changed, entry.log.changed) = (stamp, stamp, stamp);
-        entry.row.fields = self.set_now(Some(&entry.row.fields));
-        self.store_schedule(entry);
-        Outcome::Done
+    /// Stores the row of a service that somebody has restarted or rolled back.
+    pub(in crate::ledger) fn redefine_schedule(&mut self, mut row: ScheduleRow) {
+        row.defined = self.stamp();
+        row.fields = self.set_now(Some(&row.fields));
+        self.update_schedule(row);
+    }
+
+    /// Stores a row that the ledger itself has changed. In a merge, any change by a person beats it.
+    pub(in crate::ledger) fn update_schedule(&mut self, row: ScheduleRow) {
+        let Some((_, log)) = self.schedules.find(&row.schedule.name) else { return };
+        let changed = self.stamp();
+        let log = FiringLog { changed, ..log.clone() };
+        self.store_schedule(Entry { row: ScheduleRow { changed, ..row }, log });
     }
 
     /// Creates a job of the schedule at once, by request. This works for paused schedules, too. The overlap policy
@@ -437,11 +439,11 @@ impl Ledger {
     fn store_schedule(&mut self, entry: Entry) {
         let name = &entry.row.schedule.name;
         self.events.push(Event::Schedule(name.clone()));
-        self.use_files(&entry.row.schedule.job);
-        if let Some(before) = self.schedules.entries.get(name).filter(|before| before.row.schedule.job.needs_files()) {
-            let before = before.row.schedule.job.clone();
-            self.release_files(&before);
-        }
+
+        let before = self.schedules.find(name).map(|(row, _)| row.jobs_with_files()).unwrap_or_default();
+        entry.row.jobs_with_files().iter().for_each(|job| self.use_files(job));
+        before.iter().for_each(|job| self.release_files(job));
+
         self.schedules.insert(entry);
     }
 

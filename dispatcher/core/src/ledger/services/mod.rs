@@ -9,8 +9,11 @@
 //! The next job of an instance is created only when the last one has ended, so the two never run at once. Each entry reviews
 //! the services for which something may have changed. A review follows from the rows alone, and a second one changes nothing.
 //! So a replica that was just loaded makes the same changes as the others. [`starts`] chooses the nodes, [`stops`] the
-//! instances that must go, and [`status`] describes them.
+//! instances that must go, and [`status`] describes them. [`health`] notes what their nodes have seen, and [`deploys`] judges
+//! each new version.
 
+mod deploys;
+mod health;
 mod leaving;
 mod starts;
 mod status;
@@ -22,12 +25,14 @@ use crate::ledger::nodes::Resources;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::alert::{AlertEvent, Cause};
-use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
+use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{ErrorKind, Job, JobPosition};
-use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::record::Submit;
 use relais_protocol::role::JobRole;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
-use relais_protocol::service::{Instance, Past, STABLE_MS, Service};
+use relais_protocol::service::{HEALTHY_FOR_MS, Instance, Past, STABLE_MS, Service};
 use relais_protocol::spec::Requires;
 use relais_protocol::state::JobState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +59,8 @@ struct Open {
     /// Whether it waits for a node, and no longer for the end of its pause.
     is_queued: bool,
     is_healthy: bool,
+    /// Whether it has stayed healthy for its `healthy_for`.
+    is_proven: bool,
     is_stopping: bool,
 }
 
@@ -71,6 +78,7 @@ impl Open {
             node: if let JobState::Running { node, .. } = job.state { Some(node) } else { None },
             is_queued: job.state == JobState::Queued,
             is_healthy: job.healthy_at().is_some(),
+            is_proven: job.is_proven(),
             is_stopping: job.cancel.is_some(),
         })
     }
@@ -136,6 +144,10 @@ impl Services {
 
     pub(in crate::ledger) fn review_all(&mut self) {
         self.due.extend(self.open.keys().cloned());
+    }
+
+    pub(in crate::ledger) fn is_review_due(&self) -> bool {
+        !self.due.is_empty()
     }
 
     fn of(&self, service: &str) -> impl Iterator<Item = &Open> + Clone {
@@ -227,31 +239,6 @@ impl Ledger {
         schedule.make_service(Service { version, ..new.clone() });
     }
 
-    pub(in crate::ledger) fn note_healthy(&mut self, id: JobId, fence: Fence) -> Outcome {
-        let Some((running, node)) = self.running_job(id, fence) else { return Outcome::Refused(Refusal::StaleFence) };
-        let Some(instance) = running.spec.role().instance().cloned() else {
-            return Outcome::Refused(Refusal::StaleFence);
-        };
-
-        let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        if job.healthy_at().is_some() {
-            self.jobs.put_back(job);
-            return Outcome::Done;
-        }
-
-        self.alerts.remove_job(&job);
-        job.clear_late_at();
-        job.set_healthy_at(self.now());
-        job.changed = self.stamp();
-        self.services.add(&job);
-        self.jobs.put(job);
-
-        if instance.past.healthy_on != Some(node) {
-            self.events.push(Event::ServiceMoved { service: instance.service, job: id, node });
-        }
-        Outcome::Done
-    }
-
     /// Stops, creates and starts instances.
     pub(in crate::ledger) fn supervise_services(&mut self) {
         let mut is_any_changed = !self.services.due.is_empty();
@@ -286,11 +273,12 @@ impl Ledger {
     }
 
     fn review_service(&mut self, name: &str) {
-        let wanted = self.wanted_instances(name);
         let is_own = |job: &mut Job| job.role().instance().is_some_and(|instance| instance.service == name);
         let ended: Vec<Job> = self.services.ended.extract_if(.., is_own).collect();
         ended.iter().for_each(|job| self.report_failure(name, job));
+        self.check_that_deploy_fits(name);
 
+        let wanted = self.wanted_instances(name);
         for number in &wanted {
             let is_taken = |open: &Open| {
                 open.instance.number == *number && !(open.is_stopping && is_planted("next-instance-starts-early"))
@@ -304,8 +292,9 @@ impl Ledger {
         // Only now can the others see that the successor of an ended instance is not healthy yet.
         self.stop_instances(name, &wanted);
         self.start_instances(name);
+        self.finish_deploy(name, &wanted);
 
-        let is_well = |open: &Open| open.is_healthy && !open.is_stopping;
+        let is_well = |open: &Open| open.is_proven && !open.is_stopping;
         match (self.service(name), self.services.of(name).last()) {
             (Some((row, _)), Some(last)) if self.services.of(name).all(is_well) => {
                 self.resolve_for_schedule(&row.schedule.name.clone(), last.job);
@@ -321,7 +310,11 @@ impl Ledger {
 
         let name = row.schedule.name.clone();
         let cause = Cause { text, ..self.cause_of_failure(job.id) };
-        self.raise_for_schedule(&name, AlertEvent::Failed, cause);
+        if job.role().instance().is_some_and(|instance| self.fails_its_deploy(instance)) {
+            self.fail_deploy(name.as_str(), cause);
+        } else {
+            self.raise_for_schedule(&name, AlertEvent::Failed, cause);
+        }
     }
 
     fn create_instance(&mut self, name: &str, number: u32, last: Option<&Job>) {
@@ -348,6 +341,9 @@ impl Ledger {
         spec.name = name.to_owned();
         spec.make_instance(instance);
         spec.set_late_at(now.plus(late_ms));
+        if self.entry_has(Feature::Deploys) {
+            spec.fields.set(field::HealthyFor(row.schedule.fields.healthy_for().copied().unwrap_or(HEALTHY_FOR_MS)));
+        }
         self.use_files(&spec);
 
         // The number of events tells apart two jobs that an instance gets in the same entry.

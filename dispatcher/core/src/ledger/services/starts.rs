@@ -18,6 +18,8 @@ use std::collections::BTreeSet;
 struct Rank {
     /// The services that run with this one, but could not run on the node.
     followers_left_behind: usize,
+    /// The other instances there, if a deploy replaces this one anyway. So it spreads those that have bunched.
+    crowding: usize,
     distance_from_last_node: Distance,
     instances_of_this_service: usize,
     instances_of_all_services: usize,
@@ -118,11 +120,14 @@ impl Ledger {
     }
 
     fn rank(&self, row: &NodeRow, instance: &Instance, followers: &[&Requires]) -> Rank {
-        let siblings = self.services.of(&instance.service);
+        let siblings = self.services.of(&instance.service).filter(|sibling| sibling.node == Some(row.id)).count();
+        let spreads = self.deploying(instance).is_some() && instance.past.failures == 0 && !instance.past.moves;
+
         Rank {
             followers_left_behind: followers.iter().filter(|requires| !self.suits(row, requires)).count(),
+            crowding: if spreads { siblings } else { 0 },
             distance_from_last_node: Distance::to(row.id, &instance.past),
-            instances_of_this_service: siblings.filter(|sibling| sibling.node == Some(row.id)).count(),
+            instances_of_this_service: siblings,
             instances_of_all_services: self.nodes.instances_on(row.id),
             fullness_permille: self.nodes.used(row.id).fullness(Resources::capacity_of(row)),
             node: row.id,

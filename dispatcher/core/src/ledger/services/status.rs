@@ -2,6 +2,7 @@
 
 use super::Open;
 use crate::ledger::Ledger;
+use relais_protocol::deploy::DeployCause;
 use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
 use relais_protocol::service::STABLE_MS;
@@ -45,7 +46,7 @@ pub enum ServiceStatus {
     Down,
     /// Some instances are not healthy.
     Degraded,
-    /// Some instances still have an earlier definition.
+    /// Some instances still have an earlier definition, or their successors are not proven yet.
     Updating,
     /// All instances are healthy.
     Healthy,
@@ -93,6 +94,7 @@ impl Ledger {
             open.instance.past.failures >= 2 && healthy_at.is_none_or(|at| now.since(at) < STABLE_MS)
         };
         let is_outdated = |open: &Open| open.instance.of.version != service.version;
+        let is_deploying = row.running_deploy().is_some_and(|deploy| deploy.cause != DeployCause::Create);
 
         let status = if row.paused {
             ServiceStatus::Stopped
@@ -102,7 +104,7 @@ impl Ledger {
             ServiceStatus::Down
         } else if healthy < instances().count() {
             ServiceStatus::Degraded
-        } else if instances().any(is_outdated) {
+        } else if is_deploying || instances().any(is_outdated) {
             ServiceStatus::Updating
         } else {
             ServiceStatus::Healthy
@@ -117,6 +119,9 @@ impl Ledger {
             (JobState::Running { .. }, Some(cancel)) => format!("it is stopped because {}", cancel.reason),
             (JobState::Running { node, .. }, None) => match self.node(*node) {
                 Some(row) if row.node_state == NodeState::Suspect => format!("its node {} does not answer", row.name),
+                _ if job.healthy_at().is_some() => {
+                    "its health check fails too often for it to stay healthy for `healthy_for`".to_owned()
+                }
                 _ => "it has started, and is not healthy yet".to_owned(),
             },
             (JobState::Scheduled { at }, _) => format!("it keeps failing, so it starts again at {at}"),

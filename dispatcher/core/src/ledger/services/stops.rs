@@ -2,6 +2,7 @@
 
 use super::Open;
 use crate::ledger::Ledger;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeRow, NodeState};
@@ -63,7 +64,11 @@ impl Ledger {
             return None;
         }
 
-        // A new version that does not work must not replace more than one instance.
+        if self.entry_has(Feature::Deploys) {
+            return if self.waits_for_deploy(open, service, wanted) { None } else { change };
+        }
+
+        // By earlier rules, a new instance counts from its first successful check on.
         let is_missing = |other: &Open| {
             let was_running = other.last_node().is_some();
             let is_new = other.instance.of.version == service.version;

@@ -19,7 +19,7 @@ fn rule(late_ms: Option<u64>) -> field::Alert {
 
 impl Fixture {
     /// Takes the waiting messages, as the dispatcher does.
-    fn told(&mut self) -> Vec<String> {
+    pub(super) fn told(&mut self) -> Vec<String> {
         self.restart();
         let names: Vec<String> = self.ledger.message_names().cloned().collect();
         let take = |name: String| {
@@ -42,7 +42,7 @@ impl Fixture {
         self.told()
     }
 
-    fn set_default_channel(&mut self) {
+    pub(super) fn set_default_channel(&mut self) {
         self.apply(Record::Setting { key: "alert_to".into(), value: "ops".into() });
     }
 }

@@ -23,6 +23,7 @@ mod attempts;
 mod audit_trail;
 mod clocks;
 mod dependencies;
+mod deploys;
 mod documents;
 mod due;
 mod files;

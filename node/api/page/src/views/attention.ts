@@ -41,7 +41,10 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
   );
   for (const { name, status, lacks } of schedules) items.push(ofTrouble(status, "schedule", name, hrefOf("schedules", { name }), lacks));
   for (const { name, status, lacks } of workflows) items.push(ofTrouble(status, "workflow", name, hrefOfWorkflow(name), lacks));
-  for (const { name, status, lacks } of services) items.push(ofTrouble(status, "service", name, hrefOf("services"), lacks));
+  for (const { name, status, lacks, rolled_back } of services) {
+    const isBack = rolled_back !== null && (status === "healthy" || status === "updating");
+    items.push(ofTrouble(isBack ? "rolled back" : status, "service", name, hrefOf("services"), lacks));
+  }
   const rank: Record<Tone, number> = { bad: 0, warn: 1, busy: 2, calm: 3, ok: 4 };
   return items.sort((a, b) => rank[a.tone] - rank[b.tone]);
 }

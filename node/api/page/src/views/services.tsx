@@ -7,12 +7,13 @@ import { confirmed } from "../parts/dialogs";
 import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading, Prose, type Tone } from "../parts/widgets";
 import { hrefOfJob } from "../router";
+import { DeployHistory, LastDeploy } from "./deploys";
 
 /** Not each change of an instance is an event of its service. */
 const POLL_MS = 2_000;
 const TONES: Record<Service["status"] | Instance["state"], Tone> = {
   stopped: "calm", failing: "bad", down: "bad", degraded: "warn", updating: "busy", healthy: "ok",
-  waiting: "warn", starting: "busy", stopping: "calm", unreachable: "bad",
+  waiting: "warn", starting: "busy", stopping: "calm", unreachable: "bad", unknown: "warn",
 };
 const EFFECTS = {
   Restart: "Its instances are replaced, one after the other.",
@@ -22,6 +23,7 @@ const EFFECTS = {
 
 export function isTroubled(row: Service): boolean {
   if (row.lacks !== undefined && row.status !== "stopped") return true;
+  if (row.rolled_back !== null && row.status !== "stopped") return true;
   return TONES[row.status] === "bad" || TONES[row.status] === "warn";
 }
 
@@ -51,8 +53,8 @@ export function Services() {
             {rows.map((row) => (
               <tr key={row.name} id={`service-${row.name}`}>
                 <th scope="row">{row.name}<small>{row.command.join(" ").slice(0, 80)}</small></th>
-                <td class="schedule-status"><Badge word={row.status} tone={TONES[row.status]} /><Lacks of={row} /></td>
-                <td><div>{row.instances.map((one) => <InstanceLine key={one.job} one={one} />)}</div></td>
+                <td class="schedule-status"><Badge word={row.status} tone={TONES[row.status]} /><Lacks of={row} /><LastDeploy of={row} /></td>
+                <td><div>{row.instances.map((one) => <InstanceLine key={one.job} one={one} />)}<DeployHistory of={row} onChange={again} /></div></td>
                 <td class="acts">{row.status === "stopped" ? button(row.name, "Start") : <>{button(row.name, "Restart")}{button(row.name, "Stop")}</>}</td>
               </tr>
             ))}
@@ -69,6 +71,7 @@ function InstanceLine({ one }: { one: Instance }) {
       <Badge word={one.state} tone={TONES[one.state]} /> <a href={hrefOfJob(one.job)}>{one.node === null ? "its job" : `on ${one.node}`}</a> {one.address}
       {one.started_at !== null && <span class="muted"> started <Ago at={one.started_at} /></span>}
       {one.reason !== null && <small><Prose text={one.reason} /></small>}
+      {one.outdated_secrets.length > 0 && <small>Until a restart, it has an older value of {one.outdated_secrets.join(", ")}.</small>}
       {one.error !== null && <small>Last failure: <Prose text={one.error} /></small>}
     </div>
   );

@@ -1,0 +1,162 @@
+//! The history of a service's deploys, and going back to one of them.
+
+use super::view::definition;
+use super::{edit, find, result};
+use crate::commit::{check_feature, commit_and_wait};
+use crate::definitions::uses;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::schema::{self, Id, Time};
+use crate::{Api, queue_access};
+use actix_web::http::StatusCode;
+use relais_protocol::deploy::{Deploy, DeployCause, DeployState, last_good};
+use relais_protocol::feature::Feature;
+use relais_protocol::record::Record;
+use relais_protocol::schedule::ScheduleRow;
+use relais_spec::{Warning, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+/// A change of a service that replaces its instances.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Deploy)]
+pub(crate) struct DeployView {
+    number: u32,
+    #[schema(value_type = schema::DeployState)]
+    state: &'static str,
+    #[schema(value_type = schema::DeployCause)]
+    cause: &'static str,
+    /// Of a rollback: the deploy whose definition it restores.
+    restores: Option<u32>,
+    started_at: Time,
+    /// Why it has failed.
+    error: Option<String>,
+    /// The last output of the instance that has failed.
+    output: Option<String>,
+    /// The job of that instance.
+    job: Option<Id>,
+    /// Only in the history: its `ServiceSpec`, with `(left out)` for hidden values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    definition: Option<Value>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeployPage {
+    /// Newest first.
+    deploys: Vec<DeployView>,
+}
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct RollbackRequest {
+    /// The number of a deploy; by default the last good one with another definition.
+    to: Option<u32>,
+}
+
+impl DeployView {
+    pub(super) fn of(deploy: &Deploy) -> Self {
+        let (state, failure) = match &deploy.state {
+            DeployState::Running => ("running", None),
+            DeployState::Superseded => ("superseded", None),
+            DeployState::Succeeded => ("succeeded", None),
+            DeployState::Failed(failure) => ("failed", Some(failure)),
+        };
+        let (cause, restores) = match deploy.cause {
+            DeployCause::Existing => ("existing", None),
+            DeployCause::Create => ("create", None),
+            DeployCause::Change => ("change", None),
+            DeployCause::Restart => ("restart", None),
+            DeployCause::Rollback(number) => ("rollback", Some(number)),
+            DeployCause::AutomaticRollback(number) => ("automatic_rollback", Some(number)),
+        };
+
+        Self {
+            number: deploy.number,
+            state,
+            cause,
+            restores,
+            started_at: Time(deploy.started_at),
+            error: failure.map(|failure| failure.error.clone()),
+            output: failure.map(|failure| failure.output.clone()),
+            job: failure.and_then(|failure| failure.job).map(Id),
+            definition: None,
+        }
+    }
+}
+
+/// `GET /v1/services/{name}/deploys`. A limited token does not see those from the service's time in another queue.
+pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    let (row, freshness) = find(api, request).await?;
+    let view = |deploy: &Deploy| {
+        let schedule =
+            deploy.revision.restored_in(&row.schedule).filter(|then| request.caller.may_use_job(&then.job))?;
+        Some(DeployView { definition: Some(definition(&schedule)), ..DeployView::of(deploy) })
+    };
+
+    let deploys = row.deploys().iter().rev().filter_map(view).collect();
+    Ok(Response::json(&DeployPage { deploys })?.with_staleness(freshness.stale_ms))
+}
+
+fn target_of(row: &ScheduleRow, number: Option<u32>) -> Option<Deploy> {
+    let mut candidates = row.deploys().to_vec();
+    if let Some(number) = number {
+        return candidates.into_iter().find(|deploy| deploy.number == number);
+    }
+
+    // A rollback in the middle of a restart stops that restart. Otherwise it would be no use to go back to the same.
+    let newest = candidates.pop()?;
+    if newest.state != DeployState::Running || newest.cause != DeployCause::Restart {
+        candidates.retain(|deploy| !deploy.revision.runs_the_same_as(&newest.revision));
+    }
+    last_good(&candidates).cloned()
+}
+
+/// `POST /v1/services/{name}:rollback`.
+pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
+    let RollbackRequest { to } = json::read_optional(&request.body)?;
+    let (row, freshness) = find(api, request).await?;
+    freshness.require_current()?;
+    check_feature(api, Feature::Deploys, "")?;
+
+    let name = &row.schedule.name;
+    let refused =
+        |why: String| Problem::new(ProblemKind::Conflict, format!("{why}; see `relais services history {name}`"));
+
+    // A script that answers a failed deploy with a rollback must not go back twice.
+    if to.is_none()
+        && let Some(DeployCause::AutomaticRollback(number)) = row.deploys().last().map(|newest| newest.cause)
+    {
+        let detail = format!(
+            "the service has gone back to deploy {number} by itself, so nothing was changed; to go further, name a deploy"
+        );
+        crate::audit::nothing_changed();
+        return result(api, name, StatusCode::OK, vec![Warning::new("", detail)]);
+    }
+
+    let target =
+        target_of(&row, to).and_then(|deploy| Some((deploy.number, deploy.revision.restored_in(&row.schedule)?)));
+    let Some((number, restored)) = target else {
+        return Err(refused(match to {
+            Some(number) => format!("the service has no deploy {number}"),
+            None => "the service has no earlier good deploy with another definition".to_owned(),
+        }));
+    };
+
+    queue_access::check_run(&request.caller, &restored.job)?;
+    edit::check_with(&api.backend.ledger(), &[(name.to_string(), restored.definition().service().cloned())].into())?;
+    let lacks = uses::lacks_of(&api.backend.ledger(), &restored);
+    if !lacks.is_empty() {
+        return Err(refused(format!("deploy {number} would now lack {}", lacks.join(", "))));
+    }
+
+    commit_and_wait(api, Record::ServiceRolledBack(name.clone(), number)).await?;
+    let undone = row.schedule.fields.project().map(|project| {
+        Warning::new(
+            "",
+            format!("the next `relais apply` of the project `{project}` undoes this; change its files, too"),
+        )
+    });
+    result(api, name, StatusCode::OK, undone.into_iter().collect())
+}
