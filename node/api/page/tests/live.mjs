@@ -18,6 +18,7 @@ export async function live(given) {
   quiet(seen);
   await servedDies(given, page);
   await dispatcherDies(given, page);
+  await majorityDies(given, page);
   await tokened(given, page);
   assert.deepEqual(seen.foreign, [], "requests that left the origin");
   assert.deepEqual(seen.complaints, [], "what the browser complained of");
@@ -201,6 +202,23 @@ async function dispatcherDies(given, page) {
   await until("the dead node to be back", async () => (await gone.getAttribute("class")) !== "gone");
   await whole(given);
   given.say(`the dispatcher died, and the page showed the next one after ${took} ms`);
+}
+
+/** Without a majority, the page says that its data is old. */
+async function majorityDies(given, page) {
+  const [own, ...others] = given.nodes;
+  const warning = page.locator("#old-data");
+  await page.goto(new URL("/queues", own.url).href);
+  await until("the page to be live", () => isLive(page));
+
+  for (const node of others) await given.act("kill", node.name);
+  await until("the warning", () => warning.isVisible());
+  assert.match(await text(page, "#link"), /old data/);
+  await page.screenshot({ path: `${given.out}/old-data.png` });
+
+  for (const node of others) await given.act("start", node.name);
+  await whole(given);
+  await until("the end of the warning", () => warning.isHidden());
 }
 
 /** Holds back the next request that matches `pattern`, until it is released. */
