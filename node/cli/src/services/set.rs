@@ -71,7 +71,8 @@ pub(super) struct Set {
 
 impl Set {
     pub(super) fn body(&self) -> Result<Value, Failure> {
-        if !self.work.has_command() {
+        self.check_files()?;
+        if !self.work.has_command() && !self.work.has_image() {
             let text = "nothing to run; give a command after `--`, or a script. `relais apply FILE` reads a service from a file";
             return Err(Failure::Usage(text.to_owned()));
         }
@@ -87,6 +88,15 @@ impl Set {
             return Err(Failure::Usage(text.to_owned()));
         }
         Ok(body)
+    }
+
+    /// Without a command, the option would name a job file.
+    fn check_files(&self) -> Result<(), Failure> {
+        if self.work.has_files() && !self.work.has_command() {
+            let text = "--file needs the command after `--`, too. `relais apply FILE` reads a service from a file";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns the fields of the options that were given. A `null` would say that a value should go.
@@ -134,6 +144,7 @@ pub(super) struct Update {
 
 impl Update {
     pub(super) async fn body(&self, client: &Client) -> Result<Value, Failure> {
+        self.settings.check_files()?;
         let mut body = self.settings.given_with(self.settings.work.read_changes()?);
         if !self.unset.is_empty() {
             let before: Value = self.settings.change.name.get(client).await?.json()?;

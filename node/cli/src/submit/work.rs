@@ -56,6 +56,14 @@ impl Work {
         !self.command.is_empty()
     }
 
+    pub(crate) fn has_image(&self) -> bool {
+        self.spec.image.is_some()
+    }
+
+    pub(crate) fn has_files(&self) -> bool {
+        !self.file.is_empty()
+    }
+
     /// Takes out the options for alerts, which a schedule has itself.
     pub(crate) fn take_alert(&mut self) -> AlertOptions {
         std::mem::take(&mut self.spec.alert)

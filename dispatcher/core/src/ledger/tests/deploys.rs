@@ -7,6 +7,7 @@ use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::job::Job;
 use relais_protocol::schedule::{Schedule, ScheduleRow, ScheduleSet};
 use relais_protocol::service::Service;
+use relais_protocol::spec::OnDisconnect;
 
 /// The definition of the service `web`. Its payload is the number `version`.
 fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)) -> Record {
