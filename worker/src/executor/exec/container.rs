@@ -23,6 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
 
+/// The exit code of a container that has not started, as with podman and docker.
+const NOT_STARTED: i32 = 125;
+
 /// The settings of a node for containers.
 #[derive(Clone, Debug, Default)]
 pub struct ContainerSettings {
@@ -121,7 +124,7 @@ impl Containers {
             return broken(task, &why);
         }
         let message = format!("node `{}` can't start a container of the image {image}: {why}", task.node_name);
-        AttemptStatus::failed(ErrorKind::Spawn, message)
+        AttemptStatus { exit_code: Some(NOT_STARTED), ..AttemptStatus::failed(ErrorKind::Spawn, message) }
     }
 }
 
