@@ -26,19 +26,19 @@ pub(super) fn start(node: &Arc<Node>, config: &StartConfig) -> Option<Arc<Contai
 }
 
 async fn follow(node: Arc<Node>, containers: Arc<Containers>, images: Vec<String>) {
+    // The loop learns of a failure, too.
+    containers.check().await.ok();
     loop {
-        if let Err(reason) = containers.check().await {
-            tracing::warn!(reason, "the container engine does not work; until it does, this node refuses images");
-            node.facts.write().fields.remove::<field::Images>();
-            node.report_facts();
+        let reason = containers.until_broken().await;
+        tracing::warn!(reason, "the container engine does not work; until it does, this node refuses images");
+        node.facts.write().fields.remove::<field::Images>();
+        node.report_facts();
 
-            while containers.check().await.is_err() {
-                tokio::time::sleep(Containers::CHECK_INTERVAL).await;
-            }
-            tracing::info!("the container engine works again");
-            node.facts.write().fields.set(field::Images(images.clone()));
-            node.report_facts();
+        while containers.check().await.is_err() {
+            tokio::time::sleep(Containers::CHECK_INTERVAL).await;
         }
-        containers.until_broken().await;
+        tracing::info!("the container engine works again");
+        node.facts.write().fields.set(field::Images(images.clone()));
+        node.report_facts();
     }
 }

@@ -81,10 +81,12 @@ impl Containers {
         Ok(Arc::new(engine))
     }
 
-    /// Waits until an attempt has found that the engine does not work.
-    pub async fn until_broken(&self) {
+    /// Waits until an attempt has found that the engine does not work. Returns the reason.
+    pub async fn until_broken(&self) -> String {
+        let mut states = self.engine.subscribe();
         // The channel can't close, since `self` has its sender.
-        self.engine.subscribe().wait_for(|engine| matches!(engine, Some(Err(_)))).await.ok();
+        let state = states.wait_for(|engine| matches!(engine, Some(Err(_)))).await.ok();
+        state.and_then(|engine| engine.clone()?.err()).unwrap_or_default()
     }
 
     /// Gets the image of an attempt, and returns its container, which has not started.
@@ -95,8 +97,10 @@ impl Containers {
         task: &Task,
     ) -> Result<Container, AttemptStatus> {
         let checked = self.engine.subscribe().wait_for(Option::is_some).await.ok().and_then(|engine| engine.clone());
-        let engine =
-            checked.unwrap_or_else(|| Err("it was not checked".to_owned())).map_err(|why| broken(task, &why))?;
+        let engine = match checked.unwrap_or_else(|| Err("it was not checked".to_owned())) {
+            Ok(engine) => engine,
+            Err(why) => return Err(broken(task, &why).await),
+        };
         let name = format!("relais-{}-{}-{}", self.settings.node, task.job, task.fence);
 
         let found = match image::get(&engine, image, &name, task).await {
@@ -121,14 +125,16 @@ impl Containers {
     /// Returns the end of an attempt whose container has not started. If the engine is broken, the job is not at fault.
     pub(super) async fn not_started(&self, image: &str, why: &str, task: &Task) -> AttemptStatus {
         if let Err(why) = self.check().await {
-            return broken(task, &why);
+            return broken(task, &why).await;
         }
         let message = format!("node `{}` can't start a container of the image {image}: {why}", task.node_name);
         AttemptStatus { exit_code: Some(NOT_STARTED), ..AttemptStatus::failed(ErrorKind::Spawn, message) }
     }
 }
 
-fn broken(task: &Task, why: &str) -> AttemptStatus {
+async fn broken(task: &Task, why: &str) -> AttemptStatus {
+    // Until the dispatcher knows, it would send the job here again at once, and use up all of its attempts.
+    tokio::time::sleep(Containers::CHECK_INTERVAL).await;
     AttemptStatus::node_fault(format!("the container engine of node `{}` does not work: {why}", task.node_name))
 }
 
