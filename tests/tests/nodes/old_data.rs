@@ -3,7 +3,17 @@
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+
+/// A command that does not outlive a failed test.
+struct Background(Child);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
 
 #[test]
 fn commands_say_that_their_data_is_old_and_a_wait_ends_only_with_a_majority() {
@@ -16,16 +26,14 @@ fn commands_say_that_their_data_is_old_and_a_wait_ends_only_with_a_majority() {
     cluster.until("old data", |_| node.figure("relais_data_outdated").filter(|outdated| *outdated == 1));
 
     let address = node.http.to_string();
-    let mut wait = Command::new(relais_tests::cluster::program::program());
-    let mut wait = wait
-        .args(["wait", &id, "--addr", &address, "--retry-for", "10m"])
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("relais runs");
+    let mut command = Command::new(relais_tests::cluster::program::program());
+    command.args(["wait", &id, "--addr", &address, "--retry-for", "10m"]).stderr(Stdio::piped());
+    let mut background = Background(command.spawn().expect("relais runs"));
+    let wait = &mut background.0;
     let mut notes = BufReader::new(wait.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
     assert!(notes.any(|line| line.contains("old data")));
 
-    for command in [&["queues", "-o", "json"][..], &["workers"], &["top", "--once"]] {
+    for command in [&["queues", "-o", "json"][..], &["schedules"], &["top", "--once"]] {
         let output = node.relais(command);
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert_eq!(said.matches("old data").count(), 1, "{command:?}: {said}");
