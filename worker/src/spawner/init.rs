@@ -47,6 +47,8 @@ pub(crate) struct Request {
     /// They override those of the image.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) umask: u32,
+    /// The signal that the command gets in place of SIGTERM.
+    pub(crate) stop_signal: Option<i32>,
 }
 
 /// What has become of the command.
@@ -111,7 +113,8 @@ fn run() -> io::Result<u8> {
         }
     };
 
-    let status = wait_for_end(leader, &mut signals)?;
+    let stop_signal = request.stop_signal.and_then(Signal::from_named_raw).unwrap_or(Signal::TERM);
+    let status = wait_for_end(leader, stop_signal, &mut signals)?;
     let code = status.exit_status();
     Report::Ended { code, signal: status.terminating_signal(), shortages: Shortages::of_this_container() }.write()?;
     Ok(code.map_or(NO_RESULT, |code| code as u8))
@@ -136,15 +139,20 @@ fn end_with_spawner() -> io::Result<()> {
 }
 
 /// Waits for the end of the command, and after a SIGTERM also for that of all other processes.
-fn wait_for_end(leader: i32, signals: &mut Signals) -> io::Result<WaitStatus> {
+fn wait_for_end(leader: i32, stop_signal: Signal, signals: &mut Signals) -> io::Result<WaitStatus> {
     let mut leader_status = None;
     let mut is_stopping = false;
+    // A suspended process handles SIGTERM only after it continues.
+    let terminate_all = || GracePeriod::begin(leader, Children::open().direct()).signal(Signal::CONT);
     loop {
         for signal in signals.wait()? {
             if signal == Signal::TERM && !is_stopping {
                 is_stopping = true;
-                // A suspended process handles SIGTERM only after it continues.
-                GracePeriod::begin(leader, Children::open().direct()).signal(Signal::CONT);
+                if stop_signal == Signal::TERM {
+                    terminate_all();
+                } else {
+                    processes::signal_process(leader, stop_signal);
+                }
             } else if signal != Signal::TERM && leader_status.is_none() {
                 processes::signal_process(leader, signal);
             }
@@ -153,6 +161,10 @@ fn wait_for_end(leader: i32, signals: &mut Signals) -> io::Result<WaitStatus> {
         while let Some((pid, status)) = processes::reap(None) {
             if pid == leader {
                 leader_status.get_or_insert(status);
+                // A program with a signal of its own stops its workers itself. These are the ones that it has left.
+                if is_stopping && stop_signal != Signal::TERM {
+                    terminate_all();
+                }
             }
         }
         if let Some(status) = leader_status

@@ -1,6 +1,6 @@
 //! When the processes in a container end.
 
-use super::{Podman, in_container};
+use super::{IMAGE, Podman, in_container};
 use crate::workflows::{get, relais};
 use relais_tests::cluster::Cluster;
 use serde_json::json;
@@ -42,4 +42,18 @@ fn the_program_behind_a_script_has_the_grace_in_a_container() {
     relais(&cluster, 0, &["cancel", &id]);
     cluster.await_state(&id, "cancelled");
     assert_eq!(podman.shell("cat shared/saved"), "all\n");
+}
+
+#[test]
+#[ignore = "needs root and podman"]
+fn the_program_of_an_image_gets_its_stop_signal() {
+    let podman = Podman::new();
+    podman.shell(&format!(r#"tar -C image -c . | podman import -c 'CMD ["sh"]' -c 'STOPSIGNAL SIGUSR2' - {IMAGE}"#));
+    let cluster = podman.cluster(1);
+    let script = r#"trap 'echo own > saved; exit' USR2; echo up > "$RELAIS_PROGRESS_FILE"; sleep 600 & wait"#;
+    let id = begin(&podman, &cluster, script);
+
+    relais(&cluster, 0, &["cancel", &id]);
+    cluster.await_state(&id, "cancelled");
+    assert_eq!(podman.shell("cat shared/saved"), "own\n");
 }

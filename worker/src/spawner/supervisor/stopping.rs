@@ -12,6 +12,11 @@ impl Supervisor {
         }
         let Some(running) = self.running.get_mut(&token) else { return };
 
+        // An engine would pass it on, and complain in the job's output if the container has already ended.
+        if signal == Signal::CONT && running.lifeline.is_some() {
+            return;
+        }
+
         // The first process of a container does the same inside of it.
         if signal == Signal::TERM && !running.signalled && running.lifeline.is_none() {
             let mut others: Vec<i32> = self.orphans.of(token).collect();

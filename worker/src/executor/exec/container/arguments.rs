@@ -52,7 +52,7 @@ impl Container {
         {
             all.extend(mounts::working_folder(cwd, &self.image.folder)?);
         }
-        Ok(all)
+        Ok(mounts::protect(all, &self.engine.settings.mounts))
     }
 
     /// Returns whether a path in the container lies in a volume from the node's options.
@@ -123,6 +123,7 @@ impl Container {
             argv: if start.argv.is_empty() { self.image.command.clone() } else { start.argv.clone() },
             env: preload.chain(folder).chain(start.env.iter().cloned()).collect(),
             umask: start.umask.unwrap_or(0o077),
+            stop_signal: self.image.stop_signal_for(&start.argv),
         };
 
         let mut texts = [serde_json::to_string(&request)?, String::new()];

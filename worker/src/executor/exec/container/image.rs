@@ -4,9 +4,10 @@
 
 use super::engine::Engine;
 use crate::executor::{Task, write_message};
+use nix::sys::signal::Signal;
 use relais_protocol::time::duration_text;
 use serde::Deserialize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The options of `run` that `create` refuses.
@@ -20,6 +21,23 @@ pub(super) struct Image {
     pub(super) folder: PathBuf,
     /// Its value of `LD_PRELOAD`.
     pub(super) preload: Option<String>,
+    stop_signal: Option<i32>,
+}
+
+impl Image {
+    /// Returns the image's `STOPSIGNAL` if a job with this command runs the image's program. Others expect SIGTERM.
+    pub(super) fn stop_signal_for(&self, command: &[String]) -> Option<i32> {
+        let is_of_image = command.first().is_none_or(|program| {
+            self.command.iter().any(|word| Path::new(word).file_name() == Path::new(program).file_name())
+        });
+        if is_of_image { self.stop_signal } else { None }
+    }
+}
+
+/// Reads `SIGQUIT`, `quit` or `3`.
+fn signal_number(text: &str) -> Option<i32> {
+    let name = format!("SIG{}", text.to_ascii_uppercase().trim_start_matches("SIG"));
+    name.parse::<Signal>().map(|signal| signal as i32).ok().or(text.parse().ok())
 }
 
 /// The settings of an image, by the OCI image specification.
@@ -29,6 +47,7 @@ struct Config {
     entrypoint: Option<Vec<String>>,
     cmd: Option<Vec<String>>,
     working_dir: Option<String>,
+    stop_signal: Option<String>,
     env: Option<Vec<String>>,
 }
 
@@ -56,6 +75,7 @@ async fn inspect(engine: &Engine, name: &str) -> Result<Image, String> {
         command: words.skip_while(String::is_empty).collect(),
         folder: PathBuf::from("/").join(config.working_dir.unwrap_or_default()),
         preload: preload.map(str::to_owned),
+        stop_signal: config.stop_signal.as_deref().and_then(signal_number),
     })
 }
 

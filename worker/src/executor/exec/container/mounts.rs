@@ -23,18 +23,53 @@ pub(in crate::executor::exec) enum MountError {
     NoWorkingFolder(PathBuf),
 }
 
-/// Returns the mount with the real path of its source, if the node allows that path. The closest entry decides.
+/// Returns the mount with the real path of its source, if the node allows that path.
 pub(super) fn allowed(wanted: &Mount, list: &[Mount]) -> Result<Mount, MountError> {
     let source = wanted.source.canonicalize().map_err(|error| MountError::Missing(wanted.source.clone(), error))?;
-    let entries = list.iter().filter_map(|entry| Some((entry.source.canonicalize().ok()?, entry.is_read_only)));
-    let closest = entries.filter(|(folder, _)| source.starts_with(folder)).max();
 
-    match closest {
+    match is_listed_read_only(&source, list) {
         None => Err(MountError::NotAllowed(source)),
-        Some((_, is_read_only)) if is_read_only && !wanted.is_read_only => Err(MountError::ReadOnly(source)),
+        Some(true) if !wanted.is_read_only => Err(MountError::ReadOnly(source)),
         Some(_) if has_colon(&source) => Err(MountError::UnfitName(source)),
         Some(_) => Ok(Mount { source, ..wanted.clone() }),
     }
+}
+
+/// Returns the entries of the node's list that exist, each with its real path and whether it is read-only.
+fn real_entries(list: &[Mount]) -> impl Iterator<Item = (PathBuf, bool)> {
+    list.iter().filter_map(|entry| Some((entry.source.canonicalize().ok()?, entry.is_read_only)))
+}
+
+/// Returns whether the closest entry above a real path is read-only, or `None` if there is no such entry.
+fn is_listed_read_only(path: &Path, list: &[Mount]) -> Option<bool> {
+    let closest = real_entries(list).filter(|(folder, _)| path.starts_with(folder)).max();
+    closest.map(|(_, is_read_only)| is_read_only)
+}
+
+/// Keeps the read-only folders of the list so, also if a job reaches them by `cwd` or by a folder above them.
+pub(super) fn protect(mut mounts: Vec<Mount>, list: &[Mount]) -> Vec<Mount> {
+    let mut inner = Vec::new();
+    for mount in mounts.iter_mut().filter(|mount| !mount.is_read_only) {
+        let real = mount.source.canonicalize().unwrap_or_else(|_| mount.source.clone());
+        mount.is_read_only = is_listed_read_only(&real, list) == Some(true);
+
+        for (source, is_read_only) in real_entries(list) {
+            let Ok(below) = source.strip_prefix(&real) else { continue };
+            let target = mount.target.join(below);
+            // A needless mount would keep the job from renaming files into that folder.
+            let is_in_read_only = source.parent().and_then(|parent| is_listed_read_only(parent, list)) == Some(true);
+            if is_read_only || is_in_read_only {
+                inner.push(Mount { source, target, is_read_only });
+            }
+        }
+    }
+
+    for mount in inner {
+        if !mounts.iter().any(|other| other.target == mount.target) {
+            mounts.push(mount);
+        }
+    }
+    mounts
 }
 
 /// Returns the mount for `cwd`. There is none if `cwd` names the image's own folder, and the node has no such folder.
@@ -77,5 +112,12 @@ mod tests {
         assert!(matches!(check("database:ro"), Err(MountError::NotAllowed(_))));
         assert!(matches!(check("data/link:ro"), Err(MountError::NotAllowed(_))));
         assert!(matches!(check("data/none:ro"), Err(MountError::Missing(..))));
+
+        let modes = |text: &str| -> Vec<(PathBuf, bool)> {
+            let all = protect(vec![mount(text)], &[mount("data"), mount("data/in:ro")]);
+            all.into_iter().map(|mount| (mount.target, mount.is_read_only)).collect()
+        };
+        assert_eq!(modes("data:/x"), [(PathBuf::from("/x"), false), (PathBuf::from("/x/in"), true)]);
+        assert_eq!(modes("data/in:/x"), [(PathBuf::from("/x"), true)]);
     }
 }
