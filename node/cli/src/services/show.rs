@@ -16,11 +16,11 @@ pub(crate) fn trouble(service: &Service) -> Option<String> {
     }
     let of_failure = service.instances.iter().filter(|one| one.failures >= 2).find_map(|one| one.error.as_ref());
     let why = of_failure.or_else(|| service.instances.iter().find_map(|one| one.reason.as_ref()));
-    if ["failing", "down", "degraded", "unknown"].contains(&service.status.as_str()) {
+    if ["failing", "down", "degraded"].contains(&service.status.as_str()) {
         let why = why.map(|why| format!(": {why}")).unwrap_or_default();
         return Some(one_line(&format!("it is {}{why}", service.status)));
     }
-    if service.status == "stopped" {
+    if ["stopped", "unknown"].contains(&service.status.as_str()) {
         return None;
     }
     rolled_back(service).or_else(|| outdated_secrets(service))

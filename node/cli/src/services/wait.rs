@@ -7,6 +7,11 @@ use crate::failure::{Failure, is_unsafe, one_line};
 use crate::output::Printer;
 use relais_client::types::{Deploy, Instance, Service};
 use relais_client::{Client, Request, Response};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The wait fails if an instance finds no node for this time.
+const NO_NODE_LIMIT: Duration = Duration::from_secs(600);
 
 /// Waits for one service.
 pub(crate) struct Waiter {
@@ -37,6 +42,7 @@ impl Waiter {
         let mut followed: Vec<Deploy> = Vec::new();
         let mut was_started = false;
         let mut told = String::new();
+        let mut placed_at = Instant::now();
 
         loop {
             let response = get(format!("/v1/services/{name}")).await?;
@@ -54,8 +60,21 @@ impl Waiter {
             }
 
             let Some(progress) = progress(&service) else { return Ok(response) };
+            let progress = one_line(&format!("{name}: {progress}"));
+            let is_placed = service.instances.iter().all(|one| one.state != "waiting");
+            if is_placed {
+                placed_at = Instant::now();
+            } else if placed_at.elapsed() > NO_NODE_LIMIT {
+                return Err(Failure::Local(format!("gave up waiting for {progress}")));
+            }
+
             if progress != told {
-                printer.note(&one_line(&format!("{name}: {progress}")));
+                // The log of a pipeline must show why nothing happens, too.
+                if is_placed {
+                    printer.note(&progress);
+                } else {
+                    tell!("relais: {progress}");
+                }
                 told = progress;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -75,7 +75,13 @@ fn a_program_that_had_the_port_before_does_not_pass_a_command_either() {
 #[test]
 fn an_instance_can_go_on_while_cut_off_and_ends_when_its_node_is_back() {
     let cluster = Cluster::start(3, Options { proxy: true, shipped_timers: true, ..Options::default() });
-    set(&cluster, "web", r#"echo $$ >> "$0/pids"; exec sleep 600"#, &json!({"on_disconnect": "continue"}));
+    let health = json!({"command": ["true"], "every": "200ms", "timeout": "1m", "failures": 2});
+    set(
+        &cluster,
+        "web",
+        r#"echo $$ >> "$0/pids"; exec sleep 600"#,
+        &json!({"on_disconnect": "continue", "health": health}),
+    );
     let home = node_of(&cluster, &healthy(&cluster, "web"));
     let process = format!("/proc/{}", cluster.until("its start", |cluster| lines(cluster, "pids").pop()));
     let first = healthy(&cluster, "web");

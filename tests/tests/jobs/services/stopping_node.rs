@@ -16,7 +16,8 @@ fn begin_to_stop(cluster: &Cluster) -> serde_json::Value {
     let instance = healthy(cluster, "web");
     let node = &cluster.nodes[node_of(cluster, &instance)];
     let gate = cluster.gate("long");
-    node.submit(&json!({"kind": "exec", "payload": gate.payload("true"), "requires": {"labels": {"node": node.name}}}));
+    let _job = node
+        .submit(&json!({"kind": "exec", "payload": gate.payload("true"), "requires": {"labels": {"node": node.name}}}));
     cluster.until("both processes", |_| (gate.is_reached() && cluster.folder().join("up").exists()).then_some(()));
 
     node.signal(Signal::SIGUSR1);

@@ -22,6 +22,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// An instance without a health check is healthy once it has run for this time.
 const UNCHECKED_AFTER: Duration = Duration::from_secs(1);
+/// It has this time to open its port, if another program has that port, perhaps at another address.
+const UNCHECKED_PORT_LIMIT: Duration = Duration::from_secs(90);
 /// Until an instance is healthy, the pause between two checks is a quarter of its age, but at least this.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 
@@ -63,13 +65,14 @@ pub(super) struct Surroundings {
     env: Vec<(String, String)>,
     cwd: PathBuf,
     user: Option<RunAs>,
+    leased: bool,
 }
 
 impl Surroundings {
     pub(super) fn of(start: &ProcessSpec, prefix: Vec<String>) -> Self {
         // With the fencing token, the spawner would take the end of a check for the end of the attempt.
         let env = start.env.iter().filter(|(name, _)| name != "RELAIS_FENCE").cloned().collect();
-        Self { prefix, env, cwd: start.cwd.clone(), user: start.user.clone() }
+        Self { prefix, env, cwd: start.cwd.clone(), user: start.user.clone(), leased: start.leased }
     }
 
     async fn run(&self, spawner: &Spawner, command: &[String]) -> Result<(), String> {
@@ -85,7 +88,7 @@ impl Surroundings {
             stdin: None,
             stdout: nowhere()?.into(),
             stderr: nowhere()?.into(),
-            leased: true,
+            leased: self.leased,
             group: None,
             user: self.user.clone(),
             umask: None,
@@ -112,12 +115,12 @@ impl Sensors {
     pub(super) async fn prepare(task: &Task, env: &mut Vec<(String, String)>) -> std::io::Result<Self> {
         let mut sensors = Self::default();
         let Some(instance) = JobRole::of_order(&task.fields).instance() else { return Ok(sensors) };
-        let Some(check) = &instance.of.health else { return Ok(sensors) };
+        let probe = instance.of.health.as_ref().map(|check| &check.probe);
 
-        if check.probe == Probe::Notify {
+        if probe == Some(&Probe::Notify) {
             sensors.notify = Some(NotifySocket::open(task.job, env)?);
         } else if let Some(port) = instance.of.port {
-            let is_probed = matches!(check.probe, Probe::Http(probed, _) | Probe::Tcp(probed) if probed == port);
+            let is_probed = matches!(probe, Some(Probe::Http(probed, _) | Probe::Tcp(probed)) if *probed == port);
             sensors.port = Some(PortWatch::begin(port, task.job, is_probed).await?);
         }
         Ok(sensors)
@@ -139,15 +142,7 @@ pub(super) struct HealthWatch<'a> {
 impl<'a> HealthWatch<'a> {
     /// Lists the instance from its first successful check on. Returns the reason once it is unhealthy.
     pub(super) async fn until_unhealthy(self) -> String {
-        let Some(check) = &self.instance.of.health else {
-            sleep(UNCHECKED_AFTER).await;
-            let listed = self.list();
-            if let Some(healthy_for) = self.healthy_for {
-                sleep(healthy_for).await;
-                listed.set_proven();
-            }
-            return std::future::pending().await;
-        };
+        let Some(check) = &self.instance.of.health else { return self.without_check().await };
 
         let client =
             reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
@@ -162,6 +157,26 @@ impl<'a> HealthWatch<'a> {
         }
     }
 
+    async fn without_check(&self) -> String {
+        let began = Instant::now();
+        sleep(UNCHECKED_AFTER).await;
+        while let Some(port) = &self.sensors.port
+            && let Err(why) = port.check_owner().await
+        {
+            if began.elapsed() >= UNCHECKED_PORT_LIMIT {
+                return why;
+            }
+            sleep(UNCHECKED_AFTER).await;
+        }
+
+        let listed = self.list();
+        if let Some(healthy_for) = self.healthy_for {
+            sleep(healthy_for).await;
+            listed.set_proven();
+        }
+        std::future::pending().await
+    }
+
     async fn first_success(&self, check: &HealthCheck, client: &reqwest::Client) -> Result<(), String> {
         let began = Instant::now();
         let every = Duration::from_millis(check.every_ms);
@@ -169,7 +184,7 @@ impl<'a> HealthWatch<'a> {
 
         loop {
             let checked = match (self.check(check, client).await, &self.sensors.port) {
-                (Err(why), _) => Err(format!("{why}; if it needs longer, increase `health.start_period`")),
+                (Err(why), _) => Err(format!("{why}; if it needs longer to start, increase `health.start_period`")),
                 (Ok(()), Some(port)) => port.check_owner().await,
                 (Ok(()), None) => Ok(()),
             };
@@ -239,6 +254,8 @@ impl<'a> HealthWatch<'a> {
             }
         };
         let limited = tokio::time::timeout(Duration::from_millis(check.timeout_ms), probe).await;
-        limited.unwrap_or_else(|_| Err(format!("its check takes longer than {}", duration_text(check.timeout_ms))))
+        limited.unwrap_or_else(|_| {
+            Err(format!("its check takes longer than its `health.timeout` of {}", duration_text(check.timeout_ms)))
+        })
     }
 }

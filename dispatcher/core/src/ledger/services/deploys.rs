@@ -197,7 +197,11 @@ impl Ledger {
         let Some((row, _)) = self.service(name) else { return };
         let is_open = row.deploys().last().is_some_and(|newest| newest.state != DeployState::Succeeded);
 
-        if is_open && self.is_rolled_out(name, wanted) {
+        // An update must end even on a cluster that is too small, or a crash weeks later would roll it back.
+        let is_first = row.deploys().len() == 1;
+        let is_incomplete = is_first && self.services.of(name).any(|open| !open.is_proven);
+
+        if is_open && !is_incomplete && self.is_rolled_out(name, wanted) {
             self.update_schedule(with_state(row, DeployState::Succeeded));
         }
     }

@@ -233,7 +233,9 @@ impl Ledger {
         let Some(new) = schedule.definition().service() else { return };
         let stays = self
             .service(schedule.name.as_str())
-            .filter(|(row, old)| row.schedule.job == schedule.job && old.port == new.port && old.health == new.health);
+            .filter(|(row, old)| row.schedule.job == schedule.job && old.port == new.port && old.health == new.health)
+            // A change of `with` can leave the instances without a node, so it needs a deploy that can be rolled back.
+            .filter(|(_, old)| old.with == new.with || new.with.is_none() || !self.entry_has(Feature::Deploys));
 
         let version = stays.map_or(self.stamp(), |(_, old)| old.version);
         schedule.make_service(Service { version, ..new.clone() });
