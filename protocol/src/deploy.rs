@@ -3,12 +3,8 @@
 //! The row of a service has its last deploys, each with its definition. So a backup or a merge never parts the two, and a
 //! rollback needs nothing that retention could have deleted.
 
-use crate::codec;
-use crate::fields::field;
 use crate::ids::JobId;
-use crate::schedule::{Schedule, ScheduleRow};
 use crate::service::Service;
-use crate::spec::JobSpec;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
@@ -73,49 +69,9 @@ pub enum DeployCause {
 pub struct Revision {
     /// Its own fields. The version tells which instances belong to it.
     pub service: Service,
-    healthy_for_ms: Option<u64>,
-    /// The encoded [`JobSpec`]. It is seldom read, and a field can't contain a struct that has fields.
-    job: Vec<u8>,
-}
-
-impl Revision {
-    /// Returns the revision of a schedule that is a service.
-    #[must_use]
-    pub fn of(schedule: &Schedule) -> Option<Self> {
-        Some(Self {
-            service: schedule.definition().service()?.clone(),
-            healthy_for_ms: schedule.fields.healthy_for().copied(),
-            job: codec::encode(codec::FORMAT, &schedule.job),
-        })
-    }
-
-    /// Returns the job of its instances.
-    #[must_use]
-    pub fn job(&self) -> Option<JobSpec> {
-        codec::decode(codec::FORMAT, &self.job, self.job.len()).ok()
-    }
-
-    /// Returns about how many bytes it takes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.job.len()
-    }
-
-    /// Returns `current` as it would be after a rollback to this revision.
-    #[must_use]
-    pub fn restored_in(&self, current: &Schedule) -> Option<Schedule> {
-        let mut schedule = Schedule { job: self.job()?, ..current.clone() };
-        schedule.make_service(self.service.clone());
-        schedule.fields.remove::<field::HealthyFor>();
-        schedule.fields.extend(self.healthy_for_ms.map(field::HealthyFor));
-        Some(schedule)
-    }
-
-    /// Returns whether the instances of the two would be alike, as before and after a restart.
-    #[must_use]
-    pub fn runs_the_same_as(&self, other: &Self) -> bool {
-        self.job == other.job && self.service.port == other.service.port && self.service.health == other.service.health
-    }
+    pub(crate) healthy_for_ms: Option<u64>,
+    /// The encoded [`JobSpec`](crate::spec::JobSpec). It is seldom read, and a field can't contain a struct that has fields.
+    pub(crate) job: Vec<u8>,
 }
 
 /// Returns the deploy to go back to if the newest one fails: the last that has succeeded. If none has, it is the last that
@@ -124,26 +80,4 @@ impl Revision {
 pub fn last_good(deploys: &[Deploy]) -> Option<&Deploy> {
     let last_in = |state: DeployState| deploys.iter().rfind(|deploy| deploy.state == state);
     last_in(DeployState::Succeeded).or_else(|| last_in(DeployState::Superseded))
-}
-
-impl ScheduleRow {
-    /// Returns the last deploys of a service, oldest first. The newest has the current definition.
-    #[must_use]
-    pub fn deploys(&self) -> &[Deploy] {
-        self.fields.deploys().map_or(&[], Vec::as_slice)
-    }
-
-    /// Returns the deploy that has not ended.
-    #[must_use]
-    pub fn running_deploy(&self) -> Option<&Deploy> {
-        self.deploys().last().filter(|deploy| deploy.state == DeployState::Running)
-    }
-
-    /// Returns the jobs whose files must stay while this row does: its own, and those of its deploys.
-    #[must_use]
-    pub fn jobs_with_files(&self) -> Vec<JobSpec> {
-        let own = Some(&self.schedule.job).filter(|job| job.needs_files()).cloned();
-        let of_deploys = self.deploys().iter().filter_map(|deploy| deploy.revision.job());
-        own.into_iter().chain(of_deploys.filter(JobSpec::needs_files)).collect()
-    }
 }

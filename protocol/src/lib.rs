@@ -35,6 +35,7 @@ pub mod queue;
 mod queue_name;
 pub mod record;
 pub mod redaction;
+mod revision;
 pub mod role;
 pub mod run;
 pub mod schedule;

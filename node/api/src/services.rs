@@ -2,6 +2,7 @@
 //!
 //! A service is stored as a schedule, so the two share their names.
 
+mod deploy_view;
 pub(crate) mod deploys;
 pub(crate) mod edit;
 pub(crate) mod view;

@@ -1,5 +1,6 @@
 //! The history of a service's deploys, and going back to one of them.
 
+use super::deploy_view::DeployView;
 use super::view::definition;
 use super::{edit, find, result};
 use crate::commit::{check_feature, commit_and_wait};
@@ -7,7 +8,6 @@ use crate::definitions::uses;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::schema::{self, Id, Time};
 use crate::{Api, queue_access};
 use actix_web::http::StatusCode;
 use relais_protocol::deploy::{Deploy, DeployCause, DeployState, last_good};
@@ -16,31 +16,7 @@ use relais_protocol::record::Record;
 use relais_protocol::schedule::ScheduleRow;
 use relais_spec::{Warning, json};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use utoipa::ToSchema;
-
-/// A change of a service that replaces its instances.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Deploy)]
-pub(crate) struct DeployView {
-    number: u32,
-    #[schema(value_type = schema::DeployState)]
-    state: &'static str,
-    #[schema(value_type = schema::DeployCause)]
-    cause: &'static str,
-    /// Of a rollback: the deploy whose definition it restores.
-    restores: Option<u32>,
-    started_at: Time,
-    /// Why it has failed.
-    error: Option<String>,
-    /// The last output of the instance that has failed.
-    output: Option<String>,
-    /// The job of that instance.
-    job: Option<Id>,
-    /// Only in the history: its `ServiceSpec`, with `(left out)` for hidden values.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    definition: Option<Value>,
-}
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct DeployPage {
@@ -55,44 +31,13 @@ pub(crate) struct RollbackRequest {
     to: Option<u32>,
 }
 
-impl DeployView {
-    pub(super) fn of(deploy: &Deploy) -> Self {
-        let (state, failure) = match &deploy.state {
-            DeployState::Running => ("running", None),
-            DeployState::Superseded => ("superseded", None),
-            DeployState::Succeeded => ("succeeded", None),
-            DeployState::Failed(failure) => ("failed", Some(failure)),
-        };
-        let (cause, restores) = match deploy.cause {
-            DeployCause::Existing => ("existing", None),
-            DeployCause::Create => ("create", None),
-            DeployCause::Change => ("change", None),
-            DeployCause::Restart => ("restart", None),
-            DeployCause::Rollback(number) => ("rollback", Some(number)),
-            DeployCause::AutomaticRollback(number) => ("automatic_rollback", Some(number)),
-        };
-
-        Self {
-            number: deploy.number,
-            state,
-            cause,
-            restores,
-            started_at: Time(deploy.started_at),
-            error: failure.map(|failure| failure.error.clone()),
-            output: failure.map(|failure| failure.output.clone()),
-            job: failure.and_then(|failure| failure.job).map(Id),
-            definition: None,
-        }
-    }
-}
-
 /// `GET /v1/services/{name}/deploys`. A limited token does not see those from the service's time in another queue.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let (row, freshness) = find(api, request).await?;
     let view = |deploy: &Deploy| {
         let schedule =
             deploy.revision.restored_in(&row.schedule).filter(|then| request.caller.may_use_job(&then.job))?;
-        Some(DeployView { definition: Some(definition(&schedule)), ..DeployView::of(deploy) })
+        Some(DeployView::of(deploy).with_definition(definition(&schedule)))
     };
 
     let deploys = row.deploys().iter().rev().filter_map(view).collect();

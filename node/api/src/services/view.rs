@@ -1,6 +1,6 @@
 //! Services in responses.
 
-use super::deploys::DeployView;
+use super::deploy_view::DeployView;
 use crate::definitions::uses;
 use crate::jobs::view::JobTemplateView;
 use crate::read::Freshness;
