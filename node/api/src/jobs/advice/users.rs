@@ -13,8 +13,7 @@ struct Payload {
 
 /// Returns the user that a command is to run as.
 pub(super) fn named_by(spec: &JobSpec) -> Option<String> {
-    // The search spares nearly all submits a second parse of their payload.
-    if !relais_worker::executor::kind::is_process(&spec.kind) || !spec.payload.contains(r#""user""#) {
+    if !relais_worker::executor::kind::is_process(&spec.kind) {
         return None;
     }
     serde_json::from_str::<Payload>(&spec.payload).ok()?.user
