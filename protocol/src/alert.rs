@@ -1,8 +1,7 @@
-//! Incidents, and the messages about them that wait for their channels. Both are [documents](crate::document) with JSON.
+//! What an alert says, and the forms in which the rules of 0.6.0 store it. Newer rules keep an
+//! [`AlertState`](crate::alert_state::AlertState) for each piece of work. All are [documents](crate::document) with JSON.
 
-use crate::document::{DocumentChange, DocumentKind};
 use crate::ids::JobId;
-use crate::record::Record;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -66,6 +65,15 @@ impl Subject {
         }
     }
 
+    /// Returns the name of the group whose alerts share their messages. All jobs of a queue are one group.
+    #[must_use]
+    pub fn group(&self) -> String {
+        match self {
+            Self::Job { queue, .. } => Self::Queue(queue.clone()).key(),
+            other => other.key(),
+        }
+    }
+
     /// Returns the name of the document with its incident.
     #[must_use]
     pub fn key(&self) -> String {
@@ -88,6 +96,10 @@ pub enum AlertEvent {
     Recovered,
     /// Somebody tries the channel.
     Test,
+    /// An approval waits for its answer.
+    Waiting,
+    /// The alert has ended without a recovery: it was dismissed or answered, or its subject was deleted.
+    Closed,
 }
 
 impl AlertEvent {
@@ -99,6 +111,8 @@ impl AlertEvent {
             Self::Late => "late",
             Self::Recovered => "recovered",
             Self::Test => "test",
+            Self::Waiting => "waiting",
+            Self::Closed => "closed",
         }
     }
 }
@@ -177,9 +191,9 @@ impl Incident {
     }
 }
 
-/// A message that its channel has not taken yet.
+/// A message about an incident. Its text is also that of an [`AlertMessage`](crate::alert_message::AlertMessage).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlertMessage {
+pub struct IncidentMessage {
     /// What it says.
     pub alert: Alert,
     /// Whether an earlier message has said the same.
@@ -190,21 +204,6 @@ pub struct AlertMessage {
     pub channel: String,
     /// Why the last try has failed.
     pub error: Option<String>,
-}
-
-impl AlertMessage {
-    /// Returns the record that stores it under a name.
-    #[must_use]
-    pub fn put(&self, name: &str) -> Record {
-        Record::DocumentChanged(Box::new(DocumentChange::put(DocumentKind::Message.named(name), to_text(self), None)))
-    }
-
-    /// Returns the record that removes the message with this name.
-    #[must_use]
-    pub fn remove(name: &str) -> Record {
-        let put = DocumentChange::put(DocumentKind::Message.named(name), String::new(), None);
-        Record::DocumentChanged(Box::new(DocumentChange { content: None, ..put }))
-    }
 }
 
 /// Returns the text of a document.

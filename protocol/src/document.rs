@@ -40,10 +40,16 @@ pub enum DocumentKind {
     CopyMark,
     /// A place where alerts go.
     Channel,
-    /// The [trouble](crate::alert::Incident) of one subject.
+    /// The [trouble](crate::alert::Incident) of one subject, by the rules of 0.6.0.
     Incident,
-    /// An [alert](crate::alert::AlertMessage) that waits for its channel.
+    /// An [alert](crate::alert_message::AlertMessage) that waits for its channel.
     Message,
+    /// The [alert](crate::alert_state::AlertState) of one piece of work.
+    Alert,
+    /// The [pace](crate::alert_state::Pace) of the messages of one group of alerts.
+    AlertPace,
+    /// A [silence](crate::silence::Silence).
+    Silence,
 }
 
 impl DocumentKind {
@@ -58,6 +64,9 @@ impl DocumentKind {
             Self::Channel => "channel",
             Self::Incident => "incident",
             Self::Message => "message",
+            Self::Alert => "alert",
+            Self::AlertPace => "pace",
+            Self::Silence => "silence",
         }
     }
 
@@ -68,6 +77,7 @@ impl DocumentKind {
             Self::Secret | Self::Connection => Feature::Documents,
             Self::State | Self::CopyMark => Feature::OwnDocuments,
             Self::Channel | Self::Incident | Self::Message => Feature::Alerts,
+            Self::Alert | Self::AlertPace | Self::Silence => Feature::AlertsByWork,
         }
     }
 

@@ -81,6 +81,8 @@ pub enum Feature {
     OrderedRuns,
     /// A service has deploys, which are rolled back if they fail. It can report that it is ready, and go on while cut off.
     Deploys,
+    /// An alert is about one piece of work, and its messages are grouped. There are dismissals, silences and PagerDuty.
+    AlertsByWork,
 }
 
 impl Feature {
@@ -121,7 +123,8 @@ impl Feature {
             | Self::JobRoles
             | Self::StepBases
             | Self::OrderedRuns
-            | Self::Deploys => 7,
+            | Self::Deploys
+            | Self::AlertsByWork => 7,
         }
     }
 

@@ -4,7 +4,9 @@
 //! reads no clock: its `Cargo.toml` has no runtime, socket or store.
 
 pub mod alert;
+pub mod alert_message;
 pub mod alert_rule;
+pub mod alert_state;
 pub mod audit;
 pub mod authority;
 pub mod backup;
@@ -43,6 +45,7 @@ pub mod secret;
 pub mod service;
 pub mod settings;
 pub mod short_id;
+pub mod silence;
 pub mod size;
 pub mod spec;
 pub mod state;

@@ -274,6 +274,19 @@ pub enum Record {
     InstanceProven(JobId, Fence),
     /// Gives a service the definition of its deploy with this number again.
     ServiceRolledBack(ScheduleName, u32),
+    /// Closes the open alerts with these ids.
+    AlertsDismissed {
+        /// The alerts.
+        ids: Vec<String>,
+        /// The name of the token.
+        by: String,
+        /// Why.
+        note: String,
+    },
+    /// Sets the silence of a target. One that has ended lifts an earlier one.
+    Silenced(Box<crate::silence::Silence>),
+    /// Reports trouble that only a node can see, such as a queue without a worker. `None` says that it has ended.
+    AlertCondition(Box<crate::alert::Subject>, crate::alert_state::WorkKind, Option<String>),
 }
 
 /// The value of a secret under two keys.
@@ -350,6 +363,7 @@ impl Record {
             | Self::LeaseEnd(_)
             | Self::SubmitGroup(_)
             | Self::CancelGroup { .. } => None,
+            Self::AlertsDismissed { .. } | Self::Silenced(_) | Self::AlertCondition(..) => Some(Feature::AlertsByWork),
             Self::InstanceProven(..) | Self::ServiceRolledBack(..) => Some(Feature::Deploys),
             Self::ScheduleSet(set) if set.schedule.field_that_needs_deploys().is_some() => Some(Feature::Deploys),
             Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),

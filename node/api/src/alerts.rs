@@ -4,7 +4,8 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, read};
-use relais_protocol::alert::{AlertEvent, AlertMessage, Incident};
+use relais_protocol::alert::{AlertEvent, Incident};
+use relais_protocol::alert_message::AlertMessage;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -3,6 +3,7 @@
 use crate::sampler::Sampler;
 use relais_protocol::codec::{self, CodecError};
 use relais_protocol::{alert, audit, document, failover, group, history, job, job_checkpoint, merge, message, node};
+use relais_protocol::{alert_message, alert_state};
 use relais_protocol::{queue, record, schedule, settings, spec, token};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -96,7 +97,10 @@ pub(crate) fn kinds() -> Vec<Kind> {
         kind::<document::DocumentRow>("document_row"),
         // The JSON of these two is the text of a document.
         kind::<alert::Incident>("incident"),
-        kind::<alert::AlertMessage>("alert_message"),
+        kind::<alert::IncidentMessage>("alert_message"),
+        kind::<alert_message::AlertMessage>("grouped_alert_message"),
+        kind::<alert_state::AlertState>("alert_state"),
+        kind::<alert_state::Pace>("alert_pace"),
         kind::<record::Record>("record"),
         kind::<record::Batch>("entry"),
         kind::<merge::MergeChunk>("merge_chunk"),

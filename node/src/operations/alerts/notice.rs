@@ -1,7 +1,8 @@
 //! The text of an alert, as all channels show it. It has users' text, so each [format](super::formats) must escape it.
 
 use crate::base::node::Node;
-use relais_protocol::alert::{Alert, AlertEvent, AlertMessage, Subject};
+use relais_protocol::alert::{Alert, AlertEvent, Subject};
+use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::time::UnixMs;
 
 /// The text of an alert.

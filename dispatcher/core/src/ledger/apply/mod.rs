@@ -69,6 +69,7 @@ impl Ledger {
         }
         let queued = self.queues.counts()[StateName::Queued as usize];
         self.jobs.begin_entry(self.now(), self.entry_has(Feature::StateRows), queued);
+        self.convert_incidents();
         // A merge can raise the epoch in the middle of its batch. The records after it are still valid.
         let mut merges = false;
         for (position, record) in batch.records.into_iter().enumerate() {

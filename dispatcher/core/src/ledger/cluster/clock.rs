@@ -274,6 +274,7 @@ impl Ledger {
             self.review_health(&name);
             self.events.push(Event::Schedule(name));
         }
+        self.correct_alert_times();
         self.events.push(Event::ClockCorrected(correction));
         Outcome::Done
     }

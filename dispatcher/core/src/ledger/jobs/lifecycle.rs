@@ -290,6 +290,7 @@ impl Ledger {
         {
             options.expires_at = None;
         }
+        self.alert_on_approval(&job);
         self.note_scheduled_run(&job);
         self.create_webhook(&mut job);
         self.index_and_store(job);

@@ -17,6 +17,7 @@ pub(in crate::ledger) use export::{ChunkBuilder, parse_key};
 pub(in crate::ledger) use tombstones::Tombstones;
 
 use crate::ledger::{Event, Ledger};
+use relais_protocol::document::DocumentKind;
 use relais_protocol::history::Stamp;
 use relais_protocol::merge::{Merge, MergeRow, Merged, Tombstone, TombstoneId};
 use relais_protocol::record::{Outcome, Refusal};
@@ -47,6 +48,7 @@ impl Ledger {
             self.finish_healing();
             self.give_turns();
             self.delete_documents_without_owner();
+            self.review_alerts_after_merge();
         }
         self.count_duplicates(merged.duplicates);
         if merge.last {
@@ -73,6 +75,7 @@ impl Ledger {
             MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),
             MergeRow::RemovedNode(row) => self.merge_removed_node(row),
             MergeRow::AuditEntry(row) => self.merge_audit_row(*row),
+            MergeRow::Document(row) if row.id.kind == DocumentKind::Alert => self.merge_alert(&row),
             MergeRow::Document(row) => self.merge_document(*row, since, merged),
             MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
             MergeRow::LimitedToken(row) => self.merge_token(row.into(), since, merged),

@@ -3,6 +3,7 @@
 
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::rows::{Rows, tables};
+use relais_protocol::alert::Subject;
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::{ErrorKind, Job, JobError};
@@ -63,6 +64,9 @@ impl Ledger {
             if let Some(job) = self.take_job(job) {
                 self.change_state(job, JobState::Queued);
             }
+        }
+        if let Some(row) = self.nodes.row(id) {
+            self.close_alerts_of(&Subject::Node(row.name.clone()), "it was removed");
         }
         self.nodes.remove(id);
         self.events.push(Event::NodeRemoved(id));

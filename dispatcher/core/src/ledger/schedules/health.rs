@@ -25,6 +25,13 @@ fn first_time_after(log: &FiringLog, time: UnixMs) -> Option<UnixMs> {
     times.chain(waiting).filter(|later| *later > time).min()
 }
 
+/// Notes that the scheduled times up to `time` are no longer owed.
+fn pay(health: &mut Health, log: &FiringLog, time: UnixMs) {
+    if health.owed.is_some_and(|owed| owed <= time) {
+        health.owed = first_time_after(log, time);
+    }
+}
+
 impl Ledger {
     /// Changes the health of a schedule, and works out when it becomes late.
     fn change_health(&mut self, name: &ScheduleName, change: impl FnOnce(&mut Health, &FiringLog)) -> Option<Health> {
@@ -87,7 +94,7 @@ impl Ledger {
             Health { changed_at: self.now(), late_at: None, is_late: true, ..health },
             stamp,
         );
-        self.raise_for_schedule(name, AlertEvent::Late, Cause { text, output: String::new(), job });
+        self.alert_on_time(name, owed, AlertEvent::Late, Cause { text, output: String::new(), job });
     }
 
     fn end_of_work(&self, id: JobId) -> Option<RunEnd> {
@@ -126,11 +133,18 @@ impl Ledger {
         }
         match end.map(|end| end.state) {
             Some(StateName::Succeeded) => self.run_succeeded(name, run),
-            Some(StateName::Failed | StateName::Expired) if self.schedules.find(name).is_none() => {
-                self.raise_for_deleted_schedule(run, self.cause_of_failure(decided_by))
+            Some(StateName::Failed) if self.entry_has(Feature::AlertsByWork) && self.was_rejected(run.id) => {
+                let pays = self.stands_for_scheduled_run(run);
+                self.change_health(name, |health, log| {
+                    if pays {
+                        pay(health, log, run.time);
+                    }
+                });
+                self.alert_on_rejected_run(run);
             }
             Some(StateName::Failed | StateName::Expired) => {
-                self.run_failed(name, run.time, self.cause_of_failure(decided_by))
+                self.count_failure(name, run.time);
+                self.alert_on_failed_run(run, self.cause_of_failure(decided_by));
             }
             _ => {}
         }
@@ -142,28 +156,33 @@ impl Ledger {
         self.state_of_work(of).is_none().then_some(RunEnd { finished_at: job.created_at, started_at: None, state })
     }
 
-    pub(super) fn run_failed(&mut self, name: &ScheduleName, time: UnixMs, cause: Cause) {
+    pub(super) fn count_failure(&mut self, name: &ScheduleName, time: UnixMs) {
         let time = time.min(self.now());
         self.change_health(name, |health, _| {
             health.failed_time = if health.failures == 0 { time } else { health.failed_time.max(time) };
             health.failures = health.failures.saturating_add(1);
         });
-        self.raise_for_schedule(name, AlertEvent::Failed, cause);
+    }
+
+    /// Follows the dismissal of a schedule's last failure.
+    pub(in crate::ledger) fn forget_failures(&mut self, name: &str) {
+        if let Ok(name) = ScheduleName::parse(name) {
+            self.change_health(&name, |health, _| health.failures = 0);
+        }
     }
 
     fn run_succeeded(&mut self, name: &ScheduleName, run: &Run) {
         let now = self.now();
+        let pays = self.stands_for_scheduled_run(run);
         let health = self.change_health(name, |health, log| {
             health.succeeded_at = Some(now);
             if run.time >= health.failed_time {
                 health.failures = 0;
             }
-            if health.owed.is_some_and(|owed| owed <= run.time) {
-                health.owed = first_time_after(log, run.time);
+            if pays {
+                pay(health, log, run.time);
             }
         });
-        if health.is_some_and(|health| health.failures == 0 && !health.is_late) {
-            self.resolve_for_schedule(name, run.id);
-        }
+        self.alert_on_successful_run(run, health.is_some_and(|health| health.failures == 0 && !health.is_late));
     }
 }

@@ -57,6 +57,7 @@ impl Ledger {
         if let Some(removed) = name.and_then(|name| self.schedules.remove(&name)) {
             removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
             self.release_runs_of(&removed.row.schedule, &removed.log);
+            self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), "it was deleted");
             self.events.push(Event::Schedule(removed.row.schedule.name));
         }
     }

@@ -20,7 +20,7 @@ use crate::ledger::cluster::ClockError;
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
 use crate::rows::{Overlay, Rows, tables};
-use relais_protocol::alert::Cause;
+use relais_protocol::alert::{AlertEvent, Cause};
 use relais_protocol::codec;
 use relais_protocol::deploy::DeployCause;
 use relais_protocol::feature::Feature;
@@ -245,6 +245,7 @@ impl Ledger {
         };
         removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
         self.release_runs_of(&removed.row.schedule, &removed.log);
+        self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), "it was deleted");
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
         self.events.push(Event::Schedule(name.clone()));
@@ -348,7 +349,13 @@ impl Ledger {
         match answer {
             Outcome::Submitted { id, state, .. } => Outcome::Submitted { id, deduplicated: false, state },
             Outcome::Refused(refusal) if self.entry_has(Feature::ScheduleRuns) => {
-                self.run_failed(name, time, Cause { text: why_refused(&refusal), ..Cause::default() });
+                self.count_failure(name, time);
+                self.alert_on_time(
+                    name,
+                    time,
+                    AlertEvent::Failed,
+                    Cause { text: why_refused(&refusal), ..Cause::default() },
+                );
                 Outcome::Done
             }
             _ => Outcome::Done,

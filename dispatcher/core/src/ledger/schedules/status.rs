@@ -1,6 +1,7 @@
 //! Says in one word how a schedule fares. The API, the metrics and the page all show this word.
 
 use crate::ledger::Ledger;
+use relais_protocol::alert::AlertEvent;
 use relais_protocol::group::completion_of;
 use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome, ScheduleRow};
 use relais_protocol::state::StateName;
@@ -10,7 +11,7 @@ use relais_protocol::state::StateName;
 pub enum ScheduleStatus {
     /// Somebody has paused it.
     Paused,
-    /// Its last run has failed, or its last scan for files.
+    /// One of its runs or its scan for files has failed, and was neither mended nor dismissed.
     Failing,
     /// No run has succeeded in the time that its alert rule allows.
     Late,
@@ -24,6 +25,10 @@ pub enum ScheduleStatus {
     Cancelled,
     /// It lacks a secret, a connection or a channel. The API finds that out, because the ledger does not read workflows.
     Incomplete,
+    /// Its last run has failed, and somebody has dismissed that.
+    Dismissed,
+    /// Somebody has rejected an approval of its last run.
+    Rejected,
     /// Its last run has succeeded.
     Ok,
     /// No run is known to have ended.
@@ -32,7 +37,7 @@ pub enum ScheduleStatus {
 
 impl ScheduleStatus {
     /// All values.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::Paused,
         Self::Failing,
         Self::Late,
@@ -41,6 +46,8 @@ impl ScheduleStatus {
         Self::Waiting,
         Self::Cancelled,
         Self::Incomplete,
+        Self::Dismissed,
+        Self::Rejected,
         Self::Ok,
         Self::New,
     ];
@@ -57,6 +64,8 @@ impl ScheduleStatus {
             Self::Waiting => "waiting",
             Self::Cancelled => "cancelled",
             Self::Incomplete => "incomplete",
+            Self::Dismissed => "dismissed",
+            Self::Rejected => "rejected",
             Self::Ok => "ok",
             Self::New => "new",
         }
@@ -65,7 +74,7 @@ impl ScheduleStatus {
     /// Returns whether somebody should look at the schedule.
     #[must_use]
     pub fn needs_attention(self) -> bool {
-        !matches!(self, Self::Paused | Self::Ok | Self::New)
+        !matches!(self, Self::Paused | Self::Dismissed | Self::Rejected | Self::Ok | Self::New)
     }
 }
 
@@ -80,18 +89,33 @@ impl Ledger {
         })
     }
 
+    /// Says why the failure of the last run has no alert, unless a success has followed it.
+    fn status_of_settled_failure(&self, log: &FiringLog) -> Option<ScheduleStatus> {
+        let (firing, end) = log.firings.iter().rev().find_map(|firing| Some((firing, firing.fields.ended()?)))?;
+        if log.health().succeeded_at >= Some(end.finished_at) {
+            return None;
+        }
+
+        let is_rejected = matches!(firing.outcome, FiringOutcome::Job(id) if self.was_rejected(id));
+        Some(if is_rejected { ScheduleStatus::Rejected } else { ScheduleStatus::Dismissed })
+    }
+
     /// Returns how a schedule fares.
     #[must_use]
     pub fn schedule_status(&self, row: &ScheduleRow, log: &FiringLog) -> ScheduleStatus {
         let health = log.health();
+        let subject = Self::subject_of_definition(&row.schedule);
+        let has_alert = |event| self.open_alerts_of(&subject).any(|state| state.alert.event == event);
         let states = || log.firings.iter().rev().filter_map(|firing| self.state_of_run(firing));
         // A success since then makes up for a time without a run.
         let unpaid = log.firings.iter().rfind(|firing| firing.by_hand.is_none());
         let unpaid = unpaid.filter(|firing| health.owed.is_some_and(|owed| owed <= firing.scheduled_at));
         match unpaid.map(|firing| &firing.outcome) {
             _ if row.paused => ScheduleStatus::Paused,
+            _ if has_alert(AlertEvent::Failed) => ScheduleStatus::Failing,
+            // Version 0.6.0 had no alerts for work without a channel.
             _ if health.failures > 0 || self.failed_scan(&row.schedule).is_some() => ScheduleStatus::Failing,
-            _ if health.is_late => ScheduleStatus::Late,
+            _ if health.is_late || has_alert(AlertEvent::Late) => ScheduleStatus::Late,
             Some(FiringOutcome::Skipped(_)) => ScheduleStatus::Skipping,
             Some(FiringOutcome::Missed(_)) => ScheduleStatus::Missed,
             _ if matches!(states().nth(1), Some(StateName::Queued | StateName::Blocked)) => ScheduleStatus::Waiting,
@@ -99,8 +123,10 @@ impl Ledger {
                 Some(StateName::Succeeded) => ScheduleStatus::Ok,
                 Some(StateName::Cancelled) => ScheduleStatus::Cancelled,
                 // Earlier versions did not count failures.
-                Some(_) if health.succeeded_at.is_none() => ScheduleStatus::Failing,
-                Some(_) => ScheduleStatus::Ok,
+                Some(_) if health.succeeded_at.is_none() => {
+                    self.status_of_settled_failure(log).unwrap_or(ScheduleStatus::Failing)
+                }
+                Some(_) => self.status_of_settled_failure(log).unwrap_or(ScheduleStatus::Ok),
                 None if health.succeeded_at.is_some() => ScheduleStatus::Ok,
                 None => ScheduleStatus::New,
             },

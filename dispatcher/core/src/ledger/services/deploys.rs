@@ -11,7 +11,7 @@
 use super::Open;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
-use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::alert::Cause;
 use relais_protocol::deploy::{Deploy, DeployCause, DeployFailure, DeployState, Revision, last_good};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
@@ -178,18 +178,17 @@ impl Ledger {
         let mut changed = with_state(row, DeployState::Failed(failure));
         let mut text = format!("deploy {number} has failed: {}", cause.text);
 
-        let name = row.schedule.name.clone();
         if let Some(good) = fallback(row)
             && let Some(rolled_back) = self.rolled_back(&changed, good, DeployCause::AutomaticRollback(good.number))
         {
             changed = rolled_back;
             text += &format!("; the service goes back to deploy {}", good.number);
-            self.raise_for_deploy(&name, Cause { text, ..cause });
+            self.alert_on_rollback(name, Cause { text, ..cause });
         } else {
-            self.raise_for_schedule(&name, AlertEvent::Failed, Cause { text, ..cause });
+            self.alert_on_failed_service(name, Cause { text, ..cause });
         }
         self.update_schedule(changed);
-        self.services.due.insert(name.to_string());
+        self.services.due.insert(name.to_owned());
     }
 
     /// Notes the success of the newest deploy. One that has failed without a rollback can still come to work.

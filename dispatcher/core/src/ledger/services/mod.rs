@@ -24,7 +24,7 @@ pub use status::{InstanceState, ServiceStatus};
 use crate::ledger::nodes::Resources;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::alert::Cause;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{JobId, NodeId};
@@ -298,24 +298,20 @@ impl Ledger {
 
         let is_well = |open: &Open| open.is_proven && !open.is_stopping;
         match (self.service(name), self.services.of(name).last()) {
-            (Some((row, _)), Some(last)) if self.services.of(name).all(is_well) => {
-                self.resolve_for_schedule(&row.schedule.name.clone(), last.job);
-            }
+            (Some(_), Some(last)) if self.services.of(name).all(is_well) => self.alert_on_service(name, Some(last.job)),
             (None, None) => drop(self.services.open.remove(name)),
-            _ => {}
+            _ => self.alert_on_service(name, None),
         }
     }
 
     fn report_failure(&mut self, name: &str, job: &Job) {
         let Some(text) = failure_of(job) else { return };
-        let Some((row, _)) = self.service(name) else { return };
 
-        let name = row.schedule.name.clone();
         let cause = Cause { text, ..self.cause_of_failure(job.id) };
         if job.role().instance().is_some_and(|instance| self.fails_its_deploy(instance)) {
-            self.fail_deploy(name.as_str(), cause);
+            self.fail_deploy(name, cause);
         } else {
-            self.raise_for_schedule(&name, AlertEvent::Failed, cause);
+            self.alert_on_failed_service(name, cause);
         }
     }
 

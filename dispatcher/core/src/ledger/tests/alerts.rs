@@ -2,7 +2,7 @@
 
 use super::schedules::{fire, name};
 use super::*;
-use relais_protocol::alert::AlertMessage;
+use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::fields::field;
 use relais_protocol::run::GroupSize;

@@ -1,0 +1,58 @@
+//! Says why a job or a group has failed, in as many words as fit into a message.
+
+use crate::ledger::Ledger;
+use crate::ledger::jobs::JobFilter;
+use relais_protocol::alert::Cause;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::Job;
+use relais_protocol::state::StateName;
+
+/// A message has so many lines of output, so many characters of them, and so many of the error.
+const OUTPUT_LINES: usize = 15;
+const OUTPUT_CHARS: usize = 1_500;
+const ERROR_CHARS: usize = 500;
+/// So many members of a group are read to find one that has failed.
+const MEMBERS_SEARCHED: usize = 1_000;
+
+pub(super) fn cause_of(job: &Job) -> Cause {
+    let error = job.error.as_ref().map_or("", |error| &error.message);
+    let end = job.attempts.last().and_then(|last| last.end.as_ref());
+    Cause {
+        text: error.chars().take(ERROR_CHARS).collect(),
+        output: end.map(|end| last_lines(&end.output_tail)).unwrap_or_default(),
+        job: Some(job.id),
+    }
+}
+
+/// Returns as much of the end of some output as fits in a message.
+fn last_lines(output: &[u8]) -> String {
+    let output = String::from_utf8_lossy(output);
+    let lines: Vec<&str> = output.trim_end().lines().collect();
+    let first_line = lines.len().saturating_sub(OUTPUT_LINES);
+    let text = lines[first_line..].join("\n");
+
+    let surplus = text.chars().count().saturating_sub(OUTPUT_CHARS);
+    text.chars().skip(surplus).collect()
+}
+
+impl Ledger {
+    /// Says why a job or a group has failed.
+    pub(in crate::ledger) fn cause_of_failure(&self, id: JobId) -> Cause {
+        let Some(group) = self.group_with_id(id).and_then(|id| self.group(id)) else {
+            return self.job(id).as_ref().map(cause_of).unwrap_or_default();
+        };
+
+        let states = vec![StateName::Failed, StateName::Expired];
+        let failed: u64 = states.iter().map(|state| group.counts[*state as usize]).sum();
+        let filter = JobFilter { states, group: Some(group.row.id), ..JobFilter::default() };
+
+        let mut text = format!("{failed} of {} jobs have failed", group.row.count);
+        let Some(member) = self.list(&filter, None, 1, MEMBERS_SEARCHED).0.pop() else {
+            text.extend(group.row.halt.map(|halt| format!("; {}", halt.wish.reason)));
+            return Cause { text, output: String::new(), job: Some(id) };
+        };
+
+        let one = cause_of(&member);
+        Cause { text: format!("{text}; one of them: {}", one.text), ..one }
+    }
+}

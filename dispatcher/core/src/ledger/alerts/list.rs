@@ -1,0 +1,166 @@
+//! The list of what is wrong: opens the alert of a piece of work, counts its failures, and closes it.
+
+use super::timing::{HOUR_MS, is_settled};
+use super::work::Target;
+use crate::ledger::Ledger;
+use relais_protocol::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_text};
+use relais_protocol::alert_state::{AlertState, ClosedBy, Closure, Work, WorkKind};
+use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::record::Outcome;
+use relais_protocol::time::UnixMs;
+
+/// The most alerts of one group, and the most once the cluster has [`ALERTS_MAX`]. Further failures share one alert.
+const GROUP_MAX: usize = 1_000;
+const GROUP_MAX_WHEN_FULL: usize = 20;
+/// An alert keeps so many scheduled times that have failed.
+pub(super) const FAILED_TIMES_MAX: usize = 100;
+
+/// Returns the target that counts the failures for which a group has no room. Its error names the last of them.
+fn overflow(target: Target, event: AlertEvent, cause: &mut Cause) -> Target {
+    let alert = Alert { subject: target.subject.clone(), event, since: UnixMs(0), count: 1, cause: Cause::default() };
+    let last = AlertState::new(alert, target.work.clone(), target.facts.clone(), Vec::new());
+    cause.text = format!("most recently, {}: {}", last.summary(), cause.text);
+
+    let subject = match target.subject {
+        Subject::Job { queue, .. } => Subject::Queue(queue),
+        other => other,
+    };
+    Target { subject, work: Work::identified(WorkKind::Others, &target.to.join(",")), ..target }
+}
+
+impl Ledger {
+    /// Returns all alerts by id, also those that were closed lately. See also [`Ledger::alerts_of_incidents`].
+    pub fn alerts(&self) -> impl Iterator<Item = &AlertState> {
+        self.alerts.states.values()
+    }
+
+    /// Returns the open alerts of a subject's group.
+    pub fn open_alerts_of<'a>(&'a self, subject: &Subject) -> impl Iterator<Item = &'a AlertState> + use<'a> {
+        let ids = self.alerts.groups.get(&subject.group()).into_iter().flat_map(|group| &group.open);
+        ids.filter_map(|id| self.alerts.states.get(id))
+    }
+
+    pub(super) fn alert_of(&self, subject: &Subject, work: &Work) -> Option<&AlertState> {
+        self.alerts.states.get(&work.alert_id(subject))
+    }
+
+    pub(super) fn open_alert_of(&self, subject: &Subject, work: &Work) -> Option<AlertState> {
+        self.alert_of(subject, work).filter(|state| state.is_open()).cloned()
+    }
+
+    pub(super) fn store_alert(&mut self, state: &AlertState) {
+        self.change_document(DocumentChange::put(DocumentKind::Alert.named(&state.id()), to_text(state), None));
+    }
+
+    /// Notes trouble of a piece of work.
+    pub(super) fn open_alert(&mut self, mut target: Target, event: AlertEvent, mut cause: Cause) {
+        if !self.make_room_for(&target) {
+            target = overflow(target, event, &mut cause);
+        }
+        let mut state = self.going_on(&target).unwrap_or_else(|| self.new_alert(&target, event));
+
+        // That it is late, too, adds nothing to a failure. And the jobs of an array become late one by one.
+        let is_known = state.alert.event == AlertEvent::Failed || state.alert.cause.job == cause.job;
+        if event != AlertEvent::Failed && is_known && state.is_open() && state.alert.count > 0 {
+            return;
+        }
+
+        let is_unheard = target.to.iter().any(|channel| !state.told.channels.contains(channel));
+        state.told.is_news |= is_unheard || event != state.alert.event || state.work.kind == WorkKind::Others;
+        state.told.is_news &= !target.to.is_empty();
+        state.told.untold += u64::from(!target.to.is_empty());
+        state.told.held_until = UnixMs(0);
+        state.to = target.to;
+
+        if target.is_scheduled && event == AlertEvent::Failed {
+            state.failed_times.extend(target.facts.time);
+            if state.failed_times.len() > FAILED_TIMES_MAX {
+                state.failed_times.pop_first();
+            }
+        }
+
+        // Of scheduled runs, the one for the latest time decides what mends them.
+        let is_earlier_run = state.work.kind == WorkKind::ScheduledRuns && target.facts.time < state.facts.time;
+        if !is_earlier_run || !state.is_open() {
+            state.alert.subject = target.subject;
+            state.alert.cause = cause;
+            state.facts = target.facts;
+        }
+
+        state.alert.event = event;
+        state.alert.count += 1;
+        state.failed_at = self.now();
+        state.mended_at = None;
+        state.closure = None;
+        self.store_alert(&state);
+    }
+
+    /// Returns the alert that a failure adds to: one that is open, or of whose end the channels have not heard.
+    fn going_on(&self, target: &Target) -> Option<AlertState> {
+        let mut state = self.alert_of(&target.subject, &target.work).filter(|state| !is_settled(state))?.clone();
+        state.told.is_news |= state.dismissed_by().is_some();
+        Some(state)
+    }
+
+    fn new_alert(&self, target: &Target, event: AlertEvent) -> AlertState {
+        let now = self.now();
+        let alert = Alert { subject: target.subject.clone(), event, since: now, count: 0, cause: Cause::default() };
+        let mut state = AlertState::new(alert, target.work.clone(), target.facts.clone(), Vec::new());
+
+        let recent = self.alert_of(&target.subject, &target.work).filter(|closed| now.since(closed.told.at) < HOUR_MS);
+        state.told.recoveries = recent.map_or(0, |closed| closed.told.recoveries);
+        state
+    }
+
+    /// Returns whether the work can have an alert of its own. A full group forgets a closed one for it.
+    fn make_room_for(&mut self, target: &Target) -> bool {
+        let Some(group) = self.alerts.groups.get(&target.subject.group()) else { return true };
+        let limit = if self.alerts.states.len() < ALERTS_MAX { GROUP_MAX } else { GROUP_MAX_WHEN_FULL };
+        let is_one_of_many = matches!(target.work.kind, WorkKind::Job | WorkKind::Run | WorkKind::Approval);
+        if group.size < limit || !is_one_of_many || self.alert_of(&target.subject, &target.work).is_some() {
+            return true;
+        }
+
+        let Some((_, oldest)) = group.settled.first() else { return false };
+        self.remove_document(&DocumentKind::Alert.named(oldest));
+        true
+    }
+
+    pub(super) fn close_alert(&mut self, mut state: AlertState, reason: ClosedBy, note: &str) {
+        // Nobody must be asked for an answer that is there, or be told of what a person has dismissed.
+        if state.work.kind == WorkKind::Approval || matches!(reason, ClosedBy::Dismissal(_)) {
+            state.told.is_news = false;
+        }
+
+        state.mended_at = None;
+        state.closure = Some(Closure { at: self.now(), reason, note: note.to_owned() });
+        self.store_alert(&state);
+    }
+
+    /// Closes the alerts of a subject that is gone. An approval still waits, since its run goes on.
+    pub(in crate::ledger) fn close_alerts_of(&mut self, subject: &Subject, note: &str) {
+        let open = self.open_alerts_of(subject).filter(|state| state.work.kind != WorkKind::Approval);
+        for state in open.cloned().collect::<Vec<_>>() {
+            self.close_alert(state, ClosedBy::Lapse, note);
+        }
+    }
+
+    pub(in crate::ledger) fn dismiss_alerts(&mut self, ids: &[String], by: &str, note: &str) -> Outcome {
+        for id in ids {
+            let Some(state) = self.alerts.states.get(id).filter(|state| state.is_open()).cloned() else { continue };
+            let subject = state.alert.subject.clone();
+            self.close_alert(state, ClosedBy::Dismissal(by.to_owned()), note);
+
+            if let Subject::Schedule(name) | Subject::Workflow(name) = &subject
+                && !self.has_failed_work(&subject)
+            {
+                self.forget_failures(name);
+            }
+        }
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn has_failed_work(&self, subject: &Subject) -> bool {
+        self.open_alerts_of(subject).any(|state| state.alert.event == AlertEvent::Failed)
+    }
+}

@@ -1,0 +1,114 @@
+//! Keeps alerts true after the merge of a split pair, and after the clock was ahead.
+
+use crate::ledger::Ledger;
+use relais_protocol::alert::{AlertEvent, Subject, from_text};
+use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
+use relais_protocol::document::{DocumentKind, DocumentRow};
+use relais_protocol::node::NodeState;
+use relais_protocol::state::StateName;
+
+/// Joins two copies of an alert. An end counts only if its side has had the last failure.
+fn join(one: AlertState, other: AlertState) -> AlertState {
+    let last_failure = |state: &AlertState| {
+        let time = if state.work.kind == WorkKind::ScheduledRuns { state.facts.time } else { None };
+        (time, state.failed_at, state.alert.cause.job, state.alert.count)
+    };
+    let progress = |state: &AlertState| (last_failure(state), state.closure.is_some(), state.told.at);
+    let (mut later, earlier) = if progress(&one) >= progress(&other) { (one, other) } else { (other, one) };
+    if last_failure(&later) == last_failure(&earlier) {
+        return later;
+    }
+
+    // Each side has had failures of its own. If the channels have heard of an end that is none, they must hear more.
+    let is_reopened = later.is_open() && !earlier.is_open();
+    later.told.is_news |= !later.to.is_empty() && (earlier.told.is_news || is_reopened);
+    later.told.untold += earlier.told.untold;
+    later.told.has_own_key |= earlier.told.has_own_key;
+    if earlier.is_open() && later.is_open() {
+        later.alert.since = later.alert.since.min(earlier.alert.since);
+        later.alert.count = later.alert.count.max(earlier.alert.count);
+        later.failed_times.extend(earlier.failed_times);
+    }
+    later.told.channels.extend(earlier.told.channels);
+    later
+}
+
+impl Ledger {
+    pub(in crate::ledger) fn merge_alert(&mut self, row: &DocumentRow) {
+        let Some(incoming) = row.content.as_ref().and_then(|content| from_text::<AlertState>(&content.text)) else {
+            return;
+        };
+        let own = self.alerts.states.get(&row.id.name);
+
+        let joined = own.cloned().into_iter().fold(incoming, join);
+        if own != Some(&joined) {
+            self.store_alert(&joined);
+        }
+    }
+
+    /// Closes the alerts whose end only the other side has seen.
+    pub(in crate::ledger) fn review_alerts_after_merge(&mut self) {
+        if !self.alerts_by_work() {
+            return;
+        }
+        self.convert_incidents();
+        self.correct_alert_times();
+        self.release_held_alerts();
+
+        for state in self.alerts().filter(|state| state.is_open()).cloned().collect::<Vec<_>>() {
+            self.close_if_over(state);
+        }
+    }
+
+    fn close_if_over(&mut self, state: AlertState) {
+        let state_of = |id: Option<_>| self.state_of_work(id?);
+        let has_succeeded = [state.facts.whole, state.alert.cause.job].map(state_of) == [Some(StateName::Succeeded); 2];
+
+        match (state.work.kind, &state.alert.subject) {
+            (WorkKind::Subject, Subject::Node(name))
+                if self.nodes().any(|row| row.name == *name && row.node_state == NodeState::Online) =>
+            {
+                self.close_alert(state, ClosedBy::Recovery(None), "");
+            }
+            (WorkKind::Subject, Subject::Service(name)) if self.service(name).is_none() => {
+                self.close_alert(state, ClosedBy::Lapse, "it was deleted");
+            }
+            (WorkKind::Subject, Subject::Service(_)) => self.services.review_all(),
+            (WorkKind::Approval, _) if state_of(state.alert.cause.job).is_none_or(StateName::is_terminal) => {
+                self.close_alert(state, ClosedBy::Lapse, "it no longer waits");
+            }
+            (WorkKind::ScheduledRuns, _) if state.alert.event == AlertEvent::Late => {}
+            (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if has_succeeded => {
+                let whole = state.facts.whole;
+                let time = state.facts.time;
+                self.recover_run(state, whole, time);
+            }
+            _ => {}
+        }
+    }
+
+    /// Times in the future would hold back all messages of their group.
+    pub(in crate::ledger) fn correct_alert_times(&mut self) {
+        let now = self.now();
+        for before in self.alerts().cloned().collect::<Vec<_>>() {
+            let mut state = before.clone();
+            let closed_at = state.closure.as_mut().map(|closure| &mut closure.at);
+            for time in [&mut state.failed_at, &mut state.told.at, &mut state.alert.since].into_iter().chain(closed_at)
+            {
+                *time = now.min(*time);
+            }
+
+            if state != before {
+                state.facts.time = state.facts.time.min(Some(now));
+                state.mended_at = state.mended_at.min(Some(now.plus(relais_protocol::service::STABLE_MS)));
+                self.store_alert(&state);
+            }
+        }
+
+        let ahead =
+            self.alerts.groups.iter().filter(|(_, group)| group.pace.as_ref().is_some_and(|pace| pace.sent_at > now));
+        for id in ahead.map(|(name, _)| DocumentKind::AlertPace.named(name)).collect::<Vec<_>>() {
+            self.remove_document(&id);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The trouble of runs, and which success mends it.
+//!
+//! | what has failed | is mended by |
+//! |---|---|
+//! | a scheduled run | a success for its time, or of a later run without an input of its own |
+//! | a run with its own parameters or time | its own success, or that of a run with the same |
+//! | a job | a success of the same name, task or command in its queue |
+
+use super::list::FAILED_TIMES_MAX;
+use super::work::Target;
+use crate::ledger::Ledger;
+use crate::planted::is_planted;
+use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
+use relais_protocol::ids::JobId;
+use relais_protocol::job::ErrorKind;
+use relais_protocol::run::Run;
+use relais_protocol::schedule::ScheduleName;
+use relais_protocol::time::UnixMs;
+
+/// A recovery names so many times that still have no success.
+const TIMES_NAMED: usize = 20;
+
+fn times_without_success(state: &AlertState) -> String {
+    let count = state.failed_times.len();
+    if count == 0 {
+        return String::new();
+    }
+
+    let unnamed = count.saturating_sub(TIMES_NAMED);
+    let named: Vec<String> = state.failed_times.iter().skip(unnamed).map(UnixMs::to_string).collect();
+    let mut text = format!("these times still have no successful run: {}", named.join(", "));
+    if unnamed > 0 {
+        let at_least = if count + 1 >= FAILED_TIMES_MAX { "at least " } else { "" };
+        text += &format!(", and {at_least}{unnamed} earlier ones");
+    }
+    text
+}
+
+impl Ledger {
+    fn target_of_stored_run(&self, run: &Run) -> Target {
+        self.target_of_run(run, self.job(run.id).as_ref())
+    }
+
+    /// Returns whether a run has ended because a person has rejected its approval. That is an answer, and no failure.
+    pub(in crate::ledger) fn was_rejected(&self, id: JobId) -> bool {
+        self.job(id).and_then(|job| job.error).is_some_and(|error| error.kind == ErrorKind::Rejected)
+    }
+
+    /// Returns whether the success of a run makes up for scheduled times. That of a file, for one, does not.
+    pub(in crate::ledger) fn stands_for_scheduled_run(&self, run: &Run) -> bool {
+        !self.alerts_by_work() || self.target_of_stored_run(run).has_usual_input
+    }
+
+    pub(in crate::ledger) fn alert_on_failed_run(&mut self, run: &Run, cause: Cause) {
+        let mut target = self.target_of_stored_run(run);
+        target.facts.node = cause.job.and_then(|id| self.node_name_of(&self.job(id)?));
+
+        let is_stored = self.target_of_definition(&run.schedule, WorkKind::Run).is_some();
+        if is_stored || (self.alerts_by_work() && !target.to.is_empty()) {
+            self.report(target, AlertEvent::Failed, cause);
+        }
+    }
+
+    /// Follows a scheduled time that is late, or whose job was refused.
+    pub(in crate::ledger) fn alert_on_time(
+        &mut self,
+        name: &ScheduleName,
+        time: UnixMs,
+        event: AlertEvent,
+        cause: Cause,
+    ) {
+        let Some(mut target) = self.target_of_definition(name.as_str(), WorkKind::ScheduledRuns) else { return };
+        target.is_scheduled = true;
+        target.facts.time = Some(time);
+        self.report(target, event, cause);
+    }
+
+    /// `is_well` says whether the schedule is neither failing nor late, which is all that the rules of 0.6.0 ask.
+    pub(in crate::ledger) fn alert_on_successful_run(&mut self, run: &Run, is_well: bool) {
+        if self.alerts.states.is_empty() && self.alerts.incidents.is_empty() {
+            return;
+        }
+
+        let target = self.target_of_stored_run(run);
+        if self.alerts_by_work() {
+            self.mend(&target);
+        } else if is_well {
+            self.resolve(&target.subject, Some(run.id));
+        }
+    }
+
+    /// A run that was only late has had its answer.
+    pub(in crate::ledger) fn alert_on_rejected_run(&mut self, run: &Run) {
+        let target = self.target_of_stored_run(run);
+        if let Some(state) = self.open_alert_of(&target.subject, &target.work)
+            && state.alert.event == AlertEvent::Late
+            && !self.is_still_late(&state, &target)
+        {
+            self.close_alert(state, ClosedBy::Lapse, "its approval was rejected");
+        }
+    }
+
+    /// Closes the alerts that the success of this work mends.
+    pub(super) fn mend(&mut self, success: &Target) {
+        let is_related = |state: &&AlertState| {
+            // A run that is continued with a newer version can have other parameters.
+            let is_same_run = state.work.kind == WorkKind::Run && state.facts.whole == success.facts.whole;
+            let is_scheduled = state.work.kind == WorkKind::ScheduledRuns && success.has_usual_input;
+            let is_any_run = is_planted("any-success-mends") && state.work.kind == WorkKind::Run;
+            state.work == success.work
+                || (state.work.step == success.work.step && (is_same_run || is_scheduled || is_any_run))
+        };
+        let related: Vec<AlertState> = match success.work.kind {
+            WorkKind::Run | WorkKind::ScheduledRuns => {
+                self.open_alerts_of(&success.subject).filter(is_related).cloned().collect()
+            }
+            _ => self.open_alert_of(&success.subject, &success.work).into_iter().collect(),
+        };
+
+        let time = success.facts.time;
+        for mut state in related {
+            let is_in_time = match (state.work.kind, success.work.kind) {
+                (WorkKind::ScheduledRuns, WorkKind::ScheduledRuns) => time >= state.facts.time,
+                (WorkKind::ScheduledRuns, _) => time == state.facts.time || state.alert.event == AlertEvent::Late,
+                _ => true,
+            };
+
+            if is_in_time && !self.is_still_late(&state, success) {
+                self.recover_run(state, success.facts.whole, time);
+            } else if time.is_some_and(|time| state.failed_times.remove(&time)) {
+                self.store_alert(&state);
+            }
+        }
+    }
+
+    /// The end of one job does not help another one that is late, or a schedule that owes further times.
+    fn is_still_late(&self, state: &AlertState, ended: &Target) -> bool {
+        if state.work.kind == WorkKind::ScheduledRuns && state.work.step.is_none() {
+            let name = state.alert.subject.name().and_then(|name| ScheduleName::parse(name).ok());
+            return name.and_then(|name| self.schedule(&name)).is_some_and(|(_, log)| log.health().is_late);
+        }
+
+        let other = state.facts.whole.filter(|late| Some(*late) != ended.facts.whole);
+        state.alert.event == AlertEvent::Late
+            && other.and_then(|id| self.state_of_work(id)).is_some_and(|late| !late.is_terminal())
+    }
+
+    /// Closes an alert because of a job, or of the run for `time`.
+    pub(super) fn recover_run(&mut self, mut state: AlertState, by: Option<JobId>, time: Option<UnixMs>) {
+        state.failed_times.retain(|failed| Some(*failed) != time);
+        let note = times_without_success(&state);
+        self.close_alert(state, ClosedBy::Recovery(by), &note);
+    }
+}
