@@ -103,6 +103,8 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("kept-files-not-listed", "model of the worker", Profile::Workflows, 1),
     // Alerts.
     ("refused-alert-removed", "model of the sender", Profile::Services, 1),
+    ("later-failures-untold", "ledger's alerts", Profile::Workflows, 1),
+    ("any-success-mends", "ledger's alerts", Profile::Workflows, 1),
     // Services and units.
     ("next-instance-starts-early", "ledger's services", Profile::Services, 1),
     ("next-instance-gets-no-node", "ledger's services", Profile::Services, 1),

@@ -1,17 +1,20 @@
 //! The receivers of alerts, and the properties of alerts. Stored workflows and services name two channels, of which one is down
 //! for a while.
 
+mod truth;
+
 use crate::checkers::Violation;
 use crate::rng::Rng;
 use crate::simulator::Simulation;
-use relais_core::ledger::{Ledger, RunEntry};
-use relais_protocol::alert::{AlertEvent, Subject};
+use relais_core::ledger::Ledger;
+use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_message::AlertMessage;
-use relais_protocol::job::{AttemptOutcome, Job};
-use relais_protocol::state::StateName;
+use relais_protocol::job::Job;
+use relais_protocol::record::Record;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use truth::Truth;
 
 /// Makes these random numbers independent of all others.
 const OWN_SEED: u64 = 0xa1e2_75ee_d000_0001;
@@ -31,27 +34,19 @@ pub(crate) struct Alerts {
     made: BTreeMap<String, AlertMessage>,
     /// The names of the messages in the order of their arrival, with repeats.
     received: Vec<String>,
-}
-
-/// Returns whose trouble a job is, if it is a failed run of a stored workflow, or an instance that has ended by itself.
-fn subject_in_trouble(ledger: &Ledger, job: &Job) -> Option<Subject> {
-    if let Some(run) = RunEntry::of(job) {
-        let has_failed = run.is_stored && run.state == StateName::Failed;
-        return has_failed.then_some(Subject::Workflow(run.workflow));
-    }
-
-    let service = &job.spec.role().instance()?.service;
-    let outcome = job.attempts.last()?.end.as_ref()?.outcome;
-    let has_exited = matches!(outcome, AttemptOutcome::Succeeded | AttemptOutcome::Failed);
-    let is_wanted = job.cancel.is_none() && ledger.service(service).is_some();
-    (has_exited && is_wanted).then(|| Subject::Service(service.clone()))
+    truth: Truth,
 }
 
 impl Alerts {
     pub(crate) fn of_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed.rotate_left(29) ^ OWN_SEED);
         let down_at = rng.range(3_000, 10_000);
-        Self { outage: down_at..down_at + rng.range(1_000, 6_000), made: BTreeMap::new(), received: Vec::new() }
+        Self {
+            outage: down_at..down_at + rng.range(1_000, 6_000),
+            made: BTreeMap::new(),
+            received: Vec::new(),
+            truth: Truth::default(),
+        }
     }
 
     /// Notes the new messages of a ledger.
@@ -63,28 +58,21 @@ impl Alerts {
         }
     }
 
-    /// Checks that the entry in which a job fails leaves an incident, and that each channel has a message about that.
-    pub(super) fn check_failure(&self, ledger: &Ledger, job: &Job) -> Option<Violation> {
-        let subject = subject_in_trouble(ledger, job)?;
-        let violation = |what: &str| {
-            let seen = format!("{} of {subject:?} has failed, but {what}", job.id);
-            Some(Violation { property: "failures-are-alerted", seen })
-        };
-        let Some(incident) = ledger.incident(&subject) else { return violation("there is no incident") };
+    /// Notes the state of a job that has just changed.
+    pub(super) fn observe_job(&mut self, ledger: &Ledger, job: &Job) {
+        self.truth.observe_job(ledger, job);
+    }
 
-        // A success in the same entry can close the incident at once.
-        let closed_at = incident.healed_at.unwrap_or(incident.told_at);
-        if !incident.is_open() && closed_at != ledger.now() {
-            return violation("its incident stays closed");
-        }
+    pub(super) fn observe_record(&mut self, record: &Record) {
+        self.truth.observe_record(record);
+    }
 
-        let is_about_it = |message: &&AlertMessage| {
-            let alert = &message.alert;
-            alert.subject == subject && alert.since == incident.alert.since && alert.event != AlertEvent::Recovered
-        };
-        let is_told = |channel: &str| self.made.values().filter(is_about_it).any(|message| message.channel == channel);
-        let untold = CHANNELS.into_iter().find(|channel| !is_told(channel))?;
-        violation(&format!("there was no message for `{untold}`"))
+    /// Checks what the messages say against what has happened.
+    pub(super) fn check_truth(&self, ledger: &Ledger) -> Vec<Violation> {
+        let messages: Vec<&AlertMessage> = self.made.values().collect();
+        let mut violations = self.truth.check_recoveries(&messages);
+        violations.extend(CHANNELS.into_iter().flat_map(|channel| self.truth.check_counts(ledger, &messages, channel)));
+        violations
     }
 
     /// Checks that each message has reached its channel, and was removed.
@@ -120,6 +108,8 @@ impl Simulation {
             AlertEvent::Failed => "alert: failed",
             AlertEvent::Recovered => "alert: recovered",
             AlertEvent::Late => "alert: late",
+            AlertEvent::Waiting => "alert: waiting",
+            AlertEvent::Closed => "alert: closed",
             AlertEvent::Test => "alert: test",
         });
         self.trace.line(self.now, 0, || format!("`{}` gets {name}: {}", message.channel, message.alert));

@@ -18,6 +18,7 @@ impl Simulation {
         let ledger = &process.ledger;
 
         self.alerts.observe(ledger);
+        batch.records.iter().for_each(|record| self.alerts.observe_record(record));
         if let Some(stored) = &mut self.stored {
             for (record, outcome) in batch.records.iter().zip(&applied.outcomes.each) {
                 stored.observe(record, outcome);
@@ -35,7 +36,7 @@ impl Simulation {
             let Event::State { job, .. } = event else { continue };
             let Some(job) = ledger.job(*job) else { continue };
 
-            self.violations.extend(self.alerts.check_failure(ledger, &job));
+            self.alerts.observe_job(ledger, &job);
             if let Some(stored) = &self.stored {
                 self.violations.extend(stored.backfill.check_order(ledger, &job));
             }
@@ -50,6 +51,7 @@ impl Simulation {
         }
 
         let mut violations = self.alerts.check_deliveries(ledger);
+        violations.extend(self.alerts.check_truth(ledger));
         if let Some(stored) = &self.stored {
             violations.extend(stored.check_starts(ledger));
             violations.extend(keep::check_stored(ledger, jobs));

@@ -19,24 +19,36 @@ fn rule(late_ms: Option<u64>) -> field::Alert {
 
 impl Fixture {
     /// Takes the waiting messages, as the dispatcher does.
-    pub(super) fn told(&mut self) -> Vec<String> {
-        self.restart();
+    pub(super) fn messages(&mut self) -> Vec<AlertMessage> {
         let names: Vec<String> = self.ledger.message_names().cloned().collect();
         let take = |name: String| {
-            let AlertMessage { alert, is_reminder, .. } = self.ledger.message(&name).unwrap();
-            self.apply(AlertMessage::remove(&name));
-            if is_reminder { format!("{alert}, {} times", alert.count) } else { alert.to_string() }
+            let message = self.ledger.message(&name).unwrap();
+            self.apply_unchecked(AlertMessage::remove(&name));
+            message
         };
         names.into_iter().map(take).collect()
     }
 
-    fn after(&mut self, ms: u64) -> Vec<String> {
+    /// Takes the waiting messages after a restart, and returns their headlines.
+    pub(super) fn told(&mut self) -> Vec<String> {
+        self.restart();
+        let headline = |message: AlertMessage| {
+            if message.is_reminder {
+                format!("{}, {} times", message.summary(), message.alert.count)
+            } else {
+                message.summary()
+            }
+        };
+        self.messages().into_iter().map(headline).collect()
+    }
+
+    pub(super) fn after(&mut self, ms: u64) -> Vec<String> {
         self.now += ms;
         self.apply(Record::Tick);
         self.told()
     }
 
-    fn run(&mut self, outcome: AttemptOutcome) -> Vec<String> {
+    pub(super) fn run(&mut self, outcome: AttemptOutcome) -> Vec<String> {
         let run = self.fire();
         self.end(run, outcome);
         self.told()
@@ -53,7 +65,9 @@ fn repeats_become_a_count_with_one_reminder_a_day() {
     fixture.schedule(Overlap::Allow, |schedule| schedule.fields.set(rule(Some(HOUR_MS))));
     assert_eq!(fixture.run(Succeeded), NOTHING);
     assert_eq!(fixture.run(Failed), ["schedule s has failed"]);
-    assert_eq!([fixture.run(Failed), fixture.run(Failed), fixture.after(23 * HOUR_MS)].concat(), NOTHING);
+    assert_eq!([fixture.run(Failed), fixture.run(Failed), fixture.after(60_000)].concat(), NOTHING);
+    assert_eq!(fixture.after(60_000), ["schedule s has failed, 3 times"]);
+    assert_eq!(fixture.after(23 * HOUR_MS), NOTHING);
     assert_eq!(fixture.after(HOUR_MS), ["schedule s has failed, 3 times"]);
     assert_eq!(fixture.run(Succeeded), ["schedule s has recovered"]);
     assert_eq!([fixture.run(Succeeded), fixture.after(48 * HOUR_MS)].concat(), NOTHING);
@@ -86,7 +100,7 @@ fn a_schedule_that_flaps_does_not_flood_its_channel() {
     let mut fixture = Fixture::new(1);
     fixture.schedule(Overlap::Allow, |schedule| schedule.fields.set(rule(None)));
     let told: Vec<String> = (0..50).flat_map(|_| [fixture.run(Failed), fixture.run(Succeeded)].concat()).collect();
-    assert_eq!((told.len(), told[6].as_str()), (7, "schedule s has failed"));
+    assert_eq!((told.len(), told[6].as_str()), (7, "schedule s has failed"), "{told:?}");
     assert_eq!(fixture.after(HOUR_MS), ["schedule s has recovered"]);
 }
 
@@ -101,14 +115,14 @@ fn only_the_final_failure_of_a_job_is_told() {
     fixture.end(1, Failed);
     assert_eq!(fixture.after(1_000), NOTHING);
     fixture.end(1, Failed);
-    assert_eq!(fixture.told(), ["a job of queue default has failed"]);
+    assert_eq!(fixture.told(), ["job noop of queue default has failed"]);
     fixture.apply(Record::retry(JobId(1)));
     fixture.end(1, Succeeded);
-    assert_eq!(fixture.told(), ["queue default has recovered"]);
+    assert_eq!(fixture.after(1_000), ["job noop of queue default has recovered"]);
 }
 
 #[test]
-fn an_array_gives_one_message() {
+fn an_array_is_late_once_and_fails_once() {
     let mut fixture = Fixture::new(3);
     let Record::SubmitGroup(mut array) = groups::submit_group(9, GroupSize::Count(3), JobOptions::default()) else {
         unreachable!()
@@ -118,9 +132,11 @@ fn an_array_gives_one_message() {
     fixture.apply(Record::SubmitGroup(array));
     assert_eq!(fixture.after(5_000), ["job parts is late"]);
     (0..3).for_each(|index| fixture.end(groups::group(9).member(index).0, Failed));
-    assert_eq!(fixture.told(), NOTHING);
-    let incident = fixture.ledger.open_incidents().next().unwrap();
-    assert_eq!(incident.alert.cause.text, "3 of 3 jobs have failed; one of them: exit code 1");
+    assert_eq!(fixture.after(1_000), ["job parts has failed"]);
+    assert_eq!(
+        fixture.ledger.alerts().next().unwrap().alert.cause.text,
+        "3 of 3 jobs have failed; one of them: exit code 1"
+    );
 }
 
 #[test]
@@ -139,6 +155,6 @@ fn the_cluster_tells_of_its_own_trouble_once() {
     ] {
         fixture.apply(record.clone());
         fixture.apply(record);
-        assert_eq!(fixture.told(), [expected]);
+        assert_eq!(fixture.after(1_000), [expected]);
     }
 }

@@ -138,7 +138,7 @@ fn a_failure_rolls_back_without_touching_the_old_instances() {
         assert_eq!(fixture.told(), ["service web has failed"]);
 
         fixture.prove_all();
-        assert_eq!(fixture.told(), ["service web has recovered"]);
+        assert_eq!(fixture.after(1_000), ["service web has recovered"]);
     }
 }
 
@@ -146,6 +146,7 @@ fn a_failure_rolls_back_without_touching_the_old_instances() {
 fn broken_deploys_in_a_row_cost_one_instance_and_never_the_last_good_definition() {
     let mut fixture = Fixture::with_web(3);
     for version in 2..30 {
+        fixture.now += 40_000;
         fixture.deploy(version, 3);
         fixture.crash_unproven();
         assert_eq!(fixture.told(), ["service web has failed"]);
@@ -237,4 +238,18 @@ fn in_a_merge_a_failure_beats_a_success_and_a_person_beats_both() {
 
     other.deploy(3, 1);
     assert_eq!(join_schedules(&failed.web_row(), &other.web_row()).schedule.job.payload, "3");
+}
+
+#[test]
+fn a_program_that_crashes_after_it_is_proven_has_not_recovered() {
+    let mut fixture = Fixture::with_web(1);
+    let mut told = Vec::new();
+    for _ in 0..4 {
+        told.extend(fixture.after(15_000));
+        fixture.end(fixture.web_jobs()[0].id.0, AttemptOutcome::Failed);
+        told.extend(fixture.after(2_000));
+        fixture.prove_all();
+    }
+    assert_eq!(told, ["service web has failed"]);
+    assert_eq!(fixture.after(30_000), ["service web has recovered"]);
 }

@@ -18,6 +18,7 @@ use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeMap;
 
+mod alert_list;
 mod alerts;
 mod attempts;
 mod audit_trail;

@@ -35,7 +35,7 @@ impl Fixture {
         self.ledger = Ledger::load(self.rows.clone(), Index(self.index)).unwrap();
     }
 
-    fn status(&self) -> ScheduleStatus {
+    pub(super) fn status(&self) -> ScheduleStatus {
         let (row, log) = self.ledger.schedule(&name("s")).unwrap();
         self.ledger.schedule_status(row, log)
     }
