@@ -75,7 +75,16 @@ impl Engine {
 
     /// Returns the ids of this node's containers, one on each line.
     pub(super) async fn own_containers(&self) -> Result<String, String> {
-        let listed = self.call(&["ps", "--all", "--quiet", "--filter", &format!("label={}", self.label())]).await;
+        let filter = format!("label={}", self.label());
+        let arguments = ["ps", "--all", "--quiet", "--filter", &filter];
+        let mut listed = self.call(&arguments).await;
+
+        // If all processes of a rootless podman were killed while a container ran, it refuses to work until this repair.
+        if listed.as_ref().is_err_and(|why| why.contains("system migrate") && why.contains("any running process")) {
+            // Only the next call tells whether it has helped.
+            self.call(&["system", "migrate"]).await.ok();
+            listed = self.call(&arguments).await;
+        }
         listed.map_err(|why| format!("`{} ps` has failed: {why}", self.program.display()))
     }
 
