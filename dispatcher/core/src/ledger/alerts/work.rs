@@ -10,7 +10,7 @@ use relais_protocol::job::Job;
 use relais_protocol::role::JobRole;
 use relais_protocol::run::Run;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
-use relais_protocol::spec::{EXEC, JobSpec, Origin};
+use relais_protocol::spec::{JobSpec, Origin};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ fn work_of_job(spec: &JobSpec) -> (Work, String) {
     }
 
     let payload: Value = serde_json::from_str(&spec.payload).unwrap_or_else(|_| spec.payload.as_str().into());
-    if spec.kind != EXEC {
+    if spec.kind != "exec" {
         return (Work::identified(WorkKind::Job, &format!("{}\n{payload}", spec.kind)), spec.kind.clone());
     }
 
