@@ -1,79 +1,113 @@
-//! `GET /v1/alerts`: what is in trouble now, and the messages that wait for their channels.
+//! The list of what is wrong. [`dismiss`] closes alerts by hand, and [`silences`] holds back their messages.
 
+mod access;
+pub(crate) mod dismiss;
+pub(crate) mod silences;
+mod target;
+pub(crate) mod view;
+
+use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::schema::{self, Id, Time};
 use crate::{Api, read};
-use relais_protocol::alert::{AlertEvent, Incident};
-use relais_protocol::alert_message::AlertMessage;
-use serde::Serialize;
-use utoipa::ToSchema;
+use relais_core::ledger::Ledger;
+use relais_protocol::alert::AlertEvent;
+use relais_protocol::alert_state::{AlertState, WorkKind};
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use view::{AlertPage, AlertView, MessageView};
 
 /// The most items in each list.
-const LISTED_MAX: usize = 1_000;
+pub(crate) const LISTED_MAX: usize = 1_000;
+const NOTE_CHARS_MAX: usize = 500;
 
-/// The open alerts, and the undelivered messages; at most 1,000 of each.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct AlertPage {
-    alerts: Vec<AlertView>,
-    undelivered: Vec<MessageView>,
+/// Returns the open alerts and those that were closed lately, also during an upgrade from 0.6.0.
+pub(crate) fn all(ledger: &Ledger) -> impl Iterator<Item = Cow<'_, AlertState>> {
+    ledger.alerts().map(Cow::Borrowed).chain(ledger.alerts_of_incidents().map(Cow::Owned))
 }
 
-/// Something that is in trouble.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Alert)]
-struct AlertView {
-    /// `schedule`, `job`, `queue`, `node` or `backup`.
-    subject: &'static str,
-    name: Option<String>,
-    #[schema(value_type = schema::AlertEvent)]
-    event: &'static str,
-    summary: String,
-    since: Time,
-    /// How often it has failed or was late since then.
-    count: u64,
-    /// What has happened last, and to which job or group.
-    error: String,
-    job: Option<Id>,
-    channels: Vec<String>,
-}
-
-/// A message that its channel has not taken yet.
-#[derive(Serialize, ToSchema)]
-#[schema(as = UndeliveredAlert)]
-struct MessageView {
-    channel: String,
-    summary: String,
-    created_at: Time,
-    /// Why the last try has failed. Later messages for the same channel wait behind it.
-    error: Option<String>,
-}
-
-fn alert_view(Incident { alert, to, .. }: Incident) -> AlertView {
-    AlertView {
-        subject: alert.subject.kind(),
-        name: alert.subject.name().map(str::to_owned),
-        event: alert.event.as_str(),
-        summary: alert.to_string(),
-        since: Time(alert.since),
-        count: alert.count,
-        error: alert.cause.text,
-        job: alert.cause.job.map(Id),
-        channels: to,
+fn checked_note(note: Option<String>) -> Result<String, Problem> {
+    let note = note.unwrap_or_default();
+    if note.chars().count() > NOTE_CHARS_MAX || note.contains(char::is_control) {
+        let detail = format!("must be one line of at most {NOTE_CHARS_MAX} characters");
+        return Err(Problem::invalid_field("/note", detail));
     }
+    Ok(note)
 }
 
-fn message_view(AlertMessage { alert, at, channel, error, .. }: AlertMessage) -> MessageView {
-    MessageView { channel, summary: alert.to_string(), created_at: Time(at), error }
+fn no_such_alert(id: &str) -> Problem {
+    Problem::new(ProblemKind::NotFound, format!("there is no alert `{id:.40}`; `relais alerts` lists the open ones"))
+}
+
+/// Takes the newest alerts of each group in turn, so that a flood in one group hides no other. Returns the oldest first.
+fn fair_share(ledger: &Ledger, alerts: &[Cow<'_, AlertState>], limit: usize) -> Vec<AlertView> {
+    let mut groups: BTreeMap<String, Vec<&AlertState>> = BTreeMap::new();
+    for state in alerts {
+        groups.entry(state.alert.subject.group()).or_default().push(state.as_ref());
+    }
+
+    let mut turns = Vec::new();
+    for mut group in groups.into_values() {
+        let total = group.len();
+        group.sort_by_key(|state| (state.work.kind != WorkKind::Others, Reverse(state.failed_at)));
+        turns.extend(group.into_iter().enumerate().map(|(turn, state)| (turn, state, total)));
+    }
+    turns.sort_by_key(|(turn, state, _)| (*turn, Reverse(state.failed_at)));
+    turns.truncate(limit);
+
+    turns.sort_by_key(|(_, state, _)| state.alert.since);
+    turns.into_iter().map(|(_, state, total)| AlertView::of(ledger, state, total)).collect()
 }
 
 /// `GET /v1/alerts`.
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    let Request { caller, query, .. } = request;
+    let wants_dismissed = query.boolean("dismissed")?;
+    let limit = query.integer("limit", 1, LISTED_MAX as u64)?.map_or(LISTED_MAX, |limit| limit as usize);
+    let target = query.one("target")?.map(target::parse).transpose()?;
+    let freshness = read::refresh(api, query.is_local_read()?).await;
+
+    let ledger = api.backend.ledger();
+    let is_selected = |state: &AlertState| {
+        target.as_ref().is_none_or(|target| target::covers(target, state)) && access::may_see(&ledger, caller, state)
+    };
+    let found: Vec<_> = all(&ledger)
+        .filter(|state| if wants_dismissed { state.dismissed_by().is_some() } else { state.is_open() })
+        .filter(|state| is_selected(state))
+        .collect();
+
+    // A misspelt name must not look as if all were well.
+    if found.is_empty()
+        && let Some(target) = &target
+    {
+        target::check_exists(&ledger, caller, target).map_err(|problem| freshness.not_found(problem))?;
+    }
+
+    let wants_all = target.is_none() && !caller.is_limited();
+    let messages = ledger.message_names().take(limit).filter_map(|name| ledger.message(name));
+    let undelivered = messages
+        .filter(|message| message.alert.event != AlertEvent::Test)
+        .filter(|message| wants_all || message.contents.named.first().is_some_and(is_selected))
+        .map(MessageView::of)
+        .collect();
+
+    let page = AlertPage { alerts: fair_share(&ledger, &found, limit), total: found.len(), undelivered };
+    drop(found);
+    drop(ledger);
+    Ok(Response::json(&page)?.with_staleness(freshness.stale_ms))
+}
+
+/// `GET /v1/alerts/{id}`.
+pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let ledger = api.backend.ledger();
-    let messages = ledger.message_names().take(LISTED_MAX).filter_map(|name| ledger.message(name));
-    let undelivered = messages.filter(|message| message.alert.event != AlertEvent::Test).map(message_view).collect();
-    let alerts = ledger.open_incidents().take(LISTED_MAX).map(alert_view).collect();
-    drop(ledger);
-    Ok(Response::json(&AlertPage { alerts, undelivered })?.with_staleness(freshness.stale_ms))
+    let is_visible = |state: &AlertState| access::may_see(&ledger, &request.caller, state);
+
+    let found = all(&ledger).find(|state| state.id() == request.object && is_visible(state));
+    let state = found.ok_or_else(|| freshness.not_found(no_such_alert(&request.object)))?;
+    let group_total = ledger.open_alerts_of(&state.alert.subject).filter(|other| is_visible(other)).count();
+
+    let view = AlertView::of(&ledger, &state, group_total).with_output(&state);
+    Ok(Response::json(&view)?.with_staleness(freshness.stale_ms))
 }

@@ -155,6 +155,10 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         Record::Setting { key, value } => Some(format!("{key}={value}")),
         Record::TokenCreated(token) => Some(format!("{:016x} {}", token.id, token.name)),
         Record::Approval(answer) => Some(answer.job.to_string()),
+        // The note comes first, because a long target is cut.
+        Record::AlertsDismissed { ids, note, .. } => Some(with_note(note, ids.join(", "))),
+        Record::Silenced(lifted) if lifted.until.0 == 0 => Some(lifted.target.key()),
+        Record::Silenced(set) => Some(with_note(&set.note, format!("{} until {}", set.target.key(), set.until))),
         Record::ScheduleSet(set) if is_filter => Some(set.schedule.name.to_string()),
         Record::ScheduleRemoved(name) if is_filter => Some(name.to_string()),
         Record::Queue(change) if is_filter => Some(format!("queue `{}`", change.queue)),
@@ -164,6 +168,10 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         }
         _ => None,
     }
+}
+
+fn with_note(note: &str, target: String) -> String {
+    if note.is_empty() { target } else { format!("{note}: {target}") }
 }
 
 fn new_record(api: &Api, entry: AuditEntry, records: u32, others: u64) -> Record {

@@ -3,6 +3,7 @@
 //! The number of labels is limited: the hundred queues with the most jobs have their own rows. All others share one
 //! row, whose name no queue can have.
 
+mod alerts;
 mod requests;
 mod schedules;
 mod services;
@@ -60,6 +61,7 @@ fn add_ledger_metrics(api: &Api, page: &mut Page) {
     if !is_outdated {
         add_cluster_state(api, page);
         schedules::add(api, page);
+        alerts::add(api, page);
     }
     services::add(api, page, is_outdated);
 

@@ -3,6 +3,7 @@
 //!
 //! [`find`] reads the table instead of actix-web's router, because forwarded requests don't pass that one.
 
+mod alerts;
 mod cluster;
 mod definitions;
 mod jobs;
@@ -30,6 +31,7 @@ static TABLE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         workflows::operations(),
         services::operations(),
         definitions::operations(),
+        alerts::operations(),
         cluster::operations(),
     ];
     let mut table: Vec<Operation> = parts.into_iter().flatten().collect();

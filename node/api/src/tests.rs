@@ -1,5 +1,6 @@
 //! Tests of the API over real HTTP, with a real ledger that applies each batch at once.
 
+mod alert_list;
 mod alerts;
 mod audit;
 mod auth;

@@ -1,91 +1,177 @@
-//! `relais alerts`: lists what is in trouble. Also the options with which other commands say who hears of trouble.
+//! `relais alerts`: lists what is wrong, dismisses it, and silences its messages.
+
+mod rule;
+mod show;
+
+pub(crate) use rule::AlertOptions;
+pub(crate) use show::{headline, lines_about};
 
 use crate::args::ClientOptions;
 use crate::definitions;
 use crate::failure::Failure;
-use crate::output::Format;
-use crate::output::humanize::relative_time;
-use crate::output::table::Table;
-use relais_client::Request;
-use relais_client::types::AlertPage;
+use crate::output::humanize::plural;
+use crate::output::{Format, Printer};
+use clap::ArgGroup;
+use relais_client::types::{Dismissal, Silence};
+use relais_client::{Client, Request};
 use relais_protocol::time::{duration_text, parse_duration_ms};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-/// List the open alerts, and the messages that their channels have not taken
+const TARGETS: [&str; 5] = ["workflow", "schedule", "service", "queue", "node"];
+
+/// List, dismiss and silence alerts
 #[derive(clap::Args)]
 #[command(after_help = "\
-Only work with a channel has alerts; see `relais channels`.
+An alert stays until its work is mended or somebody dismisses it. Single jobs have alerts only if
+they have a channel; see `relais channels`.
 
-Example:
-  relais alerts")]
+Examples:
+  relais alerts
+  relais alerts dismiss 5f0c2a9be1d47a36 --note 'the partner sends a new file'
+  relais alerts silence --workflow orders --for 2h")]
 pub(crate) struct Alerts {
+    #[command(subcommand)]
+    command: Option<Command>,
     #[command(flatten)]
     options: ClientOptions,
 }
 
-/// Who hears of trouble.
-#[derive(Clone, Debug, Default, PartialEq, clap::Args)]
-pub(crate) struct AlertOptions {
-    /// Tell these channels when it fails, is late, and has recovered; `none` for nobody [default: those of the queue or of
-    /// the cluster]
-    #[arg(long, value_name = "CHANNEL", value_delimiter = ',', value_parser = definitions::name)]
-    alert: Vec<String>,
-    /// It is late if it has not succeeded so long after its time
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration_ms(text).map(duration_text))]
-    late: Option<String>,
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List the open alerts, and the messages that their channels have not taken
+    #[command(alias = "list", after_help = "Example:\n  relais alerts ls --queue etl")]
+    #[command(group(ArgGroup::new("which").args(TARGETS)))]
+    Ls {
+        #[command(flatten)]
+        target: Target,
+        /// List the dismissed alerts instead, with their notes
+        #[arg(long)]
+        dismissed: bool,
+    },
+    /// Show an alert, with the command that continues its work
+    #[command(after_help = "Example:\n  relais alerts show 5f0c2a9be1d47a36")]
+    Show {
+        /// The id of the alert
+        #[arg(value_parser = alert_id)]
+        id: String,
+    },
+    /// Close alerts whose work nobody is going to mend
+    #[command(after_help = "Example:\n  relais alerts dismiss --workflow orders --note 'loaded by hand'")]
+    #[command(group(ArgGroup::new("which").args(TARGETS).arg("ids").required(true)))]
+    Dismiss {
+        /// The ids of the alerts
+        #[arg(value_name = "ID", value_parser = alert_id)]
+        ids: Vec<String>,
+        #[command(flatten)]
+        target: Target,
+        /// Why; the channels and the audit trail get this
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
+    },
+    /// Hold back messages for a time; what is still wrong afterwards is told then
+    #[command(after_help = "Example:\n  relais alerts silence --node n2 --for 2h --note 'new disk'")]
+    #[command(group(ArgGroup::new("which").args(TARGETS).required(true)))]
+    Silence {
+        #[command(flatten)]
+        target: Target,
+        /// How long, at most 30d
+        #[arg(long = "for", value_parser = |text: &str| parse_duration_ms(text).map(duration_text))]
+        duration: String,
+        /// Why
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
+    },
+    /// End a silence now
+    #[command(after_help = "Example:\n  relais alerts unsilence --node n2")]
+    #[command(group(ArgGroup::new("which").args(TARGETS).required(true)))]
+    Unsilence {
+        #[command(flatten)]
+        target: Target,
+    },
+    /// List the silences
+    #[command(after_help = "Example:\n  relais alerts silences")]
+    Silences,
 }
 
-impl AlertOptions {
-    /// Sets the field `alert` of a job or a schedule, if an option is given.
-    pub(crate) fn add_to(&self, spec: &mut Value) {
-        let channels: Vec<&String> = self.alert.iter().filter(|name| *name != "none").collect();
-        let to = (!self.alert.is_empty()).then(|| ("to".to_owned(), json!(channels)));
-        let rule: Map<String, Value> =
-            to.into_iter().chain(self.late.iter().map(|late| ("late".to_owned(), json!(late)))).collect();
-        if !rule.is_empty() {
-            spec["alert"] = rule.into();
-        }
+#[derive(Default, clap::Args)]
+struct Target {
+    /// The alerts of this workflow
+    #[arg(long, value_name = "NAME", value_parser = definitions::name)]
+    workflow: Option<String>,
+    /// The alerts of this schedule
+    #[arg(long, value_name = "NAME", value_parser = definitions::name)]
+    schedule: Option<String>,
+    /// The alerts of this service
+    #[arg(long, value_name = "NAME", value_parser = definitions::name)]
+    service: Option<String>,
+    /// The alerts of all work in this queue, also of its workflows, schedules and services
+    #[arg(long, value_name = "NAME", value_parser = definitions::name)]
+    queue: Option<String>,
+    /// The alerts of this node, and of the work that has failed on it
+    #[arg(long, value_name = "NAME", value_parser = definitions::name)]
+    node: Option<String>,
+}
+
+impl Target {
+    /// Returns the form that the API takes, like `queue/etl`.
+    fn key(self) -> Option<String> {
+        let names = [self.workflow, self.schedule, self.service, self.queue, self.node];
+        TARGETS.into_iter().zip(names).find_map(|(kind, name)| Some(format!("{kind}/{}", name?)))
     }
+}
+
+fn alert_id(text: &str) -> Result<String, String> {
+    if text.len() != 16 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err("the id of an alert has 16 hex digits; `relais alerts` lists them".to_owned());
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 impl Alerts {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let printer = self.options.printer();
-        let response = self.options.client()?.send(&Request::get("/v1/alerts")).await?;
-        let AlertPage { alerts, undelivered } = response.json()?;
-        let since = |time: &str| relative_time(Some(time), response.date);
-        match printer.format {
-            Format::Json => printer.json(&response)?,
-            Format::Jsonl => printer.json_rows(&response, "alerts")?,
-            Format::Quiet => alerts.iter().try_for_each(|alert| printer.line(&alert.summary))?,
-            Format::Table if alerts.is_empty() => printer.note("no open alerts"),
-            Format::Table => {
-                let mut table = Table::new(printer, &["ALERT", "SINCE", "COUNT", "CHANNELS", "ERROR"]);
-                for alert in alerts {
-                    table.row([
-                        alert.summary,
-                        since(&alert.since),
-                        alert.count.to_string(),
-                        alert.channels.join(","),
-                        alert.error,
-                    ]);
-                }
-                table.print()?;
-            }
-        }
-        if printer.format == Format::Table && !undelivered.is_empty() {
-            let mut table = Table::new(printer, &["UNDELIVERED", "SINCE", "CHANNEL", "ERROR"]);
-            for message in undelivered {
-                table.wrapped_row([
-                    message.summary,
-                    since(&message.created_at),
-                    message.channel,
-                    message.error.unwrap_or_default(),
-                ]);
-            }
-            printer.line("")?;
-            table.print()?;
-        }
+        let command = self.command.unwrap_or_else(|| Command::Ls { target: Target::default(), dismissed: false });
+        command.run(self.options.printer(), &self.options.client()?).await?;
         Ok(0)
+    }
+}
+
+impl Command {
+    async fn run(self, printer: Printer, client: &Client) -> Result<(), Failure> {
+        match self {
+            Self::Ls { target, dismissed } => {
+                // A node of 0.6.0 refuses all parameters, so the plain list has none.
+                let mut query: Vec<String> = target.key().iter().map(|key| format!("target={key}")).collect();
+                query.extend(dismissed.then(|| "dismissed=true".to_owned()));
+                let path = format!("/v1/alerts?{}", query.join("&"));
+                show::list(printer, &client.send(&Request::get(path.trim_end_matches('?'))).await?, dismissed)
+            }
+            Self::Show { id } => show::one(printer, &client.send(&Request::get(format!("/v1/alerts/{id}"))).await?),
+            Self::Dismiss { ids, target, note } => {
+                let mut body = target.key().map_or_else(|| json!({"ids": ids}), |key| json!({"target": key}));
+                body["note"] = json!(note);
+                let response = client.send(&Request::post("/v1/alerts:dismiss", body.to_string())).await?;
+
+                let Dismissal { dismissed } = response.json()?;
+                match printer.format {
+                    Format::Json | Format::Jsonl => printer.json(&response),
+                    Format::Quiet => dismissed.iter().try_for_each(|id| printer.line(id)),
+                    Format::Table if dismissed.is_empty() => printer.line("no such alert is open"),
+                    Format::Table => printer.line(&format!("dismissed {}", plural(dismissed.len(), "alert"))),
+                }
+            }
+            Self::Silence { target, duration, note } => {
+                let body = json!({"target": target.key(), "duration": duration, "note": note});
+                let response = client.send(&Request::post("/v1/silences", body.to_string())).await?;
+                let Silence { target, until, .. } = response.json()?;
+                printer.changed(&response, &target, &format!("{target} is silenced until {until}"))
+            }
+            Self::Unsilence { target } => {
+                let key = target.key().unwrap_or_default();
+                let response =
+                    client.send(&Request::post("/v1/silences:lift", json!({"target": key}).to_string())).await?;
+                printer.changed(&response, &key, &format!("{key} has no silence now"))
+            }
+            Self::Silences => show::silences(printer, &client.send(&Request::get("/v1/silences")).await?),
+        }
     }
 }

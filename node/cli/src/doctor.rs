@@ -2,6 +2,7 @@
 //!
 //! The checks only read. They change nothing and submit no jobs.
 
+mod alerts;
 mod bundle;
 mod cluster;
 mod connections;
@@ -29,7 +30,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 #[command(after_help = "\
 Checks the settings and limits of this machine, the disk of the data directory, each address in
 RELAIS_ADDR, the API token, the status of the cluster, the health, version and clock of each node,
-the network between the nodes, the queues, the schedules, and the failovers of the last day. It lists
+the network between the nodes, the queues, the alerts, and the failovers of the last day. It lists
 each check that it could not make as `skipped`. It changes nothing. The exit code is 1 if something
 does not work, and 0 otherwise.
 

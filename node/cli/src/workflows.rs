@@ -76,7 +76,9 @@ impl Workflows {
             (Format::Json | Format::Jsonl, _) => printer.json(&response),
             (Format::Quiet, _) => printer.line(&name),
             (Format::Table, Some(done)) => printer.line(&format!("{name} {done}")),
-            (Format::Table, None) => show(printer, &response),
+            (Format::Table, None) => {
+                show(printer, &response, &crate::alerts::lines_about(&client, "workflow", &name).await?)
+            }
         }
         .map(|()| 0)
     }
@@ -107,11 +109,14 @@ fn list(printer: Printer, response: &Response) -> Result<(), Failure> {
     }
 }
 
-fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
+fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), Failure> {
     let (workflow, mut table) = (response.json::<Workflow>()?, Table::key_values(printer));
     table.field("name", &workflow.name);
     table.field("description", workflow.description.as_deref().unwrap_or_default());
     table.field("status", &workflow.status);
+    for alert in alerts {
+        table.field("alert", alert);
+    }
     table.field("lacks", &workflow.lacks.join(", "));
     table.field("version", &workflow.version);
     table.field("project", workflow.project.as_deref().unwrap_or_default());

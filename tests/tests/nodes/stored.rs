@@ -99,6 +99,14 @@ impl Opened {
     /// Like [`Opened::get`], but adds runs, approvals and skipped steps to the figures of a queue. Version 0.6.0 counted them.
     fn as_counted_before(&self, target: &str) -> Value {
         let mut answer = self.get(target);
+        if target == "/v1/alerts" {
+            // The alert of a queue did not name its job.
+            for alert in answer["alerts"].as_array_mut().expect("alerts") {
+                if let Some((_, rest)) = alert["summary"].as_str().and_then(|text| text.split_once(" of queue ")) {
+                    alert["summary"] = format!("a job of queue {rest}").into();
+                }
+            }
+        }
         let Some(queue) = target.strip_prefix("/v1/queues/") else { return answer };
 
         for job in self.get(&format!("/v1/jobs?queue={queue}&limit=500"))["jobs"].as_array().expect("jobs") {

@@ -162,7 +162,11 @@ pub(crate) fn lacks_of(ledger: &Ledger, schedule: &Schedule) -> Vec<String> {
 /// Returns the status to show. Good runs in the past must not hide that the next run will fail.
 pub(crate) fn status_with(of_runs: ScheduleStatus, lacks: &[String]) -> ScheduleStatus {
     match of_runs {
-        ScheduleStatus::Ok | ScheduleStatus::New if !lacks.is_empty() => ScheduleStatus::Incomplete,
+        ScheduleStatus::Ok | ScheduleStatus::New | ScheduleStatus::Dismissed | ScheduleStatus::Rejected
+            if !lacks.is_empty() =>
+        {
+            ScheduleStatus::Incomplete
+        }
         other => other,
     }
 }

@@ -54,6 +54,10 @@ pub(crate) struct JobView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<&'a str>,
+    /// The number of that instance.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    instance: Option<u32>,
     /// The units of counted resources that its last attempt has got, if any.
     #[schema(nullable = false, value_type = Option<std::collections::BTreeMap<String, Vec<String>>>)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -290,6 +294,7 @@ impl<'a> JobView<'a> {
             run: job.workflow_run_id().map(Id),
             step: job.role().step().map(|step| step.name.as_str()),
             service: job.role().instance().map(|instance| instance.service.as_str()),
+            instance: job.role().instance().map(|instance| instance.number),
             units: last.and_then(|last| last.fields.units()),
             schedule: if let JobRole::Plain(_) = job.role() { job.schedule() } else { None },
             scheduled_at: job.spec.run().map(|run| Time(run.time)),

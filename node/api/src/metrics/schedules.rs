@@ -1,4 +1,4 @@
-//! The metrics of schedules and alerts. At most a thousand schedules have rows of their own, first those that need attention.
+//! The metrics of schedules. At most a thousand schedules have rows of their own, first those that need attention.
 
 use crate::Api;
 use crate::definitions::uses;
@@ -62,7 +62,4 @@ pub(super) fn add(api: &Api, page: &mut Page) {
     by_schedule("relais_schedule_last_duration_seconds", "How long the last ended run of the schedule took.", |row| {
         row.duration_ms.map(|ms| ms as f64 / 1_000.0)
     });
-
-    let waiting = api.backend.ledger().message_names().len();
-    page.gauge("relais_alerts_undelivered", "Messages that their channels have not taken yet.", waiting as f64);
 }

@@ -1,6 +1,5 @@
-//! The routes of secrets, connections, channels and alerts.
+//! The routes of secrets, connections and channels.
 
-use crate::alerts::{self, AlertPage};
 use crate::definitions::DefinitionView;
 use crate::definitions::channels::{ChannelPage, ChannelTest};
 use crate::definitions::connections::ConnectionPage;
@@ -106,9 +105,5 @@ fn for_alerts() -> Vec<Operation> {
             })
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, Json(schema_of::<ChannelTest>()), "Whether the receiver has taken it."),
-        operation("GET", "/v1/alerts", "listAlerts", "List what is in trouble")
-            .served(Permission::Read, QueueAccess::Refused, |api, request| alerts::list(api, request).boxed())
-            .query(&[CONSISTENCY])
-            .response(200, Json(schema_of::<AlertPage>()), "The open alerts, and the messages that wait."),
     ]
 }

@@ -193,6 +193,12 @@ pub(crate) const TYPES: Parameter = parameter(
 );
 pub(crate) const JOB: Parameter = parameter("job", "Only events of this job.", || named("Id"));
 
+pub(crate) const ALERT_FILTER: [Parameter; 3] = [
+    parameter("target", "The alerts of a workflow, schedule, service, queue or node, like `queue/etl`.", any_text),
+    parameter("dismissed", "The dismissed alerts instead of the open ones.", switch),
+    parameter("limit", "The maximum length of each list.", || number(1, crate::alerts::LISTED_MAX as u64)),
+];
+
 /// The filter for entries of the audit trail.
 pub(crate) const AUDIT_FILTER: [Parameter; 6] = [
     parameter("action", "Entries whose action contains this text. Upper and lower case are the same.", any_text),
@@ -265,6 +271,7 @@ pub(crate) fn in_path(path: &str) -> Vec<Parameter> {
             parameter("name", "The name of a workflow.", || named("QueueName"))
         }
         _ if path.starts_with("/v1/services/") => parameter("name", "The name of a service.", || named("QueueName")),
+        _ if path.starts_with("/v1/alerts/") => parameter("id", "The id of an alert.", any_text),
         _ if path.starts_with("/v1/groups/") => parameter("id", "The id of a group.", || named("Id")),
         _ if path.starts_with("/v1/tokens/") => {
             parameter("id", "The id of a token.", || json!({"type": "string", "pattern": "^[0-9a-f]{16}$"}))

@@ -1,9 +1,9 @@
 //! Finds schedules, workflows and services whose work is not done, and connections and channels that lack a secret.
 
 use crate::definitions::lacking;
-use crate::doctor::Finding;
+use crate::doctor::{Finding, alerts};
 use crate::schedules::trouble;
-use relais_client::types::{Definition, Schedule, Service};
+use relais_client::types::{Alert, Definition, Schedule, Service};
 use relais_client::{Client, Request};
 use serde::de::DeserializeOwned;
 
@@ -12,14 +12,43 @@ const NAMED_MAX: usize = 20;
 
 /// Returns a warning for each.
 pub(super) async fn check(client: &Client) -> Vec<Finding> {
+    let mut open: Result<Vec<Alert>, Finding> = read(client, "/v1/alerts", "alerts").await;
+    let services = read(client, "/v1/services", "services").await.map(services);
+    let channels: Result<Vec<Definition>, Finding> = read(client, "/v1/channels", "channels").await;
+    let has_channels = channels.as_ref().is_ok_and(|all| !all.is_empty());
+
+    // Nothing is said twice. The status of a service says more than its alert, and that of a schedule says less.
+    if let (Ok(open), Ok(services)) = (&mut open, &services) {
+        open.retain(|alert| services.iter().all(|finding| finding.subject != alerts::subject_of(alert)));
+    }
+    let without_alerts = |mut all: Vec<Schedule>| {
+        all.retain(|schedule| !open.iter().flatten().any(|alert| explains(alert, schedule)));
+        all
+    };
+
     let found = [
-        read(client, "/v1/schedules?needs_attention=true", "schedules").await.map(schedules),
-        read(client, "/v1/workflows", "workflows").await.map(workflows),
-        read(client, "/v1/services", "services").await.map(services),
+        read(client, "/v1/schedules?needs_attention=true", "schedules").await.map(without_alerts).map(schedules),
+        read(client, "/v1/workflows", "workflows").await.map(without_alerts).map(workflows),
+        open.map(|open| alerts::findings(&open)),
+        services,
         read(client, "/v1/connections", "connections").await.map(|all| definitions("connection", &all)),
-        read(client, "/v1/channels", "channels").await.map(|all| definitions("channel", &all)),
+        channels.map(|all| definitions("channel", &all)),
     ];
-    found.into_iter().flat_map(|findings| findings.unwrap_or_else(|skipped| vec![skipped])).collect()
+    let mut findings: Vec<Finding> =
+        found.into_iter().flat_map(|findings| findings.unwrap_or_else(|skipped| vec![skipped])).collect();
+    if has_channels {
+        findings.extend(alerts::check_heartbeat(client).await);
+    }
+    findings
+}
+
+/// Returns whether an alert says all that the status of a schedule or a workflow would.
+fn explains(alert: &Alert, schedule: &Schedule) -> bool {
+    let is_its_own =
+        matches!(alert.group.split_once('/'), Some(("schedule" | "workflow", name)) if name == schedule.name);
+    let is_same_trouble =
+        matches!((alert.event.as_str(), schedule.status.as_str()), ("failed", "failing") | ("late", "late"));
+    is_its_own && is_same_trouble && schedule.lacks.is_empty()
 }
 
 /// Reads a list. The error is the finding that says why it was not checked.

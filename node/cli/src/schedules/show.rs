@@ -24,7 +24,8 @@ pub(super) async fn one(printer: Printer, client: &Client, name: &str) -> Result
         Format::Table => {}
     }
     let runs = client.send(&Request::get(format!("/v1/schedules/{name}/firings"))).await?;
-    print_schedule(printer, &response.json()?, &runs.rows("firings")?, response.date)
+    let alerts = crate::alerts::lines_about(client, "schedule", name).await?;
+    print_schedule(printer, &response.json()?, &runs.rows("firings")?, &alerts, response.date)
 }
 
 /// Says why a schedule needs attention, if it does.
@@ -36,6 +37,7 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
         "failing" if schedule.consecutive_failures > 1 => {
             format!("its last {} runs have failed", schedule.consecutive_failures)
         }
+        "failing" if schedule.consecutive_failures == 0 => "a failure is not mended yet".to_owned(),
         "failing" => "its last run has failed".to_owned(),
         "late" => "no run has succeeded in time".to_owned(),
         "skipping" => "its times are skipped, because an earlier run has not ended".to_owned(),
@@ -118,13 +120,22 @@ fn work(job: &JobTemplate) -> String {
     }
 }
 
-fn print_schedule(printer: Printer, schedule: &Schedule, runs: &[Firing], now: Option<UnixMs>) -> Result<(), Failure> {
+fn print_schedule(
+    printer: Printer,
+    schedule: &Schedule,
+    runs: &[Firing],
+    alerts: &[String],
+    now: Option<UnixMs>,
+) -> Result<(), Failure> {
     let mut table = Table::key_values(printer);
     table.field("name", &schedule.name);
     table.field(
         "status",
         &trouble(schedule).map_or_else(|| schedule.status.clone(), |why| format!("{}: {why}", schedule.status)),
     );
+    for alert in alerts {
+        table.field("alert", alert);
+    }
     if schedule.paused {
         table.field("lacks", &schedule.lacks.join(", "));
     }

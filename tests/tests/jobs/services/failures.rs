@@ -121,3 +121,24 @@ fn the_output_of_an_instance_is_a_rolling_tail() {
     });
     assert!(output.len() <= 11 << 20, "{} bytes", output.len());
 }
+
+#[test]
+fn the_logs_show_the_crash_of_an_instance_until_its_next_start_prints() {
+    let cluster = one_node();
+    let script = r#"
+        if mkdir "$0/once-$RELAIS_INSTANCE" 2>/dev/null; then echo "crash of $RELAIS_INSTANCE"; exit 3; fi
+        until [ -e "$0/speak" ]; do sleep 0.1; done; echo serving; exec sleep 600"#;
+    set(&cluster, "web", script, &json!({"count": 2}));
+    await_service(&cluster, "web", "two second starts", |service| {
+        (0..2).all(|at| service["instances"][at]["failures"] == 1 && service["instances"][at]["node"].is_string())
+    });
+
+    let logs = |number: &str| relais(&cluster, 0, &["services", "logs", "web", "--instance", number]);
+    for number in ["1", "2"] {
+        assert!(logs(number).contains(&format!("crash of {number}")));
+    }
+
+    write(&cluster, "speak", "");
+    let said = cluster.until("new output", |_| Some(logs("1")).filter(|said| said.contains("serving")));
+    assert!(!said.contains("crash of"), "{said}");
+}

@@ -1,0 +1,20 @@
+//! The metrics of alerts.
+
+use crate::exposition::Page;
+use crate::{Api, alerts};
+use relais_protocol::alert::AlertEvent;
+
+pub(super) fn add(api: &Api, page: &mut Page) {
+    let ledger = api.backend.ledger();
+    let open: Vec<AlertEvent> =
+        alerts::all(&ledger).filter(|state| state.is_open()).map(|state| state.alert.event).collect();
+    let waiting = ledger.message_names().len();
+    drop(ledger);
+
+    page.gauges("relais_alerts_open", "Alerts that are neither mended nor dismissed.", |add| {
+        for event in [AlertEvent::Failed, AlertEvent::Late, AlertEvent::Waiting] {
+            add(&[("event", event.as_str())], open.iter().filter(|one| **one == event).count() as f64);
+        }
+    });
+    page.gauge("relais_alerts_undelivered", "Messages that their channels have not taken yet.", waiting as f64);
+}

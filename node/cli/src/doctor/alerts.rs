@@ -1,0 +1,60 @@
+//! Finds the open alerts, and a cluster whose death nobody would hear of.
+
+use crate::alerts::headline;
+use crate::doctor::Finding;
+use relais_client::types::Alert;
+use relais_client::{Client, Request};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// So many workflows, schedules, services and queues are named.
+const NAMED_MAX: usize = 20;
+
+/// Returns the subject of the finding for an alert, like `workflow orders`.
+pub(super) fn subject_of(alert: &Alert) -> String {
+    alert.group.replace('/', " ")
+}
+
+/// Returns one warning for each group, with its newest alert.
+pub(super) fn findings(alerts: &[Alert]) -> Vec<Finding> {
+    // The status of the cluster tells its own trouble. The alerts of a node of 0.6.0 have no group.
+    let is_of_work = |alert: &&Alert| !["node", "backup"].contains(&alert.subject.as_str()) && !alert.group.is_empty();
+    let newest: BTreeMap<&String, &Alert> =
+        alerts.iter().filter(is_of_work).map(|alert| (&alert.group, alert)).collect();
+
+    let mut findings: Vec<Finding> = newest.values().copied().take(NAMED_MAX).map(warning).collect();
+    if newest.len() > NAMED_MAX {
+        let detail = format!("{} more workflows, schedules, services or queues have alerts", newest.len() - NAMED_MAX);
+        findings.push(Finding::warning("alerts", detail, "see `relais alerts`"));
+    }
+    findings
+}
+
+fn warning(alert: &Alert) -> Finding {
+    let subject = subject_of(alert);
+    let mut detail = headline(alert);
+    if alert.channels.is_empty() {
+        detail += ", and no channel hears of it";
+    }
+
+    if alert.group_total > 1 {
+        let next = format!("see `relais alerts ls --{subject}`");
+        return Finding::warning(subject, format!("{} open alerts, such as: {detail}", alert.group_total), next);
+    }
+    Finding::warning(subject, detail, format!("see `relais alerts show {}`", alert.id))
+}
+
+/// For a cluster that has channels.
+pub(super) async fn check_heartbeat(client: &Client) -> Option<Finding> {
+    let settings =
+        client.send(&Request::get("/v1/cluster/settings")).await.and_then(|response| response.json::<Value>());
+    match settings {
+        Err(failure) => Some(Finding::unanswered("heartbeat", failure)),
+        Ok(settings) if settings["heartbeat_url"].as_str().is_some_and(|url| url != "none") => None,
+        Ok(_) => Some(Finding::warning(
+            "heartbeat",
+            "while the whole cluster is down, no channel hears of it",
+            "let a monitor outside expect a call each minute: `relais cluster set heartbeat_url=URL`",
+        )),
+    }
+}
