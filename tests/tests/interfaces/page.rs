@@ -152,6 +152,12 @@ fn services_show_how_they_fare_and_are_stopped_and_started() {
 
 #[test]
 #[ignore = "needs Chromium and Node.js"]
+fn alerts_need_attention_until_they_are_dismissed_and_can_be_silenced() {
+    browse("alerts");
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
 fn settings_arrays_copies_and_dependencies_have_their_views() {
     browse("settings");
 }
