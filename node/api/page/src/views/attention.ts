@@ -1,6 +1,6 @@
 // What somebody should look at, the worst first. Pure: it shows what the API says, and only adds the order.
 
-import type { Cluster, NodeRow, Queue, Schedule, Service, Workflow } from "../api/types";
+import type { Alert, Cluster, NodeRow, Queue, Schedule, Service, Workflow } from "../api/types";
 import { plural, span } from "../format";
 import type { Tone } from "../parts/widgets";
 import { hrefOf, hrefOfNode, hrefOfWorkflow } from "../router";
@@ -47,6 +47,13 @@ export function attention(cluster: Cluster | null, nodes: NodeRow[], queues: Que
   }
   const rank: Record<Tone, number> = { bad: 0, warn: 1, busy: 2, calm: 3, ok: 4 };
   return items.sort((a, b) => rank[a.tone] - rank[b.tone]);
+}
+
+/** Whether an alert says all that the status of a schedule, a workflow or a service would. */
+export function isExplained(kind: string, { name, status, lacks }: Schedule | Workflow | Service, alerts: Alert[]): boolean {
+  const event = status === "failing" ? "failed" : "late";
+  const isAlertStatus = ["failing", "late", "down"].includes(status);
+  return isAlertStatus && !lacks && alerts.some((one) => one.group === `${kind}/${name}` && one.event === event);
 }
 
 function ofNode(row: NodeRow): Item {

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { readFullPage } from "../api/job_pages";
-import type { Job, JobPage, SchedulePage, ServicePage, WorkflowPage } from "../api/types";
+import type { AlertPage, Job, JobPage, SchedulePage, ServicePage, SilencePage, WorkflowPage } from "../api/types";
 import { acknowledge, acknowledgeAll, isOpen } from "../live/acknowledged";
 import { cluster, counts, dataError, nodes, queueCount, queues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
@@ -12,13 +12,15 @@ import { hrefOf, hrefOfJob } from "../router";
 import { Ago, Badge, Empty, Loading, Panel, Prose, type Tone, ErrorMessage } from "../parts/widgets";
 import { Depth, DurationChart, RangeChoice, Throughput, useHistory } from "../parts/history";
 import { needsAttention } from "./schedules/runs";
-import { attention } from "./attention";
+import { AlertRows, SilenceRow } from "./alerts";
+import { attention, isExplained } from "./attention";
 import { isTroubled } from "./services";
 
 /** Failed jobs to read, the newest. */
 const FAILURES_MAX = 50;
 const SCHEDULES_POLL_MS = 10_000;
 const FAILURES_SHOWN = 5;
+const ALERTS_MAX = 100;
 
 const STATUS_TONE: Record<string, Tone> = { running: "ok", "running (limited)": "warn", "no dispatcher": "bad", offline: "bad" };
 
@@ -65,23 +67,49 @@ function Standing() {
   );
 }
 
+function usePolled<T>(path: string, events: string[] = []) {
+  return useResource<T>(path, ["reset", ...events], SCHEDULES_POLL_MS, { debounceMs: 2_000 });
+}
+
 function Attention() {
-  const troubled = useResource<SchedulePage>("v1/schedules?needs_attention=true&limit=20&consistency=local", ["reset"], SCHEDULES_POLL_MS).value.value;
-  const workflows = useResource<WorkflowPage>("v1/workflows?consistency=local", ["reset"], SCHEDULES_POLL_MS).value.value?.workflows ?? [];
-  const services = useResource<ServicePage>("v1/services?consistency=local", ["reset"], SCHEDULES_POLL_MS).value.value?.services ?? [];
-  const all = attention(cluster.value, nodes.value ?? [], queues.value ?? [], troubled?.schedules ?? [], workflows.filter(needsAttention), services.filter(isTroubled));
+  const listed = usePolled<AlertPage>(`v1/alerts?limit=${ALERTS_MAX}&consistency=local`, ["job.failed"]);
+  const dismissed = usePolled<AlertPage>(`v1/alerts?dismissed=true&limit=${ALERTS_MAX}&consistency=local`);
+  const silenced = usePolled<SilencePage>("v1/silences?consistency=local");
+  const schedules = usePolled<SchedulePage>("v1/schedules?needs_attention=true&limit=20&consistency=local");
+  const workflows = usePolled<WorkflowPage>("v1/workflows?consistency=local");
+  const services = usePolled<ServicePage>("v1/services?consistency=local");
+  const onChange = () => [listed, dismissed, silenced, schedules, workflows].forEach((one) => one.again());
+
+  const alerts = listed.value.value?.alerts ?? [];
+  const silences = silenced.value.value?.silences ?? [];
+  const all = attention(
+    cluster.value,
+    nodes.value?.filter((row) => !alerts.some((one) => one.group === `node/${row.name}`)) ?? [],
+    queues.value ?? [],
+    schedules.value.value?.schedules.filter((row) => !isExplained("schedule", row, alerts)),
+    workflows.value.value?.workflows.filter((row) => needsAttention(row) && !isExplained("workflow", row, alerts)),
+    services.value.value?.services.filter((row) => isTroubled(row) && !isExplained("service", row, alerts)),
+  );
+
+  // Single jobs without a channel have no alert, so failed jobs have a row of their own.
   const failed = counts.value?.groups["failed"] ?? 0;
-  const failures = useFailures(failed);
+  const named = new Set([...alerts, ...(dismissed.value.value?.alerts ?? [])].flatMap((one) => [one.job, one.whole]));
+  const failures = useFailures(failed)?.filter((job) => !named.has(job.id)) ?? null;
   const open = failures?.filter(isOpen) ?? [];
-  const nothing = failures === null ? <Loading what="failed jobs" /> : <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>;
+
+  const isEmpty = [all, alerts, silences, open].every((rows) => rows.length === 0);
+  const nothing = failures === null || listed.value.value === null ? <Loading what="alerts and failed jobs" /> : <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>;
   return (
     <Panel title="Needs attention" id="attention">
-      {all.length === 0 && open.length === 0 ? nothing : (
+      {listed.error.value !== null && <p class="note">The alerts can't be read: <Prose text={listed.error.value} /></p>}
+      {isEmpty ? nothing : (
         <ul class="attention">
           {all.map((one) => (
             <li key={one.text}><Badge word={one.word} tone={one.tone} /><span><Prose text={one.text} /></span>{one.href && <a href={one.href}>{one.link}</a>}</li>
           ))}
-          {open.length > 0 && <Failures open={open} more={failed > FAILURES_MAX} />}
+          <AlertRows alerts={alerts} total={listed.value.value?.total ?? 0} onChange={onChange} />
+          {open.length > 0 && <Failures open={open} isPart={failed > FAILURES_MAX && open.length === failures?.length} />}
+          {silences.map((one) => <SilenceRow key={one.target} of={one} onChange={onChange} />)}
         </ul>
       )}
       {failures !== null && failures.length > 0 && open.length === 0 && <p class="note">{plural(failed, "failed job")}, acknowledged in this browser. <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a></p>}
@@ -96,8 +124,7 @@ function useFailures(failed: number): Job[] | null {
   return failed === 0 ? [] : (value.value?.jobs ?? null);
 }
 
-function Failures({ open, more }: { open: Job[]; more: boolean }) {
-  const isPart = more && open.length === FAILURES_MAX;
+function Failures({ open, isPart }: { open: Job[]; isPart: boolean }) {
   return (
     <>
       <li id="failures">

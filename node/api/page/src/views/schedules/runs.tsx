@@ -7,6 +7,7 @@ import { hrefOf, hrefOfJob } from "../../router";
 
 export const STATUS_TONE: Record<ScheduleStatus, Tone> = {
   failing: "bad", late: "bad", skipping: "warn", missed: "warn", waiting: "warn", cancelled: "warn", incomplete: "bad", ok: "ok", new: "calm", paused: "calm",
+  dismissed: "calm", rejected: "calm",
 };
 const WITHOUT_JOB: Record<string, Tone> = { skipped: "warn", missed: "warn", refused: "bad" };
 /** The places in a strip, and the measures of each, in pixels. */

@@ -1,0 +1,132 @@
+// The open alerts and the silences, as rows of "Needs attention".
+
+import { signal, type Signal } from "@preact/signals";
+import { requestJson } from "../api/client";
+import type { Alert, AlertPage, Dismissal, Silence } from "../api/types";
+import { count, gist, moment, plural } from "../format";
+import { confirmed, done } from "../parts/dialogs";
+import { Ago, Badge, Prose } from "../parts/widgets";
+import { hrefOf, hrefOfJob, hrefOfNode, hrefOfWorkflow } from "../router";
+
+/** Of each workflow, schedule or queue, so many alerts have a row. */
+const SHOWN_PER_GROUP = 5;
+
+type OnChange = () => void;
+
+function inWords(target: string): string {
+  return target.replace("/", " ");
+}
+
+function hrefOfAlert({ subject, name, whole, job, queue }: Alert): string | null {
+  if (subject === "service") return hrefOf("services");
+  const id = subject === "workflow" ? (whole ?? job) : (job ?? whole);
+  if (id) return hrefOfJob(id);
+
+  if (name === null) return null;
+  if (subject === "workflow") return hrefOfWorkflow(name);
+  if (subject === "schedule") return hrefOf("schedules", { name });
+  return subject === "node" ? hrefOfNode(name) : hrefOf("jobs", { queue: queue ?? name });
+}
+
+function Field({ label, text }: { label: string; text: Signal<string> }) {
+  return <label>{label}<input value={text.value} onInput={(event) => { text.value = event.currentTarget.value; }} /></label>;
+}
+
+function dismiss(what: string, ids: string[], onChange: OnChange) {
+  const note = signal("");
+  confirmed({
+    title: `Dismiss ${plural(ids.length, "alert")}?`,
+    body: <><p><Prose text={what} /></p><p>This counts for everybody. The work stays undone, and its next failure is told again.</p><Field label="Note" text={note} /></>,
+    verb: "Dismiss",
+    act: async () => {
+      const { dismissed } = await requestJson<Dismissal>("v1/alerts:dismiss", { method: "POST", body: { ids, note: note.value } });
+      onChange();
+      return `Dismissed ${plural(dismissed.length, "alert")}.`;
+    },
+  });
+}
+
+/** A queue as a target also has the alerts of its workflows, so this dismisses by id. */
+async function dismissGroup(group: string, onChange: OnChange): Promise<null> {
+  const { alerts } = await requestJson<AlertPage>(`v1/alerts?target=${group}`);
+  dismiss(`The alerts of ${inWords(group)}.`, alerts.filter((one) => one.group === group).map((one) => one.id), onChange);
+  return null;
+}
+
+function silence(target: string, onChange: OnChange) {
+  const duration = signal("1h");
+  const note = signal("");
+  confirmed({
+    title: `Silence ${inWords(target)}?`,
+    body: <><p>No channel hears of trouble with any of its work. What is still wrong afterwards is told then.</p><div class="fields"><Field label="Duration" text={duration} /><Field label="Note" text={note} /></div></>,
+    verb: "Silence",
+    act: async () => {
+      const { until } = await requestJson<Silence>("v1/silences", { method: "POST", body: { target, duration: duration.value, note: note.value } });
+      onChange();
+      return `Silenced until ${moment(until)}.`;
+    },
+  });
+}
+
+function AlertRow({ alert, onChange }: { alert: Alert; onChange: OnChange }) {
+  const href = hrefOfAlert(alert);
+  const canSilence = alert.name !== null && alert.channels.length > 0 && alert.silenced_until === null;
+
+  return (
+    <li class="open-alert">
+      <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />
+      <span><Prose text={alert.summary} /></span>
+      <span class="muted">{alert.error && `${gist(alert.error)}, `}{alert.count > 1 && `${count(alert.count)} times, first `}<Ago at={alert.since} /></span>
+      {href !== null && <a href={href}>Show it</a>}
+      <button type="button" aria-label={`Dismiss: ${alert.summary}`} onClick={() => dismiss(alert.summary, [alert.id], onChange)}>Dismiss</button>
+      {canSilence && <button type="button" aria-label={`Silence ${inWords(alert.group)}`} onClick={() => silence(alert.group, onChange)}>Silence</button>}
+      {alert.silenced_until !== null && <Badge word="silenced" tone="calm" />}
+    </li>
+  );
+}
+
+function Group({ name, alerts, onChange }: { name: string; alerts: Alert[]; onChange: OnChange }) {
+  const shown = alerts.slice(0, SHOWN_PER_GROUP);
+  const more = (alerts[0]?.group_total ?? 0) - shown.length;
+
+  return (
+    <>
+      {shown.map((alert) => <AlertRow key={alert.id} alert={alert} onChange={onChange} />)}
+      {more > 0 && (
+        <li class="failure">
+          <span><Prose text={`and ${count(more)} more: \`relais alerts ls --${inWords(name)}\``} /></span>
+          <button type="button" onClick={() => done(() => dismissGroup(name, onChange))}>Dismiss all of {inWords(name)}</button>
+        </li>
+      )}
+    </>
+  );
+}
+
+export function AlertRows({ alerts, total, onChange }: { alerts: Alert[]; total: number; onChange: OnChange }) {
+  const newestFirst = [...alerts].reverse();
+  const totals = new Map(newestFirst.map((one) => [one.group, one.group_total]));
+  const inOtherGroups = [...totals.values()].reduce((rest, ofGroup) => rest - ofGroup, total);
+
+  return (
+    <>
+      {[...totals.keys()].map((name) => <Group key={name} name={name} alerts={newestFirst.filter((one) => one.group === name)} onChange={onChange} />)}
+      {inOtherGroups > 0 && <li><span><Prose text={`${plural(inOtherGroups, "further alert")}: \`relais alerts\``} /></span></li>}
+    </>
+  );
+}
+
+export function SilenceRow({ of, onChange }: { of: Silence; onChange: OnChange }) {
+  const lift = () => done(async () => {
+    await requestJson("v1/silences:lift", { method: "POST", body: { target: of.target } });
+    onChange();
+    return "The silence has ended.";
+  });
+
+  return (
+    <li class="silence">
+      <Badge word="silenced" tone="calm" />
+      <span>{inWords(of.target)} until {moment(of.until)}{of.by && `, by ${of.by}`}{of.note && `: ${of.note}`}</span>
+      <button type="button" aria-label={`End the silence of ${inWords(of.target)}`} onClick={lift}>End the silence</button>
+    </li>
+  );
+}

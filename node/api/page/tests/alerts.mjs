@@ -1,0 +1,50 @@
+// "Needs attention" shows the alerts of the cluster, and dismisses and silences them for everybody.
+import assert from "node:assert/strict";
+import { ask, axe, harmless, quiet, until } from "./common.mjs";
+
+const RECEIPTS = 7;
+
+export async function alerts(given) {
+  const [node] = given.nodes;
+  const send = (method, path, body) => ask(node, `/v1/${path}`, { method, body });
+  await send("PUT", "channels/ops", { type: "webhook", url: `${node.url}livez` });
+  await send("PUT", "workflows/taxes", { params: { land: {} }, steps: { file: { run: "exit 3" } } });
+  await send("POST", "workflows/taxes:run", { params: { land: "<img src=x onerror=alert(1)>" } });
+  const receipt = (_, number) => ({ kind: "noop", payload: { fail_times: 9 }, queue: "shop", name: `receipt-${number}`, alert: { to: ["ops"] } });
+  await send("POST", "jobs:batch", Array.from({ length: RECEIPTS }, receipt));
+  await until("all alerts", async () => (await ask(node, "/v1/alerts")).total === RECEIPTS + 1);
+
+  const { context, seen } = await given.watched();
+  const page = await context.newPage();
+  const click = (name) => page.getByRole("button", { name }).first().click();
+  const confirm = async (verb, note) => {
+    await page.getByLabel("Note").fill(note);
+    await page.getByRole("dialog").getByRole("button", { name: verb }).click();
+  };
+  const taxes = page.locator(".attention li", { hasText: "workflow taxes" });
+  await page.goto(node.url);
+  await page.getByText("and 2 more").waitFor();
+  assert.match(await taxes.innerText(), /land=<img/);
+
+  await click("Silence queue shop");
+  await confirm("Silence", "new printer");
+  await page.locator(".silence", { hasText: "new printer" }).waitFor();
+  await axe(page, "alerts");
+  await page.screenshot({ path: `${given.out}/alerts.png` });
+  await page.setViewportSize({ width: 390, height: 844 });
+  await until("nothing to scroll sideways", () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  await click("End the silence of queue shop");
+  await until("no silence", async () => (await ask(node, "/v1/silences")).silences.length === 0);
+
+  await click("Dismiss: the run of workflow taxes");
+  await confirm("Dismiss", "filed on paper");
+  await until("no row of the workflow", async () => (await taxes.count()) === 0);
+  assert.equal((await ask(node, "/v1/alerts?dismissed=true")).alerts[0].note, "filed on paper");
+
+  await click("Dismiss all of queue shop");
+  await confirm("Dismiss", "printed again");
+  await until("no failure", async () => (await page.locator(".open-alert, #failures").count()) === 0);
+  quiet(seen);
+  await context.close();
+  harmless();
+}
