@@ -126,8 +126,8 @@ groups:
         expr: max by (schedule) (relais_schedule_status{job="relais", status=~"failing|late"})
         labels: {severity: critical}
         annotations:
-          summary: "The last run of schedule {{ $labels.schedule }} has failed or is late"
-          description: "The alert ends when a run has succeeded, or when the schedule is paused."
+          summary: "A run of schedule {{ $labels.schedule }} has failed or is late"
+          description: "The alert ends when the failure is mended or dismissed, or when the schedule is paused."
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais logs ID`."
 
       - alert: RelaisScheduleFallsBehind

@@ -95,8 +95,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, schedule: bills}
             exp_annotations:
-              summary: "The last run of schedule bills has failed or is late"
-              description: "The alert ends when a run has succeeded, or when the schedule is paused."
+              summary: "A run of schedule bills has failed or is late"
+              description: "The alert ends when the failure is mended or dismissed, or when the schedule is paused."
               next_step: "Run `relais schedules show bills`, then `relais logs ID`."
       - eval_time: 16m
         alertname: RelaisScheduleFallsBehind
