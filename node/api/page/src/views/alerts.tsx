@@ -6,7 +6,8 @@ import type { Alert, AlertPage, Dismissal, Silence } from "../api/types";
 import { count, gist, moment, plural } from "../format";
 import { confirmed, done } from "../parts/dialogs";
 import { Ago, Badge, Prose } from "../parts/widgets";
-import { hrefOf, hrefOfJob, hrefOfNode, hrefOfWorkflow } from "../router";
+import { hrefOf, hrefOfNode, hrefOfWorkflow } from "../router";
+import { hrefOfRun } from "./schedules/runs";
 
 /** Of each workflow, schedule or queue, so many alerts have a row. */
 const SHOWN_PER_GROUP = 5;
@@ -20,7 +21,7 @@ function inWords(target: string): string {
 function hrefOfAlert({ subject, name, whole, job, queue }: Alert): string | null {
   if (subject === "service") return hrefOf("services");
   const id = subject === "workflow" ? (whole ?? job) : (job ?? whole);
-  if (id) return hrefOfJob(id);
+  if (id) return hrefOfRun(id);
 
   if (name === null) return null;
   if (subject === "workflow") return hrefOfWorkflow(name);

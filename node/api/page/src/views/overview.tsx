@@ -94,7 +94,7 @@ function Attention() {
   // Single jobs without a channel have no alert, so failed jobs have a row of their own.
   const failed = counts.value?.groups["failed"] ?? 0;
   const named = new Set([...alerts, ...(dismissed.value.value?.alerts ?? [])].flatMap((one) => [one.job, one.whole]));
-  const failures = useFailures(failed)?.filter((job) => !named.has(job.id)) ?? null;
+  const failures = useFailures(failed)?.filter((job) => !named.has(job.run ?? job.group ?? job.id) && !named.has(job.id)) ?? null;
   const open = failures?.filter(isOpen) ?? [];
 
   const isEmpty = [all, alerts, silences, open].every((rows) => rows.length === 0);
