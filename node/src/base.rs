@@ -15,5 +15,6 @@ pub(crate) mod node;
 pub(crate) mod replica;
 pub(crate) mod restart;
 pub(crate) mod shortages;
+pub(crate) mod sign_of_life;
 pub(crate) mod state_writer;
 pub(crate) mod supervisor;

@@ -4,6 +4,7 @@
 //! reads no clock: its `Cargo.toml` has no runtime, socket or store.
 
 pub mod alert;
+pub mod alert_advice;
 pub mod alert_message;
 pub mod alert_rule;
 pub mod alert_state;

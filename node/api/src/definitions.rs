@@ -167,7 +167,7 @@ impl RawSettings {
 pub(crate) fn plan(api: &Api, id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
     let (raw, nodes) = match id.kind {
-        DocumentKind::Channel => (channels::read(body, &id.name)?, None),
+        DocumentKind::Channel => (channels::read(api, body, &id.name)?, None),
         _ => connections::read(body)?,
     };
     raw.check_secrets(api)?;

@@ -85,7 +85,7 @@ schemas! {
         "description": "A place where alerts go. Each type has more fields: see the manual. Credentials are named secrets.",
         "example": {"type": "slack", "url": {"secret": "slack-url"}},
         "properties": {
-            "type": {"type": "string", "enum": ["slack", "teams", "email", "webhook"]},
+            "type": {"type": "string", "enum": ["slack", "teams", "email", "webhook", "pagerduty"]},
             "queues": {"type": "array", "items": {"$ref": "#/components/schemas/QueuePattern"}}}});
     Channel = json!({"description": "A channel with its settings.", "allOf": [
         {"$ref": "#/components/schemas/Definition"}, {"$ref": "#/components/schemas/ChannelSpec"}]});

@@ -12,7 +12,7 @@ use relais_protocol::document::DocumentKind::Channel;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// Name the places where alerts go: Slack, Teams, mail or a webhook
+/// Name the places where alerts go: Slack, Teams, mail, PagerDuty or a webhook
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -39,7 +39,8 @@ enum Command {
     #[command(after_help = "\
 Examples:
   relais channels set ops slack --secret url=slack-url
-  relais channels set pager webhook url=https://pager.example.org/relais
+  relais channels set pager pagerduty --secret routing_key=pager-key
+  relais channels set tickets webhook url=https://tickets.example.org/relais
   relais channels set mail email host=smtp.example.org from=relais@example.org to=ops@example.org")]
     Set(Set),
     /// Delete channels that no rule names
@@ -66,15 +67,15 @@ struct Set {
     #[command(flatten)]
     name: Name,
     /// The type
-    #[arg(value_name = "TYPE", value_parser = ["slack", "teams", "email", "webhook"])]
+    #[arg(value_name = "TYPE", value_parser = ["slack", "teams", "email", "webhook", "pagerduty"])]
     kind: String,
     /// The settings of the type. For email: host, port, tls, from, to, user
     #[arg(value_name = "FIELD=VALUE", value_parser = setting)]
     settings: Vec<(String, Value)>,
-    /// A field whose value is a secret from `relais secrets`: url, password, or the secret that signs a webhook
+    /// A field whose value is a secret from `relais secrets`: url, password, routing_key, or the secret that signs a webhook
     #[arg(long, value_name = "FIELD=SECRET", value_parser = secret_for)]
     secret: Vec<(String, String)>,
-    /// File with the certificate authority of the mail server (PEM), if the nodes don't trust that
+    /// File with the certificate authority of the mail server, or with its self-signed certificate (PEM)
     #[arg(long, value_name = "FILE")]
     server_ca: Option<PathBuf>,
     /// Only for work in this queue, or in queues like `etl-*`. Can be repeated [default: as before, or all]
@@ -135,7 +136,8 @@ async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
     for channel in &channels {
         let queues =
             Some(text(&channel["queues"])).filter(|queues| !queues.is_empty()).unwrap_or_else(|| "all".to_owned());
-        let (to, changed) = (channel.get("to").unwrap_or(&channel["url"]), channel["updated_at"].as_str());
+        let to = channel.get("to").or(channel.get("routing_key")).unwrap_or(&channel["url"]);
+        let changed = channel["updated_at"].as_str();
         table.row([
             text(&channel["name"]),
             text(&channel["type"]),

@@ -4,6 +4,7 @@
 //! DIR/relais       marks a data directory, with its original location (machine, inode)
 //! DIR/lock         locked by the process that uses the directory; contains its pid
 //! DIR/node.json    node id, incarnation, journal number, peers, highest dispatcher term
+//! DIR/alive        empty; last modified when the node last knew a dispatcher
 //! DIR/local-access.json  lets the owner of the directory manage tokens
 //! DIR/identity/    certificates and keys
 //! DIR/journal/     the replicated log; a damaged one is moved aside
@@ -363,8 +364,12 @@ pub fn purge(path: &Path) -> Result<(), DataDirError> {
     let folders = Folders::of(path.to_path_buf());
     let files = [NODE_FILE, local_access::FILE_NAME, LOCK_FILE, Marker::FILE_NAME].map(|name| path.join(name));
     // The marker comes last: without it, the rest would make the directory look foreign.
-    let own: Vec<PathBuf> =
-        folders.all().into_iter().chain([folders.spare(), folders.unsettled()]).chain(files).collect();
+    let own: Vec<PathBuf> = folders
+        .all()
+        .into_iter()
+        .chain([folders.spare(), folders.unsettled(), folders.sign_of_life()])
+        .chain(files)
+        .collect();
     let place = |entry: &Path| {
         let name = entry.to_string_lossy();
         let name = Path::new(name.strip_suffix(".new").unwrap_or(&name));

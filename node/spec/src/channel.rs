@@ -9,6 +9,8 @@ use serde_json::{Map, Value};
 
 /// The most addresses that one mail goes to.
 const RECIPIENTS_MAX: usize = 50;
+/// Where PagerDuty takes events, except for its accounts in Europe.
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 
 /// A place where alerts go.
 pub enum Channel {
@@ -25,9 +27,17 @@ pub enum Channel {
     },
     /// A mail server.
     Email(Box<Email>),
+    /// Version 2 of PagerDuty's Events API.
+    PagerDuty {
+        /// Its URL.
+        url: Address,
+        /// The secret with the integration key.
+        routing_key: String,
+    },
 }
 
 /// The URL of a webhook.
+#[derive(Clone)]
 pub enum Address {
     /// This one.
     Url(String),
@@ -43,8 +53,8 @@ pub struct Email {
     pub port: u16,
     /// How the connection is encrypted.
     pub tls: Tls,
-    /// A certificate authority to trust besides those of the machine.
-    pub ca: Option<Certificate>,
+    /// A certificate authority to trust besides those of the machine, or the server's own certificate, as PEM.
+    pub ca: Option<String>,
     /// The user, and the secret with the password.
     pub login: Option<(String, String)>,
     /// The sender.
@@ -151,13 +161,17 @@ impl Settings<'_> {
                 return Err(wrong(if user.is_some() { "password" } else { "user" }, "is missing; a login needs both"));
             }
         };
-        let authority =
-            |pem: &str| Certificate::from_pem(pem.as_bytes()).ok().filter(|_| pem.contains("BEGIN CERTIFICATE"));
-        let ca = self
-            .text("ca")?
-            .map(|pem| authority(pem).ok_or_else(|| wrong("ca", "must be the text of a PEM certificate")));
+
+        let ca = self.text("ca")?.map(str::to_owned);
+        if ca
+            .as_ref()
+            .is_some_and(|pem| !pem.contains("BEGIN CERTIFICATE") || Certificate::from_pem(pem.as_bytes()).is_err())
+        {
+            return Err(wrong("ca", "must be the text of a PEM certificate"));
+        }
+
         let (from, to) = (mailbox("from", self.required("from")?)?, self.recipients()?);
-        Ok(Email { host: host.to_owned(), port: port.unwrap_or(usual_port), tls, ca: ca.transpose()?, login, from, to })
+        Ok(Email { host: host.to_owned(), port: port.unwrap_or(usual_port), tls, ca, login, from, to })
     }
 }
 
@@ -184,7 +198,16 @@ impl Channel {
                 settings.only(&["host", "port", "tls", "ca", "user", "password", "from", "to"])?;
                 Ok(Self::Email(Box::new(settings.email()?)))
             }
-            _ => Err(wrong("type", "must be `slack`, `teams`, `email` or `webhook`")),
+            Some("pagerduty") => {
+                settings.only(&["routing_key", "url"])?;
+                let missing = || wrong("routing_key", "is missing; name the secret that has the integration key");
+                let url = match settings.get("url") {
+                    Some(_) => settings.address()?,
+                    None => Address::Url(PAGERDUTY_URL.to_owned()),
+                };
+                Ok(Self::PagerDuty { url, routing_key: settings.secret("routing_key")?.ok_or_else(missing)? })
+            }
+            _ => Err(wrong("type", "must be `slack`, `teams`, `email`, `pagerduty` or `webhook`")),
         }
     }
 }
@@ -207,6 +230,8 @@ mod tests {
         for (settings, pointer) in [
             (json!({"type": "sms"}), "/type"),
             (json!({"type": "slack", "url": "https://example.org/hunter2"}), "/url"),
+            (json!({"type": "pagerduty"}), "/routing_key"),
+            (json!({"type": "pagerduty", "routing_key": "hunter2"}), "/routing_key"),
             (json!({"type": "teams"}), "/url"),
             (json!({"type": "webhook", "url": "https://a:hunter2@example.org"}), "/url"),
             (json!({"type": "webhook", "url": "https://example.org", "secret": "hunter2"}), "/secret"),

@@ -9,6 +9,7 @@
 
 use crate::base::election::{ElectionHandle, ElectionView};
 use crate::base::network::Network;
+use crate::base::sign_of_life::SignOfLife;
 use crate::base::state_writer::StateWriter;
 use crate::base::supervisor::Health;
 use ::relais_journal;
@@ -88,6 +89,8 @@ pub(crate) struct Node {
     pub folders: Folders,
     /// Writes the node's state file.
     pub state_file: StateWriter,
+    /// When this node last knew a dispatcher.
+    pub sign_of_life: SignOfLife,
     /// Actors that died and were restarted.
     pub health: Arc<Health>,
     /// Counters for the metrics.
@@ -190,6 +193,7 @@ impl Node {
             is_worker_only: parts.is_worker_only,
             facts: RwLock::new(parts.facts),
             identity: RwLock::new(parts.identity),
+            sign_of_life: SignOfLife::read(parts.folders.sign_of_life()),
             folders: parts.folders,
             state_file: parts.state_file,
             health: Arc::default(),

@@ -10,6 +10,7 @@ use relais_core::dispatcher::Rejection;
 use relais_core::ledger::Ledger;
 use relais_host::entropy::new_job_id;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record, Refusal, Submit};
@@ -133,6 +134,16 @@ pub(crate) fn seen(ledger: &Ledger, watch: &Watch, scan: &ScanSpec) -> String {
     ledger.own_document(&own).into_iter().chain(earlier.map(|(_, list)| list.text.as_str())).collect()
 }
 
+/// Returns the empty document that each scan with a new file writes again. Runs can't tell that time, since they are deleted.
+fn arrival_id(workflow: &str) -> DocumentId {
+    DocumentKind::CopyMark.named(&format!("arrival_{workflow}"))
+}
+
+/// Returns when a scan of a workflow last found a new file.
+pub(crate) fn last_arrival(ledger: &Ledger, workflow: &str) -> Option<UnixMs> {
+    ledger.document(&arrival_id(workflow)).map(|(row, _)| row.updated_at)
+}
+
 /// Starts the runs for what a scan has found, and adds their files to the list `seen`.
 pub(crate) async fn start_runs(
     node: &Node,
@@ -160,6 +171,13 @@ pub(crate) async fn start_runs(
             Some(Outcome::Refused(Refusal::NoSuchSchedule)) => return Ok(()),
             _ => return Err(format!("the run for \"{path:.200}\" was refused; apply the workflow again")),
         }
+    }
+
+    let notes_arrivals = Feature::AlertsByWork.is_in(node.ledger.read().rules());
+    if notes_arrivals && !found.files.is_empty() {
+        let owner = Owner::Schedule(watch.workflow.clone());
+        let change = DocumentChange::put(arrival_id(&watch.workflow), String::new(), Some(owner));
+        propose(Record::DocumentChanged(Box::new(change))).await?;
     }
 
     let is_stored = node.ledger.read().own_document(&list) == Some(seen.as_str());

@@ -5,13 +5,20 @@
 //! dead channel holds up no other. [`watch`] reports what the ledger can't see itself.
 
 mod formats;
+mod losses;
+mod missing_files;
+mod missing_workers;
 mod notice;
+pub(crate) mod outages;
+mod pagerduty;
+mod smtp;
 mod transport;
+mod undelivered;
 pub(crate) mod watch;
 
 use crate::base::node::Node;
 use crate::cluster::secret_keys::SecretKeys;
-use notice::Notice;
+use lettre::Address;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_message::AlertMessage;
@@ -19,7 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use transport::{Transport, Undelivered};
+use transport::{Progress, Transport};
+use undelivered::{Remedy, Undelivered};
 
 /// How often the dispatcher looks for messages.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -32,6 +40,8 @@ const ASKED_PAUSE_MS_MAX: u64 = 600_000;
 const TRIED_FOR_MS: u64 = 24 * 3_600_000;
 /// The error of a test is kept for so long, in ms, so that its request can read it.
 const TEST_KEPT_MS: u64 = 60_000;
+/// The pauses before further tries for the addresses that a mail server has put off, in seconds.
+const DEFERRED_PAUSES_S: [u64; 5] = [5, 60, 300, 900, 3_600];
 
 /// Sends the messages of the ledger whenever this node is the dispatcher, as long as it runs.
 pub(crate) async fn deliver(node: Arc<Node>, keys: Arc<SecretKeys>) {
@@ -70,6 +80,7 @@ fn line_of(ledger: &Ledger, name: &str) -> Option<String> {
 async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
     for name in names {
         let mut pause_ms = PAUSE_MS;
+        let mut progress = Progress::default();
         loop {
             let (message, is_paused) = {
                 let ledger = node.ledger.read();
@@ -87,16 +98,33 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                 }
                 return;
             }
-            let notice = Notice::of(&node, &name, &message);
-            let Err(Undelivered { reason, retry_after_ms }) = transport.send(&message.channel, &notice).await else {
+
+            let Err(Undelivered { reason, remedy }) = transport.send(&name, &message, &mut progress).await else {
+                if is_test {
+                    losses::forget(&node, &message.channel).await;
+                }
                 remove(&node, &name).await;
                 break;
             };
-            if age_ms > TRIED_FOR_MS {
-                tracing::error!(channel = message.channel, alert = %message.alert, reason, "gave up an alert");
-                remove(&node, &name).await;
-                break;
-            }
+            let retry_after_ms = match remedy {
+                _ if is_test => 0,
+                Remedy::Retry { after_ms } if age_ms <= TRIED_FOR_MS => after_ms,
+                _ => {
+                    tracing::error!(
+                        channel = message.channel,
+                        alert = message.summary(),
+                        reason,
+                        "a channel has missed an alert"
+                    );
+                    losses::note(&node, &message.channel, &reason).await;
+                    remove(&node, &name).await;
+                    if let Remedy::RetryOnly(addresses) = remedy {
+                        node.runtime.spawn(send_deferred(transport.clone(), name.clone(), message, addresses));
+                    }
+                    break;
+                }
+            };
+
             if message.error.as_ref() != Some(&reason) {
                 tracing::warn!(channel = message.channel, alert = %message.alert, reason, "an alert was not delivered");
                 // If this fails, the next try stores it.
@@ -104,6 +132,23 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
             }
             tokio::time::sleep(Duration::from_millis(pause_ms.max(retry_after_ms.min(ASKED_PAUSE_MS_MAX)))).await;
             pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
+        }
+    }
+}
+
+/// Tries a mail again outside the line of its channel, so that one full mailbox holds up no other.
+async fn send_deferred(transport: Arc<Transport>, name: String, message: AlertMessage, mut addresses: Vec<Address>) {
+    for pause_s in DEFERRED_PAUSES_S {
+        if addresses.is_empty() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_secs(pause_s)).await;
+
+        let mut progress = Progress { only_to: Some(addresses.clone()), ..Progress::default() };
+        match transport.send(&name, &message, &mut progress).await.map_err(|undelivered| undelivered.remedy) {
+            Ok(()) | Err(Remedy::Shorten) => return,
+            Err(Remedy::RetryOnly(rest)) => addresses = rest,
+            Err(Remedy::Retry { .. }) => {}
         }
     }
 }
@@ -123,5 +168,12 @@ pub(crate) fn warnings(ledger: &Ledger) -> Vec<String> {
     });
     let paused =
         "the cluster is paused, so no job starts and no schedule fires; `relais cluster set paused=false` ends that";
-    ledger.settings().paused.then(|| paused.to_owned()).into_iter().chain(refused).collect()
+    ledger
+        .settings()
+        .paused
+        .then(|| paused.to_owned())
+        .into_iter()
+        .chain(refused)
+        .chain(losses::warnings(ledger))
+        .collect()
 }

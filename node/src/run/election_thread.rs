@@ -6,7 +6,7 @@ use crate::base::election::{JOURNAL_HEARD_MS, journal_view, last_log};
 use crate::run::services::Services;
 use bytes::Bytes;
 use relais_core::dispatcher::{Input as DispatcherInput, Space};
-use relais_core::election::{Effect, Election, ElectionConfig, Input, JournalView};
+use relais_core::election::{Cause, Effect, Election, ElectionConfig, Input, JournalView};
 use relais_host::entropy;
 use relais_journal::Journal;
 use relais_protocol::codec;
@@ -293,7 +293,16 @@ impl ElectionThread {
                 let unix = self.handle.clock.unix();
                 let by_wall = |at: Mono| UnixMs(unix.0.saturating_sub(now.since(at)));
                 let confirmed_at = self.election.confirmed_at().map(by_wall);
-                services.node.dispatcher.explain_term(cause.as_str(), suspected_at.map_or(unix, by_wall), confirmed_at);
+
+                let mut down_since = suspected_at.map_or(unix, by_wall);
+                if cause != Cause::Handover
+                    && let Some(last_sign) = services.node.sign_of_life.before_start()
+                {
+                    // The outage began before this process. Later entries show that the others had gone on without it.
+                    down_since = down_since.min(last_sign.max(services.node.ledger.read().now()));
+                }
+                services.node.dispatcher.explain_term(cause.as_str(), down_since, confirmed_at);
+
                 let begins = match services.replica.takeover_to_record() {
                     Some(takeover) => DispatcherInput::TakeOver(Box::new(takeover), self.handle.incarnation),
                     None => DispatcherInput::Promote(self.handle.me, self.handle.incarnation),

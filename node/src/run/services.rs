@@ -206,6 +206,7 @@ impl Services {
         runtime.spawn(instances::report_health(self.node.clone(), self.client.clone()));
         runtime.spawn(upgrade::run(self.node.clone()));
         runtime.spawn(alerts::deliver(self.node.clone(), self.inputs.secrets.keys.clone()));
+        runtime.spawn(alerts::outages::run(self.node.clone(), self.client.clone()));
         runtime.spawn(alerts::watch::run(self.node.clone(), self.client.clone()));
         runtime.spawn(webhooks::deliver(
             self.node.clone(),

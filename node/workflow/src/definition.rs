@@ -6,12 +6,14 @@
 //!
 //! The stored text has the hashes of the files in place of their contents. So its own hash covers the whole version.
 
+mod expectation;
 mod graph;
 pub(crate) mod job;
 pub(crate) mod script;
 mod starts;
 mod step;
 
+pub use expectation::{Expectation, FileHistory};
 pub use graph::Need;
 pub use starts::Hook;
 pub use step::Step;
@@ -58,6 +60,8 @@ pub struct Workflow {
     pub order: Vec<usize>,
     /// The webhook that starts it.
     pub hook: Option<Hook>,
+    /// When a new file must have come.
+    pub expected_file: Option<Expectation>,
     pub(crate) times: Times,
     /// Whether `on.files` says which folders below the watched one count.
     pub(crate) has_chosen_folders: bool,
@@ -76,6 +80,7 @@ impl Workflow {
             steps,
             order,
             hook: Hook::read(&written.on.get("webhook")),
+            expected_file: Expectation::read(&written.on.get("files").get("expect")),
             times: Times::read(written.on.get("schedule")),
             has_chosen_folders: ["recursive", "exclude"]
                 .iter()

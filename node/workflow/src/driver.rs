@@ -306,7 +306,12 @@ impl OpenRun {
                 && matches!(self.steps[**at], Progress::Cancelled | Progress::Skipped(Skip::Cancel))
         };
         let failed: Vec<&usize> = unfinished.iter().filter(|at| !is_by_cancel(at)).collect();
-        let Some(step) = failed.first().map(|at| &workflow.steps[**at]) else {
+
+        // A rejection is an answer and makes no alert, so it must not hide another failure.
+        let mut failed_steps = failed.iter().map(|at| &workflow.steps[**at]);
+        let first = failed_steps.clone().next();
+        let not_rejected = failed_steps.find(|step| !StepState::read(&source.ledger(), &self.job, step).is_rejected());
+        let Some(step) = not_rejected.or(first) else {
             let Some(cancel) = self.job.cancel.as_ref().filter(|_| !unfinished.is_empty()) else {
                 return Verdict { state: StateName::Succeeded, error: None, output_tail: Vec::new() };
             };
@@ -315,17 +320,27 @@ impl OpenRun {
             let error = Some(failure::error(ErrorKind::Cancelled, message));
             return Verdict { state: StateName::Cancelled, error, output_tail: Vec::new() };
         };
+
         let state = StepState::read(&source.ledger(), &self.job, step);
         let job = state.failed_job(&source.ledger());
+        let attempt = job.as_ref().and_then(|job| job.attempts.last());
+        let place =
+            attempt.and_then(|last| source.ledger().node(last.node).map(|row| format!(" on node {}", row.name)));
+        let place = place.unwrap_or_default();
         let mut message = match state.progress {
             Progress::Skipped(_) => {
                 format!("the step `{}` was skipped on one side of a split, although it should run", step.name)
             }
-            _ => format!("the step `{}` has failed: {}", step.name, state.reason(job.as_ref()).unwrap_or_default()),
+            _ => format!(
+                "the step `{}` has failed{place}: {}",
+                step.name,
+                state.reason(job.as_ref()).unwrap_or_default()
+            ),
         };
         message.extend((failed.len() > 1).then(|| format!(" ({} steps have failed in all)", failed.len())));
         let end = job.and_then(|mut job| job.attempts.pop()?.end);
-        let error = Some(failure::error(ErrorKind::Dependency, message));
+        let kind = if state.is_rejected() { ErrorKind::Rejected } else { ErrorKind::Dependency };
+        let error = Some(failure::error(kind, message));
         Verdict { state: StateName::Failed, error, output_tail: end.map(|end| end.output_tail).unwrap_or_default() }
     }
 }

@@ -33,7 +33,7 @@ mod versions;
 mod work;
 
 pub use check::{NewerParts, ValidWorkflow, WatchedFolder, check, check_scan, sample_job};
-pub use definition::{Hook, Need, Step, Workflow};
+pub use definition::{Expectation, FileHistory, Hook, Need, Step, Workflow};
 pub use driver::Driver;
 pub use failure::failure_in_place_of;
 pub use versions::Versions;

@@ -4,7 +4,7 @@ use crate::definition::Step;
 use relais_core::ledger::{GroupView, JobFilter, Ledger};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{CONTESTED, ODD_SIDE, Skip, step_ids};
@@ -15,6 +15,8 @@ use std::ops::Deref;
 pub(crate) const JOBS_PER_READ: usize = 250;
 /// The most bytes in the results of all items of a step.
 const RESULTS_BYTES_MAX: usize = 16 << 20;
+/// An error has so many characters of an item.
+const ITEM_CHARS: usize = 120;
 
 /// Locks a ledger for a short read.
 pub trait Source {
@@ -106,6 +108,12 @@ impl StepState {
         self.group.as_ref().map(|group| group.row.id.as_job()).or(self.job.as_ref().map(|job| job.id))
     }
 
+    /// Returns whether it is an approval that a person has rejected.
+    pub(crate) fn is_rejected(&self) -> bool {
+        let error = self.job.as_ref().and_then(|job| job.error.as_ref());
+        self.progress == Progress::Failed && error.is_some_and(|error| error.kind == ErrorKind::Rejected)
+    }
+
     /// Returns its job, or one of its items that has failed.
     #[must_use]
     pub fn failed_job(&self, ledger: &Ledger) -> Option<Job> {
@@ -127,9 +135,9 @@ impl StepState {
             (Progress::Broken, _) => Some("the two sides of a split have given it different work or inputs".to_owned()),
             (Progress::Failed, Some(group)) => {
                 let mut text = format!("{} of {} items have failed", failed_items(group), group.row.count);
-                text.extend(
-                    job.and_then(item_of).zip(of_job).map(|((index, _), why)| format!("; item {index}: {why}")),
-                );
+                if let Some(((index, item), why)) = job.and_then(item_of).zip(of_job) {
+                    text += &format!("; {}: {why}", item_in_words(index as usize, item));
+                }
                 Some(text)
             }
             (Progress::Cancelled, Some(_)) => Some("cancelled".to_owned()),
@@ -168,6 +176,16 @@ fn of_group(group: &GroupView) -> Progress {
 pub(crate) fn item_of(job: &Job) -> Option<(u32, &str)> {
     let Some(Origin::Member { index, input }) = &job.spec.options().origin else { return None };
     Some((*index, input.as_deref().unwrap_or_default()))
+}
+
+/// Names an item in an error. `value` is its JSON text, which the jobs of a plain array don't have.
+pub(crate) fn item_in_words(index: usize, value: &str) -> String {
+    if value.is_empty() {
+        return format!("item {index}");
+    }
+
+    let cut = if value.chars().nth(ITEM_CHARS).is_some() { "…" } else { "" };
+    format!("item {index} ({value:.ITEM_CHARS$}{cut})")
 }
 
 /// Returns the groups that a step had in its rounds, oldest first. The first one has all items.

@@ -4,7 +4,9 @@ use crate::definition::job::WrittenJob;
 use crate::definition::{Step, Workflow, summary};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
 use crate::kept_files::KeptFiles;
-use crate::state::{Progress, Source, StepState, each_job_of, each_success, groups_of, item_of, result_of, results_of};
+use crate::state::{
+    Progress, Source, StepState, each_job_of, each_success, groups_of, item_in_words, item_of, result_of, results_of,
+};
 use crate::template::{Template, render_all};
 use crate::{failure, masked};
 use relais_core::planted::is_planted;
@@ -19,6 +21,7 @@ use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{self as stored, APPROVAL, Basis, RunChange, Skip, Verdict, fill, step_ids};
+use relais_spec::alert::RawAlert;
 use relais_spec::job::{Array, ValidSpec, check_single};
 use relais_spec::json::Json;
 use relais_spec::{SpecError, access};
@@ -90,7 +93,7 @@ impl<S: Source> Decision<'_, S> {
     fn no_work(&self, state: StateName, error: Option<JobError>, skip: Option<Skip>) -> RunChange {
         let (kind, payload) = ("noop".to_owned(), "{}".to_owned());
         let queue = QueueName::parse(&self.step.queue()).unwrap_or_default();
-        let spec = JobSpec {
+        let mut spec = JobSpec {
             kind,
             queue,
             priority: self.run.spec.priority,
@@ -99,7 +102,18 @@ impl<S: Source> Decision<'_, S> {
             options: None,
             fields: Default::default(),
         };
+        if skip.is_none() {
+            spec.fields.extend(self.own_alert(&spec.queue));
+        }
         RunChange::NoWork(self.submit(self.as_step(spec, skip), 0), Verdict { state, error, output_tail: Vec::new() })
+    }
+
+    /// Returns the rule of the step, so that its channels also hear of a step that ends without a job.
+    fn own_alert(&self, queue: &QueueName) -> Option<field::Alert> {
+        let written: RawAlert = serde_json::from_str(self.step.own.given("alert")?.text()).ok()?;
+        let rule = written.check(&mut Vec::new())?;
+        access::authorize_alert(&self.source.ledger(), &rule.0, queue).ok()?;
+        Some(rule)
     }
 
     fn submit(&self, spec: JobSpec, body_hash: u64) -> Submit {
@@ -295,7 +309,7 @@ impl<S: Source> Decision<'_, S> {
                 continue;
             }
 
-            let of_item = |why: String| format!("item {index}: {why}");
+            let of_item = |why: String| format!("{}: {why}", item_in_words(index, item.text()));
             let scope = Scope { item: Some((index, &item)), ..scope };
             let values = render_all(texts.iter().copied(), Some(scope)).map_err(of_item)?;
             let line = Json::list([(index as i64).into(), item.clone()].into_iter().chain(values)).to_string();

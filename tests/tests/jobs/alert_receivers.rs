@@ -10,6 +10,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
+/// Returns a certificate for `localhost`, and its key. OpenSSL marks such a certificate as an authority, and other tools don't.
+pub(crate) fn self_signed(is_authority: bool) -> (String, String) {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    if is_authority {
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    }
+    (params.self_signed(&key).expect("a certificate").pem(), key.serialize_pem())
+}
+
 /// A mail server that takes mail only with TLS.
 pub(crate) struct MailServer {
     process: Child,
@@ -23,9 +33,9 @@ impl MailServer {
     /// `tls` is `starttls` or `implicit`.
     pub(crate) fn start(parent: &Path, tls: &'static str) -> Self {
         let (address, folder) = (free_address(), parent.join(tls));
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-        let (certificate, both) = (made.cert.pem(), folder.with_extension("pem"));
-        std::fs::write(&both, certificate.clone() + &made.signing_key.serialize_pem()).expect("a file");
+        let (certificate, key) = self_signed(tls == "implicit");
+        let both = folder.with_extension("pem");
+        std::fs::write(&both, certificate.clone() + &key).expect("a file");
         let options = if tls == "starttls" { ["--tlscert", "--tlskey"] } else { ["--smtpscert", "--smtpskey"] };
         let mut command = Command::new("aiosmtpd");
         command
@@ -124,6 +134,7 @@ pub(crate) fn webhook(message: &Message) -> String {
         SigningKey::of(SECRET).expect("a key").sign(header("webhook-id"), seconds, &message.body)
     );
     assert_eq!(body["type"], format!("alert.{}", text(&body["data"]["event"])));
-    format!("{}: ", text(&body["data"]["cluster"]))
+    let reminder = if body["data"]["reminder"] == true { "reminder: " } else { "" };
+    format!("{}: {reminder}", text(&body["data"]["cluster"]))
         + &["summary", "error", "output", "url"].map(|field| text(&body["data"][field])).join("\n")
 }

@@ -1,6 +1,6 @@
 //! Alerts reach their channels once, through failovers and outages.
 
-use crate::alert_receivers::{MailServer, slack, teams, webhook};
+use crate::alert_receivers::{MailServer, self_signed, slack, teams, webhook};
 use crate::webhook_receiver::{Message, Receiver, SECRET};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
@@ -96,12 +96,19 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     cluster.retry_until_accepted("POST", "/v1/schedules/missed:trigger", &json!({}));
     receiver.open();
     cluster.until("all messages", |cluster| {
-        (get(cluster, "alerts") == json!({"alerts": [], "undelivered": []})).then_some(())
+        let list = get(cluster, "alerts");
+        // The message about a recovery can follow the end of its alert by some seconds.
+        let recoveries =
+            received(&receiver, "/hook", webhook).iter().filter(|text| text.contains("has recovered")).count();
+        let is_sent = recoveries == 3 && get(cluster, "alerts")["undelivered"] == json!([]);
+        (is_sent && list["alerts"] == json!([])).then_some(())
     });
 
     let by_http = [("/later", slack as fn(&Message) -> String), ("/teams", teams), ("/hook", webhook)];
     for texts in by_http.map(|(path, read)| received(&receiver, path, read)).into_iter().chain([distinct(mail.mails())])
     {
+        // Work that keeps failing is counted again after two minutes.
+        let texts: Vec<String> = texts.into_iter().filter(|text| !headline(text).starts_with("reminder: ")).collect();
         let of =
             |name: &str| texts.iter().map(|text| headline(text)).filter(|line| line.contains(name)).collect::<Vec<_>>();
         assert_eq!(of("failing"), ["schedule failing has failed", "schedule failing has recovered"]);
@@ -122,10 +129,19 @@ fn a_test_says_why_a_channel_does_not_work() {
     let cluster = Cluster::start(1, Options::default());
     let (receiver, mail) = (Receiver::start(), MailServer::start(cluster.folder(), "implicit"));
     put(&cluster, "secrets/url", &json!({"value": receiver.url("/gone")}));
-    let mut stranger = mail.channel();
-    stranger["ca"] = Value::Null;
+    let mail_with = |field: &str, value: Value| {
+        let mut channel = mail.channel();
+        channel[field] = value;
+        channel
+    };
     let teams = json!({"type": "teams", "url": {"secret": "url"}});
-    for (channel, code, words) in [(mail.channel(), 0, ""), (stranger, 1, "certificate"), (teams, 1, "answered 410")] {
+    for (channel, code, words) in [
+        (mail.channel(), 0, ""),
+        (mail_with("ca", Value::Null), 1, "certificate"),
+        (mail_with("ca", self_signed(true).0.into()), 1, "certificate"),
+        (mail_with("host", "127.0.0.1".into()), 1, "is not for 127.0.0.1"),
+        (teams, 1, "answered 410"),
+    ] {
         put(&cluster, "channels/ops", &channel);
         let output = cluster.nodes[0].relais(&["channels", "test", "ops"]);
         let said = String::from_utf8_lossy(&output.stderr);

@@ -2,6 +2,8 @@
 
 mod alert_list;
 mod alert_receivers;
+mod alert_refusals;
+mod alert_sources;
 mod alerts;
 mod attempts;
 mod cancel;

@@ -19,7 +19,7 @@ pub(crate) struct Message {
 }
 
 /// A webhook receiver. It refuses `/later` until it is opened, always refuses `/gone`, never answers `/never`, and asks
-/// for a long pause at `/busy`.
+/// for a long pause at `/busy`. At `/picky` it refuses the word `lottery`.
 pub(crate) struct Receiver {
     addr: SocketAddr,
     open: Arc<AtomicBool>,
@@ -65,12 +65,14 @@ fn serve(stream: &TcpStream, open: &AtomicBool, messages: &Mutex<Vec<Message>>) 
     let mut reader = BufReader::new(stream);
     while let Some(message) = read(&mut reader) {
         let path = message.path.clone();
+        let is_spam = message.body.contains("lottery");
         messages.lock().expect("no panic").push(message);
         let status = match path.as_str() {
             "/never" => {
                 let _ = reader.read(&mut [0]);
                 return;
             }
+            "/picky" if is_spam => "400 Bad Request",
             "/gone" => "410 Gone",
             "/later" if !open.load(Ordering::SeqCst) => "503 Service Unavailable",
             "/busy" => "429 Too Many Requests\r\nRetry-After: 3600",

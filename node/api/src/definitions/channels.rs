@@ -1,7 +1,7 @@
 //! `/v1/channels`: sets, lists, tests and deletes the places where alerts go.
 
 use super::{Change, RawSettings, SettingsView, missing, uses};
-use crate::commit::commit;
+use crate::commit::{check_feature, commit};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -9,6 +9,7 @@ use crate::{Api, read, schema};
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::document::DocumentKind;
+use relais_protocol::feature::Feature;
 use relais_spec::channel::Channel;
 use relais_spec::json::{self, EmptyBody};
 use serde::Serialize;
@@ -41,11 +42,13 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     Ok(Response::json(&ChannelPage { channels })?.with_staleness(freshness.stale_ms))
 }
 
-pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
+pub(super) fn read(api: &Api, body: &[u8], name: &str) -> Result<RawSettings, Problem> {
     let mut raw = RawSettings::read(body)?;
     // Responses have this field of all definitions. The dispatcher sends the alerts, whatever its labels are.
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
-    Channel::parse(&raw.settings)?;
+    if let Channel::PagerDuty { .. } = Channel::parse(&raw.settings)? {
+        check_feature(api, Feature::AlertsByWork, "/type")?;
+    }
     if name == "none" {
         return Err(Problem::new(ProblemKind::InvalidRequest, "`none` stands for no channel; choose another name"));
     }
@@ -54,7 +57,7 @@ pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
 
 /// `PUT /v1/channels/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let raw = read(&request.body, name)?;
+    let raw = read(api, &request.body, name)?;
     let change = Change::begin(api, DocumentKind::Channel.named(name)).await?;
     raw.store(api, change, None).await
 }
@@ -83,7 +86,14 @@ pub(crate) async fn test(api: &Api, request: &Request, channel: &str) -> Handler
     let (subject, cause) = (Subject::Channel(channel.to_owned()), Cause { text, ..Cause::default() });
     let alert = Alert { subject, event: AlertEvent::Test, since: at, count: 1, cause };
     let name = format!("{:013}-test-{:016x}", at.0, api.backend.random() as u64);
-    let message = AlertMessage { alert, is_reminder: false, at, channel: channel.to_owned(), error: None };
+    let message = AlertMessage {
+        alert,
+        is_reminder: false,
+        at,
+        channel: channel.to_owned(),
+        error: None,
+        contents: Default::default(),
+    };
     let (_, index) = commit(api, message.put(&name)).await?;
     let result = async {
         api.backend.wait_until_applied(index).await;

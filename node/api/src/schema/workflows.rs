@@ -77,6 +77,7 @@ fn step() -> Value {
         "max_failures": {"type": "integer", "minimum": 0, "description": "How many items may fail."},
         "without_approval": described("boolean", "The step is meant to start also if an approval before it is not given."),
         "allow_failure": described("boolean", "The run can succeed although this step fails."),
+        "alert": named("AlertSpec"),
         "keep": {"type": "array", "items": text, "description": "The files and folders that later steps find in their folders."},
     });
     own.as_object().into_iter().flatten().for_each(|(field, schema)| fields[field] = schema.clone());
@@ -101,13 +102,20 @@ fn workflow() -> Value {
         }),
     );
     let (text, texts) = (json!({"type": "string"}), json!({"type": "array", "items": {"type": "string"}}));
+    let expect = closed(
+        "Alerts if no new file has come `by` each time of a cron expression, or `within` a duration.",
+        json!({
+            "by": named("Cron"), "within": duration, "time_zone": named("TimeZone"),
+            "skip_dates": {"type": "array", "items": named("SkipDate")},
+        }),
+    );
     let files = closed(
         "Each new file in this folder starts a run.",
         json!({
             "connection": text, "path": text, "include": texts, "exclude": texts,
             "modified": closed("Leaves out older files.", json!({"since": named("Time")})),
             "recursive": described("boolean", "Whether the folders in it count, too; by default they do."),
-            "every": duration, "quiet": duration,
+            "every": duration, "quiet": duration, "expect": expect,
             "param": described("string", "The parameter that gets the path of the file; `file` by default."),
             "params": named("Anything"),
         }),

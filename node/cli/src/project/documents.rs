@@ -35,7 +35,8 @@ const TEXTS: [&str; 15] = [
     "bucket",
 ];
 /// The same in a step, in the defaults, and in a service.
-const TEXTS_OF_STEP: [&str; 21] = [
+const TEXTS_OF_STEP: [&str; 22] = [
+    "alert/to/*",
     "image",
     "run",
     "command/*",

@@ -25,6 +25,12 @@ impl Folders {
         self.0.join("identity")
     }
 
+    /// Returns the file whose modification time says when the node last knew a dispatcher.
+    #[must_use]
+    pub fn sign_of_life(&self) -> PathBuf {
+        self.0.join("alive")
+    }
+
     /// Returns the folder of the replicated log.
     #[must_use]
     pub fn journal(&self) -> PathBuf {

@@ -1,6 +1,6 @@
 //! An alert in the form of each channel. Users' text stands only where the receiver reads no markup, so it can't mention anybody.
 
-use super::notice::Notice;
+use super::notice::{Entry, Notice};
 use lettre::Message;
 use lettre::message::header::ContentType;
 use relais_protocol::alert::AlertEvent;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// Slack refuses a longer header, or a longer text in a section.
 const SLACK_HEADER_CHARS: usize = 150;
 const SLACK_TEXT_CHARS: usize = 3_000;
-const LINK_TEXT: &str = "Open in Relais";
+pub(super) const LINK_TEXT: &str = "Open in Relais";
 
 /// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
 fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<String> {
@@ -35,6 +35,7 @@ pub(super) fn slack(notice: &Notice) -> Value {
     let link = format!("<{}|{LINK_TEXT}>", start(&notice.link, SLACK_TEXT_CHARS / 2));
     let mut blocks = vec![block("header", start(&notice.title(), SLACK_HEADER_CHARS))];
     blocks.extend(texts.map(|text| block("section", text)));
+    blocks.extend(notice.others().iter().map(|text| block("section", start(text, SLACK_TEXT_CHARS))));
     blocks.push(json!({"type": "section", "text": {"type": "mrkdwn", "text": link, "verbatim": true}}));
     json!({"text": start(&notice.title(), SLACK_TEXT_CHARS), "mrkdwn": false, "blocks": blocks})
 }
@@ -46,7 +47,13 @@ pub(super) fn teams(notice: &Notice) -> Value {
         (run["type"], run["text"]) = ("TextRun".into(), text.replace('<', "<\u{200b}").into());
         json!({"type": "RichTextBlock", "inlines": [run]})
     };
-    let colour = if matches!(notice.alert.event, AlertEvent::Failed | AlertEvent::Late) { "Attention" } else { "Good" };
+    let colour = match notice.message.alert.event {
+        AlertEvent::Failed | AlertEvent::Late => "Attention",
+        AlertEvent::Waiting => "Warning",
+        AlertEvent::Closed => "Default",
+        AlertEvent::Recovered | AlertEvent::Test => "Good",
+    };
+
     let mut body = vec![block(&notice.title(), json!({"weight": "Bolder", "size": "Medium", "color": colour}))];
     body.extend(notice.details().lines().map(|line| block(line, json!({}))));
     for line in notice.output().lines().filter(|line| !line.trim().is_empty()) {
@@ -54,6 +61,8 @@ pub(super) fn teams(notice: &Notice) -> Value {
         line["spacing"] = "None".into();
         body.push(line);
     }
+    body.extend(notice.others().iter().flat_map(|text| text.lines()).map(|line| block(line, json!({}))));
+
     let card = json!({"$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2",
         "body": body, "actions": [{"type": "Action.OpenUrl", "title": LINK_TEXT, "url": notice.link}]});
     let attachment =
@@ -63,18 +72,64 @@ pub(super) fn teams(notice: &Notice) -> Value {
 
 /// Returns a message in the form of Standard Webhooks.
 pub(super) fn webhook(notice: &Notice) -> Value {
-    let alert = &notice.alert;
-    json!({"type": format!("alert.{}", alert.event.as_str()), "timestamp": notice.at.rfc3339(), "data": {
-        "cluster": notice.cluster, "subject": alert.subject.kind(), "name": alert.subject.name(), "event": alert.event.as_str(),
-        "summary": alert.to_string(), "reminder": notice.is_reminder, "since": alert.since.rfc3339(), "count": alert.count,
-        "error": alert.cause.text, "output": alert.cause.output, "job": alert.cause.job.map(|id| id.to_string()),
-        "url": notice.link}})
+    let kind = format!("alert.{}", notice.message.alert.event.as_str());
+    json!({"type": kind, "timestamp": notice.message.at.rfc3339(), "data": data_of(notice)})
+}
+
+/// Returns the fields of a message for programs. Receivers rely on them, so none may go or change its meaning.
+pub(super) fn data_of(notice: &Notice) -> Value {
+    let message = &notice.message;
+    let alert = &message.alert;
+    json!({
+        "cluster": notice.cluster,
+        "subject": alert.subject.kind(),
+        "name": alert.subject.name(),
+        "event": alert.event.as_str(),
+        "summary": message.summary(),
+        "reminder": message.is_reminder,
+        "since": alert.since.rfc3339(),
+        "count": alert.count,
+        "error": alert.cause.text,
+        "output": alert.cause.output,
+        "job": alert.cause.job.map(|id| id.to_string()),
+        "url": notice.link,
+        "alerts": notice.entries.iter().map(fields_of).collect::<Vec<_>>(),
+        "more": message.contents.more,
+        "new_failures": message.contents.new_failures,
+        "still_open": message.contents.still_open,
+    })
+}
+
+/// Returns the fields of one alert of a message.
+pub(super) fn fields_of(entry: &Entry) -> Value {
+    let state = &entry.state;
+    let alert = state.current();
+    json!({
+        "id": state.id(),
+        "work": state.work.kind.as_str(),
+        "summary": state.summary(),
+        "since": alert.since.rfc3339(),
+        "count": alert.count,
+        "error": alert.cause.text,
+        "output": alert.cause.output,
+        "job": alert.cause.job.map(|id| id.to_string()),
+        "queue": state.facts.queue,
+        "time": state.facts.time.map(|time| time.rfc3339()),
+        "params": state.facts.params,
+        "step": state.work.step,
+        "item": entry.item,
+        "node": state.facts.node,
+        "question": entry.question,
+        "command": entry.command,
+        "url": entry.link,
+    })
 }
 
 /// Returns a mail of plain text.
 pub(super) fn mail(notice: &Notice, settings: &Email) -> Result<Message, lettre::error::Error> {
     let parts = [notice.details(), notice.output(), notice.link.clone()];
-    let body = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n");
+    let body =
+        parts.into_iter().chain(notice.others()).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n");
     let id = format!("<{}@{}>", notice.id, settings.from.email.domain());
     let head = Message::builder().from(settings.from.clone()).subject(notice.title()).message_id(Some(id));
     settings.to.iter().fold(head, |head, to| head.to(to.clone())).header(ContentType::TEXT_PLAIN).body(body + "\n")
@@ -84,6 +139,8 @@ pub(super) fn mail(notice: &Notice, settings: &Email) -> Result<Message, lettre:
 mod tests {
     use super::*;
     use relais_protocol::alert::{Alert, Cause, Subject};
+    use relais_protocol::alert_message::{AlertMessage, Contents};
+    use relais_protocol::alert_state::{AlertState, Facts, Work, WorkKind};
     use relais_protocol::time::UnixMs;
     use relais_spec::channel::Channel;
 
@@ -91,14 +148,30 @@ mod tests {
         let subject = Subject::Job { queue: "default".into(), name: name.into() };
         let cause = Cause { text: name.into(), output: output.into(), job: None };
         let alert = Alert { subject, event: AlertEvent::Failed, since: UnixMs(0), count: 1, cause };
-        Notice {
-            id: "alert_1".into(),
-            alert,
-            is_reminder: false,
-            at: UnixMs(0),
-            cluster: "c".into(),
-            link: "http://n1/".into(),
+        let contents = Contents::default();
+        let message =
+            AlertMessage { alert, is_reminder: false, at: UnixMs(0), channel: "ops".into(), error: None, contents };
+        Notice { id: "alert_1".into(), message, cluster: "c".into(), link: "http://n1/".into(), entries: Vec::new() }
+    }
+
+    #[test]
+    fn a_summary_has_each_named_alert_with_its_error_and_counts_the_rest() {
+        let mut summary = notice("error-0.", "");
+        for number in 0..20 {
+            let alert = notice(&format!("error-{number}.{}", "e".repeat(490)), "").message.alert;
+            let facts = Facts { name: Some(format!("name-{number}.{}", "n".repeat(600))), ..Facts::default() };
+            let state = AlertState::new(alert, Work::only(WorkKind::Job), facts, Vec::new());
+            let command = state.next_command(false);
+            summary.message.contents.named.push(state.clone());
+            summary.entries.push(Entry { state, item: None, question: None, command, link: String::new() });
         }
+        summary.message.contents.more = 777;
+
+        for text in [slack, teams, webhook].map(|form| form(&summary).to_string()) {
+            let has = |number| text.contains(&format!("name-{number}.")) && text.contains(&format!("error-{number}."));
+            assert!((0..20).all(has) && text.contains("777"), "{text}");
+        }
+        assert!(teams(&summary).to_string().len() < 28_000);
     }
 
     #[test]

@@ -1,37 +1,42 @@
 //! One try to take an alert to its channel, by HTTP or by SMTP. No error has the value of a secret.
 
-use super::formats;
-use super::notice::Notice;
+use super::notice::{Extent, Notice};
+use super::undelivered::{Remedy, Undelivered, because};
+use super::{formats, pagerduty, smtp};
 use crate::base::node::Node;
 use crate::cluster::secret_keys::SecretKeys;
 use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Tls as Encryption, TlsParameters};
-use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
+use relais_protocol::alert::AlertEvent;
+use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::secret::SealedFor;
-use relais_spec::channel::{Address, Channel, Email, Tls};
+use relais_spec::channel::{Address, Channel, Email};
 use relais_spec::webhook_signature::SigningKey;
 use relais_worker::executor::InputError;
 use relais_worker::http_client::{HttpClient, error_text, retry_after_ms};
+use reqwest::StatusCode;
 use serde_json::Value;
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Time for a receiver to take a message.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
-/// The most characters in an error.
-const REASON_CHARS_MAX: usize = 500;
+/// The answers that refuse one message, and not all.
+const REFUSALS: [StatusCode; 3] =
+    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
-/// Why a receiver has not taken a message.
-pub(super) struct Undelivered {
-    pub(super) reason: String,
-    /// How long it wants to be left alone.
-    pub(super) retry_after_ms: u64,
+/// What earlier tries have achieved of one message.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The events that PagerDuty has taken. Under its rate limit, a long message would never end if each try began anew.
+    pub(super) events: usize,
+    /// The addresses that still lack a mail, if others have it.
+    pub(super) only_to: Option<Vec<lettre::Address>>,
 }
 
-fn because(reason: impl Display) -> Undelivered {
-    Undelivered { reason: reason.to_string().chars().take(REASON_CHARS_MAX).collect(), retry_after_ms: 0 }
+async fn in_time(sent: impl Future<Output = Result<(), Undelivered>>) -> Result<(), Undelivered> {
+    let silent = |_| Err(because(format!("the receiver has not answered within {} s", ANSWER_LIMIT.as_secs())));
+    tokio::time::timeout(ANSWER_LIMIT, sent).await.unwrap_or_else(silent)
 }
 
 /// Reaches channels.
@@ -46,24 +51,69 @@ impl Transport {
         Self { node, keys, client: HttpClient::new(None) }
     }
 
-    pub(super) async fn send(&self, channel: &str, notice: &Notice) -> Result<(), Undelivered> {
-        let (stored, _) = self.document(&DocumentKind::Channel.named(channel))?;
+    /// Sends as much of a message as its receiver takes.
+    pub(super) async fn send(
+        &self,
+        name: &str,
+        message: &AlertMessage,
+        progress: &mut Progress,
+    ) -> Result<(), Undelivered> {
+        let mut result = Ok(());
+        for extent in [Extent::Whole, Extent::WithoutOutput, Extent::Headlines] {
+            if extent == Extent::WithoutOutput && message.alert.cause.output.is_empty() {
+                continue;
+            }
+
+            result = self.send_notice(&Notice::of(&self.node, name, message, extent), extent, progress).await;
+            let is_refused = result.as_ref().is_err_and(|undelivered| undelivered.remedy == Remedy::Shorten);
+            if !is_refused || message.alert.event == AlertEvent::Test {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn send_notice(&self, notice: &Notice, extent: Extent, progress: &mut Progress) -> Result<(), Undelivered> {
+        let (stored, _) = self.document(&DocumentKind::Channel.named(&notice.message.channel))?;
         let channel = Channel::parse(&serde_json::from_str(&stored.text).unwrap_or_default())
             .map_err(|_| because("this version can't read the settings of the channel; set it again"))?;
-        let sent = async {
-            match channel {
-                Channel::Slack(secret) => {
-                    self.post(Address::Secret(secret), None, notice, formats::slack(notice)).await
-                }
-                Channel::Teams(secret) => {
-                    self.post(Address::Secret(secret), None, notice, formats::teams(notice)).await
-                }
-                Channel::Webhook { url, secret } => self.post(url, secret, notice, formats::webhook(notice)).await,
-                Channel::Email(settings) => self.mail(&settings, notice).await,
+
+        match channel {
+            Channel::Slack(secret) => {
+                in_time(self.post(Address::Secret(secret), None, notice, formats::slack(notice))).await
             }
-        };
-        let silent = |_| Err(because(format!("the receiver has not answered within {} s", ANSWER_LIMIT.as_secs())));
-        tokio::time::timeout(ANSWER_LIMIT, sent).await.unwrap_or_else(silent)
+            Channel::Teams(secret) => {
+                in_time(self.post(Address::Secret(secret), None, notice, formats::teams(notice))).await
+            }
+            Channel::Webhook { url, secret } => in_time(self.post(url, secret, notice, formats::webhook(notice))).await,
+            Channel::Email(settings) => in_time(self.mail(&settings, notice, progress)).await,
+            Channel::PagerDuty { url, routing_key } => match self.page(&url, &routing_key, notice, progress).await {
+                // PagerDuty answers a wrong key like a wrong event. The message must still be there when the key is mended.
+                Err(Undelivered { reason, remedy: Remedy::Shorten }) if extent == Extent::Headlines => {
+                    Err(because(format!("{reason}; check the integration key in the secret `{routing_key}`")))
+                }
+                result => result,
+            },
+        }
+    }
+
+    async fn page(
+        &self,
+        url: &Address,
+        routing_key: &str,
+        notice: &Notice,
+        progress: &mut Progress,
+    ) -> Result<(), Undelivered> {
+        let cluster_id = format!("{:032x}", self.node.identity.read().cluster.0);
+        for mut event in pagerduty::events(notice, &cluster_id).into_iter().skip(progress.events) {
+            let sent = async move {
+                event["routing_key"] = self.secret(routing_key).await?.trim().into();
+                self.post(url.clone(), None, notice, event).await
+            };
+            in_time(sent).await?;
+            progress.events += 1;
+        }
+        Ok(())
     }
 
     fn document(&self, id: &DocumentId) -> Result<(Document, u64), Undelivered> {
@@ -108,25 +158,23 @@ impl Transport {
         if answer.status().is_success() {
             return Ok(());
         }
-        let retry_after_ms = retry_after_ms(answer.headers(), now).unwrap_or(0);
-        Err(Undelivered { retry_after_ms, ..because(format!("the receiver answered {}", answer.status())) })
+
+        let after_ms = retry_after_ms(answer.headers(), now).unwrap_or(0);
+        let remedy = if REFUSALS.contains(&answer.status()) { Remedy::Shorten } else { Remedy::Retry { after_ms } };
+        Err(Undelivered { remedy, ..because(format!("the receiver answered {}", answer.status())) })
     }
 
-    async fn mail(&self, settings: &Email, notice: &Notice) -> Result<(), Undelivered> {
-        let Email { host, port, tls, ca, login, .. } = settings;
-        let failed = |error: lettre::transport::smtp::Error| because(format!("{host}:{port}: {error}"));
-        let trust =
-            ca.iter().cloned().fold(TlsParameters::builder(host.clone()), |trust, ca| trust.add_root_certificate(ca));
-        let encryption = match tls {
-            Tls::Starttls => Encryption::Required(trust.build_rustls().map_err(failed)?),
-            Tls::Implicit => Encryption::Wrapper(trust.build_rustls().map_err(failed)?),
-            Tls::Off => Encryption::None,
-        };
-        let mut server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host).port(*port).tls(encryption);
-        if let Some((user, secret)) = login {
-            server = server.credentials(Credentials::new(user.clone(), self.secret(secret).await?));
+    async fn mail(&self, settings: &Email, notice: &Notice, progress: &Progress) -> Result<(), Undelivered> {
+        let mut to: Vec<lettre::Address> = settings.to.iter().map(|mailbox| mailbox.email.clone()).collect();
+        if let Some(only) = &progress.only_to {
+            to.retain(|address| only.contains(address));
         }
-        let mail = formats::mail(notice, settings).map_err(because)?;
-        server.build::<Tokio1Executor>().send(mail).await.map(drop).map_err(failed)
+
+        let login = match &settings.login {
+            Some((user, secret)) => Some(Credentials::new(user.clone(), self.secret(secret).await?)),
+            None => None,
+        };
+        let mail = formats::mail(notice, settings).map_err(because)?.formatted();
+        smtp::send(settings, login, &to, &mail).await
     }
 }

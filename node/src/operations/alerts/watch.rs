@@ -1,10 +1,15 @@
-//! Reports the trouble that the ledger can't see itself: a time without a majority, and overdue backups. For the trouble that no
-//! node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
+//! Reports the trouble that the ledger can't see itself: a time without a majority, overdue backups, and missing workers and files.
+//! For the trouble that no node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
 
+use super::missing_files::MissingFiles;
+use super::missing_workers::MissingWorkers;
+use super::outages::OUTAGE_MS_MIN;
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::operations::backup;
 use relais_protocol::alert::Subject;
+use relais_protocol::alert_state::WorkKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;
 use relais_worker::http_client::{HttpClient, error_text};
@@ -12,8 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A shorter time without a dispatcher is a failover, in ms.
-const OUTAGE_MS_MIN: u64 = 5_000;
 /// A backup gets so long to finish before it counts as overdue, in ms, unless backups are more frequent.
 const BACKUP_GRACE_MS: u64 = 600_000;
 const HEARTBEAT_MS: u64 = 60_000;
@@ -28,18 +31,32 @@ struct Watch {
     overdue_since: Option<Mono>,
     /// The last heartbeat, and where it went.
     heartbeat: Option<(Mono, String)>,
+    workers: MissingWorkers,
+    files: MissingFiles,
 }
 
 /// Watches as long as the node runs.
 pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
     let http = Arc::new(HttpClient::new(Some(HEARTBEAT_LIMIT)));
-    let mut watch = Watch { node, client, http, alone_since: None, overdue_since: None, heartbeat: None };
+    let mut watch = Watch {
+        node,
+        client,
+        http,
+        alone_since: None,
+        overdue_since: None,
+        heartbeat: None,
+        workers: MissingWorkers::default(),
+        files: MissingFiles::default(),
+    };
     loop {
         watch.node.next_check(INTERVAL).await;
         watch.check_majority().await;
         if watch.node.election.view().is_dispatcher && !watch.node.ledger.read().settings().paused {
             watch.check_backups().await;
+            watch.check_workers_and_files().await;
             watch.send_heartbeat();
+        } else {
+            watch.workers = MissingWorkers::default();
         }
     }
 }
@@ -60,9 +77,11 @@ impl Watch {
             return;
         }
         // If only this node was cut off, the others have had their dispatcher since the outage began.
-        let elected_at = self.node.ledger.read().failovers().next_back().map(|failover| failover.elected_at);
-        if elected_at.is_some_and(|at| self.node.clock.unix().since(at) < ms / 2)
-            && let Err(error) = self.client.clone().propose(vec![Record::MajorityWasLost(ms)]).await
+        let Some(last) = self.node.ledger.read().failovers().next_back().cloned() else { return };
+        // The outage may have begun before this process.
+        let record = Record::MajorityWasLost(ms.max(last.unavailable_ms));
+        if self.node.clock.unix().since(last.elected_at) < ms / 2
+            && let Err(error) = self.client.clone().propose(vec![record]).await
         {
             tracing::warn!(%error, "could not report that the cluster had lost its majority");
         }
@@ -77,7 +96,7 @@ impl Watch {
             self.overdue_since = why.as_ref().map(|_| self.overdue_since.unwrap_or(now));
             let grace_ms = if state.error.is_empty() { BACKUP_GRACE_MS.min(2 * settings.backup_every_ms) } else { 0 };
             let is_overdue = self.overdue_since.is_some_and(|since| now.since(since) >= grace_ms);
-            match ledger.incident(&Subject::Backup).is_some_and(|incident| incident.is_open()) {
+            match ledger.has_condition(&Subject::Backup, WorkKind::Subject) {
                 true if why.is_none() => record(None),
                 false if is_overdue && !settings.alert_to.is_empty() => record(why),
                 _ => return,
@@ -85,6 +104,20 @@ impl Watch {
         };
         // If this fails, the next check finds the same.
         drop(self.node.commit_here(records).await);
+    }
+
+    async fn check_workers_and_files(&mut self) {
+        if !Feature::AlertsByWork.is_in(self.node.ledger.read().rules()) {
+            return;
+        }
+
+        let workers = self.client.live_workers();
+        let mut records = self.workers.check(&self.node.ledger.read(), &workers, self.node.clock.mono());
+        records.extend(self.files.check(&self.node));
+        if !records.is_empty() {
+            // If this fails, the next check finds the same.
+            drop(self.node.commit_here(records).await);
+        }
     }
 
     fn send_heartbeat(&mut self) {

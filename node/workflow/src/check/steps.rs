@@ -21,7 +21,8 @@ use std::collections::BTreeSet;
 /// No further step is checked after so many errors, and none gets warnings after so many of those.
 const FINDINGS_MAX: usize = 2_000;
 /// The fields that only steps have.
-const OF_STEP: [&str; 10] = [
+const OF_STEP: [&str; 11] = [
+    "alert",
     "description",
     "needs",
     "if",
@@ -34,11 +35,10 @@ const OF_STEP: [&str; 10] = [
     "without_approval",
 ];
 /// The fields of jobs that steps don't have, and what stands in their place.
-const REPLACED: [(&str, &str); 4] = [
+const REPLACED: [(&str, &str); 3] = [
     ("depends_on", "only `needs` orders the steps"),
     ("on_complete", "add a step with `needs: {NAME: finished}`"),
     ("idempotency_key", "a step is submitted only once anyway; remove it"),
-    ("alert", "the workflow reports its steps; put it beside `steps`"),
 ];
 /// A variable with one of these words in its name should be a secret.
 const PRIVATE_WORDS: [&str; 5] = ["PASSWORD", "SECRET", "TOKEN", "API_KEY", "AUTHORIZATION"];
@@ -87,6 +87,8 @@ fn check_known_fields(value: &Json, pointer: &str, known: &[&str], errors: &mut 
     for error in &mut found {
         if let Some((_, advice)) = REPLACED.iter().find(|(field, _)| error.pointer == member_pointer(pointer, field)) {
             error.detail = format!("is not for steps: {advice}");
+        } else if error.pointer == "/defaults/alert" {
+            error.detail = "is not for the defaults; put it beside `steps`, or into single steps".to_owned();
         }
     }
     errors.extend(found);

@@ -27,6 +27,7 @@ fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
         ("/on/webhook/if", written.on.get("webhook").given("if").is_some()),
         ("/on/webhook/params", workflow.hook.as_ref().is_some_and(|hook| hook.reads_headers())),
         ("/on/files/recursive", written.on.get("files").given("recursive").is_some()),
+        ("/on/files/expect", workflow.expected_file.is_some()),
         ("/defaults/shell", written.defaults.given("shell").is_some()),
         ("/defaults/mounts", written.defaults.given("mounts").is_some()),
         ("/defaults/shm_size", written.defaults.given("shm_size").is_some()),
@@ -37,7 +38,7 @@ fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
 
     workflow.steps.iter().find_map(|step| {
         let needs_ran = step.needs.iter().any(|(_, need)| *need == Need::Ran);
-        let given = ["shell", "without_approval", "mounts", "shm_size"]
+        let given = ["shell", "without_approval", "mounts", "shm_size", "alert"]
             .into_iter()
             .find(|field| step.own.given(field).is_some());
         let is_up_to_image = step.own.given("command").is_some_and(|words| words.items().next().is_none());

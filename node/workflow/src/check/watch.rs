@@ -2,12 +2,12 @@
 
 use super::fields::{check_fields, only};
 use super::truth::Variable;
-use crate::definition::{Step, Workflow};
+use crate::definition::{Expectation, Step, Workflow};
 use crate::names::unknown;
 use crate::params::{self, Param};
 use crate::template::Template;
 use relais_protocol::spec::{COPY, JobSpec, QueueName};
-use relais_protocol::time::parse_duration_ms;
+use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::watch::Watch;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::check_single;
@@ -30,7 +30,12 @@ pub(super) fn check(
     workflow: &Workflow,
     errors: &mut FieldErrors,
 ) -> Watch {
-    check_fields(given, POINTER, &[&OF_SCAN[..], &["every", "param", "params", "recursive"]].concat(), errors);
+    check_fields(
+        given,
+        POINTER,
+        &[&OF_SCAN[..], &["every", "param", "params", "recursive", "expect"]].concat(),
+        errors,
+    );
 
     let duration = |every: Json| parse_duration_ms(&every.as_str()?).ok().filter(|ms| *ms >= 1_000);
     let every_ms = given.given("every").map_or(Some(EVERY_MS), duration);
@@ -43,6 +48,9 @@ pub(super) fn check(
     if given.given("recursive").is_some_and(|value| value.as_bool().is_none()) {
         push(errors, "/on/files/recursive", "must be true or false");
     }
+    if let Some(expect) = given.given("expect") {
+        check_expectation(&expect, workflow.expected_file.as_ref(), errors);
+    }
 
     let job = json!({
         "kind": "copy", "name": format!("{name}.files"), "queue": queue.as_str(),
@@ -53,6 +61,30 @@ pub(super) fn check(
     let watch = Watch { workflow: name.to_owned(), job, every_ms: every_ms.unwrap_or(EVERY_MS), params, param };
     errors.extend(check_scan(&watch, |_| Ok(())).err().into_iter().flat_map(|error| error.errors_under("")));
     watch
+}
+
+fn check_expectation(given: &Json, read: Option<&Expectation>, errors: &mut FieldErrors) {
+    const AT: &str = "/on/files/expect";
+    if given.given("by").is_none() && given.given("within").is_none() {
+        return push(errors, AT, r#"must have `by` or `within`, like {by: "0 7 * * *"} or {within: 2h}"#);
+    }
+    check_fields(given, AT, &["by", "within", "time_zone", "skip_dates"], errors);
+    if given.given("within").is_some() && read.and_then(|read| read.within_ms).is_none_or(|ms| ms < 1_000) {
+        push(errors, &format!("{AT}/within"), "must be a duration of 1s or more, such as 2h");
+    }
+
+    let calendar = only(given, &["time_zone", "skip_dates"]);
+    let Some(cron) = given.given("by") else {
+        return calendar.members().for_each(|(field, _)| push(errors, &format!("{AT}/{field}"), "needs `by`"));
+    };
+
+    // The deadlines follow the rules for the times of a schedule.
+    let schedule = calendar.with("cron", cron).with("job", Json::of(&json!({"kind": "noop", "payload": {}})));
+    if let Err(wrong) = relais_spec::schedule::check(schedule.text().as_bytes(), "a", UnixMs(0)) {
+        for error in wrong.errors_under(AT) {
+            push(errors, &error.pointer.replace("/cron", "/by"), &error.detail);
+        }
+    }
 }
 
 /// Returns the fields of a scan. The folders that don't count become patterns of `exclude`.

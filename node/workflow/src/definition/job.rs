@@ -70,6 +70,7 @@ impl WrittenJob {
             other => other,
         };
         let mut fields = BTreeMap::from([("kind", Json::from(job_kind))]);
+        fields.extend(own.given("alert").map(|rule| ("alert", rule)));
         if kind == APPROVAL {
             fields.insert("timeout", work.get("timeout"));
         }

@@ -74,7 +74,7 @@ def shown_after_a_start(node: Node, before: dict[str, Any]) -> dict[str, Any]:
 
 def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Leaves out the owner of a file, and the files that only reserve space or belong to a process."""
-    if Path(member.name).name in {"ballast", "lock", "work", "spare"}:
+    if Path(member.name).name in {"alive", "ballast", "lock", "work", "spare"}:
         return None
     return member.replace(uid=0, gid=0, uname="", gname="", deep=False)
 

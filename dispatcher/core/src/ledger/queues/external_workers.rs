@@ -3,9 +3,10 @@
 use crate::ledger::Ledger;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::ExternalWorker;
-use relais_protocol::lease::LeaseRequest;
+use relais_protocol::lease::{EXTERNAL, LeaseRequest};
 use relais_protocol::record::Outcome;
-use relais_protocol::spec::QueueName;
+use relais_protocol::spec::{QueueName, Requires};
+use std::sync::Arc;
 
 impl Ledger {
     /// Grants leases for queued jobs that match the request, in scheduling order.
@@ -48,6 +49,13 @@ impl Ledger {
             return Some((key.2, fence));
         }
         None
+    }
+
+    /// Returns the different requirements of the jobs in a queue that wait for an external worker.
+    pub fn external_demand(&self, queue: &QueueName) -> impl Iterator<Item = Arc<Requires>> {
+        let first = self.queues.next_class(queue, None);
+        let classes = std::iter::successors(first, move |(key, _)| self.queues.next_class(queue, Some(*key)));
+        classes.map(|(_, requires)| requires).filter(|requires| requires.kind.as_deref() == Some(EXTERNAL))
     }
 
     /// Returns roughly how many jobs a request could lease now, up to `limit`. The result is 0 only if there is none.

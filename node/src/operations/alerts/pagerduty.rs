@@ -1,0 +1,57 @@
+//! A message as events for version 2 of PagerDuty's Events API, which opens and resolves its alerts by key.
+
+use super::formats;
+use super::notice::Notice;
+use relais_protocol::alert::{AlertEvent, Subject};
+use serde_json::{Value, json};
+
+/// PagerDuty refuses a longer summary.
+const SUMMARY_BYTES: usize = 1_024;
+
+/// Returns the events in their order, still without the routing key. `cluster_id` keeps the keys of two clusters apart.
+pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {
+    let alert = &notice.message.alert;
+    let contents = &notice.message.contents;
+    let severity = match alert.event {
+        AlertEvent::Failed => "error",
+        AlertEvent::Late | AlertEvent::Recovered => "warning",
+        AlertEvent::Waiting | AlertEvent::Test | AlertEvent::Closed => "info",
+    };
+
+    let dedup_key = |key: &str| format!("{cluster_id}/{key}");
+    let resolve = |key: &String| json!({"event_action": "resolve", "dedup_key": dedup_key(key)});
+    let trigger = |key: &str, title: String, details: Value| {
+        json!({
+            "event_action": "trigger",
+            "dedup_key": dedup_key(key),
+            "client": "Relais",
+            "links": [{"href": details["url"], "text": formats::LINK_TEXT}],
+            "payload": {
+                "summary": &title[..title.floor_char_boundary(SUMMARY_BYTES)],
+                "source": notice.cluster,
+                "severity": severity,
+                "timestamp": notice.message.at.rfc3339(),
+                "group": alert.subject.group(),
+                "class": alert.event.as_str(),
+                "custom_details": details,
+            },
+        })
+    };
+    let trigger_for_all = |key: &str| trigger(key, notice.title(), formats::data_of(notice));
+
+    match (alert.event, &contents.shared_key) {
+        // No later message would resolve a test, or an outage that is over.
+        _ if notice.entries.is_empty() || alert.subject == Subject::Majority => {
+            vec![trigger_for_all(&notice.id), resolve(&notice.id)]
+        }
+        (AlertEvent::Recovered | AlertEvent::Closed, _) => contents.resolved_keys.iter().map(resolve).collect(),
+        (_, Some(shared)) => vec![trigger_for_all(shared)],
+        (_, None) => notice
+            .entries
+            .iter()
+            .map(|entry| {
+                trigger(&entry.state.id(), notice.title_for(&entry.state.summary()), formats::fields_of(entry))
+            })
+            .collect(),
+    }
+}

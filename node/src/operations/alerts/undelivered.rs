@@ -1,0 +1,28 @@
+//! Why a receiver has not taken a message, and what can help.
+
+use lettre::Address;
+use std::fmt::Display;
+
+/// The most characters in an error.
+const REASON_CHARS_MAX: usize = 500;
+
+pub(super) struct Undelivered {
+    pub(super) reason: String,
+    pub(super) remedy: Remedy,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// The channel takes nothing now, so later messages wait, too. The receiver has asked for this pause.
+    Retry { after_ms: u64 },
+    /// The receiver will never take this text.
+    Shorten,
+    /// Some addresses have got the mail. The server may take it for these later, and has refused the rest for good.
+    RetryOnly(Vec<Address>),
+}
+
+/// Returns trouble of the channel as a whole.
+pub(super) fn because(reason: impl Display) -> Undelivered {
+    let reason = reason.to_string().chars().take(REASON_CHARS_MAX).collect();
+    Undelivered { reason, remedy: Remedy::Retry { after_ms: 0 } }
+}
