@@ -3,7 +3,7 @@
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use relais_protocol::record::Record;
-use relais_protocol::time::{Mono, UnixMs};
+use relais_protocol::time::UnixMs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
     loop {
         node.next_check(INTERVAL).await;
         let view = node.election.view();
-        let follows_one = view.dispatcher.is_some() && view.fresh_at > Mono(0);
+        let follows_one = view.dispatcher.is_some_and(|dispatcher| view.heard_at.contains_key(&dispatcher));
         if !view.is_dispatcher && !follows_one {
             continue;
         }
