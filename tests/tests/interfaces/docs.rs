@@ -42,6 +42,7 @@ pages! {
     architecture: "docs/architecture.md",
     arrays_and_dependencies: "docs/arrays-and-dependencies.md",
     benchmarks: "docs/benchmarks.md",
+    channels: "docs/channels.md",
     checkpoints: "docs/checkpoints.md",
     comparison: "docs/comparison.md",
     configuration: "docs/configuration.md",

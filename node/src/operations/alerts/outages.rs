@@ -17,12 +17,16 @@ const ENTRY_EVERY_MS: u64 = 3_000;
 pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
     let started_at = UnixMs(node.clock.unix().0.saturating_sub(node.clock.mono().0));
     let mut is_reported = false;
+    let mut has_followed = false;
 
     loop {
         node.next_check(INTERVAL).await;
         let view = node.election.view();
         let follows_one = view.dispatcher.is_some_and(|dispatcher| view.heard_at.contains_key(&dispatcher));
-        if !view.is_dispatcher && !follows_one {
+        // Just after the start, the dispatcher of an old journal entry counts as alive for a lease.
+        let is_steady = follows_one && has_followed;
+        has_followed = follows_one;
+        if !view.is_dispatcher && !is_steady {
             continue;
         }
 
