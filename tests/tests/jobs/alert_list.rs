@@ -6,7 +6,8 @@ use relais_tests::cluster::program::released;
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Sends all alerts of a cluster to a new receiver.
 fn listen(cluster: &Cluster) -> Receiver {
