@@ -83,7 +83,8 @@ fn flood(tasks: usize, name_of: fn(usize) -> String) {
         json!({"kind": "external", "payload": {}, "queue": "mail", "name": name_of(number),
             "requires": {"task": "send"}})
     };
-    let failure = |lease: &Value| json!({"lease_id": lease["lease_id"], "action": "fail", "retryable": false});
+    let failure =
+        |lease: &Value| json!({"lease_id": lease["lease_id"], "action": "fail", "body": {"retryable": false}});
 
     let began = Instant::now();
     for first in (0..tasks).step_by(BATCH) {
