@@ -84,7 +84,7 @@ fn a_rejection_hides_no_other_failure_of_its_run() {
         let error = cluster.until("the end of the run", |cluster| {
             Some(get(cluster, &format!("jobs/{run}"))["error"].clone()).filter(|error| !error.is_null())
         });
-        assert!(error["kind"] == kind && error.to_string().contains(step), "{error}");
+        assert!(error["type"] == kind && error.to_string().contains(step), "{error}");
     }
 }
 
