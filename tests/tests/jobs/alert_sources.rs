@@ -59,6 +59,17 @@ fn a_step_pages_its_own_channel_until_the_named_command_has_mended_it() {
 }
 
 #[test]
+fn a_step_that_fails_before_it_has_a_job_tells_its_own_channel() {
+    let cluster = one_node();
+    let receiver = listen(&cluster);
+    let each = json!({"needs": "list", "for_each": "${{ steps.list.result }}", "run": "true",
+        "allow_failure": true, "alert": {"to": ["ops"]}});
+    start_run(&cluster, &json!({"list": {"run": "true"}, "each": each}));
+
+    assert_eq!(hears(&cluster, &receiver, "/ops", "alert.failed")["data"]["alerts"][0]["step"], "each");
+}
+
+#[test]
 fn an_approval_is_told_with_its_question_and_its_command() {
     let cluster = one_node();
     let receiver = listen(&cluster);

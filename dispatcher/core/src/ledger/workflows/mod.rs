@@ -199,7 +199,11 @@ impl Ledger {
 
     fn end_without_work(&mut self, position: JobPosition, mut submit: Submit, verdict: Verdict) {
         if let Some(step) = submit.spec.role().step().cloned() {
+            let alert = submit.spec.fields.alert().cloned();
             submit.spec.fields = Fields::default().with_optional(submit.spec.fields.basis().cloned().map(field::Basis));
+            if self.entry_has(Feature::AlertsByWork) {
+                submit.spec.fields.extend(alert.map(field::Alert));
+            }
             submit.spec.make_step(step);
         }
         submit.spec.options = None;
