@@ -225,7 +225,10 @@ impl AlertState {
             (WorkKind::Worker, AlertEvent::Recovered) => format!("{what} no longer wait for a worker"),
             (WorkKind::Worker, _) => format!("{what} have no worker"),
             (WorkKind::Others, _) => format!("{what} has had trouble {} times", current.count),
-            (_, AlertEvent::Waiting) => format!("{what} waits for an approval"),
+            (_, AlertEvent::Waiting) => match &self.facts.params {
+                Some(params) => format!("{what} waits for an approval, with {params}"),
+                None => format!("{what} waits for an approval"),
+            },
             (_, AlertEvent::Late) => format!("{what} is late"),
             (_, event) => format!("{what} has {}", event.as_str()),
         }

@@ -4,6 +4,7 @@ use super::notice::{Entry, Notice};
 use lettre::Message;
 use lettre::message::header::ContentType;
 use relais_protocol::alert::AlertEvent;
+use relais_protocol::alert_state::WorkKind;
 use relais_spec::channel::Email;
 use serde_json::{Value, json};
 
@@ -80,10 +81,19 @@ pub(super) fn webhook(notice: &Notice) -> Value {
 pub(super) fn data_of(notice: &Notice) -> Value {
     let message = &notice.message;
     let alert = &message.alert;
+
+    // Receivers know a scan for files by the name of its job.
+    let mut subject = alert.subject.kind();
+    let mut name = alert.subject.name().map(str::to_owned);
+    if message.contents.named.first().is_some_and(|first| first.work.kind == WorkKind::Scan) {
+        subject = "job";
+        name = name.map(|workflow| format!("{workflow}.files"));
+    }
+
     json!({
         "cluster": notice.cluster,
-        "subject": alert.subject.kind(),
-        "name": alert.subject.name(),
+        "subject": subject,
+        "name": name,
         "event": alert.event.as_str(),
         "summary": message.summary(),
         "reminder": message.is_reminder,
@@ -140,7 +150,7 @@ mod tests {
     use super::*;
     use relais_protocol::alert::{Alert, Cause, Subject};
     use relais_protocol::alert_message::{AlertMessage, Contents};
-    use relais_protocol::alert_state::{AlertState, Facts, Work, WorkKind};
+    use relais_protocol::alert_state::{AlertState, Facts, Work};
     use relais_protocol::time::UnixMs;
     use relais_spec::channel::Channel;
 

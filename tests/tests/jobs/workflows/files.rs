@@ -113,6 +113,7 @@ fn a_folder_that_is_missing_is_reported_until_it_is_back() {
     assert!(shown.contains("failing") && shown.contains("has failed: share:in/"), "{shown}");
     write(&cluster, "in/a.csv", "1");
     assert_eq!(files_of_runs(&cluster, 1), ["in/a.csv"]);
+    assert!(told(0).contains(r#""name":"w.files""#), "{}", told(0));
     assert!(told(1).contains("files of workflow w has recovered"), "{}", told(1));
     assert_eq!(get(&cluster, "workflows/w")["status"], "ok");
 }

@@ -149,11 +149,14 @@ impl Ledger {
         for id in ids {
             let Some(state) = self.alerts.states.get(id).filter(|state| state.is_open()).cloned() else { continue };
             let subject = state.alert.subject.clone();
+            let is_of_times = state.work == Work::only(WorkKind::ScheduledRuns);
             self.close_alert(state, ClosedBy::Dismissal(by.to_owned()), note);
 
-            if let Subject::Schedule(name) | Subject::Workflow(name) = &subject
-                && !self.has_failed_work(&subject)
-            {
+            let (Subject::Schedule(name) | Subject::Workflow(name)) = &subject else { continue };
+            if is_of_times {
+                self.forget_late_times(name);
+            }
+            if !self.has_failed_work(&subject) {
                 self.forget_failures(name);
             }
         }

@@ -90,6 +90,16 @@ impl Ledger {
         }
     }
 
+    /// A paused schedule is not late. Its failures stay.
+    pub(in crate::ledger) fn alert_on_pause(&mut self, name: &ScheduleName) {
+        if let Some(target) = self.target_of_definition(name.as_str(), WorkKind::ScheduledRuns)
+            && let Some(state) = self.open_alert_of(&target.subject, &target.work)
+            && state.alert.event == AlertEvent::Late
+        {
+            self.close_alert(state, ClosedBy::Lapse, "it was paused");
+        }
+    }
+
     /// A run that was only late has had its answer.
     pub(in crate::ledger) fn alert_on_rejected_run(&mut self, run: &Run) {
         let target = self.target_of_stored_run(run);

@@ -117,7 +117,7 @@ impl Ledger {
         !is_plain || self.open_alerts_of(&Subject::Queue(spec.queue.to_string())).next().is_some()
     }
 
-    /// Work that somebody has called off is not late any more.
+    /// Work that somebody has cancelled or rejected is not late any more.
     fn close_if_only_late(&mut self, spec: &JobSpec, target: impl FnOnce(&Self) -> Target) {
         if !self.may_have_alert(spec) {
             return;
@@ -129,7 +129,7 @@ impl Ledger {
             && state.alert.count == 1
             && target.facts.whole.is_some_and(|id| state.facts.whole == Some(id))
         {
-            self.close_alert(state, ClosedBy::Lapse, "it was called off");
+            self.close_alert(state, ClosedBy::Lapse, "it was cancelled or rejected");
         }
     }
 

@@ -60,6 +60,9 @@ impl Ledger {
         let now = self.now();
         // A time in the future comes from a clock that was wrong.
         self.change_health(name, |health, _| health.owed = health.owed.filter(|owed| !is_paused && *owed <= now));
+        if is_paused {
+            self.alert_on_pause(name);
+        }
     }
 
     /// Follows a change of a rule that schedules may inherit.
@@ -169,6 +172,16 @@ impl Ledger {
         if let Ok(name) = ScheduleName::parse(name) {
             self.change_health(&name, |health, _| health.failures = 0);
         }
+    }
+
+    /// Follows the dismissal of a schedule that may be late. Its next time can then become late, and open an alert again.
+    pub(in crate::ledger) fn forget_late_times(&mut self, name: &str) {
+        let Ok(name) = ScheduleName::parse(name) else { return };
+        self.change_health(&name, |health, _| {
+            if health.is_late {
+                health.owed = None;
+            }
+        });
     }
 
     fn run_succeeded(&mut self, name: &ScheduleName, run: &Run) {

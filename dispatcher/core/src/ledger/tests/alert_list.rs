@@ -59,7 +59,7 @@ impl Fixture {
         open
     }
 
-    fn dismiss_all(&mut self) {
+    pub(super) fn dismiss_all(&mut self) {
         let ids = self.ledger.alerts().map(AlertState::id).collect();
         self.apply(Record::AlertsDismissed { ids, by: "ops".into(), note: "known".into() });
     }

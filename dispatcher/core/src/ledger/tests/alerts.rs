@@ -92,6 +92,7 @@ fn one_rule_covers_runs_that_hang_are_skipped_or_were_missed() {
     fixture.apply(Record::ScheduleMissed(Box::new(missed), 60));
     assert_eq!(fixture.told(), ["schedule s is late"]);
     fixture.apply(Record::SchedulePaused { name: name("s"), on: true });
+    assert_eq!(fixture.after(60_000), ["the alert for schedule s is closed"]);
     assert_eq!(fixture.after(48 * HOUR_MS), NOTHING);
 }
 
@@ -156,5 +157,17 @@ fn the_cluster_tells_of_its_own_trouble_once() {
         fixture.apply(record.clone());
         fixture.apply(record);
         assert_eq!(fixture.after(1_000), [expected]);
+    }
+}
+
+#[test]
+fn after_a_dismissal_the_next_time_can_be_late_again() {
+    let mut fixture = Fixture::new(1);
+    fixture.schedule(Overlap::Forbid, |schedule| schedule.fields.set(rule(Some(5_000))));
+    for _ in 0..2 {
+        fixture.fire();
+        assert_eq!(fixture.after(5_000), ["schedule s is late"]);
+        fixture.dismiss_all();
+        fixture.after(HOUR_MS);
     }
 }
