@@ -18,7 +18,7 @@ function packed() {
       for (const file of Object.values(bundle)) {
         if (!/\.(js|css)$/.test(file.fileName)) continue;
         const text = file.type === "chunk" ? file.code : file.source;
-        writeFileSync(join(OUT, `${file.fileName}.gz`), await gzipAsync(text, { numiterations: 5 }));
+        writeFileSync(join(OUT, `${file.fileName}.gz`), await gzipAsync(text, { numiterations: 15 }));
       }
     },
   };

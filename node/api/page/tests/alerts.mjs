@@ -28,12 +28,12 @@ export async function alerts(given) {
 
   await click("Silence queue shop");
   await confirm("Silence", "new printer");
-  await page.locator(".silence", { hasText: "new printer" }).waitFor();
+  await page.locator(".attention li", { hasText: "new printer" }).waitFor();
   await axe(page, "alerts");
   await page.screenshot({ path: `${given.out}/alerts.png` });
   await page.setViewportSize({ width: 390, height: 844 });
   await until("nothing to scroll sideways", () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
-  await click("End the silence of queue shop");
+  await click("End the silence");
   await until("no silence", async () => (await ask(node, "/v1/silences")).silences.length === 0);
 
   await click("Dismiss: the run of workflow taxes");
@@ -43,7 +43,7 @@ export async function alerts(given) {
 
   await click("Dismiss all of queue shop");
   await confirm("Dismiss", "printed again");
-  await until("no failure", async () => (await page.locator(".open-alert, #failures").count()) === 0);
+  await until("no failure", async () => (await page.locator(".attention").getByRole("button").count()) === 0);
   quiet(seen);
   await context.close();
   harmless();

@@ -2,11 +2,11 @@
 
 import { signal, type Signal } from "@preact/signals";
 import { requestJson } from "../api/client";
-import type { Alert, AlertPage, Dismissal, Silence } from "../api/types";
+import type { Alert, AlertPage, Silence } from "../api/types";
 import { count, gist, moment, plural } from "../format";
 import { confirmed, done } from "../parts/dialogs";
 import { Ago, Badge, Prose } from "../parts/widgets";
-import { hrefOf, hrefOfNode, hrefOfWorkflow } from "../router";
+import { hrefOf, hrefOfWorkflow, VIEWS } from "../router";
 import { hrefOfRun } from "./schedules/runs";
 
 /** Of each workflow, schedule or queue, so many alerts have a row. */
@@ -18,15 +18,11 @@ function inWords(target: string): string {
   return target.replace("/", " ");
 }
 
-function hrefOfAlert({ subject, name, whole, job, queue }: Alert): string | null {
-  if (subject === "service") return hrefOf("services");
-  const id = subject === "workflow" ? (whole ?? job) : (job ?? whole);
-  if (id) return hrefOfRun(id);
-
-  if (name === null) return null;
-  if (subject === "workflow") return hrefOfWorkflow(name);
-  if (subject === "schedule") return hrefOf("schedules", { name });
-  return subject === "node" ? hrefOfNode(name) : hrefOf("jobs", { queue: queue ?? name });
+function hrefOfAlert({ subject, name, whole, job }: Alert): string {
+  const id = whole ?? job;
+  if (id && subject !== "service") return hrefOfRun(id);
+  if (name && subject === "workflow") return hrefOfWorkflow(name);
+  return hrefOf(VIEWS.find((view) => view === `${subject}s`) ?? "settings");
 }
 
 function Field({ label, text }: { label: string; text: Signal<string> }) {
@@ -37,12 +33,12 @@ function dismiss(what: string, ids: string[], onChange: OnChange) {
   const note = signal("");
   confirmed({
     title: `Dismiss ${plural(ids.length, "alert")}?`,
-    body: <><p><Prose text={what} /></p><p>This counts for everybody. The work stays undone, and its next failure is told again.</p><Field label="Note" text={note} /></>,
+    body: <><p>{what}. The next failure opens it again.</p><Field label="Note" text={note} /></>,
     verb: "Dismiss",
     act: async () => {
-      const { dismissed } = await requestJson<Dismissal>("v1/alerts:dismiss", { method: "POST", body: { ids, note: note.value } });
+      await requestJson("v1/alerts:dismiss", { method: "POST", body: { ids, note: note.value } });
       onChange();
-      return `Dismissed ${plural(dismissed.length, "alert")}.`;
+      return "Dismissed.";
     },
   });
 }
@@ -50,7 +46,7 @@ function dismiss(what: string, ids: string[], onChange: OnChange) {
 /** A queue as a target also has the alerts of its workflows, so this dismisses by id. */
 async function dismissGroup(group: string, onChange: OnChange): Promise<null> {
   const { alerts } = await requestJson<AlertPage>(`v1/alerts?target=${group}`);
-  dismiss(`The alerts of ${inWords(group)}.`, alerts.filter((one) => one.group === group).map((one) => one.id), onChange);
+  dismiss(inWords(group), alerts.filter((one) => one.group === group).map((one) => one.id), onChange);
   return null;
 }
 
@@ -59,29 +55,27 @@ function silence(target: string, onChange: OnChange) {
   const note = signal("");
   confirmed({
     title: `Silence ${inWords(target)}?`,
-    body: <><p>No channel hears of trouble with any of its work. What is still wrong afterwards is told then.</p><div class="fields"><Field label="Duration" text={duration} /><Field label="Note" text={note} /></div></>,
+    body: <><p>What is still wrong afterwards is told then.</p><div class="fields"><Field label="Duration" text={duration} /><Field label="Note" text={note} /></div></>,
     verb: "Silence",
     act: async () => {
-      const { until } = await requestJson<Silence>("v1/silences", { method: "POST", body: { target, duration: duration.value, note: note.value } });
+      await requestJson("v1/silences", { method: "POST", body: { target, duration: duration.value, note: note.value } });
       onChange();
-      return `Silenced until ${moment(until)}.`;
+      return "Silenced.";
     },
   });
 }
 
 function AlertRow({ alert, onChange }: { alert: Alert; onChange: OnChange }) {
-  const href = hrefOfAlert(alert);
-  const canSilence = alert.name !== null && alert.channels.length > 0 && alert.silenced_until === null;
+  const canSilence = alert.name !== null && alert.channels.length > 0;
 
   return (
-    <li class="open-alert">
+    <li>
       <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />
-      <span><Prose text={alert.summary} /></span>
-      <span class="muted">{alert.error && `${gist(alert.error)}, `}{alert.count > 1 && `${count(alert.count)} times, first `}<Ago at={alert.since} /></span>
-      {href !== null && <a href={href}>Show it</a>}
+      <span>{alert.summary}</span>
+      <span class="muted">{alert.error && `${gist(alert.error)}, `}{alert.count > 1 && `${count(alert.count)} times, `}<Ago at={alert.since} /></span>
+      <a href={hrefOfAlert(alert)}>Show it</a>
       <button type="button" aria-label={`Dismiss: ${alert.summary}`} onClick={() => dismiss(alert.summary, [alert.id], onChange)}>Dismiss</button>
       {canSilence && <button type="button" aria-label={`Silence ${inWords(alert.group)}`} onClick={() => silence(alert.group, onChange)}>Silence</button>}
-      {alert.silenced_until !== null && <Badge word="silenced" tone="calm" />}
     </li>
   );
 }
@@ -111,7 +105,7 @@ export function AlertRows({ alerts, total, onChange }: { alerts: Alert[]; total:
   return (
     <>
       {[...totals.keys()].map((name) => <Group key={name} name={name} alerts={newestFirst.filter((one) => one.group === name)} onChange={onChange} />)}
-      {inOtherGroups > 0 && <li><span><Prose text={`${plural(inOtherGroups, "further alert")}: \`relais alerts\``} /></span></li>}
+      {inOtherGroups > 0 && <li><span><Prose text={`and ${count(inOtherGroups)} more: \`relais alerts\``} /></span></li>}
     </>
   );
 }
@@ -120,14 +114,14 @@ export function SilenceRow({ of, onChange }: { of: Silence; onChange: OnChange }
   const lift = () => done(async () => {
     await requestJson("v1/silences:lift", { method: "POST", body: { target: of.target } });
     onChange();
-    return "The silence has ended.";
+    return null;
   });
 
   return (
-    <li class="silence">
+    <li>
       <Badge word="silenced" tone="calm" />
       <span>{inWords(of.target)} until {moment(of.until)}{of.by && `, by ${of.by}`}{of.note && `: ${of.note}`}</span>
-      <button type="button" aria-label={`End the silence of ${inWords(of.target)}`} onClick={lift}>End the silence</button>
+      <button type="button" onClick={lift}>End the silence</button>
     </li>
   );
 }

@@ -98,10 +98,10 @@ function Attention() {
   const open = failures?.filter(isOpen) ?? [];
 
   const isEmpty = [all, alerts, silences, open].every((rows) => rows.length === 0);
-  const nothing = failures === null || listed.value.value === null ? <Loading what="alerts and failed jobs" /> : <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>;
+  const nothing = failures === null || listed.value.value === null ? <Loading what="alerts" /> : <p class="fine">Nothing. All nodes are online, and no queue is blocked.</p>;
   return (
     <Panel title="Needs attention" id="attention">
-      {listed.error.value !== null && <p class="note">The alerts can't be read: <Prose text={listed.error.value} /></p>}
+      {listed.error.value !== null && <ErrorMessage what={listed.error.value} />}
       {isEmpty ? nothing : (
         <ul class="attention">
           {all.map((one) => (
