@@ -55,7 +55,7 @@ function silence(target: string, onChange: OnChange) {
   const note = signal("");
   confirmed({
     title: `Silence ${inWords(target)}?`,
-    body: <><p>What is still wrong afterwards is told then.</p><div class="fields"><Field label="Duration" text={duration} /><Field label="Note" text={note} /></div></>,
+    body: <><p>Open alerts are sent when it ends.</p><div class="fields"><Field label="Duration" text={duration} /><Field label="Note" text={note} /></div></>,
     verb: "Silence",
     act: async () => {
       await requestJson("v1/silences", { method: "POST", body: { target, duration: duration.value, note: note.value } });
@@ -120,7 +120,7 @@ export function SilenceRow({ of, onChange }: { of: Silence; onChange: OnChange }
   return (
     <li>
       <Badge word="silenced" tone="calm" />
-      <span>{inWords(of.target)} until {moment(of.until)}{of.by && `, by ${of.by}`}{of.note && `: ${of.note}`}</span>
+      <span>{inWords(of.target)} until {moment(of.until)}{of.note && `: ${of.note}`}</span>
       <button type="button" onClick={lift}>End the silence</button>
     </li>
   );
