@@ -46,11 +46,15 @@ fn a_job_without_a_limit_dies_for_memory_and_the_node_lives() {
     let main_process = || node.run("systemctl show --property MainPID relais");
     let before = main_process();
 
+    // An emulator needs many minutes to fill all memory. Huge pages take it away without a write, up to the last 600 MiB.
+    node.run("awk '/^MemAvailable/ { print int($2 / 2048) - 300 }' /proc/meminfo > /proc/sys/vm/nr_hugepages");
+
     // Each process is smaller than the node.
     let greedy = "sh -c 'while :; do dd if=/dev/zero bs=16M count=1 | sleep 600 & sleep 0.1; done'";
     for place in ["", "--image localhost/tools"] {
         assert_fails(&node, &format!("{place} -- {greedy}"), "out of memory: the node had none left");
     }
+    node.run("echo 0 > /proc/sys/vm/nr_hugepages");
     assert_eq!(main_process(), before);
 }
 
