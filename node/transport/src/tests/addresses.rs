@@ -24,6 +24,8 @@ async fn a_peer_is_found_at_any_of_its_addresses_and_by_its_certificate() {
     dialler.net.set_peers(vec![Peer { addrs, ..wanted.peer() }]);
 
     eventually("connected", || dialler.net.connected() == [wanted.id]).await;
+    // The transport notes the address a moment after it lists the link.
+    eventually("the address is noted", || dialler.net.dialled_address(wanted.id).is_some()).await;
     assert_eq!(dialler.net.dialled_address(wanted.id), Some(wanted.net.local_addr()));
 }
 
