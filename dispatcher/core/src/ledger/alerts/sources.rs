@@ -156,7 +156,10 @@ impl Ledger {
             self.resolve_by_job(&subject_of(spec, id), id);
         }
         if self.may_have_alert(spec) {
-            self.mend(&self.target_of_spec(spec, id));
+            let mut success = self.target_of_spec(spec, id);
+            // Nobody continues a scan, so its facts name no job. Its recovery still says which scan has succeeded.
+            success.facts.whole.get_or_insert(id);
+            self.mend(&success);
         }
     }
 
