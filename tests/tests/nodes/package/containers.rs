@@ -52,7 +52,13 @@ fn a_job_without_a_limit_dies_for_memory_and_the_node_lives() {
     // Each process is smaller than the node.
     let greedy = "sh -c 'while :; do dd if=/dev/zero bs=16M count=1 | sleep 600 & sleep 0.1; done'";
     for place in ["", "--image localhost/tools"] {
-        assert_fails(&node, &format!("{place} -- {greedy}"), "out of memory: the node had none left");
+        // Until the kernel kills the job, the node may answer too slowly for `--wait`.
+        let id = node.run(&format!("relais submit -o quiet {place} -- {greedy}"));
+        let show = format!("relais job {} -o json", id.trim());
+        node.until(&format!("{show} | jq -r .state | grep -x failed"));
+
+        let job = node.run(&show);
+        assert!(job.contains("out of memory: the node had none left"), "{job}");
     }
     node.run("echo 0 > /proc/sys/vm/nr_hugepages");
     assert_eq!(main_process(), before);
