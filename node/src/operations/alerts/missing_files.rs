@@ -12,7 +12,7 @@ use relais_protocol::workflow::Version;
 use relais_workflow::{Expectation, FileHistory, Workflow};
 use std::collections::BTreeMap;
 
-/// What each current version of a workflow with `on.files` expects.
+/// The expected files of the current version of each workflow with `on.files`.
 #[derive(Default)]
 pub(super) struct MissingFiles(BTreeMap<FileHash, Option<Expectation>>);
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The result is known before the goodbye, so a server gets little time for that.
 const QUIT_LIMIT: Duration = Duration::from_secs(1);
 
-/// Who checks the certificate of the server.
+/// The ways to check the certificate of the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CheckedBy {
     Handshake,

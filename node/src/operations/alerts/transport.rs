@@ -25,7 +25,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 const REFUSALS: [StatusCode; 3] =
     [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
-/// What earlier tries have achieved of one message.
+/// The progress of one message in its earlier tries.
 #[derive(Default)]
 pub(super) struct Progress {
     /// The events that PagerDuty has taken. Under its rate limit, a long message would never end if each try began anew.
