@@ -83,6 +83,9 @@ pub enum Feature {
     Deploys,
     /// An alert is about one piece of work, and its messages are grouped. There are dismissals, silences and PagerDuty.
     AlertsByWork,
+    /// The dispatcher chooses what retention deletes. A run is deleted with its steps and leaves a summary, a step can be marked
+    /// as done, and nodes search their output.
+    History,
 }
 
 impl Feature {
@@ -124,7 +127,8 @@ impl Feature {
             | Self::StepBases
             | Self::OrderedRuns
             | Self::Deploys
-            | Self::AlertsByWork => 7,
+            | Self::AlertsByWork
+            | Self::History => 7,
         }
     }
 
