@@ -10,6 +10,7 @@ mod many_workers;
 mod memory;
 mod neighbours;
 mod processes;
+mod rare_job;
 mod submits;
 mod throughput;
 
@@ -49,10 +50,12 @@ pub enum Row {
     W12,
     /// The largest cluster.
     W13,
+    /// Finding one job among many.
+    W14,
 }
 
 /// All rows, in order.
-pub const ALL: [Row; 14] = [
+pub const ALL: [Row; 15] = [
     Row::W1,
     Row::W1s,
     Row::W2,
@@ -67,6 +70,7 @@ pub const ALL: [Row; 14] = [
     Row::W11,
     Row::W12,
     Row::W13,
+    Row::W14,
 ];
 
 impl Row {
@@ -88,13 +92,15 @@ impl Row {
             Self::W11 => "submits beside a copy job",
             Self::W12 => "CPU of idle nodes",
             Self::W13 => "joins, spread and failover with very many workers",
+            Self::W14 => "a rare job among many, by each filter",
         }
     }
 
-    /// Returns whether the released program does this row afterwards. In W1 and W2 it takes turns, and it can't do W9 to W11.
+    /// Returns whether the released program does this row afterwards. In W1 and W2 it takes turns, and it can't do W9 to W11
+    /// and W14.
     #[must_use]
     pub fn is_repeated_by_released(self) -> bool {
-        !matches!(self, Self::W1 | Self::W2 | Self::W9 | Self::W10 | Self::W11)
+        !matches!(self, Self::W1 | Self::W2 | Self::W9 | Self::W10 | Self::W11 | Self::W14)
     }
 
     /// Runs the row. If it fails, adds the reason to the run.
@@ -122,6 +128,7 @@ impl Row {
             Self::W11 => neighbours::copy(run),
             Self::W12 => idle::run(run),
             Self::W13 => many_workers::largest(run),
+            Self::W14 => rare_job::run(run),
         }
     }
 }
@@ -137,6 +144,6 @@ impl FromStr for Row {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = ALL.into_iter().find(|row| row.to_string().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("`{text}` is no row; there are W1, W1s and W2 to W13"))
+        found.ok_or_else(|| format!("`{text}` is no row; there are W1, W1s and W2 to W14"))
     }
 }

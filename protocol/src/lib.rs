@@ -38,6 +38,7 @@ pub mod queue;
 mod queue_name;
 pub mod record;
 pub mod redaction;
+pub mod retention;
 mod revision;
 pub mod role;
 pub mod run;

@@ -11,6 +11,7 @@ use crate::job::{Job, KeyRow};
 use crate::job_checkpoint::JobCheckpointRow;
 use crate::node::{NodeRow, RemovedNode};
 use crate::queue::QueueRow;
+use crate::retention::{DeletedJob, RunSummary};
 use crate::schedule::{FiringLog, ScheduleRow};
 use crate::settings::SettingRow;
 use crate::time::UnixMs;
@@ -82,6 +83,10 @@ pub enum MergeRow {
     Document(Box<DocumentRow>),
     /// The checkpoint of a job.
     JobCheckpoint(Box<JobCheckpointRow>),
+    /// What is left of a job with an idempotency key.
+    DeletedJob(Box<DeletedJob>),
+    /// What is left of a run.
+    RunSummary(Box<RunSummary>),
 }
 
 /// The id of a deleted row.

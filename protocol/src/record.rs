@@ -287,6 +287,8 @@ pub enum Record {
     Silenced(Box<crate::silence::Silence>),
     /// Reports trouble that only a node can see, such as a queue without a worker. `None` says that it has ended.
     AlertCondition(Box<crate::alert::Subject>, crate::alert_state::WorkKind, Option<String>),
+    /// Deletes ended jobs and summaries of runs. It replaces `Forget`.
+    Cleanup(Box<crate::retention::Cleanup>),
 }
 
 /// The value of a secret under two keys.
@@ -373,6 +375,7 @@ impl Record {
             Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
+            Self::Cleanup(_) => Some(Feature::History),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),
@@ -383,6 +386,7 @@ impl Record {
             Self::DocumentUsed(..) | Self::SecretResealed(_) => Some(Feature::Documents),
             Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
                 MergeRow::Document(row) => Feature::newer(newest, Some(row.id.kind.feature())),
+                MergeRow::DeletedJob(_) | MergeRow::RunSummary(_) => Feature::newer(newest, Some(Feature::History)),
                 _ => newest,
             }),
             Self::JobCheckpoint(_) | Self::JobResumed(..) | Self::RetryFromStart { .. } => {

@@ -48,6 +48,12 @@ pub struct Settings {
     pub retention_ms: u64,
     /// The most finished jobs that are kept.
     pub retention_count: u64,
+    /// How many runs of each schedule and workflow, and crashes of each service, are kept beyond those limits.
+    pub retention_runs: u64,
+    /// How long those runs and the summaries of all runs are kept, in ms.
+    pub summary_retention_ms: u64,
+    /// The most summaries of runs that are kept.
+    pub summary_retention_count: u64,
     /// How long entries of the audit trail are kept, in ms.
     pub audit_retention_ms: u64,
     /// The most entries of the audit trail that are kept.
@@ -145,6 +151,9 @@ impl Default for Settings {
             drill: false,
             retention_ms: 7 * 86_400_000,
             retention_count: 1_000_000,
+            retention_runs: 5,
+            summary_retention_ms: 400 * 86_400_000,
+            summary_retention_count: 100_000,
             audit_retention_ms: 90 * 86_400_000,
             audit_retention_count: 100_000,
             priority_aging_ms: 60_000,
@@ -166,7 +175,7 @@ impl Default for Settings {
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 25] = [
+    pub const KEYS: [&'static str; 28] = [
         "name",
         "takeover",
         "takeover_after",
@@ -177,6 +186,9 @@ impl Settings {
         "drill",
         "retention",
         "retention_count",
+        "retention_runs",
+        "summary_retention",
+        "summary_retention_count",
         "audit_retention",
         "audit_retention_count",
         "priority_aging",
@@ -226,6 +238,14 @@ impl Settings {
             "retention" => self.retention_ms = span("retention", text, 1_000, 3_650 * 86_400_000)?,
             "retention_count" => {
                 self.retention_count = checked("retention_count", text, |text| count(text, 1, 1_000_000_000))?
+            }
+            "retention_runs" => self.retention_runs = checked("retention_runs", text, |text| count(text, 0, 100))?,
+            "summary_retention" => {
+                self.summary_retention_ms = span("summary_retention", text, 1_000, 3_650 * 86_400_000)?;
+            }
+            "summary_retention_count" => {
+                let count = |text: &str| count(text, 0, 1_000_000);
+                self.summary_retention_count = checked("summary_retention_count", text, count)?;
             }
             "audit_retention" => {
                 self.audit_retention_ms = span("audit_retention", text, 86_400_000, 3_650 * 86_400_000)?;
@@ -309,6 +329,9 @@ impl Settings {
             "drill" => self.drill.to_string(),
             "retention" => duration_text(self.retention_ms),
             "retention_count" => self.retention_count.to_string(),
+            "retention_runs" => self.retention_runs.to_string(),
+            "summary_retention" => duration_text(self.summary_retention_ms),
+            "summary_retention_count" => self.summary_retention_count.to_string(),
             "audit_retention" => duration_text(self.audit_retention_ms),
             "audit_retention_count" => self.audit_retention_count.to_string(),
             "priority_aging" => duration_text(self.priority_aging_ms),

@@ -126,8 +126,10 @@ pub struct JobFacts {
     pub queue: QueueName,
     /// When it was created, by the ledger's time.
     pub created_at: UnixMs,
-    /// True if it has an idempotency key.
+    /// True if it has an idempotency key for which no other row can answer.
     pub keyed: bool,
+    /// True if a schedule has made it.
+    pub is_scheduled: bool,
     /// Its unique key and how long it holds that, in ms, unless it is cancelled or expires.
     pub unique_for: Option<(String, u64)>,
     /// The jobs that it depends on.
@@ -175,8 +177,6 @@ pub enum RetentionEventKind {
     Deleted {
         /// The jobs.
         jobs: BTreeSet<JobId>,
-        /// The time that the dispatcher proposed.
-        before: UnixMs,
     },
     /// The ledger's time was ahead and was corrected.
     ClockCorrected(ClockError),

@@ -204,6 +204,7 @@ fn others() -> Vec<Object> {
     let settings = ["name", "takeover", "takeover_after", "lease", "pair_lease", "voters", "replace_after", "drill"];
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
     let settings = settings.chain(["audit_retention", "audit_retention_count", "plain_http"]);
+    let settings = settings.chain(["retention_runs", "summary_retention", "summary_retention_count"]);
     let settings = settings.chain(["backup_folder", "backup_every", "backup_keep", "backup_passphrase_file"]);
     let settings = settings.chain(["alert_late", "heartbeat_url", "page_url", "paused", "resources"]);
     let no_setting = vec![json!([]), json!({}), json!(""), json!("?\u{0}")];

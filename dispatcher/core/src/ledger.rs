@@ -37,7 +37,7 @@ pub use crate::rows::tables::LoadError;
 pub use apply::{ATTEMPT_OUTCOMES, BUCKET_BOUNDS_MS, DurationHistogram, Effects, Event, FINAL_STATES, LedgerMetrics};
 pub use cluster::{ClockCorrection, ClockError, RestoredNode, TOLERANCE_MS};
 pub use groups::GroupView;
-pub use jobs::{JobFilter, JobSearch};
+pub use jobs::{CountBy, JobFilter, JobSearch, RetentionPass};
 pub use nodes::{RemovedNodes, Resources};
 pub use queues::{Hold, QueueView, Unschedulable, WaitStatus};
 pub use relais_protocol::node::NodeRow;

@@ -34,7 +34,7 @@ use crate::jobs::fields::Fields;
 use crate::jobs::view::JobView;
 use crate::read::{self, NodeNames};
 use actix_web::http::StatusCode;
-use relais_core::ledger::{JobFilter, JobSearch, Ledger};
+use relais_core::ledger::{CountBy, JobFilter, JobSearch, Ledger};
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
@@ -48,7 +48,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The query parameters that filter jobs.
-pub(crate) const FILTER_PARAMETERS: [&str; 12] = [
+pub(crate) const FILTER_PARAMETERS: [&str; 13] = [
     "state",
     "queue",
     "label",
@@ -60,6 +60,7 @@ pub(crate) const FILTER_PARAMETERS: [&str; 12] = [
     "until",
     "group",
     "schedule",
+    "task",
     "search",
 ];
 /// The value of `submitted_by` for the jobs of the caller.
@@ -96,11 +97,9 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let names = NodeNames::of(&api.backend.ledger());
     let filter = filter(request, &names)?;
     let mut jobs: Vec<Job> = Vec::new();
-    // The counts by state show this without reading any job.
-    let is_empty = matches_nothing(&api.backend.ledger().counts(), &filter);
-    before = before.filter(|_| !is_empty);
+
     let mut reservation = None;
-    for read in 0..if is_empty { 0 } else { READS_MAX } {
+    for read in 0..READS_MAX {
         let (found, next) = match read {
             // Most lists need only this one.
             0 => api.backend.ledger().list(&filter, before, limit, ROWS_PER_READ.max(limit)),
@@ -152,12 +151,6 @@ async fn read_on(
     read::in_turn(api, move || backend.ledger().list(&filter, before, limit, ROWS_PER_READ)).await
 }
 
-/// Returns whether there is no job in any of the requested states.
-fn matches_nothing(counts: &[u64; StateName::ALL.len()], filter: &JobFilter) -> bool {
-    let mut all = StateName::ALL.iter().zip(counts);
-    !filter.states.is_empty() && all.all(|(state, count)| *count == 0 || !filter.states.contains(state))
-}
-
 fn cursor(before: JobId) -> String {
     format!("c{:032x}", before.0)
 }
@@ -194,6 +187,7 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
         filter.labels.push((key.to_owned(), value.to_owned()));
     }
     filter.name = query.one("name")?.map(str::to_owned);
+    filter.task = query.one("task")?.map(str::to_owned);
     filter.name_is = query.one("name_is")?.map(str::to_owned);
     if filter.name_is.as_deref() == Some("") {
         // It is probably an unset variable, and would select all jobs without a name.
@@ -291,9 +285,23 @@ async fn count_matching(api: &Api, filter: &JobFilter, by_queue: bool) -> Result
     if !by_queue {
         groups.extend(StateName::ALL.iter().map(|state| (state.as_str().to_owned(), 0)));
     }
-    let name = |job: &Job| if by_queue { job.spec.queue.to_string() } else { job.state.name().as_str().to_owned() };
-    each_match(api, filter, |job| *groups.entry(name(job)).or_default() += 1).await?;
-    Ok(groups)
+
+    let by = if by_queue { CountBy::Queue } else { CountBy::State };
+    let mut before = None;
+    loop {
+        let backend = api.backend.clone();
+        let filter = filter.clone();
+        let (counted, next) =
+            read::in_turn(api, move || backend.ledger().count(&filter, by, before, ROWS_PER_READ)).await?;
+        for (name, jobs) in counted {
+            *groups.entry(name).or_default() += jobs;
+        }
+
+        before = next;
+        if before.is_none() {
+            return Ok(groups);
+        }
+    }
 }
 
 #[derive(Debug, Default, Deserialize, ToSchema)]

@@ -44,6 +44,10 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
         QueueAccess::Queue => caller.may_use(object),
         QueueAccess::Job => {
             let freshness = read::refresh(api, query.is_local_read()?).await;
+            if method == "DELETE" && is_own_summary(api, caller, object) {
+                return Ok(());
+            }
+
             // The id of a lease begins with that of its job.
             let (id, fence) = object.split_at(object.find('.').unwrap_or(object.len()));
             let found = read::find_job(api, id, freshness);
@@ -76,6 +80,13 @@ pub(crate) async fn check(api: &Api, request: &mut Request) -> Result<(), Proble
     if is_allowed { Ok(()) } else { Err(refused(caller)) }
 }
 
+/// Returns whether `id` is a run of the caller's queues of which only the summary is left.
+fn is_own_summary(api: &Api, caller: &Caller, id: &str) -> bool {
+    let Ok(id) = id.parse() else { return false };
+    let ledger = api.backend.ledger();
+    ledger.job(id).is_none() && ledger.stored_summary(id).is_some_and(|run| caller.may_use_all(&run.queues))
+}
+
 /// Refuses a workflow or a run with a step in another queue.
 pub(crate) fn check_run(caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
     if caller.may_use_job(spec) { Ok(()) } else { Err(refused(caller)) }
@@ -94,7 +105,10 @@ fn names(caller: &Caller) -> String {
 fn is_foreign(api: &Api, caller: &Caller, id: JobId) -> bool {
     let ledger = api.backend.ledger();
     let spec = ledger.job(id).map(|job| job.spec).or_else(|| Some(ledger.group_spec(GroupId::of(id))?.spec.into()));
-    spec.is_some_and(|spec| !caller.may_use_job(&spec))
+    match spec {
+        Some(spec) => !caller.may_use_job(&spec),
+        None => ledger.deleted_job(id).is_some_and(|job| !caller.may_use_all(&job.queues)),
+    }
 }
 
 /// Refuses a job that would run in another queue, or change or wait for a job there.

@@ -133,8 +133,25 @@ pub(crate) fn find_job(api: &Api, text: &str, freshness: Freshness) -> Result<(J
             found.pop()
         }
     };
-    let job = job.ok_or_else(|| freshness.not_found(Problem::no_such_job(text)))?;
+    let missing = || deleted_by_retention(&ledger, text).unwrap_or_else(|| Problem::no_such_job(text));
+    let job = job.ok_or_else(|| freshness.not_found(missing()))?;
     Ok((job, NodeNames::of(&ledger)))
+}
+
+/// The problem if `id` is a job or a run of which retention has left only a small row.
+pub(crate) fn deleted_by_retention(ledger: &Ledger, id: &str) -> Option<Problem> {
+    let id: JobId = id.parse().ok()?;
+    let detail = if ledger.stored_summary(id).is_some() {
+        format!(
+            "retention has deleted the run {id}; only its summary is left, which `relais runs --history` and GET /v1/runs:history list"
+        )
+    } else {
+        ledger.deleted_job(id)?;
+        format!(
+            "the job {id} has ended, and retention has deleted it; to keep jobs longer, raise `retention` or `retention_count`"
+        )
+    };
+    Some(Problem::new(ProblemKind::NotFound, detail))
 }
 
 /// The problem if `text` can stand for several jobs.
@@ -153,6 +170,9 @@ pub(crate) async fn await_end(api: &Api, id: JobId, wait: Duration) -> Option<(J
         let seen = current_job(api, id);
         if seen.as_ref().is_some_and(|(job, _)| job.state.is_terminal()) {
             return seen;
+        }
+        if seen.is_none() && api.backend.ledger().deleted_job(id).is_some() {
+            return None;
         }
         if timeout_at(deadline, waiter.changed()).await.is_err() {
             return current_job(api, id);

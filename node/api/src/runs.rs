@@ -2,6 +2,8 @@
 //!
 //! A run is a job. So the routes of jobs take its id, too.
 
+pub(crate) mod filter;
+pub(crate) mod history;
 mod response;
 pub(crate) mod retry;
 pub(crate) mod view;
@@ -15,15 +17,15 @@ use crate::jobs::{self, CancelBody};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
+use filter::RunFilter;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::role::JobRole;
-use relais_protocol::state::StateName;
 use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
 use relais_spec::json;
-use relais_workflow::Workflow;
 use relais_workflow::state::{Progress, StepState};
+use relais_workflow::{Workflow, params};
 use response::respond;
 use serde::Deserialize;
 use serde_json::value::to_raw_value;
@@ -32,7 +34,7 @@ use std::time::Duration;
 use utoipa::ToSchema;
 use view::{RunPage, WorkflowRun};
 
-/// A list looks at so many runs of other queues at most.
+/// A list looks at so many runs of other queues, or with other parameters, at most.
 const READS_MAX: usize = 2_000;
 /// A page of runs ends after so many bytes. Its cursor continues.
 const PAGE_BYTES_MAX: usize = 16 << 20;
@@ -56,10 +58,12 @@ async fn find(api: &Api, request: &Request) -> Result<Job, Problem> {
             .job(id)
             .ok_or_else(|| Problem::no_such_job(text))
             .and_then(|run| queue_access::check_run(&request.caller, &run.spec).map(|()| run)),
-        _ => Err(freshness.not_found(Problem::new(
-            ProblemKind::NotFound,
-            format!("there is no run `{text}`; GET /v1/runs lists all runs"),
-        ))),
+        _ => {
+            let unknown = || {
+                Problem::new(ProblemKind::NotFound, format!("there is no run `{text}`; GET /v1/runs lists all runs"))
+            };
+            Err(freshness.not_found(read::deleted_by_retention(&ledger, text).unwrap_or_else(unknown)))
+        }
     }
 }
 
@@ -75,27 +79,22 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let wrong = |detail: &str| Problem::new(ProblemKind::InvalidRequest, detail);
     let before =
         query.one("cursor")?.map(str::parse).transpose().map_err(|_| wrong("`cursor` must be a `next_cursor`"))?;
-    let states =
-        query.all("state").flat_map(|states| states.split(',')).map(StateName::parse).collect::<Option<Vec<_>>>();
-    let states = states
-        .ok_or_else(|| wrong("`state` must be blocked, scheduled, running, succeeded, failed, cancelled or expired"))?;
-    let workflow = query.one("workflow")?.map(str::to_owned);
+    let filter = RunFilter::of(query)?;
+
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let (backend, versions, caller) = (api.backend.clone(), api.versions.clone(), request.caller.clone());
     let page = move || {
         let ids: Vec<JobId> = {
             let ledger = backend.ledger();
-            let runs =
-                ledger.runs(before).filter(|(_, run)| workflow.as_ref().is_none_or(|name| *name == run.workflow));
-            runs.filter(|(_, run)| states.is_empty() || states.contains(&run.state))
-                .map(|(id, _)| id)
-                .take(READS_MAX)
-                .collect()
+            ledger.runs(before).filter(|(_, run)| filter.passes(run)).map(|(id, _)| id).take(READS_MAX).collect()
         };
         let mut page = RunPage { runs: Vec::new(), next_cursor: None };
         let mut bytes = 0;
         for (at, id) in ids.iter().enumerate() {
-            let run = backend.ledger().job(*id).filter(|run| caller.may_use_job(&run.spec));
+            let run = backend
+                .ledger()
+                .job(*id)
+                .filter(|run| caller.may_use_job(&run.spec) && filter.has_params(&params::stored(&run.spec)));
             if let Some(run) = run {
                 let workflow = versions.of(&|| backend.ledger(), &run.spec).ok();
                 let text = to_raw_value(&WorkflowRun::read(&*backend, workflow.as_deref(), &run));
@@ -129,9 +128,10 @@ async fn changed(api: &Api, id: JobId, index: Index, status: StatusCode) -> Hand
 
 /// Responds to the start of a run: at once, or with `wait` when it has ended.
 pub(crate) async fn started(api: &Api, (outcome, index): (Outcome, Index), wait: Option<Duration>) -> HandlerResult {
-    let Outcome::Submitted { id, deduplicated, .. } = outcome else { return Err(unexpected_reply()) };
+    let Outcome::Submitted { id, deduplicated, state } = outcome else { return Err(unexpected_reply()) };
     let mut status = if deduplicated { StatusCode::OK } else { StatusCode::CREATED };
     if let Some(wait) = wait
+        && !state.is_terminal()
         && !read::await_end(api, id, wait).await.is_some_and(|(run, _)| run.state.is_terminal())
     {
         status = StatusCode::ACCEPTED;

@@ -188,7 +188,16 @@ fn setting(key: &str) -> (Value, &'static str) {
         "retention" => (duration(), "How long ended jobs are kept: 1s to 3650d."),
         "retention_count" => (
             json!({"type": "integer", "minimum": 1, "maximum": 1_000_000_000}),
-            "The maximum number of ended jobs that are kept; the oldest are deleted first.",
+            "The maximum number of ended jobs that are kept in the queues without a retention of their own.",
+        ),
+        "retention_runs" => (
+            json!({"type": "integer", "minimum": 0, "maximum": 100}),
+            "So many runs of each schedule and workflow, and crashes of each service, stay beyond those limits.",
+        ),
+        "summary_retention" => (duration(), "How long those runs and the summaries of all runs are kept: 1s to 3650d."),
+        "summary_retention_count" => (
+            json!({"type": "integer", "minimum": 0, "maximum": 1_000_000}),
+            "The maximum number of summaries of runs that are kept.",
         ),
         "plain_http" => (
             json!({"type": "string", "enum": ["allow", "refuse"]}),

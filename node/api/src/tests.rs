@@ -15,6 +15,7 @@ mod files;
 mod grace;
 mod groups;
 pub(crate) mod harness;
+mod history;
 mod job_events;
 mod job_specs;
 mod job_users;
@@ -41,6 +42,7 @@ mod settings;
 mod tokens;
 mod values;
 mod workflow_checks;
+mod year;
 
 /// The smallest valid job.
 const NOOP: &str = r#"{"kind":"noop","payload":{}}"#;

@@ -198,6 +198,11 @@ impl JobSpec {
     /// Returns whether a token with these queues may see and change the job. A token without a list has all queues.
     #[must_use]
     pub fn is_open_to(&self, queues_of_token: &[QueuePattern]) -> bool {
+        self.queues().all(|queue| selects(queues_of_token, queue))
+    }
+
+    /// Returns its queue and, if it is a run, the queues of its steps.
+    pub fn queues(&self) -> impl Iterator<Item = &str> {
         let further_queues = match self.role() {
             JobRole::Run(run) => run.queues_of_steps(),
             JobRole::Plain(_) | JobRole::Step(_) | JobRole::Approval(_) | JobRole::Instance(_) | JobRole::Scan(_) => {
@@ -205,7 +210,6 @@ impl JobSpec {
             }
         };
 
-        let mut needed = further_queues.iter().map(QueuePattern::as_str).chain([self.queue.as_str()]);
-        needed.all(|queue| selects(queues_of_token, queue))
+        further_queues.iter().map(QueuePattern::as_str).chain([self.queue.as_str()])
     }
 }

@@ -4,7 +4,7 @@ use crate::sampler::Sampler;
 use relais_protocol::codec::{self, CodecError};
 use relais_protocol::{alert, audit, document, failover, group, history, job, job_checkpoint, merge, message, node};
 use relais_protocol::{alert_message, alert_state};
-use relais_protocol::{queue, record, schedule, settings, spec, token};
+use relais_protocol::{queue, record, retention, schedule, settings, spec, token};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -101,6 +101,8 @@ pub(crate) fn kinds() -> Vec<Kind> {
         kind::<alert_message::AlertMessage>("grouped_alert_message"),
         kind::<alert_state::AlertState>("alert_state"),
         kind::<alert_state::Pace>("alert_pace"),
+        kind::<retention::DeletedJob>("deleted_job_row"),
+        kind::<retention::RunSummary>("run_summary_row"),
         kind::<record::Record>("record"),
         kind::<record::Batch>("entry"),
         kind::<merge::MergeChunk>("merge_chunk"),

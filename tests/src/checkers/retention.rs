@@ -1,7 +1,8 @@
 //! Ended jobs are deleted only when the retention settings say so.
 //!
-//! A job may be deleted if it ended longer ago than the retention time, or if it is the oldest of more jobs than are
-//! kept. It must stay while its key is valid, while it is new, while another job waits for it, while its group is
+//! A job may be deleted if it ended longer ago than the retention time, or if there are too many and it has ended first
+//! among the successes or the failures of its queue. It must stay while its key needs it,
+//! while it is new, while another job waits for it, while its group is
 //! running, and while its webhook is pending. A deleted job never comes back.
 //!
 //! The dispatcher can read a setting a while before its request is applied, so earlier settings count for a while, too.
@@ -72,7 +73,7 @@ pub fn only_expired_jobs_are_deleted(history: &History) -> Vec<String> {
             RetentionEventKind::Notified(job) => {
                 walk.told.insert(*job);
             }
-            RetentionEventKind::Deleted { jobs, before } => walk.forget(retention_events, jobs, *before),
+            RetentionEventKind::Deleted { jobs } => walk.forget(retention_events, jobs),
             RetentionEventKind::ClockCorrected(error) => walk.correct(*error),
         }
     }
@@ -152,14 +153,13 @@ impl Walk<'_> {
         all[settled..].iter().map(|(_, age, count)| (*age, *count)).collect()
     }
 
-    fn forget(&mut self, retention_events: &RetentionEvent, jobs: &BTreeSet<JobId>, before: UnixMs) {
+    fn forget(&mut self, retention_events: &RetentionEvent, jobs: &BTreeSet<JobId>) {
         let now = self.history.stamp_at(retention_events.index);
         let all = Settings::default();
         let general = self.in_force(retention_events.at, None);
         let age = general.iter().map(|(age, _)| age.unwrap_or(all.retention_ms)).min().unwrap_or(0);
-        if before > UnixMs(0) && before.0 + age > now.0 {
-            self.seen.push(format!("at {now} all was to go that had ended before {before}, and {age} ms are set"));
-        }
+        let before = UnixMs(now.0.saturating_sub(age));
+
         for job in jobs {
             let wrong = self
                 .stays(*job, now)
@@ -174,6 +174,21 @@ impl Walk<'_> {
         }
     }
 
+    /// Returns the time from which the age of a job counts.
+    fn end_of(&self, job: JobId) -> Option<UnixMs> {
+        let of_group = self.facts(job)?.group.and_then(|group| self.groups.get(&group));
+        of_group.or(self.last.get(&job).map(|(_, at)| at)).copied()
+    }
+
+    /// Returns whether something can have kept a job when the dispatcher chose, which is a while before the deletion.
+    fn may_have_been_needed(&self, job: JobId) -> bool {
+        let is_parent = self.history.facts.values().any(|other| other.parents.contains(&job));
+        is_parent
+            || self.facts(job).is_none_or(|facts| {
+                facts.is_scheduled || facts.notified || facts.unique_for.is_some() || facts.group.is_some()
+            })
+    }
+
     /// Returns why it was too early to delete a job that may be deleted.
     fn untimely(
         &self,
@@ -183,8 +198,7 @@ impl Walk<'_> {
         before: UnixMs,
     ) -> Option<String> {
         let (facts, now) = (self.facts(job)?, self.history.stamp_at(retention_events.index));
-        let own_end = self.last.get(&job).map(|(_, at)| *at)?;
-        let ended = facts.group.and_then(|group| self.groups.get(&group)).copied().unwrap_or(own_end);
+        let ended = self.end_of(job)?;
         let own = self.in_force(retention_events.at, Some(&facts.queue));
         let is_old = |age: Option<u64>| ended < age.map_or(before, |age| UnixMs(now.0.saturating_sub(age)));
         if own.iter().any(|(age, _)| is_old(*age)) {
@@ -203,11 +217,16 @@ impl Walk<'_> {
         let general = most(&self.in_force(retention_events.at, None), Some(Settings::default().retention_count));
         let own_most = most(&own, None);
         let is_enough = |most: Option<u64>, left: usize| most.is_some_and(|most| left as u64 >= most);
-        if !is_enough(general, left) && !is_enough(own_most, left_of_queue) {
+        let shares_the_limit = own.contains(&(None, None));
+        let is_cluster_full = shares_the_limit && is_enough(general, left);
+        if !is_cluster_full && !is_enough(own_most, left_of_queue) {
             return Some(format!("ended at {ended} only, {left} are left, {left_of_queue} of its queue"));
         }
-        let older = ended_jobs().find(|id| *id < job && !jobs.contains(id) && self.stays(*id, now).is_none());
-        let older = older.filter(|_| own_most.is_none())?;
+
+        let has_failed = |id: &JobId| matches!(self.last[id].0, StateName::Failed | StateName::Expired);
+        let mut alike =
+            ended_jobs().filter(|id| !jobs.contains(id) && is_of_queue(id) && has_failed(id) == has_failed(&job));
+        let older = alike.find(|id| self.end_of(*id) < Some(ended) && !self.may_have_been_needed(*id))?;
         Some(format!("was one too many, and the older {older} was not"))
     }
 }

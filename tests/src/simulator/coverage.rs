@@ -237,7 +237,13 @@ impl Simulation {
                 }
             }
             LedgerEvent::AttemptLost { .. } => self.uses("retry: lost"),
-            LedgerEvent::Forgotten(job) => self.cover_deletion(index, batch, *job),
+            LedgerEvent::Forgotten(job) => {
+                if let Some(facts) = self.history.facts.get_mut(job) {
+                    // A small row can stand for the key.
+                    facts.keyed &= process.ledger.deleted_job(*job).is_none();
+                }
+                self.cover_deletion(index, batch, *job);
+            }
             LedgerEvent::Group(group) => {
                 let Some(row) = process.ledger.group(*group).map(|view| view.row) else { return };
                 let own = self.history.each_node_groups.iter_mut().find(|every| every.group == group.as_job());
@@ -260,20 +266,25 @@ impl Simulation {
             return;
         }
 
-        let wishes = batch.records.iter().filter_map(|record| match record {
-            Record::Forget { before, surplus, .. } => Some((*before, *surplus)),
+        let cleanup = batch.records.iter().find_map(|record| match record {
+            Record::Cleanup(cleanup) => Some(cleanup),
             _ => None,
         });
-        let Some((before, surplus)) = wishes.max() else { return };
-        self.uses(if surplus > 0 { "retention: forgotten by count" } else { "retention: forgotten by age" });
-        if let Some(RetentionEvent { index: at, what: RetentionEventKind::Deleted { jobs, .. }, .. }) =
+        let Some(cleanup) = cleanup else { return };
+        self.uses(if cleanup.surplus.contains(&job) {
+            "retention: forgotten by count"
+        } else {
+            "retention: forgotten by age"
+        });
+
+        if let Some(RetentionEvent { index: at, what: RetentionEventKind::Deleted { jobs }, .. }) =
             self.history.retention_events.last_mut()
             && *at == Index(index)
         {
             jobs.insert(job);
             return;
         }
-        self.keep(index, RetentionEventKind::Deleted { jobs: BTreeSet::from([job]), before });
+        self.keep(index, RetentionEventKind::Deleted { jobs: BTreeSet::from([job]) });
     }
 
     /// Returns the features that only the final record shows.
@@ -312,6 +323,7 @@ fn facts(job: &Job) -> JobFacts {
         parents: options.depends_on.iter().map(|one| one.job).collect(),
         group: is_member.then(|| GroupId::of(job.id).as_job()),
         node: options.requires.node,
+        is_scheduled: job.schedule().is_some(),
         notified: options.notify.is_some(),
         by: job.submitted_by.clone(),
     }

@@ -2,8 +2,9 @@
 //! does not delay other records.
 
 use super::{DispatcherCore, Now};
-use crate::ledger::Ledger;
-use crate::planted::is_planted;
+use crate::ledger::{Ledger, RetentionPass};
+use relais_protocol::feature::Feature;
+
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Outcomes, Record};
 use relais_protocol::time::{Mono, UnixMs};
@@ -21,12 +22,14 @@ const SURPLUS_PER_STEP: u64 = 1_000;
 pub(super) struct Retention {
     /// When the next step is due; `None` while a step is in flight.
     next_at: Option<Mono>,
+    pass: Option<RetentionPass>,
+    /// Where a pass goes on by the rules of 0.6.0.
     from: JobId,
 }
 
 impl Default for Retention {
     fn default() -> Self {
-        Self { next_at: None, from: JobId(0) }
+        Self { next_at: None, pass: None, from: JobId(0) }
     }
 }
 
@@ -45,18 +48,50 @@ impl Retention {
 impl DispatcherCore {
     /// Schedules the first pass of a new dispatcher term.
     pub(super) fn begin_retention(&mut self, now: Mono) {
-        self.retention = Retention { next_at: Some(now.plus(STEP_EVERY_MS)), from: JobId(0) };
+        self.retention = Retention { next_at: Some(now.plus(STEP_EVERY_MS)), ..Retention::default() };
     }
 
     /// Proposes the next step if it is due.
     pub(super) fn step_retention(&mut self, now: Now, ledger: &Ledger) {
+        if ledger.is_deleting_steps()
+            && let Some(at) = &mut self.retention.next_at
+        {
+            *at = (*at).min(now.mono.plus(STEP_EVERY_MS));
+        }
         if self.retention.next_at.is_none_or(|at| at > now.mono) || self.batches.is_stopped() {
             return;
         }
+
+        if Feature::History.is_in(ledger.rules()) {
+            self.propose_cleanup(now, ledger);
+        } else {
+            self.propose_step_by_id(now, ledger);
+        }
+    }
+
+    fn propose_cleanup(&mut self, now: Now, ledger: &Ledger) {
+        let stamp = self.stamp(now, ledger);
+        let mut pass = self.retention.pass.take().unwrap_or_default();
+        let cleanup = pass.next_step(ledger, stamp);
+
+        if !cleanup.is_empty() || ledger.is_deleting_steps() || ledger.has_removable_keys(stamp) {
+            self.retention.next_at = None;
+            self.batches.add_own(vec![Record::Cleanup(Box::new(cleanup))]);
+        } else {
+            let wait = if pass.is_done() { pass_every_ms(ledger) } else { STEP_EVERY_MS };
+            self.retention.next_at = Some(now.mono.plus(wait));
+        }
+
+        if !pass.is_done() {
+            self.retention.pass = Some(pass);
+        }
+    }
+
+    fn propose_step_by_id(&mut self, now: Now, ledger: &Ledger) {
+        self.retention.pass = None;
         let settings = ledger.settings();
         let stamp = self.stamp(now, ledger);
-        let age = if is_planted("forgets-too-soon") { 0 } else { settings.retention_ms };
-        let before = UnixMs(stamp.0.saturating_sub(age));
+        let before = UnixMs(stamp.0.saturating_sub(settings.retention_ms));
         let surplus = ledger.surplus().min(SURPLUS_PER_STEP) as u32;
         if self.retention.from == JobId(0) && surplus == 0 && !ledger.needs_retention_step(stamp, before) {
             self.retention.next_at = Some(now.mono.plus(pass_every_ms(ledger)));
@@ -70,15 +105,18 @@ impl DispatcherCore {
     pub(super) fn retention_step_applied(&mut self, now: Now, ledger: &Ledger, outcomes: &Outcomes) {
         for outcome in &outcomes.each {
             let Outcome::Forgot { count, next } = outcome else { continue };
-            let has_more = next.is_some() || *count > 0 || ledger.has_removable_keys(ledger.now());
+            let is_in_pass = next.is_some() || self.retention.pass.is_some();
+            let has_more = is_in_pass || *count > 0 || ledger.has_removable_keys(ledger.now());
             let wait = if has_more { STEP_EVERY_MS } else { pass_every_ms(ledger) };
-            self.retention = Retention { next_at: Some(now.mono.plus(wait)), from: next.unwrap_or(JobId(0)) };
+            self.retention.next_at = Some(now.mono.plus(wait));
+            self.retention.from = next.unwrap_or(JobId(0));
         }
     }
 
     /// Repeats a step that failed.
     pub(super) fn retry_retention(&mut self, now: Now) {
         if self.retention.next_at.is_none() {
+            self.retention.pass = None;
             self.retention.next_at = Some(now.mono.plus(STEP_EVERY_MS));
         }
     }

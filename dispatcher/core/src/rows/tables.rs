@@ -2,6 +2,7 @@
 
 use crate::rows::Rows;
 use relais_protocol::codec::{self, CodecError};
+use relais_protocol::ids::JobId;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
@@ -62,6 +63,12 @@ pub(crate) const LIMITED_TOKEN: u8 = b'T';
 pub(crate) const DOCUMENT: u8 = b'D';
 /// Checkpoints of jobs, by job.
 pub(crate) const JOB_CHECKPOINT: u8 = b'C';
+/// Deleted jobs whose idempotency key is still valid, by id.
+pub(crate) const DELETED_JOB: u8 = b'K';
+/// Summaries of runs that retention has deleted, by id.
+pub(crate) const RUN_SUMMARY: u8 = b'R';
+/// Deleted runs whose steps are not all deleted yet, by id.
+pub(crate) const DELETED_RUN: u8 = b'X';
 
 /// The maximum size of a row, in bytes. A job with its payload, result and messages is always smaller.
 const ROW_BYTES_MAX: usize = 16 << 20;
@@ -72,6 +79,11 @@ pub(crate) fn key(table: u8, id: &[u8]) -> Vec<u8> {
     key.push(table);
     key.extend_from_slice(id);
     key
+}
+
+/// Returns the key of the row of a job or a run in `table`.
+pub(crate) fn key_of_job(table: u8, id: JobId) -> Vec<u8> {
+    key(table, &id.0.to_be_bytes())
 }
 
 /// Decodes the row under `key`.

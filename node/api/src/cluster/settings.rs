@@ -19,6 +19,8 @@ fn view(settings: &Settings) -> Map<String, Value> {
             "drill" => Value::from(settings.drill),
             "paused" => Value::from(settings.paused),
             "retention_count" => Value::from(settings.retention_count),
+            "retention_runs" => Value::from(settings.retention_runs),
+            "summary_retention_count" => Value::from(settings.summary_retention_count),
             "audit_retention_count" => Value::from(settings.audit_retention_count),
             "backup_keep" => Value::from(settings.backup_keep),
             "output_copies" => Value::from(settings.output_copies),

@@ -95,6 +95,10 @@ impl Caller {
         selects(&self.details.queues, queue)
     }
 
+    pub(crate) fn may_use_all(&self, queues: &[String]) -> bool {
+        queues.iter().all(|queue| self.may_use(queue))
+    }
+
     /// Returns whether the caller may use the queue of a job, and for a run also those of all its steps.
     pub(crate) fn may_use_job(&self, spec: &JobSpec) -> bool {
         spec.is_open_to(&self.details.queues)

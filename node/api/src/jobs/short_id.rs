@@ -5,6 +5,7 @@ use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::{Api, read};
 use relais_core::ledger::{JobFilter, JobSearch};
+use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::short_id::ShortId;
 
@@ -25,9 +26,21 @@ pub(crate) async fn resolve(api: &Api, request: &Request) -> Result<String, Prob
         found.len() > read::CANDIDATES_MAX
     };
     find_match(api, &filter, is_last).await?;
+    if found.is_empty() {
+        found = summarized_runs(api, request);
+    }
+
     match found[..] {
         [] => Err(freshness.not_found(Problem::no_such_job(text))),
         [id] => Ok(id.to_string()),
         _ => Err(read::ambiguous(text, &found)),
     }
+}
+
+/// Returns the runs with this short id of which only a summary is left.
+fn summarized_runs(api: &Api, request: &Request) -> Vec<JobId> {
+    let Some(short_id) = ShortId::parse(&request.object) else { return Vec::new() };
+    let ledger = api.backend.ledger();
+    let is_visible = |id: &JobId| ledger.stored_summary(*id).is_some_and(|run| request.caller.may_use_all(&run.queues));
+    ledger.summarized_runs().map(|(id, _)| id).filter(|id| short_id.matches(*id)).filter(is_visible).collect()
 }

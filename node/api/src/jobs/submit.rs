@@ -142,6 +142,7 @@ async fn respond_at_end(api: &Api, outcome: &SubmitOutcome, wait: Duration, warn
             let view = JobView::shown(api, &job, &names).progress(progress);
             Response::json_with_status(status, &view.deduplicated(outcome.deduplicated).warnings(warnings))
         }
+        None if outcome.state.is_terminal() => outcome.summary(api, outcome.status(), warnings),
         None => outcome.summary(api, StatusCode::ACCEPTED, warnings),
     }
 }

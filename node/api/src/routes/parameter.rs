@@ -55,7 +55,7 @@ fn one_of(values: &[&str]) -> Value {
 }
 
 /// The filter for jobs, in the same order as in the handler.
-pub(crate) const FILTER: [Parameter; 12] = [
+pub(crate) const FILTER: [Parameter; 13] = [
     parameter(
         "state",
         "Jobs in any of these states. Repeat the parameter or separate the states by commas.",
@@ -79,10 +79,11 @@ pub(crate) const FILTER: [Parameter; 12] = [
     parameter("until", "Jobs that were created before this time.", time),
     parameter("group", "Jobs of this group.", || named("Id")),
     parameter("schedule", "Jobs of the schedule with this name.", || named("QueueName")),
+    parameter("task", "Tasks with exactly this name.", any_text),
     parameter(
         "search",
-        "Jobs whose id begins with this text (at least 4 digits), or whose name, command, URL or label (`KEY=VALUE`) \
-         contains it. Upper and lower case are the same.",
+        "Jobs whose id begins with this text (at least 4 digits), or whose name, command, URL, label (`KEY=VALUE`), \
+         task, arguments or error contains it. Upper and lower case are the same.",
         any_text,
     ),
 ];
@@ -129,11 +130,23 @@ pub(crate) const GROUP_BY: Parameter = parameter(
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
 pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Check the request, but submit nothing.", switch);
-pub(crate) const RUN_FILTER: [Parameter; 4] = [
+pub(crate) const RUN_FILTER: [Parameter; 5] = [
     parameter("workflow", "Only the runs of this workflow.", any_text),
     parameter("state", "Only runs in these states, separated by commas.", any_text),
-    parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 200)),
+    parameter("since", "Only the runs for this `time` or a later one.", time),
+    parameter("until", "Only the runs for an earlier `time`.", time),
+    parameter(
+        "param",
+        "Only runs with this parameter, as `NAME=VALUE`. If it is repeated, runs must have all.",
+        || json!({"type": "array", "items": {"type": "string", "pattern": "="}}),
+    ),
+];
+pub(crate) const RUN_PAGE: [Parameter; 2] =
+    [parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 200)), SCHEDULE_CURSOR];
+pub(crate) const HISTORY_PAGE: [Parameter; 3] = [
+    parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 1_000)),
     SCHEDULE_CURSOR,
+    parameter("without_steps", "Leave out the steps.", switch),
 ];
 pub(crate) const WITHOUT_RESULTS: Parameter =
     parameter("without_results", "Leave out the results of the steps.", switch);

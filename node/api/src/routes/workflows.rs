@@ -7,8 +7,10 @@ use crate::jobs::CancelBody;
 use crate::routes::operation::Content::Json;
 use crate::routes::operation::{Operation, operation};
 use crate::routes::parameter::{
-    CONSISTENCY, EXPORT, IDEMPOTENCY_KEY, ONLY_CHECK, RUN_FILTER, SIGNATURE, WAIT, WITHOUT_RESULTS,
+    CONSISTENCY, EXPORT, HISTORY_PAGE, IDEMPOTENCY_KEY, ONLY_CHECK, RUN_FILTER, RUN_PAGE, SIGNATURE, WAIT,
+    WITHOUT_RESULTS,
 };
+use crate::runs::history::{self, RunHistory};
 use crate::runs::retry::{ContinueBody, RetryPreview};
 use crate::runs::view::{RunPage, WorkflowRun};
 use crate::runs::{self, AnswerBody};
@@ -127,8 +129,15 @@ fn of_runs() -> Vec<Operation> {
         operation("GET", "/v1/runs", "listRuns", "List runs")
             .served(Permission::Read, CHECKED, |api, request| runs::list(api, request).boxed())
             .query(&RUN_FILTER)
+            .query(&RUN_PAGE)
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<RunPage>()), "The runs."),
+        operation("GET", "/v1/runs:history", "listRunHistory", "List the summaries of runs, also of deleted ones")
+            .served(Permission::Read, CHECKED, |api, request| history::list(api, request).boxed())
+            .query(&RUN_FILTER)
+            .query(&HISTORY_PAGE)
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<RunHistory>()), "The summaries."),
         operation("GET", "/v1/runs/{id}", "showRun", "Show a run with its steps")
             .served(Permission::Read, CHECKED, |api, request| runs::one(api, request).boxed())
             .query(&[WAIT, WITHOUT_RESULTS, CONSISTENCY])

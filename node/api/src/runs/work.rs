@@ -24,6 +24,14 @@ pub(crate) fn timetable_of(schedule: &Schedule) -> Result<Timetable, Problem> {
     timetable.map_err(|error| Problem::new(ProblemKind::Conflict, error.to_string()))
 }
 
+fn params_of(api: &Api, run: JobId) -> Option<Json> {
+    let ledger = api.backend.ledger();
+    match ledger.job(run) {
+        Some(run) => Some(params::stored(&run.spec)),
+        None => Json::parse(&ledger.stored_summary(run)?.params).ok(),
+    }
+}
+
 /// A workflow with its parameters, in any period.
 pub(crate) struct Work<'a> {
     pub(crate) schedule: &'a Schedule,
@@ -41,32 +49,34 @@ impl Work<'_> {
         params::carried_over(&self.workflow.params, of_run).is_ok_and(|values| values == *self.params)
     }
 
-    /// Returns the times near these for which a stored run covers the work.
+    /// Returns the times near these for which a stored run or a summary covers the work.
     fn stored_times(&self, api: &Api, wanted: &[UnixMs]) -> Vec<UnixMs> {
         let Some((first, last)) = wanted.first().zip(wanted.last()) else { return Vec::new() };
         let near = UnixMs(first.0.saturating_sub(PERIOD_MS_MAX))..=last.plus(PERIOD_MS_MAX);
 
         let candidates: Vec<(JobId, UnixMs)> = {
             let ledger = api.backend.ledger();
-            let own = ledger.runs(None).filter(|(_, run)| run.is_stored && run.workflow == self.schedule.name.as_str());
+            let own = ledger
+                .runs(None)
+                .chain(ledger.summarized_runs())
+                .filter(|(_, run)| run.is_stored && run.workflow == self.schedule.name.as_str());
             let covering = own.filter(|(_, run)| near.contains(&run.time) && self.is_covered_in(run.state));
             covering.map(|(id, run)| (id, run.time)).collect()
         };
 
         let does_the_same = |id: JobId| {
-            self.workflow.params.is_empty()
-                || api.backend.ledger().job(id).is_some_and(|run| self.has_params(&params::stored(&run.spec)))
+            self.workflow.params.is_empty() || params_of(api, id).is_some_and(|of_run| self.has_params(&of_run))
         };
         candidates.into_iter().filter(|(id, _)| does_the_same(*id)).map(|(_, time)| time).collect()
     }
 
-    /// Returns the times of runs that retention has deleted, and that the log still knows. It has no parameters, so it speaks only
+    /// Returns the times of runs that have left no summary, and that the log still knows. It has no parameters, so it speaks only
     /// for those of the schedule.
     fn logged_times(&self, api: &Api) -> Vec<UnixMs> {
         let ledger = api.backend.ledger();
         let is_as_scheduled = self.has_params(&params::stored(&self.schedule.job));
         let covers = |firing: &&Firing| {
-            let is_deleted = matches!(firing.outcome, FiringOutcome::Job(id) if ledger.state_of_work(id).is_none());
+            let is_deleted = matches!(firing.outcome, FiringOutcome::Job(id) if ledger.state_of_work(id).is_none() && ledger.stored_summary(id).is_none());
             let does_the_same = self.workflow.params.is_empty() || firing.by_hand.is_none() && is_as_scheduled;
             is_deleted && does_the_same && firing.fields.ended().is_some_and(|end| self.is_covered_in(end.state))
         };

@@ -15,6 +15,7 @@ async fn settings_can_be_changed_and_reset() {
     let expected = json!({"name": "relais", "takeover": "available", "takeover_after": "3s", "lease": "3s",
         "pair_lease": "6s", "voters": 5, "replace_after": "1m", "drill": false, "priority_aging": "1m",
         "retention": "7d", "retention_count": 1_000_000, "audit_retention": "90d", "audit_retention_count": 100_000,
+        "retention_runs": 5, "summary_retention": "400d", "summary_retention_count": 100_000,
         "plain_http": "allow", "backup_folder": "none", "backup_every": "1d", "backup_keep": 7,
         "backup_passphrase_file": "none", "output_copies": 2, "alert_to": "none", "alert_late": "none",
         "heartbeat_url": "none", "page_url": "none", "paused": false, "resources": "none"});

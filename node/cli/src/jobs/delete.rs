@@ -9,6 +9,7 @@ use relais_client::Request;
 /// Delete ended jobs with their output
 #[derive(clap::Args)]
 #[command(after_help = "\
+A run is deleted with its steps and its summary.
 To delete the jobs of a whole queue, shorten its retention: `relais queues set NAME retention_age=1s`.
 
 Examples:

@@ -37,6 +37,12 @@ pub(crate) struct Filter {
     /// Only jobs of this schedule
     #[arg(long, value_name = "NAME")]
     schedule: Option<String>,
+    /// Only tasks with this name
+    #[arg(long, value_name = "NAME")]
+    task: Option<String>,
+    /// Only jobs with this text in their name, command, labels, arguments or error
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
     /// Only jobs created before this time
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     until: Option<String>,
@@ -53,13 +59,15 @@ impl Filter {
     }
 
     /// Returns the options that can be given once, with their names in the query string.
-    fn single_values(&self) -> [(&'static str, &Option<String>); 7] {
+    fn single_values(&self) -> [(&'static str, &Option<String>); 9] {
         [
             ("queue", &self.queue),
             ("name", &self.name),
             ("node", &self.node),
             ("group", &self.group),
             ("schedule", &self.schedule),
+            ("task", &self.task),
+            ("search", &self.search),
             ("since", &self.since),
             ("until", &self.until),
         ]

@@ -22,17 +22,13 @@ fn retention_events(h: &History, index: u64, what: RetentionEventKind) -> Retent
 }
 
 /// Deletes the first job, which ended at 7 s, at `index` with these settings.
-fn forgets(index: u64, age_ms: u64, before: u64, count: Option<u64>) -> impl Fn(&mut History) {
+fn forgets(index: u64, age_ms: u64, count: Option<u64>) -> impl Fn(&mut History) {
     move |h: &mut History| {
         kept(h);
         let set = RetentionEventKind::Set { queue: None, age_ms: Some(age_ms), count };
         h.retention_events.push(RetentionEvent { at: At(0), ..retention_events(h, 1, set) });
         let jobs = BTreeSet::from([JOB]);
-        h.retention_events.push(retention_events(
-            h,
-            index,
-            RetentionEventKind::Deleted { jobs, before: UnixMs(before) },
-        ));
+        h.retention_events.push(retention_events(h, index, RetentionEventKind::Deleted { jobs }));
         h.finals.clear();
         h.executions.clear();
     }
@@ -41,10 +37,10 @@ fn forgets(index: u64, age_ms: u64, before: u64, count: Option<u64>) -> impl Fn(
 #[test]
 fn expired_jobs_may_be_missing() {
     assert_eq!(found(kept), Vec::<&str>::new());
-    assert_eq!(found(forgets(60, 50_000, 8_000, None)), Vec::<&str>::new());
-    assert_eq!(found(forgets(60, 900_000, 0, Some(1))), Vec::<&str>::new(), "one of two is too many");
+    assert_eq!(found(forgets(60, 50_000, None)), Vec::<&str>::new());
+    assert_eq!(found(forgets(60, 900_000, Some(1))), Vec::<&str>::new(), "one of two is too many");
     let read = |h: &mut History| {
-        forgets(60, 50_000, 8_000, None)(h);
+        forgets(60, 50_000, None)(h);
         let (began, ended) = (At(70_000), At(70_001));
         h.reads.push(Read { began, ended, node: NodeId(1), job: JOB, found: None, applied: Index(60) });
     };
@@ -54,13 +50,13 @@ fn expired_jobs_may_be_missing() {
 #[test]
 fn jobs_deleted_too_early_are_found() {
     let only = ["forgets-by-rule"];
-    assert_eq!(found(forgets(60, 50_000, 7_000, None)), only, "it ended later");
-    assert_eq!(found(forgets(60, 55_000, 8_000, None)), only, "its time was not over");
-    assert_eq!(found(forgets(60, 900_000, 0, Some(2))), only, "there were no more than are to be kept");
-    assert_eq!(found(forgets(12, 1_000, 8_000, None)), only, "it may be sent again");
+    assert_eq!(found(forgets(60, 53_000, None)), only, "it is exactly as old as the limit");
+    assert_eq!(found(forgets(60, 55_000, None)), only, "its time was not over");
+    assert_eq!(found(forgets(60, 900_000, Some(2))), only, "there were no more than are to be kept");
+    assert_eq!(found(forgets(12, 1_000, None)), only, "it may be sent again");
     let with = |spoil: fn(&mut JobFacts)| {
         move |h: &mut History| {
-            forgets(60, 50_000, 8_000, None)(h);
+            forgets(60, 50_000, None)(h);
             spoil(h.facts.get_mut(&JOB).expect("it is there"));
         }
     };
@@ -69,7 +65,7 @@ fn jobs_deleted_too_early_are_found() {
     assert_eq!(found(with(|facts| facts.notified = true)), only);
     assert_eq!(found(with(|facts| facts.group = Some(JobId(0)))), only);
     let needed = |h: &mut History| {
-        forgets(60, 50_000, 8_000, None)(h);
+        forgets(60, 50_000, None)(h);
         h.facts.get_mut(&OTHER).expect("it is there").parents = vec![JOB];
         h.steps.truncate(h.steps.len() - 2);
         h.steps.push(StateChange { job: OTHER, ..step(8, StateName::Blocked) });
@@ -77,18 +73,18 @@ fn jobs_deleted_too_early_are_found() {
     };
     assert_eq!(found(needed), only);
     let runs = |h: &mut History| {
-        forgets(60, 50_000, 8_000, None)(h);
+        forgets(60, 50_000, None)(h);
         h.retention_events.last_mut().expect("it is there").steps = 4;
     };
     assert_eq!(found(runs), only);
     let again = |h: &mut History| {
-        forgets(60, 50_000, 8_000, None)(h);
+        forgets(60, 50_000, None)(h);
         h.reopened.push((Index(61), JOB));
         h.steps.push(step(61, StateName::Queued));
     };
     assert!(found(again).contains(&only[0]), "it came back");
     let newest = |h: &mut History| {
-        forgets(60, 900_000, 0, Some(1))(h);
+        forgets(60, 900_000, Some(1))(h);
         let older = JobId(0);
         h.facts.insert(older, JobFacts { created_at: UnixMs(1_000), ..JobFacts::default() });
         h.steps.insert(0, StateChange { job: older, ..step(1, StateName::Cancelled) });

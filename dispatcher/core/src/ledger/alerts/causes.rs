@@ -47,7 +47,7 @@ impl Ledger {
         let filter = JobFilter { states, group: Some(group.row.id), ..JobFilter::default() };
 
         let mut text = format!("{failed} of {} jobs have failed", group.row.count);
-        let Some(member) = self.list(&filter, None, 1, MEMBERS_SEARCHED).0.pop() else {
+        let Some(member) = self.list_without_index(&filter, None, 1, MEMBERS_SEARCHED).0.pop() else {
             text.extend(group.row.halt.map(|halt| format!("; {}", halt.wish.reason)));
             return Cause { text, output: String::new(), job: Some(id) };
         };

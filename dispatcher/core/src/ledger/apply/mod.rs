@@ -96,6 +96,7 @@ impl Ledger {
             self.process_follow_ups();
         }
         self.place_jobs();
+        self.jobs.split_large_blocks(&self.overlay);
         self.write_queue_flows();
         self.write_head();
         self.note_applied_rules(batch.rules);

@@ -33,6 +33,7 @@ impl Ledger {
             Record::Takeover(takeover) => self.apply_takeover(*takeover),
             Record::Merge(merge) => self.merge(*merge),
             Record::Forget { from, before, surplus } => self.remove_ended_jobs(from, before, surplus),
+            Record::Cleanup(cleanup) => self.clean_up(&cleanup),
             Record::FailoverReported(report) => self.add_failover_report(*report),
             Record::Queue(change) => self.change_queue(position, *change),
             Record::ScheduleSet(change) => self.set_schedule(*change),

@@ -172,6 +172,8 @@ impl ClockError {
             MergeRow::Setting(row) => correct_set_at(&mut row.fields, now),
             MergeRow::Queue(row) => correct_set_at(&mut row.fields, now),
             MergeRow::JobCheckpoint(row) => row.at = row.at.min(now),
+            MergeRow::DeletedJob(row) => row.ends_at = row.ends_at.min(Ledger::idempotency_key_end(now)),
+            MergeRow::RunSummary(row) => row.finished_at = row.finished_at.min(Some(now)),
             MergeRow::Token(_)
             | MergeRow::LimitedToken(_)
             | MergeRow::Failover(_)

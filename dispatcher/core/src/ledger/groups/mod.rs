@@ -268,12 +268,17 @@ impl Groups {
         }
     }
 
-    /// Returns the group of a member if the job must be kept for it: because the group has not ended, or its
-    /// idempotency key is still valid.
+    /// Returns the group for which the rules of 0.6.0 keep a member: it has not ended, or its idempotency key is still valid.
     pub(in crate::ledger) fn retaining_group(&self, id: JobId, now: UnixMs) -> Option<GroupId> {
         let row = &self.entry_of(id)?.row;
         let has_key = row.keyed && row.created_at.plus(KEY_KEPT_MS) > now;
         (row.ended.is_none() || has_key).then_some(row.id)
+    }
+
+    /// Returns the group of a member if that has not ended.
+    pub(in crate::ledger) fn open_group(&self, id: JobId) -> Option<GroupId> {
+        let row = &self.entry_of(id)?.row;
+        row.ended.is_none().then_some(row.id)
     }
 
     /// Returns the time from which the retention of an ended job counts. For members, this is the end of the group.

@@ -289,7 +289,10 @@ impl Ledger {
     }
 
     fn remove_group(&mut self, id: GroupId) {
-        self.groups.entries.remove(&id);
+        if let Some(entry) = self.groups.entries.remove(&id) {
+            self.keep_key_of_group(&entry.row);
+        }
+
         // Only a merge removes a group for which jobs wait.
         if self.groups.dependencies.has_children(id.as_job()) {
             self.add_tombstone(TombstoneId::Job { job: id.as_job(), rerun: 0 });

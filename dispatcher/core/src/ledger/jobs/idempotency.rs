@@ -1,32 +1,115 @@
 //! Idempotency keys: a repeated submit with the same key returns the first job instead of creating another one.
+//!
+//! If retention deletes the job before its key expires, a small [row](DeletedJob) answers in its place.
 
 use super::unique_keys;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use crate::rows::tables;
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
+use relais_protocol::group::{GroupId, GroupRow};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::KeyRow;
+use relais_protocol::job::{Job, KeyRow};
 use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::retention::DeletedJob;
 use relais_protocol::spec::JobSpec;
 use relais_protocol::time::UnixMs;
 
 /// The lifetime of an idempotency key, in ms.
 pub(in crate::ledger) const KEY_KEPT_MS: u64 = 24 * 3_600_000;
+/// An entry looks at so many rows of deleted jobs.
+const DELETED_JOBS_PER_ENTRY: usize = 2_000;
 
 impl Ledger {
     /// Returns the answer to a submit whose idempotency key is already in use, or `None` if it is not.
     pub(in crate::ledger) fn find_by_idempotency_key(&self, spec: &JobSpec, body_hash: u64) -> Option<Outcome> {
         let key = spec.options().idempotency_key.as_ref().filter(|_| !is_planted("dedupe-skipped"))?;
         let row = self.idempotency_key_row(key)?;
-        let known = match self.groups.find_submitted(row.job) {
-            Some(group) => group,
-            None => {
-                let job = self.jobs.read(&self.overlay, row.job)?;
-                Outcome::Submitted { id: job.id, deduplicated: true, state: job.state.name() }
-            }
-        };
+        let known = self.groups.find_submitted(row.job).or_else(|| self.answer_to_repeat(row.job))?;
         Some(if row.body_hash == body_hash { known } else { Outcome::Refused(Refusal::KeyReused(row.job)) })
+    }
+
+    fn answer_to_repeat(&self, id: JobId) -> Option<Outcome> {
+        if let Some(state) = self.jobs.state(&self.overlay, id) {
+            return Some(Outcome::Submitted { id, deduplicated: true, state });
+        }
+
+        let deleted = self.deleted_job(id)?;
+        Some(match deleted.members {
+            Some(count) => Outcome::Grouped { id: GroupId::of(id), count, deduplicated: true },
+            None => Outcome::Submitted { id, deduplicated: true, state: deleted.state },
+        })
+    }
+
+    /// Returns what is left of a job or a group that retention has deleted while its idempotency key was valid.
+    #[must_use]
+    pub fn deleted_job(&self, id: JobId) -> Option<DeletedJob> {
+        let key = tables::key_of_job(tables::DELETED_JOB, id);
+        tables::decode_row(&key, &self.overlay.read(&key)?).ok()
+    }
+
+    /// Must be called when retention deletes a job.
+    pub(super) fn keep_key_of_job(&mut self, job: &Job) {
+        if job.spec.options().idempotency_key.is_none() || is_planted("forgets-keyed") {
+            return;
+        }
+
+        self.store_deleted_job(DeletedJob {
+            id: job.id,
+            state: job.state.name(),
+            members: None,
+            queues: job.spec.queues().map(str::to_owned).collect(),
+            ends_at: Self::idempotency_key_end(job.created_at),
+            changed: self.stamp(),
+        });
+    }
+
+    /// Must be called before the template of a group is deleted.
+    pub(in crate::ledger) fn keep_key_of_group(&mut self, group: &GroupRow) {
+        if group.keyed
+            && self.entry_has(Feature::History)
+            && let Some((_, state)) = group.ended
+            && let Some(template) = self.group_spec(group.id)
+        {
+            self.store_deleted_job(DeletedJob {
+                id: group.id.as_job(),
+                state,
+                members: Some(group.count),
+                queues: template.spec.queues().map(str::to_owned).collect(),
+                ends_at: Self::idempotency_key_end(group.created_at),
+                changed: self.stamp(),
+            });
+        }
+    }
+
+    pub(in crate::ledger) fn store_deleted_job(&mut self, mut row: DeletedJob) {
+        if row.ends_at > self.now() {
+            row.changed = self.stamp();
+            self.overlay
+                .write(tables::key_of_job(tables::DELETED_JOB, row.id), Some(codec::encode(codec::FORMAT, &row)));
+        }
+    }
+
+    /// Their ids begin with the time of the submit, so the expired rows come first.
+    fn remove_expired_deleted_jobs(&mut self) {
+        let now = self.now();
+        let mut expired = Vec::new();
+        let mut rows_read = 0;
+        self.overlay.scan(&[tables::DELETED_JOB], &[tables::DELETED_JOB + 1], false, |key, row| {
+            let ends_at = tables::decode_row::<DeletedJob>(key, row).map_or(now, |row| row.ends_at);
+            if ends_at <= now {
+                expired.push(key.to_vec());
+            }
+
+            rows_read += 1;
+            let is_of_wrong_clock = ends_at > Self::idempotency_key_end(now);
+            (ends_at <= now || is_of_wrong_clock) && rows_read < DELETED_JOBS_PER_ENTRY
+        });
+
+        for key in expired {
+            self.overlay.write(key, None);
+        }
     }
 
     pub(in crate::ledger) fn store_idempotency_key(&mut self, spec: &JobSpec, job: JobId, body_hash: u64) {
@@ -51,6 +134,7 @@ impl Ledger {
 
     /// Removes expired keys, up to the limit of an entry.
     pub(in crate::ledger) fn remove_expired_idempotency_keys(&mut self) {
+        self.remove_expired_deleted_jobs();
         for end in self.expired_key_rows(&[tables::IDEMPOTENCY_KEY_EXPIRY], &expiry_key(self.now().plus(1), &[])) {
             let row_key = tables::key(tables::IDEMPOTENCY_KEY, &end[9..]);
             let row = self.overlay.read(&row_key).and_then(|row| tables::decode_row::<KeyRow>(&row_key, &row).ok());

@@ -224,13 +224,24 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn delete(&mut self, id: JobId) -> Outcome {
-        let Some(job) = self.take_job(id) else { return self.missing_job(id) };
+        let Some(job) = self.take_job(id) else {
+            let Some(summary) = self.stored_summary(id) else { return self.missing_job(id) };
+            self.delete_run_summary(id);
+            self.add_tombstone(TombstoneId::Job { job: id, rerun: summary.round });
+            return Outcome::Done;
+        };
+
         let state = job.state.name();
         if !state.is_terminal() {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::JobNotEnded(state));
         }
-        if let Some(group) = self.groups.retaining_group(id, self.now()) {
+        let group = if self.entry_has(Feature::History) {
+            self.groups.open_group(id)
+        } else {
+            self.groups.retaining_group(id, self.now())
+        };
+        if let Some(group) = group {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::GroupNotEnded(group));
         }
@@ -242,18 +253,35 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::JobNeeded(child));
         }
-        self.queues.count_out(&job);
-        self.groups.remove_member(id, state);
+
         self.remove_unique_key(&job);
-        self.jobs.pending_webhooks.remove(id);
-        self.workflows.job_deleted(id);
-        self.jobs.table.delete(id);
-        self.delete_job_checkpoint(id);
-        self.release_files(&job.spec);
-        self.groups.forget_parent(id);
+        self.remove_ended_job(&job);
         self.add_tombstone(TombstoneId::Job { job: id, rerun: job.rerun });
-        self.events.push(Event::Forgotten(id));
+        self.delete_rest_of_run(&job);
         Outcome::Done
+    }
+
+    /// Removes the rows of an ended job, and its entries in all indexes.
+    pub(in crate::ledger) fn remove_ended_job(&mut self, job: &Job) {
+        self.queues.count_out(job);
+        self.groups.remove_member(job.id, job.state.name());
+        self.jobs.pending_webhooks.remove(job.id);
+        self.jobs.index.remove(job);
+        self.jobs.last_runs.remove(job);
+        self.workflows.remove_job(job);
+
+        self.remove_rows_of(job);
+        self.groups.forget_parent(job.id);
+        self.events.push(Event::Forgotten(job.id));
+    }
+
+    /// The job must have left the indexes.
+    pub(super) fn remove_rows_of(&mut self, job: &Job) {
+        self.jobs.index.job_deleted(job.id);
+        self.workflows.job_deleted(job.id);
+        self.jobs.table.delete(job.id);
+        self.delete_job_checkpoint(job.id);
+        self.release_files(&job.spec);
     }
 
     /// Moves a job to another state. There is no other way to change the state of a stored job.
@@ -313,6 +341,8 @@ impl Ledger {
 
     fn index(&mut self, job: &Job) {
         self.queues.add(job);
+        self.jobs.index.add(job);
+        self.jobs.last_runs.add(job);
         self.jobs.deadlines.add(job);
         self.jobs.pending_webhooks.add(job);
         self.alerts.add_job(job);
@@ -323,6 +353,9 @@ impl Ledger {
 
     pub(super) fn unindex(&mut self, job: &Job) {
         self.queues.remove(job);
+        self.jobs.index.remove(job);
+        self.jobs.last_runs.remove(job);
+        self.workflows.remove_job(job);
         self.jobs.deadlines.remove(job);
         self.jobs.pending_webhooks.remove(job.id);
         self.alerts.remove_job(job);

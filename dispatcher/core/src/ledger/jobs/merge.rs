@@ -155,6 +155,10 @@ impl Ledger {
 
     /// Deletes a job that the other side has deleted, unless this side has retried it since.
     pub(in crate::ledger) fn merge_job_removal(&mut self, job: JobId, rerun: u16, merged: &mut Merged) {
+        if self.stored_summary(job).is_some_and(|summary| summary.round <= rerun) {
+            self.delete_run_summary(job);
+        }
+
         let Some(own) = self.take_job(job) else { return };
         if own.rerun > rerun {
             self.jobs.put_back(own);
@@ -163,11 +167,9 @@ impl Ledger {
         self.unindex(&own);
         self.queues.count_out(&own);
         self.remove_unique_key(&own);
-        self.workflows.job_deleted(job);
-        self.jobs.table.delete(job);
-        self.delete_job_checkpoint(job);
-        self.release_files(&own.spec);
+        self.remove_rows_of(&own);
         self.groups.parent_deleted(job);
+        self.delete_rest_of_run(&own);
         merged.jobs += 1;
     }
 

@@ -6,7 +6,9 @@
 
 mod attempts;
 mod checkpoints;
+mod filter;
 mod idempotency;
+mod index;
 mod leases;
 mod lifecycle;
 mod merge;
@@ -18,9 +20,10 @@ mod table;
 mod unique_keys;
 mod webhooks;
 
+pub use filter::{CountBy, JobFilter};
 pub(in crate::ledger) use idempotency::KEY_KEPT_MS;
 pub(in crate::ledger) use lifecycle::blocked_job;
-pub use queries::JobFilter;
+pub use retention::RetentionPass;
 #[cfg(test)]
 pub(in crate::ledger) use rows::WAITED_MS;
 pub(in crate::ledger) use rows::decode_stored_job;
@@ -29,12 +32,14 @@ pub(in crate::ledger) use unique_keys::UniqueRow;
 
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Overlay, Rows, tables};
+use index::JobIndex;
 use leases::Deadlines;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
+use retention::LastRuns;
 use std::collections::BTreeSet;
 use table::JobTable;
 use webhooks::PendingWebhooks;
@@ -43,6 +48,8 @@ use webhooks::PendingWebhooks;
 #[derive(Default)]
 pub(in crate::ledger) struct Jobs {
     table: JobTable,
+    index: JobIndex,
+    last_runs: LastRuns,
     deadlines: Deadlines,
     pending_webhooks: PendingWebhooks,
     /// The jobs that have a checkpoint.
@@ -61,6 +68,22 @@ impl Jobs {
 
     pub(in crate::ledger) fn write_changed(&mut self, overlay: &mut Overlay) {
         overlay.write_all(self.table.take_changes());
+    }
+
+    /// Must be called at the end of an entry, when no job is taken out.
+    pub(in crate::ledger) fn split_large_blocks(&mut self, overlay: &Overlay) {
+        while let Some(mut split) = self.index.begin_split() {
+            self.table.oldest_first(overlay, split.first, split.last, |job| {
+                split.add(job);
+                true
+            });
+            self.index.end_split(split);
+        }
+    }
+
+    /// Compares the indexes with the rows.
+    pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
+        self.index.check(jobs).or_else(|| self.last_runs.check(jobs))
     }
 
     /// Returns when the next attempt outside of a node times out.
@@ -154,6 +177,10 @@ impl Ledger {
             self.queues.remove(&wrong);
             self.queues.add(&job);
         }
+        self.jobs.index.remove(&wrong);
+        self.jobs.index.add(&job);
+        self.workflows.remove_job(&wrong);
+        self.workflows.add_job(&job);
         self.correct_unique_key(&wrong, &job);
         self.jobs.put(job);
     }

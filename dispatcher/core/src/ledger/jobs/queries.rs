@@ -1,66 +1,15 @@
 //! Read access to jobs: lists, running attempts and start orders.
 
-use super::search::JobSearch;
+use super::filter::{CountBy, JobFilter};
+use super::index::Lookup;
 use crate::ledger::Ledger;
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::StartOrder;
-use relais_protocol::queue::QueuePattern;
-use relais_protocol::state::{JobState, StateName};
-use relais_protocol::time::UnixMs;
-
-/// Selects jobs. Empty fields match every job.
-#[derive(Clone, Debug, Default)]
-pub struct JobFilter {
-    /// The job is in one of these states.
-    pub states: Vec<StateName>,
-    /// The job is in this queue.
-    pub queue: Option<String>,
-    /// A token with these queues may see the job.
-    pub queues: Vec<QueuePattern>,
-    /// The job has all of these labels.
-    pub labels: Vec<(String, String)>,
-    /// The name of the job contains this text.
-    pub name: Option<String>,
-    /// The name of the job is this text.
-    pub name_is: Option<String>,
-    /// The job was submitted with a token of this name; without a token if it is empty.
-    pub submitted_by: Option<String>,
-    /// The last attempt of the job is or was on this node.
-    pub node: Option<NodeId>,
-    /// The job was created at or after this time.
-    pub since: Option<UnixMs>,
-    /// The job was created before this time.
-    pub until: Option<UnixMs>,
-    /// The job is a member of this group.
-    pub group: Option<GroupId>,
-    /// The schedule with this name has made the job.
-    pub schedule: Option<String>,
-    /// The search finds the job.
-    pub search: Option<JobSearch>,
-}
-
-impl JobFilter {
-    /// Returns whether `job` matches the filter.
-    #[must_use]
-    pub fn passes(&self, job: &Job) -> bool {
-        let options = job.spec.options();
-        (self.states.is_empty() || self.states.contains(&job.state.name()))
-            && self.queue.as_ref().is_none_or(|queue| queue == job.spec.queue.as_str())
-            && job.spec.is_open_to(&self.queues)
-            && self.labels.iter().all(|(key, value)| options.labels.get(key) == Some(value))
-            && self.name.as_ref().is_none_or(|name| job.spec.name.contains(name.as_str()))
-            && self.name_is.as_ref().is_none_or(|name| job.spec.name == *name)
-            && self.submitted_by.as_ref().is_none_or(|name| job.submitted_by == *name)
-            && self.node.is_none_or(|node| job.attempts.last().is_some_and(|a| a.node == node))
-            && self.since.is_none_or(|since| job.created_at >= since)
-            && self.until.is_none_or(|until| job.created_at < until)
-            && self.schedule.as_deref().is_none_or(|name| job.schedule() == Some(name))
-            && self.search.as_ref().is_none_or(|search| search.finds(job))
-    }
-}
+use relais_protocol::state::JobState;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 impl Ledger {
     /// Returns a job. Members of a group that are not created yet are returned in their expected state.
@@ -91,32 +40,118 @@ impl Ledger {
         limit: usize,
         max_rows: usize,
     ) -> (Vec<Job>, Option<JobId>) {
-        let (from, last) = match (filter.group, filter.search.as_ref().and_then(|search| search.short_id)) {
+        let lookup = Lookup::of(filter);
+        let blocks = self.jobs.index.blocks(self.ids_of(filter, before));
+        let ranges = blocks.filter(|(_, block)| lookup.may_match(block)).map(|(ids, _)| ids);
+        self.list_in(ranges, filter, limit, max_rows)
+    }
+
+    /// Like [`Ledger::list`], but stops at the same row on every replica. An entry must not depend on the index.
+    pub(in crate::ledger) fn list_without_index(
+        &self,
+        filter: &JobFilter,
+        before: Option<JobId>,
+        limit: usize,
+        max_rows: usize,
+    ) -> (Vec<Job>, Option<JobId>) {
+        self.list_in(std::iter::once(self.ids_of(filter, before)), filter, limit, max_rows)
+    }
+
+    /// Returns the ids that matching jobs can have.
+    fn ids_of(&self, filter: &JobFilter, before: Option<JobId>) -> RangeInclusive<JobId> {
+        let (first, last) = match (filter.group, filter.search.as_ref().and_then(|search| search.short_id)) {
             (Some(group), _) => (group.as_job(), group.last()),
             (None, Some(short_id)) => short_id.range,
             (None, None) => (JobId(0), JobId(u128::MAX)),
         };
+
+        let from = filter.since.map_or(first, |since| first.max(self.jobs.table.first_id_since(since)));
         let to = before.map_or(last, |before| last.min(JobId(before.0.saturating_sub(1))));
-        let from = filter.since.map_or(from, |since| from.max(self.jobs.table.first_id_since(since)));
-        if from > to {
-            return (Vec::new(), None);
+        from..=to
+    }
+
+    fn list_in(
+        &self,
+        ranges: impl Iterator<Item = RangeInclusive<JobId>>,
+        filter: &JobFilter,
+        limit: usize,
+        max_rows: usize,
+    ) -> (Vec<Job>, Option<JobId>) {
+        let mut found = Vec::new();
+        let mut rows_read = 0;
+        let mut last_read = None;
+
+        for ids in ranges.filter(|ids| !ids.is_empty()) {
+            let mut has_more = false;
+            self.jobs.newest_first(&self.overlay, *ids.start(), *ids.end(), |job| {
+                if found.len() == limit || rows_read >= max_rows {
+                    has_more = true;
+                    return false;
+                }
+
+                rows_read = rows_read.saturating_add(job.weight());
+                last_read = Some(job.id);
+                if filter.passes(job) {
+                    found.push(job.clone());
+                }
+
+                // Stop after a large row without looking at the next one, which may be large, too.
+                has_more = job.weight() > 1 && rows_read >= max_rows && found.len() < limit;
+                !has_more
+            });
+            if has_more {
+                return (found, last_read);
+            }
         }
-        let (mut found, mut rows_read, mut last, mut more) = (Vec::new(), 0, None, false);
-        self.jobs.newest_first(&self.overlay, from, to, |job| {
-            if found.len() == limit || rows_read >= max_rows {
-                more = true;
-                return false;
+        (found, None)
+    }
+
+    /// Counts the jobs that match `filter` and have an id below `before`. It reads rows only where the index has no answer, and
+    /// stops soon after `max_rows`. Then the second value is the `before` of the next call.
+    #[must_use]
+    pub fn count(
+        &self,
+        filter: &JobFilter,
+        by: CountBy,
+        before: Option<JobId>,
+        max_rows: usize,
+    ) -> (BTreeMap<String, u64>, Option<JobId>) {
+        let mut groups = BTreeMap::new();
+        let mut add = |name: &str, jobs: u64| match groups.get_mut(name) {
+            Some(count) => *count += jobs,
+            None => {
+                groups.insert(name.to_owned(), jobs);
             }
-            rows_read = rows_read.saturating_add(job.weight());
-            last = Some(job.id);
-            if filter.passes(job) {
-                found.push(job.clone());
+        };
+
+        let lookup = Lookup::of(filter);
+        let mut rows_read = 0;
+        for (ids, block) in
+            self.jobs.index.blocks(self.ids_of(filter, before)).filter(|(_, block)| lookup.may_match(block))
+        {
+            if ids == block.ids()
+                && let Some(counts) = lookup.count(block, by)
+            {
+                counts.into_iter().for_each(|(name, jobs)| add(name, jobs.into()));
+                continue;
             }
-            // Stop after a large row without looking at the next one, which may be large, too.
-            more = job.weight() > 1 && rows_read >= max_rows && found.len() < limit;
-            !more
-        });
-        (found, last.filter(|_| more))
+            if rows_read >= max_rows {
+                return (groups, Some(JobId(ids.end().0.saturating_add(1))));
+            }
+
+            self.jobs.newest_first(&self.overlay, *ids.start(), *ids.end(), |job| {
+                rows_read += job.weight();
+                if filter.passes(job) {
+                    let name = match by {
+                        CountBy::State => job.state.name().as_str(),
+                        CountBy::Queue => job.spec.queue.as_str(),
+                    };
+                    add(name, 1);
+                }
+                true
+            });
+        }
+        (groups, None)
     }
 
     /// Returns the order to start an attempt, or `None` if it is not running.

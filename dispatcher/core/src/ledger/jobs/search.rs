@@ -1,14 +1,15 @@
-//! A search for jobs by one text, which can be in the id, the name, a label or the command.
+//! A search for jobs by one text, which can be in the id, the name, a label, the command, the arguments or an error.
 
 use relais_protocol::ids::JobId;
-use relais_protocol::job::Job;
+use relais_protocol::job::{Job, JobError};
 use relais_protocol::short_id::ShortId;
 
 /// The minimum number of digits that find a job by its id.
 const ID_DIGITS_MIN: usize = 4;
 
-/// A text to search for. It finds a job if the id begins with it, or if the name, a label (`KEY=VALUE`) or the command
-/// contains it. Upper and lower case are the same. A short id finds only the jobs with such an id.
+/// A text to search for. It finds a job if the id begins with it, or if one of these contains it: the name, a label
+/// (`KEY=VALUE`), the command, the name or the arguments of a task, the parameters of a run, or the error of an attempt.
+/// Upper and lower case are the same. A short id finds only the jobs with such an id.
 #[derive(Clone, Debug)]
 pub struct JobSearch {
     text: String,
@@ -40,8 +41,41 @@ impl JobSearch {
         let has_label =
             |(key, value): (&String, &String)| format!("{key}={value}").to_lowercase().contains(&self.label);
         self.ids.is_some_and(|(low, high)| low <= job.id && job.id <= high)
-            || job.spec.name.to_lowercase().contains(&self.text)
+            || self.is_in(&job.spec.name)
             || job.spec.options().labels.iter().any(has_label)
-            || (self.describe)(&job.spec.kind, &job.spec.payload).to_lowercase().contains(&self.text)
+            || self.is_in(&(self.describe)(&job.spec.kind, &job.spec.payload))
+            || job.spec.options().requires.fields.task().is_some_and(|task| self.is_in(task))
+            || arguments(job).is_some_and(|json| self.is_in_json(json))
+            || errors(job).any(|error| self.is_in(&error.message))
     }
+
+    fn is_in(&self, text: &str) -> bool {
+        text.to_lowercase().contains(&self.text)
+    }
+
+    /// Python writes `ü` as `\u00fc`, so strings with escapes are decoded.
+    fn is_in_json(&self, json: &str) -> bool {
+        if !json.contains('\\') {
+            return self.is_in(json);
+        }
+
+        let mut plain = String::with_capacity(json.len());
+        let mut rest = json;
+        while let Some(quote) = rest.find('"') {
+            let mut strings = serde_json::Deserializer::from_str(&rest[quote..]).into_iter::<String>();
+            let Some(Ok(string)) = strings.next() else { break };
+            plain.extend([&rest[..=quote], string.as_str(), "\""]);
+            rest = &rest[quote + strings.byte_offset()..];
+        }
+        self.is_in(&(plain + rest))
+    }
+}
+
+/// The payloads of other kinds have values that a reader may not see, such as the environment of a command.
+fn arguments(job: &Job) -> Option<&str> {
+    if job.spec.kind == "external" { Some(&job.spec.payload) } else { job.role().workflow_run()?.params() }
+}
+
+fn errors(job: &Job) -> impl Iterator<Item = &JobError> {
+    job.attempts.iter().filter_map(|attempt| attempt.end.as_ref()?.error.as_ref()).chain(&job.error)
 }

@@ -7,11 +7,13 @@ use relais_protocol::codec;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::AuditId;
 use relais_protocol::merge::{MERGE_BYTES_MAX, MERGE_ROWS_MAX, MergeChunk, MergeCursor, MergeRow};
+use relais_protocol::retention::{DeletedJob, RunSummary};
+use serde::de::DeserializeOwned;
 
 /// The order of the tables. Removed nodes come first, so that nothing is placed on them. Nodes come before the attempts
 /// that run on them. Tombstones and keys come before jobs, so that no deleted job or alias is placed. Groups come before
 /// their members, and files before the jobs that need them.
-pub(in crate::ledger) const TABLES: [u8; 17] = [
+pub(in crate::ledger) const TABLES: [u8; 19] = [
     tables::REMOVED_NODE,
     tables::NODE,
     tables::SETTING,
@@ -29,6 +31,8 @@ pub(in crate::ledger) const TABLES: [u8; 17] = [
     tables::JOB,
     tables::JOB_CHECKPOINT,
     tables::SCHEDULE,
+    tables::DELETED_JOB,
+    tables::RUN_SUMMARY,
 ];
 
 /// A chunk under construction.
@@ -118,7 +122,34 @@ impl Ledger {
             }
             tables::SCHEDULE => self.export_schedules(since, after, chunk),
             tables::GROUP | tables::GROUP_SPEC | tables::GROUP_INPUTS => self.export_groups(table, since, after, chunk),
+            tables::DELETED_JOB => self.export_rows(table, after, chunk, |row: Box<DeletedJob>| {
+                (row.changed > since).then_some(MergeRow::DeletedJob(row))
+            }),
+            tables::RUN_SUMMARY => self.export_rows(table, after, chunk, |row: Box<RunSummary>| {
+                (row.changed > since).then_some(MergeRow::RunSummary(row))
+            }),
             _ => self.export_jobs(since, after, chunk),
         }
+    }
+
+    /// Like [`Ledger::export_table`], for a table that is not in memory.
+    fn export_rows<T: DeserializeOwned>(
+        &self,
+        table: u8,
+        after: Option<&[u8]>,
+        chunk: &mut ChunkBuilder,
+        if_changed: impl Fn(T) -> Option<MergeRow>,
+    ) -> bool {
+        let mut from = tables::key(table, after.unwrap_or_default());
+        from.push(0);
+
+        let mut is_complete = true;
+        self.overlay.scan(&from, &[table + 1], false, |key, row| {
+            if let Some(row) = tables::decode_row(key, row).ok().and_then(&if_changed) {
+                is_complete = chunk.push(key[1..].to_vec(), row);
+            }
+            is_complete
+        });
+        is_complete
     }
 }

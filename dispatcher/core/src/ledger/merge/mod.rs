@@ -78,6 +78,8 @@ impl Ledger {
             MergeRow::Document(row) if row.id.kind == DocumentKind::Alert => self.merge_alert(&row),
             MergeRow::Document(row) => self.merge_document(*row, since, merged),
             MergeRow::JobCheckpoint(row) => self.merge_job_checkpoint(*row),
+            MergeRow::DeletedJob(row) => self.store_deleted_job(*row),
+            MergeRow::RunSummary(row) => self.merge_run_summary(*row),
             MergeRow::LimitedToken(row) => self.merge_token(row.into(), since, merged),
         }
     }

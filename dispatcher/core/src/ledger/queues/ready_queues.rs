@@ -452,6 +452,11 @@ impl ReadyQueues {
         self.queues.get(name).map(|queue| queue.counts)
     }
 
+    /// Returns the number of jobs by state for each queue.
+    pub(in crate::ledger) fn counts_by_queue(&self) -> impl Iterator<Item = (&QueueName, &Counts)> {
+        self.queues().map(|(name, queue)| (name, &queue.counts))
+    }
+
     /// Returns the part of [`ReadyQueues::counts`] that counts as work.
     pub(super) fn work_counts(&self) -> Counts {
         self.work_counts

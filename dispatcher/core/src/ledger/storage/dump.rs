@@ -18,6 +18,7 @@ use relais_protocol::job_checkpoint::JobCheckpointRow;
 use relais_protocol::merge::Tombstone;
 use relais_protocol::node::{NodeRow, RemovedNode};
 use relais_protocol::queue::{QueueRow, QueueUsage};
+use relais_protocol::retention::{DeletedJob, RunSummary};
 use relais_protocol::schedule::{FiringLog, ScheduleRow};
 use relais_protocol::settings::SettingRow;
 use relais_protocol::spec::QueueName;
@@ -59,6 +60,8 @@ enum Typed {
     #[serde(rename = "definition")]
     Document(Box<DocumentRow>),
     JobCheckpoint(JobCheckpointRow),
+    DeletedJob(DeletedJob),
+    RunSummary(Box<RunSummary>),
 }
 
 /// Decodes the row under `key`, which is one of `rows`. Returns `None` for rows of an index, for the contents of files, and
@@ -100,6 +103,8 @@ pub fn dump(rows: &dyn Rows, key: &[u8], row: &[u8]) -> Result<Option<DumpRow>, 
         Some(&tables::LIMITED_TOKEN) => Typed::LimitedToken(tables::decode_row(key, row)?),
         Some(&tables::DOCUMENT) => Typed::Document(tables::decode_row(key, row)?),
         Some(&tables::JOB_CHECKPOINT) => Typed::JobCheckpoint(tables::decode_row(key, row)?),
+        Some(&tables::DELETED_JOB) => Typed::DeletedJob(tables::decode_row(key, row)?),
+        Some(&tables::RUN_SUMMARY) => Typed::RunSummary(tables::decode_row(key, row)?),
         _ if key == tables::HEAD => Typed::Head(tables::decode_row(key, row)?),
         _ if key == tables::CLOCK => Typed::Clock(tables::decode_row(key, row)?),
         _ => return Ok(None),

@@ -10,6 +10,7 @@ use crate::ledger::groups::Groups;
 use crate::ledger::merge::Tombstones;
 use crate::ledger::nodes::Nodes;
 use crate::ledger::schedules::Schedules;
+use crate::ledger::workflows::Workflows;
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Changes, Rows, tables};
 use relais_protocol::ids::Index;
@@ -34,6 +35,7 @@ impl Ledger {
         ledger.tombstones = Tombstones::load(&*rows)?;
         ledger.schedules = Schedules::load(&*rows)?;
         ledger.groups = Groups::load(&*rows)?;
+        ledger.workflows = Workflows::load(&*rows)?;
 
         ledger.load_queues(&*rows)?;
         let blocked = ledger.load_jobs(&*rows)?;
@@ -92,6 +94,18 @@ impl Ledger {
             true
         });
         digest
+    }
+
+    /// Returns the size of all rows before compression. Like the digest, it is meant for tests.
+    #[must_use]
+    pub fn stored_bytes(&mut self) -> usize {
+        self.write_changed();
+        let mut bytes = 0;
+        self.overlay.scan(&[0], &[0xff], false, |key, row| {
+            bytes += key.len() + row.len();
+            true
+        });
+        bytes
     }
 
     /// Returns the rows of an expiry index between two keys, up to the limit of an entry.

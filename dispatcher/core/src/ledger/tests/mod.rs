@@ -22,6 +22,7 @@ mod alert_list;
 mod alerts;
 mod attempts;
 mod audit_trail;
+mod cleanup;
 mod clocks;
 mod dependencies;
 mod deploys;
@@ -29,6 +30,7 @@ mod documents;
 mod due;
 mod files;
 mod groups;
+mod index;
 mod job_checkpoints;
 mod join_laws;
 mod leases;
@@ -345,6 +347,9 @@ fn record_of(ledger: &Ledger, (what, id, node, number): (u8, u8, u8, u16)) -> Re
         12..=15 => queues::record_of(what, job, number),
         17 => resources::record_of(job, node, number),
         18..=23 => groups::step(ledger, 0, (what - 18, id, (number % 6) as u8)),
+        24 if number % 2 == 0 => {
+            Record::Cleanup(Box::new(RetentionPass::default().next_step(ledger, UnixMs(u64::MAX / 2))))
+        }
         25 => {
             // Corrects a clock that was ahead by up to half an hour, for up to half an hour.
             let (now, back) = (ledger.now().0, |of: u16| u64::from(of) * 900);

@@ -5,9 +5,12 @@
 
 mod backfills;
 mod scans;
+mod steps;
+mod summaries;
 
-use crate::ledger::{Event, Ledger};
+use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
+use crate::rows::{Rows, tables};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::file::JobFile;
@@ -15,6 +18,7 @@ use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
 use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::Origin;
 use relais_protocol::state::{JobState, StateName};
@@ -22,8 +26,9 @@ use relais_protocol::time::UnixMs;
 use relais_protocol::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
 use scans::Scans;
 use std::collections::BTreeMap;
+use steps::{StepIndex, single_job_of};
 
-/// What memory holds of each run that is stored.
+/// What memory holds of each run that is stored or has a summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunEntry {
     /// The name of its workflow.
@@ -34,6 +39,8 @@ pub struct RunEntry {
     pub time: UnixMs,
     /// Its state.
     pub state: StateName,
+    /// When it has ended.
+    pub finished_at: Option<UnixMs>,
 }
 
 impl RunEntry {
@@ -46,24 +53,59 @@ impl RunEntry {
             is_stored: run.scheduled().is_some(),
             time: run.time().unwrap_or(job.created_at),
             state: job.state.name(),
+            finished_at: job.finished_at,
         })
+    }
+
+    fn of_summary(summary: RunSummary) -> Self {
+        Self {
+            workflow: summary.workflow,
+            is_stored: !summary.is_tried,
+            time: summary.time,
+            state: summary.state,
+            finished_at: summary.finished_at,
+        }
     }
 }
 
-/// The index of the runs and scans of workflows. It follows from the rows of jobs.
+/// The index of the runs, steps and scans of workflows. It follows from the rows.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::ledger) struct Workflows {
     runs: BTreeMap<JobId, RunEntry>,
+    steps: StepIndex,
     scans: Scans,
+    summaries: BTreeMap<JobId, RunEntry>,
+    /// The deleted runs that may still have steps, each with the id at which their deletion goes on.
+    deleted_runs: BTreeMap<JobId, JobId>,
 }
 
 impl Workflows {
-    /// Adds a job if it is a run or a scan, or follows a change of it.
+    /// Returns the index before the jobs are added.
+    pub(in crate::ledger) fn load(rows: &dyn Rows) -> Result<Self, LoadError> {
+        let mut loaded = Self::default();
+        tables::each_row(rows, tables::RUN_SUMMARY, |summary: RunSummary| {
+            loaded.summaries.insert(summary.id, RunEntry::of_summary(summary));
+        })?;
+        tables::each_row(rows, tables::DELETED_RUN, |(run, next): (JobId, JobId)| {
+            loaded.deleted_runs.insert(run, next);
+        })?;
+        Ok(loaded)
+    }
+
+    /// Adds a job in its new state, if it is a part of a workflow.
     pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
         match job.role() {
             JobRole::Run(_) => self.runs.extend(RunEntry::of(job).map(|entry| (job.id, entry))),
             JobRole::Scan(watch) => self.scans.add(&watch.workflow, job),
-            JobRole::Plain(_) | JobRole::Step(_) | JobRole::Approval(_) | JobRole::Instance(_) => {}
+            JobRole::Step(step) | JobRole::Approval(step) => self.steps.count(step.run.id, job, 1),
+            JobRole::Plain(_) | JobRole::Instance(_) => {}
+        }
+    }
+
+    /// Removes a job in its old state.
+    pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
+        if let Some(run) = job.role().deleted_with() {
+            self.steps.count(run, job, -1);
         }
     }
 
@@ -73,7 +115,8 @@ impl Workflows {
     }
 
     pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
-        let mut expected = Self::default();
+        let mut expected =
+            Self { summaries: self.summaries.clone(), deleted_runs: self.deleted_runs.clone(), ..Self::default() };
         jobs.iter().for_each(|job| expected.add_job(job));
         (expected != *self).then(|| format!("the runs and scans are {expected:?}, but the index has {self:?}"))
     }
@@ -83,6 +126,10 @@ impl Ledger {
     /// Returns the runs with an id below `before`, newest first.
     pub fn runs(&self, before: Option<JobId>) -> impl Iterator<Item = (JobId, &RunEntry)> {
         self.workflows.runs.range(..before.unwrap_or(JobId(u128::MAX))).rev().map(|(id, entry)| (*id, entry))
+    }
+
+    pub(in crate::ledger) fn stored_run(&self, id: JobId) -> Option<&RunEntry> {
+        self.workflows.runs.get(&id)
     }
 
     /// Returns the stored run that keeps a job from being deleted.
@@ -340,11 +387,6 @@ fn final_state(name: StateName) -> (JobState, AttemptOutcome) {
         StateName::Cancelled => (JobState::Cancelled, AttemptOutcome::Cancelled),
         _ => (JobState::Failed, AttemptOutcome::Failed),
     }
-}
-
-/// Returns the id that a step has if it is one job instead of this group.
-fn single_job_of(group: GroupId) -> JobId {
-    JobId(group.last().0 + 1)
 }
 
 fn verdict_of(answer: &Answer, rejection: ErrorKind) -> Verdict {

@@ -144,6 +144,10 @@ impl TestNode {
         }
     }
 
+    pub(crate) fn stored_bytes(&self) -> usize {
+        self.ledger.write().stored_bytes()
+    }
+
     /// Advances the clock.
     pub(crate) fn pass(&self, ms: u64) {
         self.now.fetch_add(ms, Ordering::SeqCst);
