@@ -59,7 +59,7 @@ async fn a_year_keeps_its_history_and_the_stored_size_levels_off() {
     let workflow = json!({"steps": {"extract": {"run": "true"}, "load": {"needs": ["extract"], "run": "true"}}});
     send(&server, "PUT", "workflows/nightly", workflow.clone()).await;
     send(&server, "PUT", "workflows/monthly", workflow).await;
-    send(&server, "PUT", "services/web", json!({"job": {"kind": "exec", "payload": {"command": ["serve"]}}})).await;
+    send(&server, "PUT", "services/web", json!({"command": ["serve"]})).await;
 
     for day in 0..365 {
         live_a_day(&server, day).await;

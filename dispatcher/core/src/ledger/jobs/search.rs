@@ -2,6 +2,7 @@
 
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobError};
+use relais_protocol::redaction::redacted;
 use relais_protocol::short_id::ShortId;
 
 /// The minimum number of digits that find a job by its id.
@@ -45,7 +46,8 @@ impl JobSearch {
             || job.spec.options().labels.iter().any(has_label)
             || self.is_in(&(self.describe)(&job.spec.kind, &job.spec.payload))
             || job.spec.options().requires.fields.task().is_some_and(|task| self.is_in(task))
-            || arguments(job).is_some_and(|json| self.is_in_json(json))
+            // A reader must not be able to guess a hidden value letter by letter.
+|| arguments(job).is_some_and(|json| self.is_in_json(json) && self.is_in_json(&redacted(json)))
             || errors(job).any(|error| self.is_in(&error.message))
     }
 
@@ -71,7 +73,6 @@ impl JobSearch {
     }
 }
 
-/// The payloads of other kinds have values that a reader may not see, such as the environment of a command.
 fn arguments(job: &Job) -> Option<&str> {
     if job.spec.kind == "external" { Some(&job.spec.payload) } else { job.role().workflow_run()?.params() }
 }

@@ -60,11 +60,11 @@ fn a_list_of_new_jobs_reads_no_old_ones() {
 #[test]
 fn a_search_finds_a_task_by_its_arguments_and_its_error() {
     let mut fixture = Fixture::new(0);
-    let payload = r#"{"args":["M\u00fcller",88231],"kwargs":{"path":"C:\\in"}}"#.into();
+    let payload = r#"{"args":["M\u00fcller",88231,"ftp://u:hidden@host"],"kwargs":{"path":"C:\\in"}}"#.into();
     let spec = JobSpec { kind: "external".into(), payload, ..spec(JobOptions::default()) };
     fixture.apply(Record::Submit(Box::new(Submit { id: JobId(1), spec, body_hash: 7, submitted_by: "t".into() })));
     fixture.apply(Record::Cancel { job: JobId(1), reason: "Out of stock".into() });
 
     let finds = |text| JobSearch::new(text, |_, _| String::new()).finds(&fixture.job(1));
-    assert_eq!(["müller", "88231", r"c:\in", "of stock", "meier"].map(finds), [true, true, true, true, false]);
+    assert_eq!(["müller", "88231", r"c:\in", "of stock", "hidden"].map(finds), [true, true, true, true, false]);
 }
