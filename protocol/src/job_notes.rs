@@ -7,7 +7,7 @@ use crate::fields::{Fields, field, of};
 use crate::file::JobFile;
 use crate::job::Job;
 use crate::spec::JobSpec;
-use crate::step::Rounds;
+use crate::step::{Marks, Rounds};
 use crate::time::UnixMs;
 
 impl JobSpec {
@@ -96,11 +96,24 @@ impl Job {
         self.rounds().and_then(|all| all.get(step)?.last().copied()).unwrap_or(self.rerun)
     }
 
+    /// Returns the marks with which the current round of this run has begun.
+    #[must_use]
+    pub fn marks(&self) -> Option<&Marks> {
+        self.spec.fields.hidden::<field::Marks>()
+    }
+
+    /// Returns whether this step counts as succeeded only because a person has said so.
+    #[must_use]
+    pub fn is_marked_done(&self) -> bool {
+        self.spec.fields.mark().is_some()
+    }
+
     /// Returns the spec that a run has in its next round.
     #[must_use]
     pub fn spec_in(&self, next_round: &Fields<of::NextRound>) -> JobSpec {
         let mut spec = (*self.spec).clone();
         spec.fields.remove_hidden::<field::Aborted>();
+        spec.fields.remove_hidden::<field::Marks>();
         spec.fields.inherit(next_round);
         spec
     }

@@ -4,6 +4,7 @@ use crate::file::FileHash;
 use crate::run::Run;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// A version of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,3 +71,24 @@ pub type Rounds = BTreeMap<String, Vec<u16>>;
 
 /// The executions that a step builds on: a hash for each earlier step, by its name.
 pub type Basis = BTreeMap<String, u64>;
+
+/// A person's word that the work of a step is done, although Relais has not seen it succeed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Mark {
+    /// The name of the person's token; empty in a cluster without tokens.
+    pub by: String,
+    /// What the person has done instead.
+    pub note: String,
+    /// The result that later steps read, as JSON text.
+    pub result: Option<String>,
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let by = if self.by.is_empty() { "hand" } else { &self.by };
+        write!(f, "marked as done by {by}: {}", self.note)
+    }
+}
+
+/// The marks with which a round begins, by step.
+pub type Marks = BTreeMap<String, Mark>;

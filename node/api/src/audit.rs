@@ -22,6 +22,7 @@ use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
 use relais_protocol::ids::{AuditId, Index};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
+use relais_protocol::workflow::{RunChange, RunRecord};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -155,6 +156,7 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         Record::Setting { key, value } => Some(format!("{key}={value}")),
         Record::TokenCreated(token) => Some(format!("{:016x} {}", token.id, token.name)),
         Record::Approval(answer) => Some(answer.job.to_string()),
+        Record::Run(record) => continued_run(record),
         // The note comes first, because a long target is cut.
         Record::AlertsDismissed { ids, note, .. } => Some(with_note(note, ids.join(", "))),
         Record::Silenced(lifted) if lifted.until.0 == 0 => Some(lifted.target.key()),
@@ -168,6 +170,15 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Names a run that is continued, and the steps that are marked as done in it. Those of one request share their note.
+fn continued_run(record: &RunRecord) -> Option<String> {
+    let RunChange::Continue(fields) = &record.change else { return None };
+    let Some(marks) = fields.marks() else { return Some(record.run.to_string()) };
+
+    let steps: Vec<&str> = marks.keys().map(String::as_str).collect();
+    Some(with_note(&marks.values().next()?.note, format!("{} {}", record.run, steps.join(", "))))
 }
 
 fn with_note(note: &str, target: String) -> String {

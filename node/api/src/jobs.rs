@@ -7,6 +7,7 @@ pub(crate) mod clone;
 pub(crate) mod dry_run;
 pub(crate) mod events;
 pub(crate) mod explain;
+pub(crate) mod failures;
 pub(crate) mod fields;
 pub(crate) mod files;
 mod foreign_files;

@@ -3,12 +3,15 @@
 //! ```text
 //!   /  /nodes  /jobs  /jobs/ID …   the document; browsers revalidate it on each use
 //!   /assets/page-HASH.js           a file, named after the hash of its content; browsers keep it
+//!   /assets/workflows-HASH.js      views that the page loads when they are opened
 //! ```
 //!
 //! The page is built from `node/api/page`. The result is kept in the source tree and embedded into the program, so that
 //! building Relais needs no other tools. All links are relative to a base that depends on the depth of the address, so
 //! the page also works behind a proxy that removes a path prefix. The content security policy allows only files and
 //! requests of the same origin, so the document has no inline scripts or styles.
+//!
+//! The scripts import each other by name, so they share one hash, which their build has written into them.
 //!
 //! The page contains no data and needs no token; its API requests do.
 
@@ -32,10 +35,24 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const CACHE_FOREVER: &str = "public, max-age=31536000, immutable";
 /// Browsers may cache the document, but must revalidate it on each use.
 const REVALIDATE: &str = "no-cache";
+const SCRIPTS_HASH: &str = include_str!("../page/built/scripts.hash");
 
 /// The views with their own address, besides the overview.
-const VIEWS: [&str; 10] =
-    ["nodes", "jobs", "queues", "schedules", "workflows", "services", "failovers", "audit", "settings", "submit"];
+const VIEWS: [&str; 13] = [
+    "nodes",
+    "jobs",
+    "queues",
+    "schedules",
+    "workflows",
+    "services",
+    "failovers",
+    "audit",
+    "settings",
+    "submit",
+    "runs",
+    "failures",
+    "output",
+];
 
 /// A part of the web page that a path selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,6 +101,11 @@ impl Asset {
         Self { plain, content_type, whole, packed, hashed }
     }
 
+    fn script(plain: &'static str, whole: &'static [u8], packed: &'static [u8]) -> Self {
+        let hashed = plain.replace(".js", &format!("-{}.js", SCRIPTS_HASH.trim()));
+        Self { plain, content_type: "text/javascript; charset=utf-8", whole, packed: Some(packed), hashed }
+    }
+
     /// Returns whether `name` is this file, from any version of the page.
     fn is_version(&self, name: &str) -> bool {
         let (stem, ending) = self.plain.rsplit_once('.').unwrap_or((self.plain, ""));
@@ -97,7 +119,10 @@ impl Asset {
 struct Page {
     /// The document for each depth, with its entity tag.
     documents: [(String, String); 2],
+    /// The files that the document names.
     assets: [Asset; 3],
+    /// The scripts that are loaded on demand. They work only with the main script of their own version.
+    views: [Asset; 2],
 }
 
 macro_rules! built {
@@ -107,9 +132,12 @@ macro_rules! built {
 }
 
 static PAGE: LazyLock<Page> = LazyLock::new(|| {
-    let script = "text/javascript; charset=utf-8";
+    let views = [
+        Asset::script("workflows.js", built!("assets/workflows.js"), built!("assets/workflows.js.gz")),
+        Asset::script("search.js", built!("assets/search.js"), built!("assets/search.js.gz")),
+    ];
     let assets = [
-        Asset::new("page.js", script, built!("assets/page.js"), Some(built!("assets/page.js.gz"))),
+        Asset::script("page.js", built!("assets/page.js"), built!("assets/page.js.gz")),
         Asset::new(
             "page.css",
             "text/css; charset=utf-8",
@@ -127,7 +155,7 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
         let tag = format!("\"{:016x}\"", xxh3_64(text.as_bytes()));
         (text, tag)
     });
-    Page { documents, assets }
+    Page { documents, assets, views }
 });
 
 /// Responds with the document or a file.
@@ -155,9 +183,10 @@ fn document(depth: usize, headers: &HeaderMap) -> Response {
 }
 
 /// Finds a file by its name. During an upgrade, nodes of two versions may answer at the same address. Then a document
-/// of one version asks for a file of the other; it gets this version's file, which must not be cached.
+/// of one version asks for a file of the other; it gets this version's file, which must not be cached. The views of another
+/// version are not found, and the page then reloads itself.
 fn asset(name: &str, headers: &HeaderMap) -> HandlerResult {
-    let exact = PAGE.assets.iter().find(|asset| asset.hashed == name);
+    let exact = PAGE.assets.iter().chain(&PAGE.views).find(|asset| asset.hashed == name);
     let found = exact.or_else(|| PAGE.assets.iter().find(|asset| asset.is_version(name)));
     let asset = found.ok_or_else(|| {
         Problem::new(ProblemKind::NotFound, format!("the web page has no file `{name}`; reload the page"))

@@ -11,6 +11,7 @@ mod openapi;
 mod operation;
 mod parameter;
 mod queues;
+mod repairs;
 mod services;
 mod workflows;
 
@@ -29,6 +30,7 @@ static TABLE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         jobs::operations(),
         queues::operations(),
         workflows::operations(),
+        repairs::operations(),
         services::operations(),
         definitions::operations(),
         alerts::operations(),

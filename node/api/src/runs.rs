@@ -4,8 +4,11 @@
 
 pub(crate) mod filter;
 pub(crate) mod history;
+pub(crate) mod mark;
 mod response;
 pub(crate) mod retry;
+pub(crate) mod retry_many;
+pub(crate) mod source;
 pub(crate) mod view;
 pub(crate) mod work;
 

@@ -1,9 +1,10 @@
 //! Commands that list, explain, cancel, retry, delete and wait for jobs.
 
 pub(crate) mod actions;
-mod continue_run;
+pub(crate) mod continue_run;
 pub(crate) mod delete;
 pub(crate) mod explain;
+pub(crate) mod failures;
 pub(crate) mod filter;
 pub(crate) mod group;
 pub(crate) mod job_ref;

@@ -12,4 +12,4 @@ mod positions;
 pub mod readers;
 pub(crate) mod schema;
 mod sent;
-mod writer;
+pub(crate) mod writer;

@@ -5,12 +5,19 @@ pub(crate) mod backfill;
 pub(crate) mod run;
 pub(crate) mod runs;
 
+mod history;
+mod mark_done;
+mod retry_runs;
+mod run_filter;
+mod source;
+
 use crate::args::ClientOptions;
 use crate::failure::Failure;
 use crate::output::humanize::{joined_or, or_dash, relative_time};
 use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::Workflow;
+use relais_client::url::Query;
 use relais_client::{Request, Response};
 use relais_protocol::schedule::{DefinitionKind, ScheduleName};
 use serde_json::Value;
@@ -38,6 +45,16 @@ enum Command {
     /// Show a workflow with its parameters and its last runs
     #[command(after_help = "Example:\n  relais workflows show orders")]
     Show(Name),
+    /// Print the definition of a workflow as YAML
+    #[command(after_help = "Example:\n  relais workflows source orders 3fa2c1d09b7e")]
+    Source {
+        /// The name of the workflow
+        #[arg(value_parser = workflow_name)]
+        name: String,
+        /// A version that one of its stored runs has [default: the newest one]
+        #[arg(value_name = "VERSION")]
+        wanted: Option<String>,
+    },
     /// Delete a workflow, but keep its runs
     #[command(after_help = "Example:\n  relais workflows rm orders")]
     Rm(Name),
@@ -66,6 +83,13 @@ impl Workflows {
         let path = |name: &str| format!("/v1/workflows/{name}");
         let (request, name, done) = match self.command.unwrap_or(Command::Ls) {
             Command::Ls => return list(printer, &client.send(&Request::get("/v1/workflows")).await?).map(|()| 0),
+            Command::Source { name, wanted } => {
+                let mut query = Query::default();
+                if let Some(version) = &wanted {
+                    query.append_pair("version", version);
+                }
+                return source::print(printer, &client, query.path(&format!("/v1/workflows/{name}/source"))).await;
+            }
             Command::Show(Name { name }) => (Request::get(path(&name)), name, None),
             Command::Rm(Name { name }) => (Request::delete(path(&name)), name, Some("is deleted; its runs are kept")),
             Command::Pause(Name { name }) => (Request::post(path(&name) + ":pause", "{}"), name, Some("is paused")),

@@ -63,6 +63,9 @@ impl<S: Source> Executions<'_, S> {
         let progress = self.all[at];
         let mut hash = if progress == Progress::Broken { 0 } else { xxh3_64(progress.as_str().as_bytes()) };
         _ = each_job_of(self.source, self.run, &self.workflow.steps[at], |job| {
+            if let Some(mark) = job.spec.fields.mark() {
+                hash ^= xxh3_64(mark.result.as_deref().unwrap_or_default().as_bytes());
+            }
             if let Some(fence) = job.ended_by {
                 hash ^= xxh3_64(&[&job.id.0.to_be_bytes()[..], &fence.0.to_be_bytes()].concat());
             }

@@ -12,6 +12,7 @@
 //! [`relais_protocol::workflow`] says how the ledger stores all that.
 
 pub mod earlier_secrets;
+pub mod marks;
 pub mod params;
 pub mod periods;
 pub mod rounds;

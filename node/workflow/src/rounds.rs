@@ -11,11 +11,13 @@ use std::fmt;
 
 /// How somebody wants a run to go on.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wish {
+pub struct Wish<'a> {
     /// The position of a step in the new version that is repeated in any case.
     pub from: Option<usize>,
     /// Whether a step that has run stays, even if the new version changes it.
     pub keeps_succeeded: bool,
+    /// The positions of the steps that are [marked as done](crate::marks).
+    pub marked: &'a [usize],
 }
 
 /// Why a step is decided again.
@@ -31,6 +33,8 @@ pub enum Reason {
     Changed,
     /// It needs this step, which is decided again.
     After(String),
+    /// It is marked as done, so it ends without work.
+    Marked,
 }
 
 impl fmt::Display for Reason {
@@ -38,6 +42,7 @@ impl fmt::Display for Reason {
         match self {
             Self::Asked => f.write_str("the run continues from here"),
             Self::Unfinished => f.write_str("it has not succeeded"),
+            Self::Marked => f.write_str("it is marked as done"),
             Self::New => f.write_str("it is new"),
             Self::Changed => f.write_str("its definition or its files have changed"),
             Self::After(need) => write!(f, "it comes after `{need}`"),
@@ -95,7 +100,7 @@ impl Past<'_> {
     }
 
     /// Returns whether what it has done counts in the new version.
-    fn counts_for(&self, step: &Step, wish: Wish) -> bool {
+    fn counts_for(&self, step: &Step, wish: Wish<'_>) -> bool {
         let can_be_kept = match self.progress {
             _ if self.is_unfinished => self.has_same(step, "for_each"),
             Progress::Skipped(_) => self.has_later_success && self.has_same(step, "needs") && self.has_same(step, "if"),
@@ -134,7 +139,13 @@ fn read_past<'a>(source: &impl Source, run: &Job, old: &'a Workflow, new: &Workf
 ///
 /// # Errors
 /// See [`PlanError`].
-pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, wish: Wish) -> Result<Plan, PlanError> {
+pub fn next(
+    source: &impl Source,
+    run: &Job,
+    old: &Workflow,
+    new: &Workflow,
+    wish: Wish<'_>,
+) -> Result<Plan, PlanError> {
     let pasts = read_past(source, run, old, new);
     let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
 
@@ -150,6 +161,7 @@ pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, wis
             (None, _) => Reason::New,
             _ if wish.from == Some(at) => Reason::Asked,
             (_, Some(need)) => Reason::After(new.steps[need].name.clone()),
+            _ if wish.marked.contains(&at) => Reason::Marked,
             (Some(past), _) if !past.counts_for(step, wish) => Reason::Changed,
             (Some(past), _) if past.is_unfinished => Reason::Unfinished,
             (Some(past), _) => {
@@ -162,7 +174,9 @@ pub fn next(source: &impl Source, run: &Job, old: &Workflow, new: &Workflow, wis
 
         let progress = past.map_or(Progress::Pending, |past| past.progress);
         let succeeded_items = past.map_or(0, |past| past.succeeded_items);
-        let keeps_items = reason == Reason::Unfinished && step.has_list() && progress != Progress::Broken;
+        let can_keep_items =
+            reason == Reason::Unfinished && step.has_list() || reason == Reason::Marked && step.has_items;
+        let keeps_items = can_keep_items && progress != Progress::Broken;
         if keeps_items {
             let mut rounds = run.rounds_of(&step.name);
             rounds.push(run.rerun.saturating_add(1) ^ side);
@@ -207,7 +221,7 @@ fn is_only_for_version(
     pasts: &[Option<Past<'_>>],
     at: usize,
     reason: &Reason,
-    wish: Wish,
+    wish: Wish<'_>,
 ) -> bool {
     let Some(own) = &pasts[at] else { return false };
     let is_asked = wish.from.is_some_and(|from| from == at || new.steps[at].before[from]);

@@ -7,7 +7,7 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
-use relais_protocol::workflow::{CONTESTED, ODD_SIDE, Skip, step_ids};
+use relais_protocol::workflow::{CONTESTED, Mark, ODD_SIDE, Skip, step_ids};
 use relais_spec::json::Json;
 use std::ops::Deref;
 
@@ -108,6 +108,13 @@ impl StepState {
         self.group.as_ref().map(|group| group.row.id.as_job()).or(self.job.as_ref().map(|job| job.id))
     }
 
+    /// Returns the mark by which it counts as succeeded, if it has one.
+    #[must_use]
+    pub fn mark(&self) -> Option<&Mark> {
+        let mark: &Mark = self.job.as_ref()?.spec.fields.mark()?;
+        (self.progress == Progress::Succeeded).then_some(mark)
+    }
+
     /// Returns whether it is an approval that a person has rejected.
     pub(crate) fn is_rejected(&self) -> bool {
         let error = self.job.as_ref().and_then(|job| job.error.as_ref());
@@ -126,7 +133,7 @@ impl StepState {
         (failed_items(group) > 0).then(|| ledger.list(&filter, None, 1, 20 * JOBS_PER_READ).0.pop())?
     }
 
-    /// Says why it has failed or was skipped. `job` is its [failed job](Self::failed_job).
+    /// Says why it has failed, was skipped or was marked as done. `job` is its [failed job](Self::failed_job).
     #[must_use]
     pub fn reason(&self, job: Option<&Job>) -> Option<String> {
         let of_job = job.and_then(|job| job.error.as_ref()).map(|error| error.message.clone());
@@ -142,6 +149,7 @@ impl StepState {
             }
             (Progress::Cancelled, Some(_)) => Some("cancelled".to_owned()),
             (Progress::Failed | Progress::Cancelled | Progress::Skipped(_), None) => of_job,
+            (Progress::Succeeded, None) => self.mark().map(Mark::to_string),
             _ => None,
         }
     }

@@ -20,7 +20,7 @@ use relais_protocol::role::WorkflowRun;
 use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
-use relais_protocol::workflow::{self as stored, APPROVAL, Basis, RunChange, Skip, Verdict, fill, step_ids};
+use relais_protocol::workflow::{self as stored, APPROVAL, Basis, Mark, RunChange, Skip, Verdict, fill, step_ids};
 use relais_spec::alert::RawAlert;
 use relais_spec::job::{Array, ValidSpec, check_single};
 use relais_spec::json::Json;
@@ -79,10 +79,18 @@ impl Uses {
 impl<S: Source> Decision<'_, S> {
     /// Returns the change for a step whose needs are met. An error fails the step before it has a job.
     pub(crate) fn start(&self) -> RunChange {
+        if self.mark().is_some() {
+            return self.no_work(StateName::Succeeded, None, None);
+        }
+
         let fuel = Fuel::default();
         let started = self.try_start(&fuel);
         self.effort.set(self.effort.get() + fuel.used());
         started.unwrap_or_else(|why| self.no_work(StateName::Failed, Some(failure::error(ErrorKind::Spawn, why)), None))
+    }
+
+    fn mark(&self) -> Option<&Mark> {
+        self.run.marks()?.get(&self.step.name)
     }
 
     pub(crate) fn skip(&self, skip: Skip, why: &str) -> RunChange {
@@ -104,6 +112,7 @@ impl<S: Source> Decision<'_, S> {
         };
         if skip.is_none() {
             spec.fields.extend(self.own_alert(&spec.queue));
+            spec.fields.extend(self.mark().map(|mark| field::Mark(Box::new(mark.clone()))));
         }
         RunChange::NoWork(self.submit(self.as_step(spec, skip), 0), Verdict { state, error, output_tail: Vec::new() })
     }
@@ -203,9 +212,10 @@ impl<S: Source> Decision<'_, S> {
     /// Returns whether the job of an earlier step names secrets or connections.
     fn has_secrets(&self, step: &str) -> bool {
         let Ok(position) = self.workflow.position(step) else { return false };
-        let state = StepState::read(&self.source.ledger(), self.run, &self.workflow.steps[position]);
-        let spec = state.job.as_ref().map(|job| &*job.spec).or(state.group.as_ref().map(|group| &group.spec.spec));
-        spec.is_some_and(access::names_any)
+        let earlier = &self.workflow.steps[position];
+        let job = StepState::read(&self.source.ledger(), self.run, earlier).job;
+        job.is_some_and(|job| access::names_any(&job.spec))
+            || groups_of(self.source, self.run, earlier).iter().any(|group| access::names_any(&group.spec.spec))
     }
 
     fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {

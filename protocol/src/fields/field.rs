@@ -206,4 +206,8 @@ fields! {
     pub(crate) Proven(()) as proven, since Deploys, hidden in [JobSpec];
     /// Of a stored service: its last deploys, oldest first.
     pub Deploys(Vec<deploy::Deploy>) as deploys, since Deploys, of [ScheduleRow];
+    /// Of a run that was continued: the steps that end without work in this round, because a person has done them.
+    pub Marks(step::Marks) as marks, since History, of [NextRound], hidden in [JobSpec];
+    /// Of such a step: its mark.
+    pub Mark(Box<step::Mark>) as mark, since History, of [JobSpec];
 }

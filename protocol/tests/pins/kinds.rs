@@ -23,7 +23,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "JobSpec",
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
-         instance healthy_at basis healthy_for proven",
+         instance healthy_at basis healthy_for proven marks mark",
     ),
     ("NodeFacts", "units images unhealthy"),
     ("NodeRow", "deadline worker_only"),

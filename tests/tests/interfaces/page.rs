@@ -146,6 +146,12 @@ fn a_failed_run_is_continued_and_a_step_is_approved() {
 
 #[test]
 #[ignore = "needs Chromium and Node.js"]
+fn past_runs_and_failures_are_found_and_mended() {
+    browse("history");
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
 fn services_show_how_they_fare_and_are_stopped_and_started() {
     browse("services");
 }

@@ -112,6 +112,10 @@ impl Problem {
         Self::with_field_errors(kind, vec![FieldError { pointer: pointer.into(), detail: detail.into() }])
     }
 
+    pub(crate) fn detail(&self) -> &str {
+        &self.0.detail
+    }
+
     pub(crate) fn no_such_job(id: &str) -> Self {
         Self::new(ProblemKind::NotFound, format!("there is no job `{id}`; GET /v1/jobs lists all jobs"))
     }

@@ -7,6 +7,7 @@ use crate::commit::{changes_despite_refusal, commit_all};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::jobs::failures::{self, FailureId};
 use crate::jobs::retry::{Candidate, RetryBody, with_dependents};
 use crate::jobs::{CancelBody, FILTER_PARAMETERS, each_match, filter};
 use crate::read::{self, NodeNames};
@@ -74,6 +75,7 @@ fn is_zero(count: &usize) -> bool {
 pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> HandlerResult {
     let query = &request.query;
     let dry_run = query.boolean("dry_run")?;
+    let failure = FailureId::in_query(query)?;
     let record: Box<dyn Fn(JobId) -> Record + Send + Sync> = match action {
         BulkAction::Cancel => {
             let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
@@ -83,7 +85,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     };
     // An empty value is often an unset variable, and would select all jobs.
     let has_filter = FILTER_PARAMETERS.iter().any(|name| query.all(name).any(|value| !value.is_empty()));
-    if !has_filter && !query.boolean("all")? {
+    if !has_filter && failure.is_none() && !query.boolean("all")? {
         let detail = "the request has no filter. Add one, as for GET /v1/jobs, or add all=true to change every job";
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
     }
@@ -94,10 +96,10 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     let names = NodeNames::of(&api.backend.ledger());
     let mut filter = filter(request, &names)?;
     if filter.states.is_empty() {
-        filter.states = states_for(action);
+        filter.states = if failure.is_some() { failures::STATES.to_vec() } else { states_for(action) };
     }
 
-    let (mut jobs, left_out) = select(api, &filter, action).await?;
+    let (mut jobs, left_out) = select(api, &filter, failure, action).await?;
     let mut outcome = BulkOutcome { matched: jobs.len(), left_out, dry_run, ..BulkOutcome::default() };
     match action {
         BulkAction::Cancel => jobs.reverse(),
@@ -122,11 +124,18 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
 }
 
 /// Returns the matching jobs that the action changes, newest first, and counts the others.
-async fn select(api: &Api, filter: &JobFilter, action: BulkAction) -> Result<(Vec<Candidate>, Vec<LeftOut>), Problem> {
+async fn select(
+    api: &Api,
+    filter: &JobFilter,
+    failure: Option<FailureId>,
+    action: BulkAction,
+) -> Result<(Vec<Candidate>, Vec<LeftOut>), Problem> {
     let mut jobs = Vec::new();
     let mut left_out = BTreeMap::new();
     let mut runs_to_stop = HashSet::new();
     let sort = |job: &Job| match job.role().left_out_of(action) {
+        _ if failure.is_some() && FailureId::of(job) != failure => {}
+
         None => {
             if matches!(job.role(), JobRole::Run(_)) && job.cancel.is_none() {
                 runs_to_stop.insert(job.id);

@@ -13,6 +13,7 @@ use relais_protocol::role::JobRole;
 use relais_protocol::role::rules::Repeat;
 use relais_protocol::spec::RetryPolicy;
 use relais_protocol::state::{JobState, StateName};
+use relais_workflow::state::StepState;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -104,8 +105,26 @@ fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
     }
 }
 
+/// Explains the success of a step or a run that rests on a person's word.
+fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
+    if job.state != JobState::Succeeded {
+        return None;
+    }
+    if let Some(mark) = job.spec.fields.mark() {
+        return Some(format!("it has not run, but was {mark}"));
+    }
+
+    let workflow = api.versions.of(&|| api.backend.ledger(), &job.spec).ok()?;
+    let mut marks = Vec::new();
+    for step in &workflow.steps {
+        let state = StepState::read(&api.backend.ledger(), job, step);
+        marks.extend(state.mark().map(|mark| format!("`{}` was {mark}", step.name)));
+    }
+    (!marks.is_empty()).then(|| marks.join("; "))
+}
+
 fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
-    if let Some(explanation) = explanation_of_role(job, names) {
+    if let Some(explanation) = explanation_of_marks(api, job).or_else(|| explanation_of_role(job, names)) {
         return explanation;
     }
 

@@ -17,6 +17,7 @@ use relais_protocol::message::AttemptInput;
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::{Dependency, Origin, StartTime};
 use relais_protocol::state::JobState;
+use relais_protocol::workflow::Mark;
 use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use serde::Serialize;
@@ -50,6 +51,10 @@ pub(crate) struct JobView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<&'a str>,
+    /// Present if that step has not run, but was marked as done.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    marked_done: Option<MarkedDone>,
     /// The service whose instance the job is. Left out for other jobs.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -131,6 +136,20 @@ impl<'a> ArrayView<'a> {
             Origin::Member { index, input } => Some(Self { index: *index, input: input.as_deref().map(stored_json) }),
             Origin::Completion { .. } => None,
         }
+    }
+}
+
+/// A person's word that the work of a step is done. Relais has not seen it succeed.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MarkedDone {
+    /// The name of the person's token.
+    by: Option<String>,
+    note: String,
+}
+
+impl MarkedDone {
+    pub(crate) fn of(mark: &Mark) -> Self {
+        Self { by: non_empty(&mark.by).map(str::to_owned), note: mark.note.clone() }
     }
 }
 
@@ -292,6 +311,7 @@ impl<'a> JobView<'a> {
             depends_on: options.depends_on.iter().map(dependency).collect(),
             alert: AlertRuleView::of(&job.spec.fields),
             run: job.workflow_run_id().map(Id),
+            marked_done: job.spec.fields.mark().map(|mark| MarkedDone::of(mark)),
             step: job.role().step().map(|step| step.name.as_str()),
             service: job.role().instance().map(|instance| instance.service.as_str()),
             instance: job.role().instance().map(|instance| instance.number),

@@ -101,3 +101,19 @@ fn an_unchanged_document_is_not_sent_again() {
     let deeper = serve("/jobs/a", &headers).unwrap_or_else(|_| panic!("an answer"));
     assert_eq!(deeper.status, StatusCode::OK, "the documents differ in their base");
 }
+
+#[test]
+fn views_are_loaded_on_demand_and_only_by_their_own_version() {
+    let main = String::from_utf8_lossy(PAGE.assets[0].whole);
+    for view in &PAGE.views {
+        assert!(main.contains(&view.hashed), "the page does not load {}", view.hashed);
+        assert!(String::from_utf8_lossy(view.whole).contains(&PAGE.assets[0].hashed), "{}", view.plain);
+
+        let response =
+            ask(&format!("/assets/{}", view.hashed), Some("gzip")).unwrap_or_else(|status| panic!("{status}"));
+        assert_eq!(header(&response, &CACHE_CONTROL), CACHE_FOREVER);
+        let bytes = view.packed.unwrap().len();
+        assert!(bytes < 50_000, "{} has {bytes} compressed bytes", view.plain);
+    }
+    assert_eq!(ask("/assets/workflows-0123456789abcdef.js", None).err(), Some(404));
+}

@@ -15,8 +15,8 @@ use crate::jobs::{self, batch, bulk, clone, events, explain, groups, logs, submi
 use crate::jobs::{CancelBody, Counts, Page};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
-    ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY, IDEMPOTENCY_KEY,
-    LAST_EVENT_ID, LIMIT, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
+    ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FAILURE, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY,
+    IDEMPOTENCY_KEY, LAST_EVENT_ID, LIMIT, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
 };
 use crate::schema;
 use crate::type_schema::schema_of;
@@ -144,7 +144,7 @@ fn changes() -> Vec<Operation> {
                 bulk::change(api, request, BulkAction::Retry).boxed()
             })
             .query(&FILTER)
-            .query(&[DRY_RUN, ALL])
+            .query(&[FAILURE, DRY_RUN, ALL])
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, tally(), "The number of retried jobs."),
         operation("DELETE", "/v1/jobs/{id}", "deleteJob", "Delete an ended job")

@@ -150,6 +150,15 @@ pub(crate) const HISTORY_PAGE: [Parameter; 3] = [
 ];
 pub(crate) const WITHOUT_RESULTS: Parameter =
     parameter("without_results", "Leave out the results of the steps.", switch);
+pub(crate) const VERSION: Parameter =
+    parameter("version", "The version, as a run shows it; by default the newest one.", any_text);
+pub(crate) const FAILURE: Parameter = parameter(
+    "failure",
+    "Jobs of this group of `GET /v1/jobs:failures`.",
+    || json!({"type": "string", "pattern": "^[0-9a-f]{16}$"}),
+);
+pub(crate) const FAILURE_LIMIT: Parameter =
+    parameter("limit", "The maximum number of groups; 50 by default.", || number(1, 500));
 pub(crate) const EXPORT: [Parameter; 2] = [
     parameter("project", "Only the objects of this project.", any_text),
     parameter("contents", "Also return the contents of files.", switch),

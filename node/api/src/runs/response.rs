@@ -1,7 +1,7 @@
 //! Writes the response with one run. Each of its 500 steps can have 16 MiB of results, so a long one is sent in parts, and
 //! each part waits for [its memory](crate::http::response_memory).
 
-use super::view::{RunStep, WorkflowRun};
+use super::view::{RunStep, WorkflowRun, summary_of};
 use crate::backend::Backend;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::response::{Body, HandlerResult, PIECE_BYTES, Response};
@@ -46,9 +46,10 @@ impl RunWriter {
 
     /// Returns the next part, and the writer for the rest if there is one.
     fn next_part(mut self) -> serde_json::Result<(Bytes, Option<Self>)> {
+        let summary = summary_of(&*self.backend, &self.run);
         let mut text = Vec::new();
         if self.written_steps == 0 {
-            serde_json::to_writer(&mut text, &WorkflowRun::without_steps(&self.run))?;
+            serde_json::to_writer(&mut text, &WorkflowRun::without_steps(&*self.backend, &self.run, summary.as_ref()))?;
             text.truncate(text.len() - END.len());
         }
 
@@ -61,7 +62,14 @@ impl RunWriter {
             if self.written_steps > 0 {
                 text.push(b',');
             }
-            let (name, step) = RunStep::at(&*self.backend, workflow, &self.run, self.written_steps, self.has_results);
+            let (name, step) = RunStep::at(
+                &*self.backend,
+                workflow,
+                &self.run,
+                summary.as_ref(),
+                self.written_steps,
+                self.has_results,
+            );
             serde_json::to_writer(&mut text, &name)?;
             text.push(b':');
             serde_json::to_writer(&mut text, &step)?;

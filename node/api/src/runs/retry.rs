@@ -12,27 +12,31 @@ use actix_web::http::StatusCode;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
+use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::RunChange;
 use relais_spec::json;
 use relais_workflow::params;
-use relais_workflow::rounds::{self, Plan, PlanError, Repetition, Wish};
+use relais_workflow::rounds::{self, Plan, PlanError, Reason, Repetition, Wish};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+pub(super) const DONE_TWICE: &str =
+    "another run for the same period and parameters has succeeded or goes on, so the work would be done twice";
 
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct ContinueBody {
     /// Also repeat this step and all steps after it.
-    from: Option<String>,
+    pub(super) from: Option<String>,
     /// Take the newest version of the workflow, and repeat the steps that it changes.
-    latest: Option<bool>,
+    pub(super) latest: Option<bool>,
     /// With `latest`: a step that has succeeded stays, even if the newest version changes it.
-    keep_succeeded: Option<bool>,
+    pub(super) keep_succeeded: Option<bool>,
     /// The `version` of a preview. The request is refused if the run would get another one.
-    version: Option<String>,
+    pub(super) version: Option<String>,
 }
 
 /// The steps that would run if a run were continued. All others stay as they are.
@@ -70,12 +74,42 @@ impl RepeatedStep {
     }
 }
 
-struct NextRound {
-    run: Job,
-    plan: Plan,
+pub(super) struct NextRound {
+    pub(super) run: Job,
+    pub(super) plan: Plan,
     version: String,
     /// Has the newest version, if the run gets that.
-    fields: Fields<of::NextRound>,
+    pub(super) fields: Fields<of::NextRound>,
+}
+
+impl NextRound {
+    pub(super) fn into_record(self) -> Record {
+        record(&self.run, RunChange::Continue(self.fields.with(field::Rounds(self.plan.rounds))))
+    }
+
+    /// Returns the ways in which work could be left out or done twice.
+    pub(super) fn warnings(&self, api: &Api, request: &Request) -> Vec<String> {
+        let stored = self.visible_workflow(api, request);
+        let mut warnings = self.plan.warnings.clone();
+        if stored.is_some_and(|stored| is_done_by_another(api, &stored, &self.run) == Some(true)) {
+            warnings.push(DONE_TWICE.to_owned());
+        }
+        warnings
+    }
+
+    pub(super) fn into_preview(self, api: &Api, request: &Request) -> RetryPreview {
+        let warnings = self.warnings(api, request);
+        let stored_version = self.visible_workflow(api, request).and_then(|stored| version_of(&stored.job));
+        let newer_version = stored_version.filter(|stored| *stored != self.version);
+
+        let running = self.plan.repeated.into_iter().filter(|step| step.reason != Reason::Marked);
+        let steps = running.map(RepeatedStep::of).collect();
+        RetryPreview { id: Id(self.run.id), version: self.version, newer_version, steps, warnings }
+    }
+
+    fn visible_workflow(&self, api: &Api, request: &Request) -> Option<Schedule> {
+        stored_workflow(api, &self.run).filter(|stored| request.caller.may_use_job(&stored.job))
+    }
 }
 
 fn version_of(spec: &JobSpec) -> Option<String> {
@@ -106,6 +140,17 @@ fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
 async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> {
     let body: ContinueBody = json::read_optional(&request.body)?;
     let run = find(api, request).await?;
+    plan(api, request, run, &body, &[])
+}
+
+/// Plans the next round of a run. `marked` has the positions of the steps that are marked as done.
+pub(super) fn plan(
+    api: &Api,
+    request: &Request,
+    run: Job,
+    body: &ContinueBody,
+    marked: &[usize],
+) -> Result<NextRound, Problem> {
     if !run.state.is_terminal() {
         return Err(conflict("the run has not ended; wait for it, or cancel it"));
     }
@@ -116,15 +161,19 @@ async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> 
     }
     let spec = run.spec_in(&fields);
     let version = version_of(&spec).unwrap_or_default();
-    if body.version.is_some_and(|previewed| previewed != version) {
+    if body.version.as_ref().is_some_and(|previewed| *previewed != version) {
         return Err(conflict("the workflow has changed since the preview, so other steps may run; try again"));
     }
 
     let old = definition(api, &run.spec)?;
     let new = definition(api, &spec)?;
-    let from =
-        body.from.map(|step| new.position(&step)).transpose().map_err(|why| Problem::invalid_field("/from", why))?;
-    let wish = Wish { from, keeps_succeeded: body.keep_succeeded == Some(true) };
+    let from = body
+        .from
+        .as_ref()
+        .map(|step| new.position(step))
+        .transpose()
+        .map_err(|why| Problem::invalid_field("/from", why))?;
+    let wish = Wish { from, marked, keeps_succeeded: body.keep_succeeded == Some(true) };
     match rounds::next(&|| api.backend.ledger(), &run, &old, &new, wish) {
         Ok(plan) => Ok(NextRound { run, plan, version, fields }),
         Err(PlanError::NothingToDo) => {
@@ -149,10 +198,10 @@ fn is_done_by_another(api: &Api, schedule: &Schedule, run: &Job) -> Option<bool>
 
 /// Commits the next round of a run.
 pub(super) async fn commit_round(api: &Api, request: &Request) -> Result<(JobId, Index), Problem> {
-    let NextRound { run, plan, fields, .. } = plan_round(api, request).await?;
-    let change = RunChange::Continue(fields.with(field::Rounds(plan.rounds)));
-    let (_, index) = commit(api, record(&run, change)).await?;
-    Ok((run.id, index))
+    let round = plan_round(api, request).await?;
+    let id = round.run.id;
+    let (_, index) = commit(api, round.into_record()).await?;
+    Ok((id, index))
 }
 
 /// `POST /v1/runs/{id}:retry`.
@@ -164,18 +213,5 @@ pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
 /// `POST /v1/runs/{id}:preview-retry`.
 pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
     audit::nothing_changed();
-    let NextRound { run, plan, version, .. } = plan_round(api, request).await?;
-
-    let stored = stored_workflow(api, &run).filter(|stored| request.caller.may_use_job(&stored.job));
-    let mut warnings = plan.warnings;
-    if stored.as_ref().is_some_and(|stored| is_done_by_another(api, stored, &run) == Some(true)) {
-        warnings.push(
-            "another run for the same period and parameters has succeeded or goes on, so the work would be done twice"
-                .to_owned(),
-        );
-    }
-
-    let newer_version = stored.and_then(|stored| version_of(&stored.job)).filter(|stored| *stored != version);
-    let steps = plan.repeated.into_iter().map(RepeatedStep::of).collect();
-    Response::json(&RetryPreview { id: Id(run.id), version, newer_version, steps, warnings })
+    Response::json(&plan_round(api, request).await?.into_preview(api, request))
 }

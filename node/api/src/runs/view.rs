@@ -1,8 +1,10 @@
 //! Runs in responses, with their steps in the order of the definition.
 
 use crate::backend::Backend;
+use crate::jobs::view::MarkedDone;
 use crate::schema::{self, Id, Time};
 use relais_protocol::job::Job;
+use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::APPROVAL;
@@ -40,7 +42,13 @@ pub(crate) struct WorkflowRun {
     /// The name of a token, or `schedule/NAME` or `hook/NAME`.
     submitted_by: String,
     created_at: Time,
+    /// When its first step began to execute.
+    started_at: Option<Time>,
     finished_at: Option<Time>,
+    /// The time in which at least one step was executing.
+    duration_ms: Option<u64>,
+    /// The rest of the time from its creation to its end.
+    waited_ms: Option<u64>,
     /// Whether it was told to stop.
     cancel_requested: bool,
     /// Why it has not succeeded.
@@ -73,14 +81,52 @@ pub(super) struct RunStep {
     items: Option<ItemCounts>,
     started_at: Option<Time>,
     finished_at: Option<Time>,
+    /// When the steps that it needs had ended.
+    ready_at: Option<Time>,
+    /// The attempts of its last round. All items together are one.
+    executions: Vec<Execution>,
+    /// The number of its attempts in all rounds.
+    attempts: u32,
+    /// The time in which it was executing.
+    duration_ms: Option<u64>,
+    /// The time in which it waited for a slot, a retry or an answer.
+    waited_ms: u64,
+    /// Set if it counts as `succeeded` only because a person has said so.
+    marked_done: Option<MarkedDone>,
     #[schema(value_type = Value)]
     result: Option<Box<RawValue>>,
     /// The results of its items, once it has ended, unless they have more than 16 MiB.
     #[schema(value_type = Option<Vec<Value>>)]
     results: Option<Json>,
-    /// Why it has failed, was cancelled or was skipped.
+    /// Why it has failed, was cancelled, was skipped or was marked as done.
     reason: Option<String>,
     approval: Option<Approval>,
+}
+
+/// A time in which a step was executing.
+#[derive(Serialize, ToSchema)]
+struct Execution {
+    started_at: Time,
+    finished_at: Option<Time>,
+}
+
+impl Execution {
+    fn all_of(backend: &dyn Backend, state: &StepState) -> Vec<Self> {
+        if let Some(group) = &state.group {
+            let first_item = backend.ledger().job(group.row.id.member(0));
+            let started_at = first_item.and_then(|item| Some(Time(item.attempts.first()?.started_at)));
+            let finished_at = group.row.ended.map(|(at, _)| Time(at));
+            return started_at.map(|started_at| Self { started_at, finished_at }).into_iter().collect();
+        }
+
+        let attempts = state.job.iter().filter(|job| job.role().takes_slot()).flat_map(|job| &job.attempts);
+        attempts
+            .map(|attempt| Self {
+                started_at: Time(attempt.started_at),
+                finished_at: attempt.end.as_ref().map(|end| Time(end.finished_at)),
+            })
+            .collect()
+    }
 }
 
 /// The items of a step, in all its rounds.
@@ -107,16 +153,25 @@ impl Approval {
     }
 }
 
+/// The durations come from the summary, so they are the same as in the history.
+pub(super) fn summary_of(backend: &dyn Backend, run: &Job) -> Option<RunSummary> {
+    let now = backend.now();
+    backend.ledger().summarize(run, now)
+}
+
 impl WorkflowRun {
     /// Reads a run with its steps, but without their results.
     pub(super) fn read(backend: &dyn Backend, workflow: Option<&Workflow>, run: &Job) -> Self {
+        let summary = summary_of(backend, run);
+        let summary = summary.as_ref();
         let steps = workflow.into_iter().flat_map(|workflow| {
-            (0..workflow.order.len()).map(move |position| RunStep::at(backend, workflow, run, position, false))
+            (0..workflow.order.len()).map(move |position| RunStep::at(backend, workflow, run, summary, position, false))
         });
-        Self { steps: steps.collect(), ..Self::without_steps(run) }
+        Self { steps: steps.collect(), ..Self::without_steps(backend, run, summary) }
     }
 
-    pub(super) fn without_steps(run: &Job) -> Self {
+    pub(super) fn without_steps(backend: &dyn Backend, run: &Job, summary: Option<&RunSummary>) -> Self {
+        let whole_ms = run.finished_at.unwrap_or_else(|| backend.now()).since(run.created_at);
         let entry = relais_core::ledger::RunEntry::of(run);
         Self {
             id: Id(run.id),
@@ -128,6 +183,9 @@ impl WorkflowRun {
             round: run.rerun,
             submitted_by: run.submitted_by.clone(),
             created_at: Time(run.created_at),
+            started_at: summary.and_then(|summary| summary.started_at).map(Time),
+            duration_ms: summary.and_then(|summary| summary.duration_ms),
+            waited_ms: summary.map(|summary| whole_ms.saturating_sub(summary.duration_ms.unwrap_or(0))),
             finished_at: run.finished_at.map(Time),
             cancel_requested: run.cancel.is_some(),
             error: run.error.as_ref().map(|error| error.message.clone()),
@@ -142,11 +200,18 @@ impl RunStep {
         backend: &dyn Backend,
         workflow: &Workflow,
         run: &Job,
+        summary: Option<&RunSummary>,
         position: usize,
         has_results: bool,
     ) -> (String, Self) {
         let step = &workflow.steps[workflow.order[position]];
-        (step.name.clone(), Self { position, ..Self::read(backend, workflow, run, step, has_results) })
+        let mut view = Self { position, ..Self::read(backend, workflow, run, step, has_results) };
+        if let Some(times) = summary.and_then(|summary| summary.steps.get(&step.name)) {
+            view.attempts = times.attempts;
+            view.duration_ms = times.duration_ms;
+            view.waited_ms = times.waited_ms;
+        }
+        (step.name.clone(), view)
     }
 
     fn read(backend: &dyn Backend, workflow: &Workflow, run: &Job, step: &Step, has_results: bool) -> Self {
@@ -193,6 +258,12 @@ impl RunStep {
             results: (has_results && step.has_items && state.progress.has_ended())
                 .then(|| results_of(&source, run, step).ok())
                 .flatten(),
+            ready_at: job.map(|job| job.created_at).or(group.map(|group| group.row.created_at)).map(Time),
+            executions: Execution::all_of(backend, &state),
+            attempts: 0,
+            duration_ms: None,
+            waited_ms: 0,
+            marked_done: state.mark().map(MarkedDone::of),
             reason: state.reason(shown_job.as_ref()),
             approval: job.filter(|job| matches!(job.role(), JobRole::Approval(_))).map(Approval::of),
         }

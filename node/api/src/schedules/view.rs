@@ -5,7 +5,7 @@ use crate::http::problem::FieldError;
 use crate::jobs::view::{JobTemplateView, non_empty};
 use crate::schema::{self, Duration, Id, Time};
 use relais_core::cron::CronError;
-use relais_core::ledger::{Ledger, ScheduleStatus};
+use relais_core::ledger::{Ledger, RunEntry, ScheduleStatus};
 use relais_core::timetable::Timetable;
 use relais_protocol::schedule::{
     Firing, FiringLog, FiringOutcome, Missed, Overlap, Schedule, ScheduleName, ScheduleRow,
@@ -189,6 +189,20 @@ pub(crate) struct RunView {
     /// Its job or group.
     job: Option<Id>,
     duration_ms: Option<u64>,
+}
+
+impl RunView {
+    /// Returns the last runs of a workflow that have had their turn, also those of backfills, which its log does not list.
+    pub(crate) fn last_of_workflow(ledger: &Ledger, name: &str) -> Vec<Self> {
+        let has_had_turn =
+            |(_, run): &(_, &RunEntry)| run.is_stored && run.workflow == name && run.state != StateName::Blocked;
+        let view = |(id, run): (_, &RunEntry)| {
+            let duration_ms =
+                ledger.job(id).and_then(|job| Some(job.finished_at?.since(job.attempts.last()?.started_at)));
+            Self { time: Time(run.time), state: run.state.as_str(), job: Some(Id(id)), duration_ms }
+        };
+        ledger.runs(None).filter(has_had_turn).take(RUNS_SHOWN).map(view).collect()
+    }
 }
 
 /// How often each outcome has occurred since the schedule was created.

@@ -11,7 +11,7 @@ use relais_spec::job::hash;
 use relais_workflow::Driver;
 use serde_json::{Value, json};
 
-async fn send(server: &TestServer, method: &str, path: &str, body: Value) -> Value {
+pub(super) async fn send(server: &TestServer, method: &str, path: &str, body: Value) -> Value {
     let response = server.send_json(method, path, &body).await;
     assert!(response.status < 300, "{path}: {}", response.text);
     response.json()
@@ -22,7 +22,7 @@ async fn start(server: &TestServer) -> String {
 }
 
 /// Returns the paths of the runs for four days.
-async fn backfill(server: &TestServer) -> Vec<String> {
+pub(super) async fn backfill(server: &TestServer) -> Vec<String> {
     let started =
         send(server, "POST", "/v1/workflows/w:backfill", json!({"from": "2021-05-01", "to": "2021-05-04"})).await;
     started["runs"].as_array().unwrap().iter().map(|run| format!("/v1/runs/{}", run["id"].as_str().unwrap())).collect()
@@ -35,12 +35,12 @@ fn states(server: &TestServer) -> Vec<&'static str> {
     states
 }
 
-fn decide(server: &TestServer) {
+pub(super) fn decide(server: &TestServer) {
     let records = Driver::default().decide(&|| server.node.ledger());
     server.node.apply(records);
 }
 
-fn running_step(server: &TestServer, name: &str) -> Job {
+pub(super) fn running_step(server: &TestServer, name: &str) -> Job {
     decide(server);
     let ledger = server.node.ledger();
     let mut running = ledger.running_on(NodeId(1)).filter_map(|(id, _)| ledger.job(id));
@@ -48,7 +48,7 @@ fn running_step(server: &TestServer, name: &str) -> Job {
 }
 
 /// Lets a step succeed with these paths and contents.
-fn succeed(server: &TestServer, name: &str, kept: &[(&str, &'static str)]) {
+pub(super) fn succeed(server: &TestServer, name: &str, kept: &[(&str, &'static str)]) {
     let job = running_step(server, name);
     let mut files = Vec::new();
     for (path, content) in kept {

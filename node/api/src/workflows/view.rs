@@ -71,7 +71,7 @@ pub(crate) struct WorkflowView {
     /// The channels that hear of its trouble.
     channels: Vec<String>,
     next: Vec<Time>,
-    /// The last 20 runs, newest first, without those of backfills.
+    /// The last 20 runs, newest first. Those of backfills are listed only while there are no others.
     runs: Vec<RunView>,
     /// The last scan for `on.files`, if it has failed.
     failed_scan: Option<FailedScan>,
@@ -94,7 +94,11 @@ impl WorkflowView {
         let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
-        let view = ScheduleView::of(&snapshot, backend.now());
+        let mut view = ScheduleView::of(&snapshot, backend.now());
+        if view.runs.is_empty() {
+            view.runs = RunView::last_of_workflow(&backend.ledger(), name.as_str());
+        }
+
         Some(Self {
             workflow: name.to_string(),
             name: name.to_string(),

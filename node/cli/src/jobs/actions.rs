@@ -41,7 +41,8 @@ pub(crate) struct Cancel {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Jobs that were cancelled because they depend on these are retried with them. The run of a workflow
-continues at the steps and items that have failed. A filter leaves out runs, their steps and services.
+continues at the steps and items that have failed. A filter leaves out runs, their steps and services;
+`relais runs retry` continues many runs.
 
 Examples:
   relais retry last
@@ -54,6 +55,9 @@ pub(crate) struct Retry {
     ids: Vec<JobRef>,
     #[command(flatten)]
     bulk: BulkSelection,
+    /// Only the jobs of this group of `relais failures`
+    #[arg(long, value_name = "ID", conflicts_with = "ids")]
+    failure: Option<String>,
     /// Forget the checkpoints of the jobs
     #[arg(long)]
     from_start: bool,
@@ -75,6 +79,9 @@ pub(crate) struct Retry {
 struct BulkSelection {
     #[command(flatten)]
     filter: Filter,
+    /// A group of failures, which only `retry` takes.
+    #[arg(skip)]
+    failure: Option<String>,
     /// Select all jobs
     #[arg(long)]
     all: bool,
@@ -107,7 +114,8 @@ impl Cancel {
 }
 
 impl Retry {
-    pub(crate) async fn run(self) -> Result<u8, Failure> {
+    pub(crate) async fn run(mut self) -> Result<u8, Failure> {
+        self.bulk.failure = self.failure.take();
         let mut body = json!({});
         if self.from_start {
             body["from_start"] = true.into();
@@ -179,8 +187,13 @@ async fn post_action(
         return group::cancel(client, printer, &id, body).await.map(|()| 0);
     }
     if group::find(client, &id).await?.is_some() {
-        let members =
-            BulkSelection { filter: Filter::of_group(id), all: false, dry_run: consent == Consent::DryRun, yes: true };
+        let members = BulkSelection {
+            filter: Filter::of_group(id),
+            failure: None,
+            all: false,
+            dry_run: consent == Consent::DryRun,
+            yes: true,
+        };
         return members.run(printer, client, action, body.to_string()).await;
     }
 
@@ -219,7 +232,7 @@ impl BulkSelection {
     /// # Errors
     /// If there is neither a filter nor an id, or both.
     fn is_selected(&self, ids: &[JobRef]) -> Result<bool, Failure> {
-        let has_filter = self.all || self.dry_run || !self.filter.is_empty();
+        let has_filter = self.all || self.dry_run || self.failure.is_some() || !self.filter.is_empty();
         match (ids.is_empty(), has_filter) {
             (false, false) => Ok(false),
             (true, true) => Ok(true),
@@ -235,6 +248,9 @@ impl BulkSelection {
     async fn send(&self, client: &Client, action: &str, body: String, dry_run: bool) -> Result<Response, Failure> {
         let mut query = Query::default();
         self.filter.append_exact(&mut query);
+        if let Some(failure) = &self.failure {
+            query.append_pair("failure", failure);
+        }
         for (name, on) in [("all", self.all), ("dry_run", dry_run)] {
             if on {
                 query.append_pair(name, "true");

@@ -24,7 +24,7 @@ pub(super) enum Review {
     Stop(u8),
 }
 
-fn line(step: &RepeatedStep) -> String {
+pub(crate) fn line(step: &RepeatedStep) -> String {
     let verb = if step.repeats_success { "repeats work that has succeeded" } else { "runs" };
     format!("{} {verb}: {}", step.name, step.reason)
 }

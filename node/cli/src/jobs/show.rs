@@ -56,6 +56,9 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("job", &job.title());
     table.field("kind", &job.kind);
     table.field("state", &job.state);
+    if let Some(mark) = &job.marked_done {
+        table.field("marked as done", &format!("by {}: {}", mark.by.as_deref().unwrap_or("hand"), mark.note));
+    }
     table.field("queue", &job.queue);
     table.field("priority", &job.priority.to_string());
     let labels: Vec<String> = job.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();

@@ -2,7 +2,7 @@
 
 use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_TIMED_OUT, Failure, one_line};
 use crate::jobs::wait::interrupted;
-use crate::output::humanize::elapsed;
+use crate::output::humanize::{elapsed, format_ms};
 use crate::output::{Format, Printer};
 use crate::signals::unless_interrupted;
 use relais_client::types::{Job, RunStep, WorkflowRun};
@@ -166,9 +166,15 @@ pub(crate) fn in_order(run: &WorkflowRun) -> Vec<(&String, &RunStep)> {
 
 /// Says how a step stands. Without `now`, it has no duration until it has ended.
 pub(crate) fn summary(run: &str, name: &str, step: &RunStep, now: Option<UnixMs>) -> String {
+    if step.marked_done.is_some() {
+        return step.reason.clone().unwrap_or_default();
+    }
+
     let mut text = step.state.clone();
     if step.started_at.is_some() && (step.finished_at.is_some() || now.is_some()) {
-        text += &format!(" ({})", elapsed(step.started_at.as_deref(), step.finished_at.as_deref(), now));
+        // Nodes of 0.6.0 tell no duration.
+        let whole = || elapsed(step.started_at.as_deref(), step.finished_at.as_deref(), now);
+        text += &format!(" ({})", step.duration_ms.map_or_else(whole, |ms| format_ms(ms, true)));
     }
     let items = step.items.as_ref().map(|items| format!("{} of {} items have succeeded", items.succeeded, items.total));
     let question = step.approval.as_ref().filter(|_| step.state == "waiting");

@@ -7,7 +7,7 @@ use crate::submit::input::yaml;
 const PLAIN_KEY_BYTES_MAX: usize = 1_000;
 
 /// Returns a document, with a line break at its end.
-pub(super) fn write(document: &Node) -> String {
+pub(crate) fn write(document: &Node) -> String {
     let mut text = String::new();
     add(document, 0, &mut text);
     text.trim_start().to_owned()

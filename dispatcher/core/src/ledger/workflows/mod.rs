@@ -247,17 +247,20 @@ impl Ledger {
     fn end_without_work(&mut self, position: JobPosition, mut submit: Submit, verdict: Verdict) {
         if let Some(step) = submit.spec.role().step().cloned() {
             let alert = submit.spec.fields.alert().cloned();
+            let mark = submit.spec.fields.mark().cloned();
             submit.spec.fields = Fields::default().with_optional(submit.spec.fields.basis().cloned().map(field::Basis));
             if self.entry_has(Feature::AlertsByWork) {
                 submit.spec.fields.extend(alert.map(field::Alert));
             }
+            submit.spec.fields.extend(mark.map(field::Mark));
             submit.spec.make_step(step);
         }
         submit.spec.options = None;
         submit.body_hash = 0;
 
         let (state, _) = final_state(verdict.state);
-        let job = Job { error: verdict.error, ..self.new_job(position, submit) };
+        let result = submit.spec.fields.mark().and_then(|mark| mark.result.clone());
+        let job = Job { error: verdict.error, result, ..self.new_job(position, submit) };
         self.metrics.job_created(self.now(), &job);
         self.enter_state(job, state);
     }
@@ -320,7 +323,8 @@ impl Ledger {
             return Outcome::Refused(Refusal::NoSuchJob);
         };
         if job.rerun != round || !job.state.is_terminal() {
-            let is_repeated = job.rerun == round.saturating_add(1) && job.rounds() == fields.rounds();
+            let has_same_plan = job.rounds() == fields.rounds() && job.marks() == fields.marks();
+            let is_repeated = job.rerun == round.saturating_add(1) && has_same_plan;
             return if is_repeated { Outcome::Done } else { Outcome::Refused(Refusal::RunChanged) };
         }
 

@@ -1,0 +1,163 @@
+//! `GET /v1/jobs:failures`: the failed jobs, in groups of the same work and the same error.
+
+mod pattern;
+
+use super::view::JobView;
+use super::{filter, find_match};
+use crate::Api;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::query::Query;
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::read::{self, NodeNames};
+use crate::schema::{Id, Time};
+use pattern::pattern_of;
+use relais_protocol::job::Job;
+use relais_protocol::role::rules::BulkAction;
+use relais_protocol::state::StateName;
+use relais_spec::json::Json;
+use relais_worker::executor::kind::describe;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The states of the jobs that are grouped, unless the request names others.
+pub(super) const STATES: [StateName; 2] = [StateName::Failed, StateName::Expired];
+
+/// The search ends after so many jobs, or when it has found so many groups.
+const JOBS_MAX: usize = 100_000;
+const GROUPS_MAX: usize = 5_000;
+const EXAMPLES: usize = 5;
+/// Names and errors are shown with so many characters.
+const TEXT_CHARS: usize = 500;
+
+/// Identifies a group. It follows from each job alone, so all nodes agree on it and nothing is stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FailureId(u64);
+
+impl FailureId {
+    pub(super) fn of(job: &Job) -> Option<Self> {
+        let error = job.error.as_ref()?;
+        let spec = &job.spec;
+        let work = name_of(job).map_or_else(|| pattern_of(&describe(&spec.kind, &spec.payload)), str::to_owned);
+        let key = format!("{}\0{}\0{work}\0{}", spec.queue, spec.kind, pattern_of(&error.message));
+        Some(Self(xxh3_64(key.as_bytes())))
+    }
+
+    /// Reads the parameter `failure`.
+    pub(super) fn in_query(query: &Query) -> Result<Option<Self>, Problem> {
+        let Some(text) = query.one("failure")? else { return Ok(None) };
+        match u64::from_str_radix(text, 16) {
+            Ok(id) if text.len() == 16 => Ok(Some(Self(id))),
+            _ => Err(Problem::new(
+                ProblemKind::InvalidRequest,
+                "`failure` must be the id of a group of failures, with 16 hex digits",
+            )),
+        }
+    }
+}
+
+/// The groups of failed jobs, largest first.
+#[derive(Default, Serialize, ToSchema)]
+pub(crate) struct FailurePage {
+    groups: Vec<FailureGroup>,
+    /// The number of smaller groups beyond `limit`.
+    more_groups: usize,
+    /// The number of matching runs, steps, instances and scans. They are in no group, since a filter does not retry them.
+    left_out: usize,
+    /// Whether the search has reached its limit, so that older jobs are not counted.
+    truncated: bool,
+}
+
+/// Jobs of one queue with the same task or name, whose errors differ only in ids and numbers.
+#[derive(Serialize, ToSchema)]
+struct FailureGroup {
+    /// `POST /v1/jobs:retry?failure=ID` retries the group.
+    id: String,
+    /// The task, name or schedule of the jobs, or else the command, URL or kind of the newest one.
+    name: String,
+    queue: String,
+    /// The error of the newest job.
+    error: String,
+    count: usize,
+    first_failed_at: Time,
+    last_failed_at: Time,
+    /// The newest five jobs.
+    jobs: Vec<Id>,
+}
+
+fn name_of(job: &Job) -> Option<&str> {
+    let task = job.spec.options().requires.fields.task().map(String::as_str);
+    task.or(super::view::non_empty(&job.spec.name)).or(job.schedule())
+}
+
+/// Describes a job without a name. It reads the job's view, which has no hidden values.
+fn title_of(job: &Job, names: &NodeNames) -> String {
+    let payload = Json::of(&JobView::of(job, names, "")).get("payload");
+    let command = payload.get("command");
+    let parts = command.items().chain([payload.get("url")]);
+    let words: Vec<String> = parts.filter_map(|word| Some(word.as_str()?.into_owned())).collect();
+    if words.is_empty() { job.spec.kind.clone() } else { words.join(" ") }
+}
+
+impl FailureGroup {
+    fn empty(id: FailureId, newest: &Job, names: &NodeNames) -> Self {
+        let name = name_of(newest).map_or_else(|| title_of(newest, names), str::to_owned);
+        let error = newest.error.as_ref().map_or("", |error| &error.message);
+        let failed_at = newest.finished_at.unwrap_or(newest.created_at);
+        Self {
+            id: format!("{:016x}", id.0),
+            name: format!("{name:.TEXT_CHARS$}"),
+            queue: newest.spec.queue.to_string(),
+            error: format!("{error:.TEXT_CHARS$}"),
+            count: 0,
+            first_failed_at: Time(failed_at),
+            last_failed_at: Time(failed_at),
+            jobs: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, job: &Job) {
+        let failed_at = job.finished_at.unwrap_or(job.created_at);
+        self.count += 1;
+        self.first_failed_at = Time(self.first_failed_at.0.min(failed_at));
+        self.last_failed_at = Time(self.last_failed_at.0.max(failed_at));
+        if self.jobs.len() < EXAMPLES {
+            self.jobs.push(Id(job.id));
+        }
+    }
+}
+
+pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
+    let limit = request.query.integer("limit", 1, 500)?.unwrap_or(50) as usize;
+    let freshness = read::refresh(api, request.query.is_local_read()?).await;
+    let names = NodeNames::of(&api.backend.ledger());
+    let mut filter = filter(request, &names)?;
+    if filter.states.is_empty() {
+        filter.states = STATES.to_vec();
+    }
+
+    let mut page = FailurePage::default();
+    let mut groups = BTreeMap::new();
+    let mut seen = 0;
+    let add = |job: &Job| {
+        if seen == JOBS_MAX || groups.len() == GROUPS_MAX {
+            page.truncated = true;
+        } else if job.role().left_out_of(BulkAction::Retry).is_some() {
+            page.left_out += 1;
+        } else if let Some(id) = FailureId::of(job) {
+            groups.entry(id).or_insert_with(|| FailureGroup::empty(id, job, &names)).add(job);
+        }
+        seen += 1;
+        page.truncated
+    };
+    find_match(api, &filter, add).await?;
+
+    page.more_groups = groups.len().saturating_sub(limit);
+    page.groups = groups.into_values().collect();
+    page.groups.sort_by_key(|group| Reverse((group.count, group.last_failed_at.0)));
+    page.groups.truncate(limit);
+    Ok(Response::json(&page)?.with_staleness(freshness.stale_ms))
+}

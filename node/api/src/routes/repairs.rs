@@ -1,0 +1,52 @@
+//! The routes for dealing with failures: grouping them, reading what has run, and letting runs go on.
+
+use crate::http::route::{Permission, QueueAccess};
+use crate::jobs::failures::{self, FailurePage};
+use crate::routes::operation::Content::{AnyOf, Json};
+use crate::routes::operation::{Operation, operation};
+use crate::routes::parameter::{CONSISTENCY, FAILURE_LIMIT, FILTER, ONLY_CHECK, RUN_FILTER, VERSION};
+use crate::runs::mark::{self, MarkBody, MarkPreview};
+use crate::runs::retry_many::{self, ContinueManyBody, ContinuedRuns};
+use crate::runs::source::{self, WorkflowSource};
+use crate::runs::view::WorkflowRun;
+use crate::type_schema::schema_of;
+use futures::FutureExt;
+
+pub(crate) fn operations() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/jobs:failures", "listFailures", "Group the failed jobs by task and error")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| failures::list(api, request).boxed())
+            .query(&FILTER)
+            .query(&[FAILURE_LIMIT, CONSISTENCY])
+            .response(200, Json(schema_of::<FailurePage>()), "The groups."),
+        operation("GET", "/v1/workflows/{name}/source", "showWorkflowSource", "Show a version of a workflow")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| source::of_workflow(api, request).boxed())
+            .query(&[VERSION, CONSISTENCY])
+            .response(200, Json(schema_of::<WorkflowSource>()), "The version.")
+            .problems(&[409]),
+        operation("GET", "/v1/runs/{id}/source", "showRunSource", "Show the version that a run has")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| source::of_run(api, request).boxed())
+            .query(&[CONSISTENCY])
+            .response(200, Json(schema_of::<WorkflowSource>()), "The version.")
+            .problems(&[409]),
+        operation("POST", "/v1/runs:retry", "continueRuns", "Continue many runs")
+            .served(Permission::Run, QueueAccess::Filtered, |api, request| retry_many::go_on(api, request).boxed())
+            .details("A filter without `state` selects the runs that have failed.")
+            .query(&RUN_FILTER)
+            .query(&[ONLY_CHECK])
+            .optional_request_body(schema_of::<ContinueManyBody>())
+            .response(200, Json(schema_of::<ContinuedRuns>()), "Each run, also those that were refused.")
+            .problems(&[409]),
+        // A mark passes over a step and can invent its result. That is a change of the workflow, which the role `run` may not make.
+        operation("POST", "/v1/runs/{id}:mark-done", "markStepsDone", "Mark steps as done, and continue the run")
+            .served(Permission::Submit, QueueAccess::Filtered, |api, request| mark::mark_done(api, request).boxed())
+            .query(&[ONLY_CHECK])
+            .request_body(schema_of::<MarkBody>())
+            .response(
+                200,
+                AnyOf(vec![schema_of::<WorkflowRun>(), schema_of::<MarkPreview>()]),
+                "The run; in a dry run, the preview.",
+            )
+            .problems(&[409]),
+    ]
+}

@@ -1,0 +1,111 @@
+//! `POST /v1/runs/{id}:mark-done`: continues a run, and takes a person's word for some of the steps that have failed.
+
+use super::retry::{self, ContinueBody, RetryPreview};
+use super::{changed, conflict, definition, find};
+use crate::commit::{check_feature, commit};
+use crate::http::problem::Problem;
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::{Api, audit, schema};
+use actix_web::http::StatusCode;
+use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
+use relais_protocol::workflow::{Mark, Marks};
+use relais_spec::json::{self, Json, Object};
+use relais_workflow::state::StepState;
+use relais_workflow::{Workflow, marks};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const NOTE_CHARS_MAX: usize = 500;
+/// The run stores the note with each step.
+const STEPS_MAX: usize = 50;
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct MarkBody {
+    /// The steps. Each has failed or was cancelled.
+    #[schema(min_items = 1, max_items = 50)]
+    steps: Vec<String>,
+    /// What was done instead.
+    #[schema(min_length = 1, max_length = 500)]
+    note: String,
+    /// The results that later steps read, by the name of the marked step.
+    #[schema(value_type = Option<schema::Anything>)]
+    results: Option<Object<Json>>,
+    /// Go on although later steps would miss results or kept files.
+    without_outputs: Option<bool>,
+}
+
+/// What would follow if steps were marked as done.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MarkPreview {
+    retry: RetryPreview,
+    /// The results and kept files that later steps would miss.
+    missing_outputs: Vec<String>,
+}
+
+impl MarkBody {
+    /// Checks the body, and returns the positions of its steps.
+    fn positions(&self, workflow: &Workflow) -> Result<Vec<usize>, Problem> {
+        if self.note.trim().is_empty() || self.note.chars().count() > NOTE_CHARS_MAX {
+            return Err(Problem::invalid_field("/note", "must say what was done instead, in 1 to 500 characters"));
+        }
+        if !(1..=STEPS_MAX).contains(&self.steps.len()) {
+            return Err(Problem::invalid_field("/steps", "must name 1 to 50 steps"));
+        }
+
+        let positions: Result<Vec<usize>, String> = self.steps.iter().map(|name| workflow.position(name)).collect();
+        let positions = positions.map_err(|why| Problem::invalid_field("/steps", why))?;
+
+        for (name, _) in self.results.iter().flat_map(|results| results.0.members()) {
+            let step = positions.iter().map(|at| &workflow.steps[*at]).find(|step| step.name == name);
+            if step.is_none_or(|step| step.has_items) {
+                let why = format!("has `{name}`, but only a marked step without items takes a result");
+                return Err(Problem::invalid_field("/results", why));
+            }
+        }
+        Ok(positions)
+    }
+
+    fn result_of(&self, step: &str) -> Option<String> {
+        Some(self.results.as_ref()?.0.member(step)?.to_string())
+    }
+}
+
+pub(crate) async fn mark_done(api: &Api, request: &Request) -> HandlerResult {
+    let body: MarkBody = json::read(&request.body)?;
+    let dry_run = request.query.boolean("dry_run")?;
+    let run = find(api, request).await?;
+    check_feature(api, Feature::History, "/steps")?;
+
+    let workflow = definition(api, &run.spec)?;
+    let positions = body.positions(&workflow)?;
+    let mut round = retry::plan(api, request, run, &ContinueBody::default(), &positions)?;
+
+    let mut all = Marks::new();
+    let mut missing_outputs = Vec::new();
+    for at in positions {
+        let step = &workflow.steps[at];
+        let progress = StepState::read(&api.backend.ledger(), &round.run, step).progress;
+        marks::check(step, progress, &round.plan).map_err(conflict)?;
+
+        let result = body.result_of(&step.name);
+        missing_outputs.extend(marks::missing_outputs(&workflow, at, result.is_some()));
+        all.insert(step.name.clone(), Mark { by: request.caller.name.clone(), note: body.note.clone(), result });
+    }
+
+    if dry_run {
+        audit::nothing_changed();
+        return Response::json(&MarkPreview { retry: round.into_preview(api, request), missing_outputs });
+    }
+    if !missing_outputs.is_empty() && body.without_outputs != Some(true) {
+        let missing = missing_outputs.join("; ");
+        return Err(conflict(format!("{missing}; give a result in `results`, or accept that with `without_outputs`")));
+    }
+
+    let id = round.run.id;
+    round.fields.set(field::Marks(all));
+    let (_, index) = commit(api, round.into_record()).await?;
+    changed(api, id, index, StatusCode::OK).await
+}

@@ -1,0 +1,188 @@
+//! `POST /v1/runs:retry`: continues many runs, and says for each one what has become of it.
+
+use super::filter::RunFilter;
+use super::retry::{self, ContinueBody, DONE_TWICE, NextRound};
+use crate::commit::{commit_all, wait_until_applied};
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Request;
+use crate::http::response::{HandlerResult, Response};
+use crate::schema::{Id, Time};
+use crate::{Api, audit, queue_access, read};
+use relais_protocol::ids::JobId;
+use relais_protocol::job::Job;
+use relais_protocol::record::{Outcome, Record};
+use relais_protocol::state::StateName;
+use relais_protocol::time::UnixMs;
+use relais_spec::json;
+use relais_workflow::params;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeSet, HashSet};
+use utoipa::ToSchema;
+
+const RUNS_MAX: usize = 1_000;
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct ContinueManyBody {
+    /// The whole ids of up to 1,000 runs, instead of a filter.
+    ids: Option<Vec<String>>,
+    /// Also repeat this step and all steps after it.
+    from: Option<String>,
+    /// Take the newest version of the workflow, and repeat the steps that it changes.
+    latest: Option<bool>,
+    /// With `latest`: a step that has succeeded stays, even if the newest version changes it.
+    keep_succeeded: Option<bool>,
+    /// Also continue the runs that have `warnings`.
+    despite_warnings: Option<bool>,
+}
+
+/// The selected runs, oldest first.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ContinuedRuns {
+    runs: Vec<ContinuedRun>,
+    /// The number of runs that go on, or that would in a dry run.
+    continued: usize,
+    refused: usize,
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ContinuedRun {
+    id: Id,
+    time: Option<Time>,
+    /// The number of steps that are decided again.
+    steps: usize,
+    /// Those of them that repeat work which has succeeded.
+    repeated_successes: Vec<String>,
+    /// The ways in which work could be left out or done twice.
+    warnings: Vec<String>,
+    /// Why the run stays as it is; `null` if it goes on.
+    refusal: Option<String>,
+}
+
+/// Plans the runs of one request.
+struct Planner<'a> {
+    api: &'a Api,
+    request: &'a Request,
+    wish: ContinueBody,
+    accepts_warnings: bool,
+    /// The workflow, time and parameters of the runs that go on. The ledger does not show them as open yet.
+    taken: HashSet<(String, Option<UnixMs>, String)>,
+}
+
+impl Planner<'_> {
+    /// Fills in the report about a run, and returns its next round.
+    fn plan(&mut self, report: &mut ContinuedRun) -> Result<NextRound, Problem> {
+        let missing = || Problem::new(ProblemKind::NotFound, "this run is not stored; start a new one for its time");
+        let run: Job = self.api.backend.ledger().job(report.id.0).ok_or_else(missing)?;
+        queue_access::check_run(&self.request.caller, &run.spec)?;
+
+        let role = run.role().workflow_run().ok_or_else(missing)?;
+        let work = (role.version.workflow.clone(), role.time(), role.params().unwrap_or_default().to_owned());
+        report.time = role.time().map(Time);
+
+        let round = retry::plan(self.api, self.request, run, &self.wish, &[])?;
+        let successes = round.plan.repeated.iter().filter(|step| step.repeats_success);
+        report.steps = round.plan.repeated.len();
+        report.repeated_successes = successes.map(|step| step.step.clone()).collect();
+        report.warnings = round.warnings(self.api, self.request);
+        if self.taken.contains(&work) {
+            report.warnings.push(DONE_TWICE.to_owned());
+            report.warnings.dedup();
+        }
+
+        if !report.warnings.is_empty() && !self.accepts_warnings {
+            return Err(super::conflict(report.warnings.join("; ")));
+        }
+        self.taken.insert(work);
+        Ok(round)
+    }
+}
+
+fn parse_ids(texts: &[String]) -> Result<BTreeSet<JobId>, Problem> {
+    let parse = |(at, text): (usize, &String)| {
+        text.parse::<JobId>().map_err(|_| Problem::invalid_field(format!("/ids/{at}"), "must be the whole id of a run"))
+    };
+    texts.iter().enumerate().map(parse).collect()
+}
+
+/// Stops at one run more than a request may have.
+async fn matching(api: &Api, request: &Request, mut filter: RunFilter) -> Result<BTreeSet<JobId>, Problem> {
+    if filter.states.is_empty() {
+        filter.states.push(StateName::Failed);
+    }
+
+    let backend = api.backend.clone();
+    let caller = request.caller.clone();
+    let search = move || {
+        let ids: Vec<JobId> =
+            backend.ledger().runs(None).filter(|(_, run)| filter.passes(run)).map(|(id, _)| id).collect();
+        let is_wanted = |run: Job| caller.may_use_job(&run.spec) && filter.has_params(&params::stored(&run.spec));
+        ids.into_iter()
+            .filter(|id| backend.ledger().job(*id).is_some_and(is_wanted))
+            .take(RUNS_MAX + 1)
+            .collect::<BTreeSet<_>>()
+    };
+    read::in_turn(api, search).await
+}
+
+/// Returns the runs that a request names or that its filter matches.
+async fn select(api: &Api, request: &Request, ids: Option<&[String]>) -> Result<BTreeSet<JobId>, Problem> {
+    let wrong = |detail: &str| Problem::new(ProblemKind::InvalidRequest, detail);
+    let filter = RunFilter::of(&request.query)?;
+    let has_filter = filter != RunFilter::default();
+    let selected = match ids {
+        Some(ids) if !has_filter => parse_ids(ids)?,
+        None if has_filter => matching(api, request, filter).await?,
+        _ => return Err(wrong("give either the ids of runs, or a filter such as `workflow` or `state`")),
+    };
+
+    if selected.len() > RUNS_MAX {
+        return Err(wrong("more than 1,000 runs are selected; take fewer, for example with `since` and `until`"));
+    }
+    Ok(selected)
+}
+
+pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
+    let ContinueManyBody { ids, from, latest, keep_succeeded, despite_warnings } = json::read_optional(&request.body)?;
+    let dry_run = request.query.boolean("dry_run")?;
+    read::refresh(api, false).await.require_current()?;
+
+    let wish = ContinueBody { from, latest, keep_succeeded, version: None };
+    let mut planner =
+        Planner { api, request, wish, accepts_warnings: despite_warnings == Some(true), taken: HashSet::new() };
+    let mut runs = Vec::new();
+    let mut records: Vec<Record> = Vec::new();
+    for id in select(api, request, ids.as_deref()).await? {
+        let mut report = ContinuedRun {
+            id: Id(id),
+            time: None,
+            steps: 0,
+            repeated_successes: Vec::new(),
+            warnings: Vec::new(),
+            refusal: None,
+        };
+        match planner.plan(&mut report) {
+            Ok(round) => records.push(round.into_record()),
+            Err(problem) => report.refusal = Some(problem.detail().to_owned()),
+        }
+        runs.push(report);
+        // A plan reads all steps of its run, and this thread serves other requests, too.
+        tokio::task::yield_now().await;
+    }
+
+    if dry_run || records.is_empty() {
+        audit::nothing_changed();
+    } else {
+        let committed = commit_all(api, records).await?;
+        wait_until_applied(api, committed.index).await;
+        for (report, outcome) in runs.iter_mut().filter(|run| run.refusal.is_none()).zip(committed.outcomes.each) {
+            if let Outcome::Refused(refusal) = outcome {
+                report.refusal = Some(Problem::from(refusal).detail().to_owned());
+            }
+        }
+    }
+
+    let refused = runs.iter().filter(|run| run.refusal.is_some()).count();
+    Response::json(&ContinuedRuns { continued: runs.len() - refused, refused, runs, dry_run })
+}

@@ -1,0 +1,98 @@
+//! The filter options of `relais runs` and its subcommands.
+
+use super::run::pair;
+use super::workflow_name;
+use crate::args::past_time;
+use crate::failure::Failure;
+use crate::output::{Format, Printer};
+use relais_client::url::Query;
+use relais_client::{Client, Request};
+use relais_protocol::time::UnixMs;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+/// The most runs that one request asks for.
+const PAGE_MAX: usize = 200;
+
+/// Selects runs that match all given options.
+#[derive(Default, PartialEq, clap::Args)]
+pub(super) struct RunFilter {
+    /// Only the runs of this workflow
+    #[arg(long, value_name = "NAME", value_parser = workflow_name)]
+    workflow: Option<String>,
+    /// Only runs in these states, separated by commas
+    #[arg(long, value_name = "STATES")]
+    state: Option<String>,
+    /// Only runs for this time or a later one: `30d` ago, or like `2026-11-23` in local time
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    since: Option<String>,
+    /// Only runs for a time before this one
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    until: Option<String>,
+    /// Only runs with this value of a parameter. Can be repeated
+    #[arg(short = 'p', long = "param", value_name = "KEY=VALUE", value_parser = pair)]
+    params: Vec<(String, String)>,
+}
+
+/// The runs of one or more pages.
+#[derive(Default, Deserialize, Serialize)]
+pub(super) struct Listed {
+    runs: Vec<Box<RawValue>>,
+    pub(super) next_cursor: Option<String>,
+    /// The time of the node.
+    #[serde(skip)]
+    pub(super) now: Option<UnixMs>,
+}
+
+impl RunFilter {
+    pub(super) fn query(&self) -> Query {
+        let mut query = Query::default();
+        for (name, value) in
+            [("workflow", &self.workflow), ("state", &self.state), ("since", &self.since), ("until", &self.until)]
+        {
+            if let Some(value) = value {
+                query.append_pair(name, value);
+            }
+        }
+        for (name, value) in &self.params {
+            query.append_pair("param", &format!("{name}={value}"));
+        }
+        query
+    }
+
+    /// Reads up to `limit` matching runs. A page can be short, or even empty, although more runs follow.
+    pub(super) async fn list(&self, client: &Client, path: &str, limit: usize) -> Result<Listed, Failure> {
+        let mut all = Listed::default();
+        loop {
+            let mut query = self.query();
+            query.append_pair("limit", &(limit - all.runs.len()).min(PAGE_MAX).to_string());
+            if let Some(cursor) = &all.next_cursor {
+                query.append_pair("cursor", cursor);
+            }
+
+            let response = client.send(&Request::get(query.path(path))).await?;
+            let page: Listed = response.json()?;
+            all.runs.extend(page.runs);
+            all.next_cursor = page.next_cursor;
+            all.now = response.date;
+            if all.next_cursor.is_none() || all.runs.len() >= limit {
+                return Ok(all);
+            }
+        }
+    }
+}
+
+impl Listed {
+    pub(super) fn parsed<T: DeserializeOwned>(&self) -> Result<Vec<T>, Failure> {
+        let runs: serde_json::Result<Vec<T>> = self.runs.iter().map(|run| serde_json::from_str(run.get())).collect();
+        Ok(runs.map_err(relais_client::Error::from)?)
+    }
+
+    pub(super) fn print_json(&self, printer: Printer) -> Result<(), Failure> {
+        if printer.format == Format::Jsonl {
+            return self.runs.iter().try_for_each(|run| printer.json_text(run.get()));
+        }
+        printer.json_text(&serde_json::to_string(self).map_err(relais_client::Error::from)?)
+    }
+}
