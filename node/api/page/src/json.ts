@@ -33,6 +33,22 @@ export function members(text: string): Map<string, string> {
   return found;
 }
 
+/** The text of each item of a JSON list. */
+export function items(text: string): string[] {
+  const found: string[] = [];
+  let depth = 0;
+  let from = text.indexOf("[") + 1;
+  for (const { 0: word, index } of text.matchAll(TOKENS)) {
+    if (depth === 1 && (word === "," || word === "]")) {
+      found.push(text.slice(from, index).trim());
+      from = index + 1;
+    }
+    if (word === "{" || word === "[") depth += 1;
+    if (word === "}" || word === "]") depth -= 1;
+  }
+  return found.filter((item) => item !== "");
+}
+
 /** The same JSON on several lines. */
 export function pretty(text: string): string {
   const parts: string[] = [];

@@ -5,7 +5,9 @@ import { computed, signal } from "@preact/signals";
 import { ROOT } from "./api/client";
 
 export const VIEWS = ["overview", "nodes", "jobs", "queues", "schedules", "workflows", "services", "failovers", "audit", "settings", "submit"] as const;
-export type View = (typeof VIEWS)[number];
+/** Other views lead to these. The navigation does not list them. */
+const INNER_VIEWS = ["runs", "failures", "output"] as const;
+export type View = (typeof VIEWS | typeof INNER_VIEWS)[number];
 
 export interface Where {
   view: View | "job" | "node" | "workflow" | "run" | "unknown";
@@ -26,7 +28,7 @@ function read(href: string): Where {
   if (first === "nodes" && second !== "") return { view: "node", id: second, query };
   if (first === "workflows" && second !== "") return { view: "workflow", id: second, query };
   if (first === "runs" && second !== "") return { view: "run", id: second, query };
-  const known = VIEWS.find((view) => view === first && view !== "overview");
+  const known = [...VIEWS, ...INNER_VIEWS].find((view) => view === first && view !== "overview");
   return { view: known ?? "unknown", id: "", query };
 }
 
@@ -66,6 +68,14 @@ export function swap(query: URLSearchParams): void {
   url.search = query.toString();
   history.replaceState(null, "", url);
   address.value = location.href;
+}
+
+/** Sets one parameter of the address. An empty value removes it. */
+export function setInQuery(name: string, value: string): void {
+  const next = new URLSearchParams(where.peek().query);
+  if (value === "") next.delete(name);
+  else next.set(name, value);
+  swap(next);
 }
 
 /** Follows links within the page without loading it again. */

@@ -9,6 +9,7 @@ import { cluster, refresh } from "./live/data";
 import { connect, lastResponseAt, servingNode, link, describeConnection, silentSince } from "./live/connection";
 import { shortId } from "./format";
 import { VIEW_KEYS, helpShown } from "./keys";
+import { Failures, OutputSearch, RunsView, RunView, WorkflowView } from "./on_demand";
 import { Badge } from "./parts/widgets";
 import { Confirmation, Dialog, NoticeBar } from "./parts/dialogs";
 import { hrefOf, type View, VIEWS, where } from "./router";
@@ -26,14 +27,13 @@ import { Services } from "./views/services";
 import { Settings } from "./views/settings";
 import { Submit } from "./views/submit";
 import { Workflows } from "./views/workflows";
-import { RunView } from "./views/workflows/run";
-import { WorkflowView } from "./views/workflows/workflow";
 
 const TITLES: Record<string, string> = {
   overview: "Overview", nodes: "Nodes", node: "Node", jobs: "Jobs", job: "Job", queues: "Queues", schedules: "Schedules",
   workflows: "Workflows", workflow: "Workflow", run: "Run", services: "Services", failovers: "Failovers", audit: "Audit", settings: "Settings", submit: "Submit a job", unknown: "Not found",
+  runs: "Runs", failures: "Failures", output: "Search of output",
 };
-const LISTED_UNDER: Record<string, View> = { job: "jobs", node: "nodes", workflow: "workflows", run: "workflows" };
+const LISTED_UNDER: Record<string, View> = { job: "jobs", node: "nodes", workflow: "workflows", run: "workflows", runs: "workflows", failures: "jobs", output: "jobs" };
 
 export function Shell() {
   const { view, id } = where.value;
@@ -87,6 +87,12 @@ function Body({ view, id }: { view: string; id: string }) {
       return <WorkflowView key={id} name={id} />;
     case "run":
       return <RunView key={id} id={id} />;
+    case "runs":
+      return <RunsView />;
+    case "failures":
+      return <Failures />;
+    case "output":
+      return <OutputSearch />;
     case "services":
       return <Services />;
     case "failovers":

@@ -1,7 +1,7 @@
 // The page in a real browser, on a real cluster. It is started by tests/tests/interfaces/page.rs, which holds the processes: what
 // this wants done to them it says on a line (`kill n2`, `start n2`), and waits for `done` on its input.
 //
-//   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk|live|list|hostile|manage|schedules|workflows|services|settings|alerts"}'
+//   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk|live|list|hostile|manage|schedules|workflows|services|settings|alerts|history"}'
 //
 // With "long": true it checks times, and all variants of each view.
 // A node with an https: URL also has the file of its "certificate", the only one that the browser then accepts.
@@ -12,6 +12,7 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { chromium } from "playwright-core";
 import { walk } from "./walk.mjs";
 import { alerts } from "./alerts.mjs";
+import { history } from "./history.mjs";
 import { hostile } from "./hostile.mjs";
 import { list } from "./list.mjs";
 import { live } from "./live.mjs";
@@ -46,9 +47,13 @@ async function watched(options = {}) {
   const context = await browser.newContext({ viewport: { width: 1360, height: 860 }, acceptDownloads: true, ...options });
   // While one works on the page: the files of this folder, and not those that the program was made with.
   if (process.env.RELAIS_PAGE_BUILT) {
-    await context.route(/\/assets\/page-[0-9a-f]+\.(js|css)$/, (route) => {
-      const ending = route.request().url().split(".").at(-1);
-      return route.fulfill({ path: `${process.env.RELAIS_PAGE_BUILT}/assets/page.${ending}`, contentType: ending === "js" ? "text/javascript" : "text/css" });
+    const built = process.env.RELAIS_PAGE_BUILT;
+    const main = `page-${readFileSync(`${built}/scripts.hash`, "utf8").trim()}.js`;
+    await context.route(/\/assets\/\w+-[0-9a-f]+\.(js|css)$/, (route) => {
+      const name = route.request().url().split("/").at(-1);
+      const plain = name.replace(/-[0-9a-f]+/, "");
+      if (plain === "page.js" && name !== main) return route.fulfill({ body: `import "./${main}";`, contentType: "text/javascript" });
+      return route.fulfill({ path: `${built}/assets/${plain}` });
     });
   }
   const origins = new Set(given.nodes.map((node) => new URL(node.url).origin));
@@ -68,7 +73,7 @@ async function watched(options = {}) {
   return { context, seen };
 }
 
-const parts = { walk, live, list, hostile, manage, schedules, workflows, services, settings, alerts };
+const parts = { walk, live, list, hostile, manage, schedules, workflows, services, settings, alerts, history };
 // `RELAIS_PAGE_PART` is for whoever works on one part.
 const wanted = [process.env.RELAIS_PAGE_PART ?? given.part];
 let failed = false;

@@ -1,6 +1,6 @@
 // A job as the API sends it, with its users' JSON unchanged. Pure.
 
-import { members } from "../json";
+import { items, members } from "../json";
 import type { ExactJob, Job } from "./types";
 
 function unlessNull(text: string | undefined): string | null {
@@ -20,4 +20,11 @@ export function readJob(text: string): ExactJob {
       input: array === null ? null : unlessNull(members(array).get("input")),
     },
   };
+}
+
+/** The arguments in the payload of a task, as in a call: `7, copy=true`. */
+export function argumentsOf(payload: string): string {
+  const fields = members(payload);
+  const named = [...members(fields.get("kwargs") ?? "{}")].map(([name, value]) => `${name}=${value}`);
+  return [...items(fields.get("args") ?? "[]"), ...named].join(", ");
 }

@@ -4,6 +4,7 @@
 
 import { signal } from "@preact/signals";
 import { requestJson, errorText } from "../api/client";
+import { argumentsOf } from "../api/job";
 import type { Job, JobPage, JobState } from "../api/types";
 import { type CopyPayload, endText } from "../copy_job";
 import type { ClusterEvent } from "./connection";
@@ -22,6 +23,9 @@ export interface Row {
   started: string | null;
   finished: string | null;
   progress: string | null;
+  /** The beginning of a task's arguments. */
+  call: string;
+  isMarkedDone: boolean;
   /** The number of the job in its array. */
   index: number | null;
   /** Whether the row stands for a whole array, and has the id of its group. */
@@ -230,6 +234,8 @@ function slim(job: Job): Row {
     index: job.array?.index ?? null,
     isArray: false,
     test: testCommandOf(job),
+    call: callOf(job),
+    isMarkedDone: job.marked_done !== undefined,
   };
 }
 
@@ -238,6 +244,13 @@ export function testCommandOf(job: Pick<Job, "kind" | "queue" | "labels">): Row[
   if (job.kind !== "noop") return null;
   if (job.labels["drill"] !== undefined) return "drill";
   return job.queue === "relais-bench" || job.labels["bench"] !== undefined ? "benchmark" : null;
+}
+
+/** The list is read as plain JSON, which rounds long numbers. It leaves them out, so that it shows no wrong id. */
+function callOf(job: Job): string {
+  if (job.kind !== "external" || !job.requires.task) return "";
+  const unlessRounded = (_: string, value: unknown) => (Number.isInteger(value) && !Number.isSafeInteger(value) ? "…" : value);
+  return argumentsOf(JSON.stringify(job.payload, unlessRounded)).slice(0, 120);
 }
 
 /** A job without a name is shown by its command or URL. */

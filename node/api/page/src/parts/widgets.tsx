@@ -10,10 +10,13 @@ import { progressText } from "../copy_job";
 
 export type Tone = "ok" | "warn" | "bad" | "busy" | "calm";
 
+/** Stands in place of `succeeded` for a step that Relais has not seen succeed. */
+export const MARKED = "marked as done";
+
 const TONES: Record<string, Tone> = {
   succeeded: "ok", online: "ok", running: "busy", dispatched: "busy", queued: "calm", scheduled: "calm", blocked: "calm",
   retrying: "warn", waiting: "warn", failed: "bad", expired: "bad", cancelled: "calm", lost: "bad", timed_out: "bad",
-  joining: "busy", suspect: "warn", limited: "warn", draining: "warn", offline: "bad", left: "calm",
+  joining: "busy", suspect: "warn", limited: "warn", draining: "warn", offline: "bad", left: "calm", [MARKED]: "warn",
 };
 
 export function toneOf(word: string): Tone {

@@ -5,7 +5,7 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { requestJson, requestText, RequestError, token, url, errorText } from "../api/client";
-import { readJob } from "../api/job";
+import { argumentsOf, readJob } from "../api/job";
 import { type Attempt, ENDED, type ExactJob, type Explanation, type Group, type Job as JobRow, type JobStory } from "../api/types";
 import { curl, relais } from "../commands";
 import { count, gist, instant, plural, moment, span } from "../format";
@@ -14,7 +14,7 @@ import { acknowledge, isOpen } from "../live/acknowledged";
 import { listen } from "../live/connection";
 import { useResource } from "../live/resource";
 import { described, testCommandOf } from "../live/rows";
-import { Ago, Badge, Empty, Loading, Meter, Panel, Progress, Prose, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
+import { Ago, Badge, Empty, Loading, Meter, Panel, Progress, Prose, MARKED, Took, ErrorMessage, DataTable } from "../parts/widgets";
 import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
@@ -22,7 +22,7 @@ import { Timeline, where } from "../parts/timeline";
 import { hrefOf, hrefOfWorkflowRun } from "../router";
 import { CopiedFiles } from "./job/copied_files";
 import { Relatives } from "./job/relatives";
-import { RunView } from "./workflows/run";
+import { RunView } from "../on_demand";
 
 const DEBOUNCE_MS = 120;
 /** How often a running job's progress is asked for: no event tells it. */
@@ -149,16 +149,17 @@ function GroupProgress({ id, index }: { id: string; index: number | null }) {
   );
 }
 
-function Head({ job, canRetry }: { job: JobRow; canRetry: boolean }) {
+function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
   return (
     <div class="job-head">
       <div>
         <p class="job-title">{job.name ?? described(job)}</p>
+        {job.requires.task && <p class="mono call" id="call">{job.requires.task}({argumentsOf(job.exact.payload)})</p>}
         <p class="mono muted">{job.id}</p>
         {testCommandOf(job) !== null && <p class="note">A <code>relais</code> {testCommandOf(job)} made this job.</p>}
       </div>
       <p class="job-state" id="job-state" data-state={job.state}>
-        <StateBadge state={job.state} />
+        <Badge word={job.marked_done ? MARKED : job.state} />
         {job.cancel_requested && !ENDED.has(job.state) && <Badge word="cancel requested" tone="warn" />}
         {job.error && <span class="job-error"><Prose text={gist(job.error.message)} /></span>}
       </p>
@@ -257,6 +258,7 @@ function Facts({ job }: { job: JobRow }) {
     <dl class="facts">
       {fact("Kind", job.kind)}
       {fact("Queue", <a href={hrefOf("jobs", { queue: job.queue })}>{job.queue}</a>)}
+      {fact("Task", job.requires.task && <a href={hrefOf("jobs", { task: job.requires.task })}>{job.requires.task}</a>)}
       {fact("Priority", String(job.priority))}
       {fact("Created", <>{moment(job.created_at)} (<Ago at={job.created_at} />)</>)}
       {fact("Due", job.due_at && <Ago at={job.due_at} />)}

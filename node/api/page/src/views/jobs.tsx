@@ -1,58 +1,28 @@
 // All jobs: tabs by state, a search and filters that stand in the address, a list of any length, and actions on the
 // selected jobs or on all matching ones.
 
-import { computed } from "@preact/signals";
-import type { ComponentProps } from "preact";
-import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
+import { useEffect, useMemo } from "preact/hooks";
 import { useSignal } from "@preact/signals";
-import { requestJson, now, errorText } from "../api/client";
-import { RETRIABLE, STATES, type JobState, type BulkResult } from "../api/types";
-import { count, durationMs, plural, shortId, span } from "../format";
-import { counts, nodes, queueCount, queues, refresh } from "../live/data";
+import { errorText } from "../api/client";
+import { RETRIABLE, STATES, type JobState } from "../api/types";
+import { count, plural, shortId, span } from "../format";
+import { counts, refresh } from "../live/data";
 import { listen } from "../live/connection";
 import { AHEAD, JobRows, type Row } from "../live/rows";
-import { Ago, Badge, Empty, Loading, Progress, StateBadge, Took, ErrorMessage } from "../parts/widgets";
-import { confirmed, done } from "../parts/dialogs";
+import { Ago, Badge, Empty, Loading, MARKED, Progress, Took, ErrorMessage } from "../parts/widgets";
+import { confirmed } from "../parts/dialogs";
 import { VirtualRows } from "../parts/virtual";
-import { hrefOf, hrefOfJob, swap, where } from "../router";
+import { hrefOf, hrefOfJob } from "../router";
 import { ArrayCells } from "./jobs/array_cells";
+import { bulk } from "./jobs/bulk";
+import { asked, Filter, filteredBeyondState, query, Ways } from "./jobs/filter";
 import { type Action, ACTIONS, clearSelection, select, selected, selectOnly } from "./jobs/selection";
 
-const FIELDS = ["search", "state", "queue", "name", "node", "label", "group", "schedule", "since", "until"] as const;
-type Field = (typeof FIELDS)[number];
-
-const SINCE: readonly [string, string][] = [["", "any time"], ["15m", "15 minutes"], ["1h", "1 hour"], ["24h", "24 hours"], ["7d", "7 days"]];
 const NARROW = matchMedia("(max-width: 760px)");
 const ROW_PX = 44;
 const NARROW_ROW_PX = 76;
 /** No event tells the progress of running jobs. */
 const PROGRESS_MS = 5_000;
-
-const query = computed(() => (where.value.view === "jobs" ? where.value.query : new URLSearchParams()));
-
-/** The filter as the API takes it: a length of time is counted back from now. */
-function asked(of: URLSearchParams): URLSearchParams {
-  const made = new URLSearchParams();
-  for (const field of FIELDS) {
-    for (const value of of.getAll(field)) {
-      if (value === "") continue;
-      const back = field === "since" || field === "until" ? durationMs(value) : null;
-      made.append(field, back === null ? value : new Date(now() - back).toISOString());
-    }
-  }
-  return made;
-}
-
-function set(field: Field, value: string): void {
-  const next = new URLSearchParams(query.peek());
-  if (value === "") next.delete(field);
-  else next.set(field, value);
-  swap(next);
-}
-
-function filteredBeyondState(of: URLSearchParams): boolean {
-  return FIELDS.some((field) => field !== "state" && (of.get(field) ?? "") !== "");
-}
 
 export function Jobs() {
   const text = query.value.toString();
@@ -70,8 +40,9 @@ export function Jobs() {
   }, [list]);
   return (
     <>
+      <Ways />
       <Tabs />
-      <Filter />
+      <Filter view="jobs" />
       <Bulk list={list} />
       <List list={list} />
     </>
@@ -105,60 +76,6 @@ function Tabs() {
   );
 }
 
-/** Gets its text from the address only when that changes. With `value`, each new drawing would erase what the user is typing. */
-function FilterInput({ field, ...attributes }: { field: Field } & ComponentProps<"input">) {
-  const input = useRef<HTMLInputElement>(null);
-  const text = query.value.get(field) ?? "";
-  useLayoutEffect(() => {
-    if (input.current !== null) input.current.value = text;
-  }, [text]);
-  return <input {...attributes} ref={input} onChange={(event) => set(field, event.currentTarget.value.trim())} />;
-}
-
-function Filter() {
-  const value = (field: Field) => query.value.get(field) ?? "";
-  const chosen = (field: Field) => (event: Event) => set(field, (event.currentTarget as HTMLSelectElement).value);
-  const since = value("since");
-  const choices = SINCE.some(([one]) => one === since) ? SINCE : [...SINCE, [since, since] as const];
-  const clean = FIELDS.every((field) => field === "state" || value(field) === "");
-  return (
-    <form class="filter" role="search" aria-label="Filter jobs" onSubmit={(event) => event.preventDefault()}>
-      <label class="search">Search<FilterInput field="search" id="filter-search" type="search" placeholder="id, name, command, URL or label" title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL or a label. Press / to search." /></label>
-      {value("name") !== "" && <label>Name contains<FilterInput field="name" /></label>}
-      <label>Queue
-        {queueCount.value > (queues.value?.length ?? 0) ? (
-          <FilterInput field="queue" list="filter-queues" placeholder="all" />
-        ) : (
-          <select value={value("queue")} onChange={chosen("queue")}>
-            <option value="">all</option>
-            {names(queues.value?.map((row) => row.name), value("queue")).map((one) => <option key={one} value={one}>{one}</option>)}
-          </select>
-        )}
-      </label>
-      <datalist id="filter-queues">{queues.value?.map((row) => <option key={row.name} value={row.name} />)}</datalist>
-      <label>Node
-        <select value={value("node")} onChange={chosen("node")}>
-          <option value="">all</option>
-          {names(nodes.value?.map((row) => row.name), value("node")).map((one) => <option key={one} value={one}>{one}</option>)}
-        </select>
-      </label>
-      <label>Label<FilterInput field="label" placeholder="team:data" pattern="[^:]+:.*" title="KEY:VALUE" /></label>
-      <label>Created within
-        <select value={since} onChange={chosen("since")}>{choices.map(([one, said]) => <option key={one} value={one}>{said}</option>)}</select>
-      </label>
-      {value("schedule") !== "" && <label>Schedule<FilterInput field="schedule" /></label>}
-      {value("group") !== "" && <label>Group<FilterInput field="group" /></label>}
-      {!clean && <a class="button" href={hrefOf("jobs", { state: value("state") })}>Clear</a>}
-    </form>
-  );
-}
-
-function names(known: string[] | undefined, chosen: string): string[] {
-  const all = [...(known ?? [])];
-  if (chosen !== "" && !all.includes(chosen)) all.push(chosen);
-  return all.sort();
-}
-
 function Bulk({ list }: { list: JobRows }) {
   const state = query.value.get("state") ?? "";
   const mayRetry = state === "" || RETRIABLE.has(state as JobState);
@@ -176,8 +93,8 @@ function Bulk({ list }: { list: JobRows }) {
   return (
     <div class="bulk">
       <span class="muted">All matching jobs:</span>
-      <button type="button" disabled={!mayRetry} onClick={() => void bulk("retry")}>Retry all …</button>
-      <button type="button" disabled={!mayCancel} onClick={() => void bulk("cancel")}>Cancel all …</button>
+      <button type="button" disabled={!mayRetry} onClick={() => void bulk("retry", asked(query.peek()))}>Retry all …</button>
+      <button type="button" disabled={!mayCancel} onClick={() => void bulk("cancel", asked(query.peek()))}>Cancel all …</button>
     </div>
   );
 }
@@ -197,33 +114,6 @@ function actOnSelected(action: Action, list: JobRows): void {
       const changed = `${plural(ids.length - refused.length, "job")} ${action.past}.`;
       return refused.length === 0 ? changed : `${changed} ${plural(refused.length, "job")} unchanged and still selected: ${errorText(why)}`;
     },
-  });
-}
-
-/** Counts the matching jobs, asks for confirmation with that number, and then runs the action. */
-async function bulk(verb: "retry" | "cancel"): Promise<void> {
-  const filter = asked(query.peek());
-  if (filter.size === 0) filter.set("all", "true");
-  const path = (dry: boolean) => `v1/jobs:${verb}?${new URLSearchParams([...filter, ["dry_run", String(dry)]])}`;
-  await done(async () => {
-    const { matched, left_out } = await requestJson<BulkResult>(path(true), { method: "POST" });
-    const leftOut = (left_out ?? []).map((part) => ` Left out ${plural(part.count, part.role)}: ${part.reason}.`).join("");
-    if (matched === 0) return `There is no matching job to ${verb}.${leftOut}`;
-    const jobs = plural(matched, "job");
-    const said = [...filter].filter(([name]) => name !== "all").map(([name, value]) => `${name} ${value}`).join(", ") || "no filter: all jobs";
-    confirmed({
-      title: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}?`,
-      body: <p>{verb === "retry" ? `${jobs} will be queued again.` : `${jobs} will be cancelled. Running jobs are told to stop.`}{leftOut} <span class="muted">({said})</span></p>,
-      verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
-      danger: verb === "cancel",
-      act: async () => {
-        const tally = await requestJson<BulkResult>(path(false), { method: "POST" });
-        await refresh();
-        const rest = tally.refused > 0 ? ` The state of ${plural(tally.refused, "job")} had changed meanwhile.` : "";
-        return `${plural(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or told to stop"}.${rest}`;
-      },
-    });
-    return null;
   });
 }
 
@@ -288,9 +178,9 @@ function Cells({ row }: { row: Row | undefined }) {
       <span role="cell" class="job-select"><input type="checkbox" checked={selected.value.has(row.id)} aria-label={`Select ${row.name}`} onChange={(event) => select(row.id, event.currentTarget.checked)} /></span>
       <span role="cell" class="job-name">
         <a data-main href={hrefOfJob(row.id)}>{row.name}</a>
-        <small title={row.id}>{row.index !== null && <b>#{row.index} </b>}{shortId(row.id)}{row.test !== null && <Badge word={row.test} tone="calm" />}</small>
+        <small title={row.id}>{row.index !== null && <b>#{row.index} </b>}{shortId(row.id)}{row.test !== null && <Badge word={row.test} tone="calm" />}{row.call && <span title={row.call}> ({row.call})</span>}</small>
       </span>
-      <span role="cell" class="job-standing"><StateBadge state={row.state} />{row.attempt > 1 && <small>attempt {row.attempt}</small>}{row.state === "running" && row.progress !== null && <Progress text={row.progress} />}</span>
+      <span role="cell" class="job-standing"><Badge word={row.isMarkedDone ? MARKED : row.state} />{row.attempt > 1 && <small>attempt {row.attempt}</small>}{row.state === "running" && row.progress !== null && <Progress text={row.progress} />}</span>
       <span role="cell" class="clip job-queue">{row.queue}</span>
       <span role="cell" class="clip job-node">{row.node ?? "–"}</span>
       <span role="cell" class="job-created"><Ago at={row.created} tick={5_000} /></span>

@@ -130,6 +130,7 @@ function Failures({ open, isPart }: { open: Job[]; isPart: boolean }) {
       <li id="failures">
         <Badge word="failed" tone="bad" /><span>{isPart ? `${count(open.length)} or more jobs` : plural(open.length, "job")} failed</span>
         <a href={hrefOf("jobs", { state: "failed" })}>Show failed jobs</a>
+        {open.length > 1 && <a href={hrefOf("failures")}>Group them by error</a>}
         <button type="button" onClick={() => acknowledgeAll(open)}>{open.length === 1 ? "Acknowledge" : "Acknowledge all"}</button>
       </li>
       {open.slice(0, FAILURES_SHOWN).map((job) => (

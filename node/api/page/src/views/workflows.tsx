@@ -4,7 +4,7 @@ import type { WorkflowPage } from "../api/types";
 import { useResource } from "../live/resource";
 import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
-import { hrefOfWorkflow } from "../router";
+import { hrefOf, hrefOfWorkflow } from "../router";
 import { needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
 
 const POLL_MS = 5_000;
@@ -19,6 +19,7 @@ export function Workflows() {
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
+      <p class="ways"><a class="button" href={hrefOf("runs")}>All runs</a><a class="button" href={hrefOf("runs", { state: "failed" })}>Failed runs</a></p>
       <DataTable label="Workflows">
         <table class="schedules">
           <thead><tr><th scope="col">Workflow</th><th scope="col">Status</th><th scope="col">Last runs</th><th scope="col">Last success</th><th scope="col">Next</th></tr></thead>

@@ -32,12 +32,12 @@ async function choose(run: WorkflowRun, plan: Signal<Plan>, wish: Wish): Promise
   if (plan.value.wish === wish) plan.value = answered;
 }
 
-function Steps({ plan }: { plan: Plan }) {
+export function Steps({ plan }: { plan: Omit<Plan, "wish"> }) {
   if (plan.error !== undefined) return <p class="field-error" role="alert"><Prose text={plan.error} /></p>;
   if (plan.preview === undefined) return <p class="muted">Finding the steps that will run…</p>;
   return (
     <>
-      <p>These steps will run. All others stay as they are.</p>
+      <p>{plan.preview.steps.length === 0 ? "No step is left to run." : "These steps will run. All others stay as they are."}</p>
       <ul class="planned-steps" tabIndex={0} aria-label="Steps that will run">
         {plan.preview.steps.map((step) => (
           <li key={step.name}>

@@ -10,7 +10,7 @@ function isNumber({ type }: ParamSpec): boolean {
   return type === "integer" || type === "number";
 }
 
-function Field({ name, param }: { name: string; param: ParamSpec }) {
+export function Field({ name, param }: { name: string; param: ParamSpec }) {
   const help = param.description && <small>{param.description}</small>;
   const first = String(param.default ?? "");
   if (param.type === "boolean") return <label class="check"><input type="checkbox" name={name} defaultChecked={param.default === true} /> {name}{help}</label>;
@@ -30,6 +30,10 @@ function valueOf(name: string, param: ParamSpec, text: string | null): unknown {
   return isNumber(param) ? Number(text) : text;
 }
 
+export function valuesOf(params: Record<string, ParamSpec>, given: FormData): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(params).map(([name, param]) => [name, valueOf(name, param, given.get(name) as string | null)]));
+}
+
 export function RunForm({ path, params }: { path: string; params: Record<string, ParamSpec> }) {
   const error = useSignal<string | null>(null);
   const isBusy = useSignal(false);
@@ -37,8 +41,7 @@ export function RunForm({ path, params }: { path: string; params: Record<string,
     const given = new FormData(form);
     isBusy.value = true;
     try {
-      const values = Object.entries(params).map(([name, param]) => [name, valueOf(name, param, given.get(name) as string | null)]);
-      const run = await requestJson<WorkflowRun>(`${path}:run`, { method: "POST", body: { params: Object.fromEntries(values) } });
+      const run = await requestJson<WorkflowRun>(`${path}:run`, { method: "POST", body: { params: valuesOf(params, given) } });
       go(hrefOfWorkflowRun(run.id));
     } catch (thrown) {
       error.value = errorText(thrown);

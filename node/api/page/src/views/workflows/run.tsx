@@ -2,34 +2,39 @@
 
 import { useSignal } from "@preact/signals";
 import { requestJson } from "../../api/client";
-import { ENDED, RETRIABLE, type RunStep, type WorkflowRun } from "../../api/types";
-import { moment, plural } from "../../format";
+import { ENDED, RETRIABLE, type WorkflowRun } from "../../api/types";
+import { moment, plural, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
-import { Badge, ErrorMessage, Loading, Panel, Prose, StateBadge, Took, toneOf, useNow } from "../../parts/widgets";
-import { hrefOfWorkflow } from "../../router";
+import { Badge, ErrorMessage, Loading, MARKED, Prose, StateBadge } from "../../parts/widgets";
+import { hrefOf, hrefOfWorkflow, setInQuery, where } from "../../router";
 import { Graph } from "./graph";
 import { continueRun } from "./continue";
+import { paramsText } from "./history";
+import { Source } from "./source";
 import { StepPanel } from "./step";
-import { inOrder, signOf } from "./steps";
+import { inOrder } from "./steps";
+import { Summary } from "./summary";
+import { Timeline } from "./timeline";
 
 const POLL_MS = 1_000;
-const WIDTH = 1_000;
 
 export function RunView({ id }: { id: string }) {
   const { value, error, again } = useResource<WorkflowRun>(`v1/runs/${encodeURIComponent(id)}?without_results=true`, ["reset"], POLL_MS);
-  const chosen = useSignal<string | null>(null);
+  const showsSource = useSignal(false);
+  const chosen = where.value.query.get("step");
   const run = value.value;
+  if (error.value?.includes("summary")) return <Summary id={id} />;
   if (run === null) return error.value === null ? <Loading what="the run" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const steps = inOrder(run);
   const first = (state: string) => steps.find(([, step]) => step.state === state);
-  const shown = steps.find(([name]) => name === chosen.value) ?? first("waiting") ?? first("failed") ?? first("running");
+  const shown = steps.find(([name]) => name === chosen) ?? first("waiting") ?? first("failed") ?? first("running") ?? steps.find(([, step]) => step.marked_done);
   const choose = (name: string) => {
-    chosen.value = name;
+    setInQuery("step", name);
     scrollTo(0, 0);
   };
   const changed = () => {
-    chosen.value = null;
+    setInQuery("step", "");
     again();
   };
   return (
@@ -37,14 +42,19 @@ export function RunView({ id }: { id: string }) {
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <Head run={run} onChange={changed} />
       {shown && <StepPanel run={run} name={shown[0]} step={shown[1]} onChange={changed} />}
-      <Panel title="Graph" id="graph"><Graph steps={steps} version={run.version} chosen={shown?.[0] ?? null} onChoose={choose} /></Panel>
-      <Panel title="Timeline" id="timeline"><Timeline run={run} steps={steps} onChoose={choose} /></Panel>
+      <Graph steps={steps} version={run.version} chosen={shown?.[0] ?? null} onChoose={choose} />
+      <Timeline run={run} steps={steps} onChoose={choose} />
+      <details class="panel" onToggle={(event) => (showsSource.value = event.currentTarget.open)}>
+        <summary>Source of version {run.version}</summary>
+        {showsSource.value && <Source key={run.version} path={`v1/runs/${run.id}/source`} />}
+      </details>
     </>
   );
 }
 
 function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
-  const params = Object.entries(run.params).map(([name, value]) => `${name}=${String(value)}`).join(", ");
+  const params = paramsText(run.params);
+  const marked = Object.values(run.steps).filter((step) => step.marked_done).length;
   const cancel = () => confirmed({
     title: "Cancel this run?",
     body: <p>{run.cancel_requested ? "The steps that clean up are stopped, too." : "Its steps are stopped. Those that need `finished` still run."}</p>,
@@ -65,33 +75,16 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
       </div>
       <p class="job-state" id="run-state" data-state={run.state}>
         <StateBadge state={run.state} />
+        {marked > 0 && <Badge word={`${plural(marked, "step")} ${MARKED}`} tone="warn" />}
+        <span>{run.duration_ms !== null && `Took ${span(run.duration_ms)} `}<span class="muted">(waited {span(run.waited_ms)})</span></span>
         {run.cancel_requested && !ENDED.has(run.state) && <Badge word="cancel requested" tone="warn" />}
         {run.error && <span class="job-error"><Prose text={run.error} /></span>}
       </p>
       <div class="buttons">
+        <a class="button" href={hrefOf("output", { run: run.id })}>Search output</a>
         {RETRIABLE.has(run.state) && <button type="button" onClick={() => continueRun(run, null, onChange)}>Continue</button>}
         {!ENDED.has(run.state) && <button type="button" onClick={cancel}>Cancel …</button>}
       </div>
     </div>
-  );
-}
-
-function Timeline({ run, steps, onChoose }: { run: WorkflowRun; steps: [string, RunStep][]; onChoose: (name: string) => void }) {
-  const time = useNow();
-  const begin = Date.parse(run.created_at);
-  const end = Math.max(begin + 1, run.finished_at === null ? time : Date.parse(run.finished_at));
-  const x = (at: string | null) => (((at === null ? end : Date.parse(at)) - begin) / (end - begin)) * (WIDTH - 4);
-  return (
-    <ol class="step-times">
-      {steps.map(([name, step]) => (
-        <li key={name}>
-          <button type="button" class="quiet clip" aria-label={`${name}: ${step.state}`} onClick={() => onChoose(name)}>{signOf(step.state)} {name}</button>
-          <svg viewBox={`0 0 ${WIDTH} 10`} preserveAspectRatio="none" aria-hidden="true">
-            {step.started_at && <rect class={`timeline-bar ${toneOf(step.state)}`} x={x(step.started_at)} width={Math.max(4, x(step.finished_at) - x(step.started_at))} height="10" />}
-          </svg>
-          <span class="num muted">{step.started_at ? <Took from={step.started_at} to={step.finished_at} /> : step.state}</span>
-        </li>
-      ))}
-    </ol>
   );
 }

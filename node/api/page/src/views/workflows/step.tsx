@@ -2,13 +2,15 @@
 
 import { requestJson } from "../../api/client";
 import { ENDED, type Job, type RunStep, type WorkflowRun } from "../../api/types";
-import { count } from "../../format";
+import { count, moment, plural, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
 import { LogView } from "../../parts/logview";
 import { Badge, Panel, Prose } from "../../parts/widgets";
 import { hrefOf, hrefOfJob } from "../../router";
 import { continueRun } from "./continue";
+import { canBeMarked, markDone } from "./mark";
+import { stateOf } from "./steps";
 
 const POLL_MS = 2_000;
 
@@ -42,15 +44,20 @@ export function StepPanel({ run, name, step, onChange }: { run: WorkflowRun; nam
   // To name a failed step would repeat its items that have succeeded, too.
   const from = step.state === "succeeded" || run.state === "succeeded" ? name : null;
   return (
-    <Panel title={`Step ${name}`} id="step" side={<Badge word={step.state} />}>
+    <Panel title={`Step ${name}`} id="step" side={<Badge word={stateOf(step)} />}>
       <div class="step">
         {step.approval && <p class="job-title">{step.approval.text}</p>}
-        {step.reason && <p class={step.state === "failed" ? "job-error" : "muted"}><Prose text={step.reason} /></p>}
+        {step.marked_done && (
+          <p class="warning">Relais has not seen this step succeed. {step.marked_done.by ?? "Somebody"} marked it as done at {moment(step.finished_at)}: <b>{step.marked_done.note}</b></p>
+        )}
+        {step.duration_ms !== null && <p class="muted">Took {span(step.duration_ms)} · waited {span(step.waited_ms)} · {plural(step.attempts, "attempt")}</p>}
+        {step.reason && !step.marked_done && <p class={step.state === "failed" ? "job-error" : "muted"}><Prose text={step.reason} /></p>}
         {step.items && <p>{count(step.items.succeeded)} of {count(step.items.total)} items have succeeded.</p>}
         <div class="buttons">
           {step.state === "waiting" && <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>Approve</button>}
           {step.state === "waiting" && <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>Reject</button>}
           {ENDED.has(run.state) && <button type="button" class={step.state === "failed" ? "primary" : undefined} onClick={() => continueRun(run, from, onChange)}>Continue from here</button>}
+          {ENDED.has(run.state) && canBeMarked(step) && <button type="button" onClick={() => markDone(run, name, onChange)}>Mark as done …</button>}
           {step.job && <a href={hrefOfJob(step.job)}>Show the job</a>}
           {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
         </div>

@@ -1,0 +1,78 @@
+// The form that starts the runs of past dates. It lists them before it starts any.
+
+import { useSignal } from "@preact/signals";
+import { errorText, now, requestJson } from "../../api/client";
+import type { Backfill, ParamSpec, Workflow } from "../../api/types";
+import { plural } from "../../format";
+import { confirmed } from "../../parts/dialogs";
+import { ErrorMessage, Panel } from "../../parts/widgets";
+import { go } from "../../router";
+import { Field, valuesOf } from "./form";
+import { Clock, DAY_MS, hrefOfTab, justAfter } from "./history";
+
+/** As in the API, the values of the schedule come before the defaults. */
+function scheduledParams(workflow: Workflow): Record<string, ParamSpec> {
+  const on = workflow.on as { schedule?: { params?: Record<string, ParamSpec["default"]> } } | null;
+  const scheduled = new Map(Object.entries(on?.schedule?.params ?? {}));
+  return Object.fromEntries(Object.entries(workflow.params ?? {}).map(([name, param]) => [name, { ...param, default: scheduled.get(name) ?? param.default }]));
+}
+
+async function preview(workflow: Workflow, given: FormData): Promise<void> {
+  const body = {
+    from: given.get(":from"),
+    to: given.get(":to"),
+    parallel: Number(given.get(":parallel")),
+    again: given.has(":again"),
+    params: valuesOf(scheduledParams(workflow), given),
+  };
+  const send = (isDry: boolean) => requestJson<Backfill>(`v1/workflows/${encodeURIComponent(workflow.name)}:backfill?dry_run=${isDry}`, { method: "POST", body });
+
+  const { runs, left_out } = await send(true);
+  const leftOut = left_out === 0 ? "" : ` Left out ${plural(left_out, "time")} whose run has succeeded or goes on.`;
+  const first = runs[0];
+  const last = runs.at(-1);
+  if (first === undefined || last === undefined) throw new Error(`These dates have no time to run.${leftOut}`);
+
+  const clock = new Clock(workflow);
+  confirmed({
+    title: `Start ${plural(runs.length, "run")}?`,
+    body: (
+      <>
+        <p>They run oldest first, {body.parallel} at a time.{leftOut}</p>
+        <ul class="planned-steps" tabIndex={0} aria-label="The times">{runs.map(({ time }) => <li key={time}>{clock.minute(time)}</li>)}</ul>
+      </>
+    ),
+    verb: "Start the backfill",
+    act: async () => {
+      const started = await send(false);
+      go(hrefOfTab(workflow.name, "runs", { since: first.time, until: justAfter(last.time) }));
+      return `${plural(started.runs.length, "run")} started.`;
+    },
+  });
+}
+
+/** Its own fields begin with a colon, which no parameter does. */
+export function BackfillForm({ workflow }: { workflow: Workflow }) {
+  const error = useSignal<string | null>(null);
+  const clock = new Clock(workflow);
+  const daysAgo = (days: number) => clock.date(now() - days * DAY_MS);
+  const submit = (form: HTMLFormElement) => {
+    error.value = null;
+    preview(workflow, new FormData(form)).catch((thrown: unknown) => (error.value = errorText(thrown)));
+  };
+  return (
+    <Panel title="Run past dates" id="backfill" side={<span class="figure">Dates in {clock.zone}</span>}>
+      <form class="run-form" onSubmit={(event) => { event.preventDefault(); submit(event.currentTarget); }}>
+        {error.value && <ErrorMessage what={error.value} />}
+        <div class="fields">
+          <label>First date<input name=":from" type="date" defaultValue={daysAgo(7)} max={daysAgo(0)} required /></label>
+          <label>Last date<input name=":to" type="date" defaultValue={daysAgo(1)} required /></label>
+          <label>Runs at a time<input name=":parallel" type="number" defaultValue="1" min={1} max={1_000} required /></label>
+        </div>
+        <div class="fields">{Object.entries(scheduledParams(workflow)).map(([name, param]) => <Field key={name} name={name} param={param} />)}</div>
+        <label class="check"><input name=":again" type="checkbox" /> Also run the dates that have succeeded</label>
+        <div class="buttons"><button class="primary">List the runs …</button></div>
+      </form>
+    </Panel>
+  );
+}
