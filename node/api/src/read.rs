@@ -143,7 +143,7 @@ pub(crate) fn deleted_by_retention(ledger: &Ledger, id: &str) -> Option<Problem>
     let id: JobId = id.parse().ok()?;
     let detail = if ledger.stored_summary(id).is_some() {
         format!(
-            "retention has deleted the run {id}; only its summary is left, which `relais runs --history` and GET /v1/runs:history list"
+            "retention has deleted the run {id}; only its summary is left, which `relais runs history` and GET /v1/runs:history list"
         )
     } else {
         ledger.deleted_job(id)?;
