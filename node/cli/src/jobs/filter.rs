@@ -1,7 +1,7 @@
 //! The filter options of `relais jobs`, `relais cancel` and `relais retry`.
 
 use crate::args::{label, past_time};
-use clap::builder::PossibleValuesParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use relais_client::url::Query;
 
 const STATES: [&str; 9] =
@@ -41,7 +41,7 @@ pub(crate) struct Filter {
     #[arg(long, value_name = "NAME")]
     task: Option<String>,
     /// Only jobs with this text in their name, command, labels, arguments or error
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     search: Option<String>,
     /// Only jobs created before this time
     #[arg(long, value_name = "TIME", value_parser = past_time)]
