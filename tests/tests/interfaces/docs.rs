@@ -60,6 +60,7 @@ pages! {
     queues: "docs/queues.md",
     recipes: "docs/recipes.md",
     recovery: "docs/recovery.md",
+    runs: "docs/runs.md",
     schedules: "docs/schedules.md",
     services: "docs/services.md",
     containers: "docs/containers.md",

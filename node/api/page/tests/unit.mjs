@@ -23,6 +23,39 @@ const tests = {
       assert.deepEqual(build(like({ ...rest, kind, payload, exact: { payload: JSON.stringify(payload) } })), { spec: { kind, payload }, errors: {} });
     }
   },
+  async noEdgePassesBehindABoxOrLeavesTheGraph() {
+    const { BOX_HEIGHT, place } = await server.ssrLoadModule("/src/views/workflows/layout.ts");
+    const needsOf = (at) => [at - 4, at >> 1, (at * 7) % 11].filter((need) => need >= 0 && need < at).map((need) => [`s${need}`, "succeeded"]);
+    const steps = Array.from({ length: 30 }, (_, at) => [`s${at}`, { needs: Object.fromEntries(needsOf(at)) }]);
+    for (const isSideways of [false, true]) {
+      const { width, height, boxWidth, centres, edges } = place(steps, isSideways);
+      for (const { from, to, path } of edges) {
+        const pieces = path.split(/[MCL]/).slice(1).map((piece) => piece.split(" ").map(Number));
+        pieces.slice(1).forEach((piece, at) => {
+          // A piece of a curve stays within the box around its points.
+          const numbers = [...pieces[at].slice(-2), ...piece];
+          const [xs, ys] = [0, 1].map((axis) => numbers.filter((_, place) => place % 2 === axis));
+          const overlaps = (values, centre, size) => Math.max(...values) > centre - size / 2 && Math.min(...values) < centre + size / 2;
+          assert.ok(!centres.some(({ x, y }) => overlaps(xs, x, boxWidth) && overlaps(ys, y, BOX_HEIGHT)), `${from} to ${to} meets a box`);
+          assert.ok(Math.min(...numbers) > 0 && Math.max(...xs) < width && Math.max(...ys) < height, `${from} to ${to} is clipped`);
+        });
+      }
+    }
+  },
+  async waitingDoesNotFillATimeline() {
+    const { timeScale } = await server.ssrLoadModule("/src/views/workflows/time_scale.ts");
+    const { at, cuts } = timeScale([0, 90_000], [[50_000, 50_100], [50_050, 50_200], [89_800, 90_000]]);
+    assert.deepEqual(cuts, [[0, 50_000], [50_200, 89_800]]);
+    assert.ok(at(50_200) - at(50_000) > 0.45);
+    assert.deepEqual([at(0), at(90_000), timeScale([5, 5], []).at(5)], [0, 1, 0]);
+  },
+  async sourceAndArgumentsKeepTheirValues() {
+    const { yamlOf } = await server.ssrLoadModule("/src/views/workflows/yaml.ts");
+    const { argumentsOf } = await server.ssrLoadModule("/src/api/job.ts");
+    const yaml = yamlOf('{"z":{"run":"a\\nb\\n"},"v":[1.10,"no","3","x, y"],"f":[{"p":"q","r":{}}]}');
+    assert.equal(yaml, 'z:\n  run: |\n    a\n    b\nv: [1.10, "no", "3", "x, y"]\nf:\n  - p: q\n    r: {}');
+    assert.equal(argumentsOf('{"args":[12345678901234567890,["a,]"]],"kwargs":{"copy":true}}'), '12345678901234567890, ["a,]"], copy=true');
+  },
   async theListOfJobsGoesOnBehindAnArray() {
     const { JobRows } = await server.ssrLoadModule("/src/live/rows.ts");
     const first = { jobs: [{ id: "member", name: "thumbnails", group: "array" }], next_cursor: "next" };
