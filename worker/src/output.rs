@@ -22,9 +22,14 @@ mod copies;
 mod copy_queue;
 mod copying;
 mod packed;
+mod protected;
 mod quota;
 mod read;
+mod search;
 mod segments;
+mod shelves;
+mod sorting;
+mod times;
 mod writer;
 
 pub use capture::{Capture, OutputSummary};
@@ -32,10 +37,14 @@ pub use copies::CopyPart;
 pub use copying::CopiedChunk;
 pub use quota::{Quota, Usage};
 pub use read::{Chunk, Piece};
+pub use search::{FoundLine, LINE_BYTES_MAX, Matcher, Pattern, Search, SearchTarget, Searched, Source};
+pub use shelves::{Batch, Protection, Shelf};
+pub use times::{LineStamper, STAMP_BYTES, TimeMark};
 
 use parking_lot::Mutex;
 use quota::SegmentStore;
 use relais_protocol::ids::JobId;
+use relais_protocol::time::UnixMs;
 use segments::SegmentFiles;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -48,7 +57,7 @@ use tokio::sync::watch;
 
 /// The number of bytes at the end of the output that become part of the attempt's record, and that are copied to another
 /// node while the attempt runs.
-const TAIL_BYTES: usize = 4096;
+pub const TAIL_BYTES: usize = 4096;
 
 /// One of the two output streams of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -162,6 +171,8 @@ impl OutputLengths {
 
 type LiveAttempts = Arc<Mutex<HashMap<(JobId, u16), watch::Sender<OutputLengths>>>>;
 
+type WallClock = Arc<dyn Fn() -> UnixMs + Send + Sync>;
+
 /// Stores the output of all attempts on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Output {
@@ -169,6 +180,9 @@ pub struct Output {
     limits: StreamLimits,
     live: LiveAttempts,
     store: Arc<SegmentStore>,
+    clock: Option<WallClock>,
+    /// Searches take turns, so that they use one core at most.
+    search_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Output {
@@ -189,7 +203,7 @@ impl Output {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let (folder, live): (Arc<Path>, _) = (folder.into(), LiveAttempts::default());
         let store = Arc::new(SegmentStore::new(folder.clone(), Quota::default(), live.clone()));
-        Ok(Self { folder, limits, live, store })
+        Ok(Self { folder, limits, live, store, clock: None, search_turn: Arc::default() })
     }
 
     /// Sets the quota. Call this before any output is captured.
@@ -197,6 +211,12 @@ impl Output {
     pub fn with_quota(self, quota: Quota) -> Self {
         let store = Arc::new(SegmentStore::new(self.folder.clone(), quota, self.live.clone()));
         Self { store, ..self }
+    }
+
+    /// Stores all later output with the time of its arrival.
+    #[must_use]
+    pub fn with_clock(self, clock: impl Fn() -> UnixMs + Send + Sync + 'static) -> Self {
+        Self { clock: Some(Arc::new(clock)), ..self }
     }
 
     /// Returns the disk usage and the quota.
@@ -234,7 +254,14 @@ impl Output {
     /// attempt.
     #[must_use]
     pub fn capture(&self, job: JobId, attempt: u16) -> Capture {
-        Capture::new(self.job_folder(job), self.limits, (job, attempt), Arc::clone(&self.live), &self.store)
+        Capture::new(
+            self.job_folder(job),
+            self.limits,
+            (job, attempt),
+            Arc::clone(&self.live),
+            &self.store,
+            self.clock.clone(),
+        )
     }
 
     /// Like [`Output::capture`], but keeps only the end of each stream, and so twice as much of that.

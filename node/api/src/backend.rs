@@ -22,7 +22,7 @@ use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::TokenRole;
 use relais_protocol::webhook::DeliveryProgress;
-use relais_worker::output::{Chunk, Start, View};
+use relais_worker::output::{Chunk, Search, Searched, Start, View};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
@@ -279,6 +279,9 @@ pub struct OutputQuery {
     pub start: Start,
     /// Its greatest length.
     pub bytes_max: usize,
+    /// Whether the pieces must have their times. Between nodes, the kind of request says so.
+    #[serde(skip)]
+    pub with_times: bool,
 }
 
 /// The functions of a node that the HTTP API uses.
@@ -376,6 +379,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Reads captured output that ran on `node` from a copy. `None` if no node has one.
     fn output_copy(&self, _node: NodeId, _query: OutputQuery) -> BoxFuture<'static, Option<OutputCopy>> {
         async { None }.boxed()
+    }
+    /// Searches output that ran on `node`, there or in copies. Returns the results of the first targets, or for each why it was
+    /// not searched.
+    fn search_output(&self, _node: NodeId, search: Search) -> BoxFuture<'static, Vec<Result<Searched, String>>> {
+        async move { vec![Err("this node can't search output".to_owned()); search.targets.len()] }.boxed()
     }
     /// The progress of attempts that run on `node`, in the same order. Empty if the node does not answer.
     fn progress(&self, node: NodeId, attempts: Vec<(JobId, Fence)>) -> BoxFuture<'static, Vec<Option<String>>>;

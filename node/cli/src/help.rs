@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 /// The commands under each heading of `relais --help`.
 const COMMANDS: [(&str, &str); 6] = [
-    ("Jobs", "submit jobs job logs result explain wait cancel failures retry delete copy queues workers"),
+    ("Jobs", "submit jobs job logs grep result explain wait cancel failures retry delete copy queues workers"),
     ("Workflows, schedules and services", "run runs approve reject backfill workflows schedules services"),
     ("Files in git", "apply diff export import schema"),
     ("Alerts and access", "alerts channels secrets connections token login context audit"),

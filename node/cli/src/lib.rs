@@ -17,6 +17,7 @@ mod terminal;
 mod args;
 mod definitions;
 mod failure;
+mod grep;
 mod help;
 mod output;
 mod piped_input;
@@ -105,6 +106,7 @@ enum Command {
     Jobs(list::Jobs),
     Job(show::Job),
     Logs(logs::Logs),
+    Grep(grep::Grep),
     Result(result::JobResult),
     Explain(explain::Explain),
     Events(events::Events),
@@ -199,6 +201,7 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Jobs(jobs) => jobs.run().await,
         Command::Job(job) => job.run().await,
         Command::Logs(logs) => logs.run().await,
+        Command::Grep(grep) => grep.run().await,
         Command::Result(result) => result.run().await,
         Command::Delete(delete) => delete.run().await,
         Command::Explain(explain) => explain.run().await,

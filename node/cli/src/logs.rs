@@ -11,7 +11,7 @@ mod terminal;
 use crate::args::ClientOptions;
 use crate::failure::{EXIT_INTERRUPTED, Failure};
 use crate::jobs::group;
-use crate::jobs::job_ref::JobRef;
+use crate::jobs::job_ref::{JobRef, Owner};
 use crate::output::Format;
 use crate::signals::unless_interrupted;
 use follow::LogFollower;
@@ -56,6 +56,9 @@ pub(crate) struct Selection {
     /// Only the last bytes
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
+    /// Begin each line with the time at which it was written, in UTC
+    #[arg(short, long)]
+    timestamps: bool,
 }
 
 impl Logs {
@@ -69,7 +72,7 @@ impl Logs {
             return Err(Failure::Usage("--follow prints no lines as JSON; use --tail in place of --lines".to_owned()));
         }
         let client = self.options.client()?;
-        let id = self.id.resolve(&client).await?;
+        let id = self.id.find(&client, Owner::Anybody).await?.group_or_job();
         let Some(response) = group::find(&client, &id).await? else { return self.print(&client, &id).await };
         let mut code = 0;
         for member in group::members(&response.json()?) {
@@ -106,12 +109,7 @@ impl Logs {
             None => return Ok(EXIT_INTERRUPTED),
             // It is the run of a workflow.
             Some(Err(Failure::Refused(problem))) if problem.status == 409 && problem.candidates.is_empty() => {
-                return match self.follow {
-                    true => steps::until_ended(client, printer, id, true)
-                        .await
-                        .map(|code| if code == EXIT_INTERRUPTED { code } else { 0 }),
-                    false => steps::print(client, printer, id).await.map(|()| 0),
-                };
+                return steps::print(client, printer, id, self.follow, self.selection.timestamps).await;
             }
             // Its node can't be reached, or has deleted the output, and there is no copy.
             Some(Err(Failure::Refused(problem))) if [404, 503].contains(&problem.status) && !self.follow => {
@@ -132,7 +130,7 @@ impl Logs {
     /// Says why nothing was printed.
     fn why_empty(&self, id: &str, job: &Explanation) -> String {
         let what = match &self.selection {
-            Selection { attempt: None, offset: None, tail: None, stream: None } => "output",
+            Selection { attempt: None, offset: None, tail: None, stream: None, .. } => "output",
             _ => "such output",
         };
         let (state, why) = (&job.state, &job.why);
@@ -150,7 +148,7 @@ async fn explain(client: &Client, id: &str) -> Result<Explanation, Failure> {
 impl Selection {
     /// Returns the whole of the same streams.
     pub(crate) fn streams(&self) -> Self {
-        Self { stream: self.stream.clone(), ..Self::default() }
+        Self { stream: self.stream.clone(), timestamps: self.timestamps, ..Self::default() }
     }
 
     /// Returns whether the output is selected from its start, and from both streams.
@@ -163,6 +161,9 @@ impl Selection {
         let mut query = Query::default();
         if let Some(stream) = &self.stream {
             query.append_pair("stream", stream);
+        }
+        if self.timestamps {
+            query.append_pair("timestamps", "true");
         }
         let numbers = [("attempt", self.attempt.map(u64::from)), ("offset", self.offset), ("tail", self.tail)];
         for (key, value) in numbers {

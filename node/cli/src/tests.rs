@@ -45,6 +45,8 @@ fn valid_arguments_are_accepted() {
         "cancel --name etl --yes",
         "job last -o json",
         "logs -f last --stream stderr",
+        "logs -t last",
+        "grep -iF timeout --state failed --run last -m 5",
         "cancel 0196 last --reason why",
         "retry 0196",
         "wait last 0196-3",

@@ -1,30 +1,30 @@
 //! The output of jobs: reads it from the node that has it, and removes it with its job.
 //!
-//! A node that replicates the journal sees when a job is deleted. Every node also scans all of its output now and then,
-//! and removes nothing unless the ledger is complete here or the dispatcher answers: a node that has just reset its
-//! journal knows no job for a while.
-//!
-//! [`copies`] are on other nodes.
+//! [`copies`] are on other nodes. [`removal`] deletes the output of deleted jobs, and [`protection`] tells the store which output must
+//! stay when room is short.
 
 mod copies;
 mod holders;
+mod protection;
+mod removal;
+mod requests;
+mod search;
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
 use bytes::Bytes;
 use relais_api::backend::OutputQuery;
-use relais_core::ledger::Event;
 use relais_host::failure::OutputFailed;
 use relais_protocol::codec;
-use relais_protocol::ids::{JobId, NodeId};
-use relais_protocol::message::{CONTROL_BYTES_MAX, Call, Reply};
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::CONTROL_BYTES_MAX;
 use relais_transport::Purpose;
-use relais_worker::output::{Chunk, Output};
+use relais_worker::output::{Chunk, Output, Source};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::Notify;
 
 /// The output of jobs, here and on other nodes.
 pub(crate) struct JobOutput {
@@ -35,6 +35,12 @@ pub(crate) struct JobOutput {
     pub store: Output,
     /// Whether output is being copied to another node.
     is_copying: AtomicBool,
+    /// Notified when there may be output without a job.
+    needs_scan: Notify,
+    /// Notified when a copy was stored.
+    has_new_copy: Notify,
+    /// Whether a copy was stored although its job could not be looked up.
+    has_unsorted_copy: AtomicBool,
 }
 
 impl JobOutput {
@@ -46,19 +52,22 @@ impl JobOutput {
         replica: Arc<Replica>,
         store: Output,
     ) -> Arc<Self> {
-        Arc::new(Self { node, client, replica, store, is_copying: AtomicBool::new(false) })
+        Arc::new(Self {
+            node,
+            client,
+            replica,
+            store,
+            is_copying: AtomicBool::new(false),
+            needs_scan: Notify::new(),
+            has_new_copy: Notify::new(),
+            has_unsorted_copy: AtomicBool::new(false),
+        })
     }
 }
 
 /// The number of jobs in one request to the dispatcher, and the time for its answer.
 const JOBS_AT_ONCE: usize = 1_000;
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Interval between scans for output without a job.
-const SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The same on nodes that do not see deletions.
-const SCAN_INTERVAL_WITHOUT_EVENTS: Duration = Duration::from_secs(600);
-/// Time from the start to the first scan.
-const FIRST_SCAN_AFTER: Duration = Duration::from_secs(60);
 /// Interval between checks of the quota. Jobs that write check it themselves, but other programs may fill the disk,
 /// too.
 const QUOTA_INTERVAL: Duration = Duration::from_millis(250);
@@ -80,6 +89,11 @@ impl JobOutput {
         if node == self.node.id {
             return self.read_here(query).await.map_err(OutputFailed::Gone);
         }
+        if query.with_times && self.knows_requests(node) {
+            let read = self.read_with_times(node, Source::Original, query).await;
+            return read.map(|read| read.chunk).ok_or_else(|| OutputFailed::OutOfReach(self.node.name_of(node)));
+        }
+
         let request = codec::encode(QUERY_FORMAT, &query).into();
         match self.node.send(node, Purpose::Output, request, OUTPUT_LIMIT).await {
             Ok(bytes) => {
@@ -90,7 +104,10 @@ impl JobOutput {
     }
 
     /// Answers a read of another node.
-    pub(crate) async fn answer(&self, request: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn answer(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
+        if request.first() == Some(&requests::REQUEST_FORMAT) {
+            return self.answer_request(request).await;
+        }
         if request.first() == Some(&copies::COPY_FORMAT) {
             return self.answer_copy_request(request).await;
         }
@@ -103,97 +120,22 @@ impl JobOutput {
         self.store.read(q.job, q.attempt, q.view, q.start, bytes_max).await.map_err(|error| error.to_string())
     }
 
-    /// Removes the output of deleted jobs, as long as the node runs.
-    pub(crate) async fn remove_orphans(self: Arc<Self>) {
-        let mut events = self.node.events.subscribe();
-        let mut scan_at = tokio::time::Instant::now() + FIRST_SCAN_AFTER;
-        loop {
-            tokio::select! {
-                applied = events.recv() => match applied {
-                    Ok(applied) => self.remove_deleted(&applied.1).await,
-                    // The next scan finds the deletions that were missed.
-                    Err(RecvError::Lagged(_)) => {}
-                    Err(RecvError::Closed) => return,
-                },
-                () = tokio::time::sleep_until(scan_at) => {
-                    self.find_orphans().await;
-                    let sees_deletions = !self.node.ledger.uses_cluster_metadata();
-                    let interval = if sees_deletions { SCAN_INTERVAL } else { SCAN_INTERVAL_WITHOUT_EVENTS };
-                    scan_at = tokio::time::Instant::now() + interval;
-                }
-            }
-        }
-    }
-
     /// Keeps the output within its quota, as long as the node runs.
     pub(crate) async fn enforce_quota(self: Arc<Self>) {
         if let Err(error) = self.store.count_stored().await {
             tracing::warn!(%error, "cannot measure the output of earlier runs; it will not be deleted to make room");
         }
+
+        // Both need to know all stored output.
+        self.node.runtime.spawn(self.clone().keep_sorted());
+        self.node.runtime.spawn(self.clone().remove_orphans());
+
         loop {
             self.node.next_check(QUOTA_INTERVAL).await;
             if self.store.make_room().await.is_err() {
                 // The runtime is shutting down.
                 return;
             }
-        }
-    }
-
-    async fn remove_deleted(&self, events: &[Event]) {
-        for event in events {
-            if let Event::Forgotten(job) = event {
-                self.remove(*job).await;
-            }
-        }
-    }
-
-    async fn find_orphans(self: &Arc<Self>) {
-        let Ok(jobs) = self.store.jobs().await else { return };
-        let Some(known) = self.known(&jobs).await else { return };
-        for (job, _) in jobs.into_iter().zip(known).filter(|(_, known)| !known) {
-            self.remove(job).await;
-        }
-    }
-
-    /// Returns which of `jobs` exist; `None` if the local ledger is not complete and the dispatcher does not answer.
-    async fn known(self: &Arc<Self>, jobs: &[JobId]) -> Option<Vec<bool>> {
-        if self.node.ledger.uses_cluster_metadata() {
-            return self.known_elsewhere(jobs).await;
-        }
-        self.client.clone().wait_until_fresh().await.ok()?;
-        let is_known = |job: &JobId| !self.replica.has_ledger() || self.node.ledger.read().job(*job).is_some();
-        Some(jobs.iter().map(is_known).collect())
-    }
-
-    /// Asks the dispatcher which of `jobs` exist; `None` if it does not answer.
-    pub(crate) async fn known_elsewhere(self: &Arc<Self>, jobs: &[JobId]) -> Option<Vec<bool>> {
-        if self.replica.is_overtaken() {
-            // The ledger lacks the jobs that are still to be merged.
-            return None;
-        }
-        let mut known = Vec::new();
-        for part in jobs.chunks(JOBS_AT_ONCE) {
-            let dispatcher = self.node.election.view().dispatcher?;
-            match self.node.call(dispatcher, &Call::Known(part.to_vec()), ANSWER_LIMIT).await? {
-                Reply::Known(part_known) if part_known.len() == part.len() => known.extend(part_known),
-                _ => return None,
-            }
-        }
-        Some(known)
-    }
-
-    /// Answers which of `jobs` exist, if this node is the dispatcher.
-    pub(crate) async fn known_reply(self: &Arc<Self>, jobs: &[JobId]) -> Reply {
-        if !self.node.election.view().is_dispatcher || self.client.clone().wait_until_fresh().await.is_err() {
-            return Reply::NotDispatcher(self.node.election.view().dispatcher);
-        }
-        let ledger = self.node.ledger.own();
-        Reply::Known(jobs.iter().map(|job| ledger.job(*job).is_some()).collect())
-    }
-
-    async fn remove(&self, job: JobId) {
-        if let Err(error) = self.store.remove(job).await {
-            tracing::warn!(%job, %error, "could not remove the output of a deleted job");
         }
     }
 }

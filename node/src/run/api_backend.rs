@@ -26,7 +26,7 @@ use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_protocol::time::UnixMs;
 use relais_protocol::webhook::DeliveryProgress;
 use relais_worker::executor::InputError;
-use relais_worker::output::Chunk;
+use relais_worker::output::{Chunk, Search, Searched};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
@@ -250,6 +250,10 @@ impl Backend for ApiBackend {
         report: OutputReport,
     ) -> BoxFuture<'static, Result<(NodeId, Vec<u8>), String>> {
         self.try_on_runtime(std::convert::identity, self.0.external_output.clone().store(at, report))
+    }
+
+    fn search_output(&self, node: NodeId, search: Search) -> BoxFuture<'static, Vec<Result<Searched, String>>> {
+        self.on_runtime(self.0.output.clone().search(node, search))
     }
 
     fn output_copy(&self, node: NodeId, query: OutputQuery) -> BoxFuture<'static, Option<OutputCopy>> {

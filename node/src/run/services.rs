@@ -197,7 +197,7 @@ impl Services {
         runtime.spawn(self.clocks.clone().run());
         runtime.spawn(self.certificates.clone().run());
         runtime.spawn(self.status.clone().record_samples());
-        runtime.spawn(self.output.clone().remove_orphans());
+        runtime.spawn(self.output.clone().remove_deleted());
         runtime.spawn(self.output.clone().enforce_quota());
         runtime.spawn(self.output.clone().copy_to_others());
         runtime.spawn(self.external_output.clone().run());

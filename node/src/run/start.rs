@@ -129,6 +129,8 @@ pub(super) async fn start(
     // This is 1.5 times the space that the journal needs, so that old output is deleted before new work is refused.
     let output_free = config.min_free.saturating_add(config.min_free / 2);
     let output = output.with_quota(Quota { max_bytes: config.max_output, free_bytes: output_free });
+    let output_clock = clock.clone();
+    let output = output.with_clock(move || output_clock.unix());
     if let Err(error) = clear_work_folder(&dir.folders().work()) {
         tracing::warn!(%error, "could not remove the work folders of the last run");
     }

@@ -165,6 +165,7 @@ fn many_jobs_use_a_value_that_is_found_nowhere() {
         "/metrics",
         "/v1/jobs",
         "/v1/events?follow=false",
+        "/v1/logs:search?pattern=.",
         "/v1/secrets",
         "/v1/schedules",
         "/v1/audit",

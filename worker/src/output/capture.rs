@@ -2,7 +2,7 @@
 
 use super::quota::SegmentStore;
 use super::writer::StreamWriter;
-use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View};
+use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View, WallClock};
 use crate::mask::Mask;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
@@ -50,6 +50,7 @@ struct State {
     tail: Vec<u8>,
     problem: Option<String>,
     mask: Option<Mask>,
+    clock: Option<WallClock>,
     /// The last bytes of stdout and of stderr, while they may be the beginning of a secret.
     pending: [Vec<u8>; 2],
 }
@@ -79,7 +80,8 @@ impl State {
             Stream::Stdout => &mut self.stdout,
             Stream::Stderr => &mut self.stderr,
         };
-        if let Err(error) = segments.append(data, merged) {
+        let time = self.clock.as_ref().map(|clock| clock());
+        if let Err(error) = segments.append(data, merged, time) {
             self.problem = Some(format!("failed to store the output, so the rest of it is missing: {error}"));
         }
     }
@@ -101,11 +103,13 @@ impl Capture {
         key: (JobId, u16),
         live: LiveAttempts,
         store: &Arc<SegmentStore>,
+        clock: Option<WallClock>,
     ) -> Self {
         store.begin(key);
         let segments = |stream| StreamWriter::new(folder.clone(), key.1, stream, limits, store.clone());
         let (stdout, stderr) = (segments(Stream::Stdout), segments(Stream::Stderr));
-        let state = State { stdout, stderr, tail: Vec::new(), problem: None, mask: None, pending: Default::default() };
+        let state =
+            State { stdout, stderr, tail: Vec::new(), problem: None, mask: None, clock, pending: Default::default() };
         let (lengths, _) = watch::channel(OutputLengths { running: true, ..OutputLengths::default() });
         live.lock().insert(key, lengths.clone());
         let turn = tokio::sync::Mutex::new(());
@@ -203,7 +207,8 @@ impl Drop for Capture {
         }
         drop(live);
         if self.lengths.borrow().of(View::Merged) > 0 {
-            self.store.end(self.key);
+            let state = self.state.lock();
+            self.store.end(self.key, state.stdout.stored_bytes() + state.stderr.stored_bytes());
         }
         self.lengths.send_modify(|lengths| lengths.running = false);
     }

@@ -9,12 +9,13 @@
 //! Job ids grow with time, so the copies of the oldest jobs come first.
 
 use super::packed::PackedFile;
+use super::protected;
 use super::segments::Attempt;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -56,17 +57,25 @@ enum Kind {
     Part,
 }
 
+/// A copy that an earlier run of this node has left.
+pub(super) struct FoundCopy {
+    pub(super) attempt: Attempt,
+    pub(super) meta: fs::Metadata,
+}
+
 /// All copies on this node.
 pub(super) struct Copies {
     folder: PathBuf,
     /// Held while a file becomes a copy, or is deleted.
     known: Mutex<BTreeMap<Attempt, Copy>>,
+    /// The copies that are deleted first. It changes only while `known` is locked.
+    unprotected: Mutex<BTreeSet<Attempt>>,
 }
 
 impl Copies {
     /// The copies below the folder of the output.
     pub(super) fn new(output: &Path) -> Self {
-        Self { folder: output.join(FOLDER), known: Mutex::default() }
+        Self { folder: output.join(FOLDER), known: Mutex::default(), unprotected: Mutex::default() }
     }
 
     fn path(&self, (job, attempt): Attempt, kind: Kind) -> PathBuf {
@@ -85,7 +94,27 @@ impl Copies {
 
     /// Returns the attempt whose copy is deleted first.
     pub(super) fn oldest(&self) -> Option<Attempt> {
-        self.known.lock().first_key_value().map(|(attempt, _)| *attempt)
+        self.unprotected.lock().first().copied()
+    }
+
+    /// Returns the whole copies that are not protected.
+    pub(super) fn unprotected(&self) -> Vec<Attempt> {
+        let known = self.known.lock();
+        let is_whole = |attempt: &Attempt| known.get(attempt).is_some_and(|copy| copy.is_whole);
+        self.unprotected.lock().iter().copied().filter(is_whole).collect()
+    }
+
+    /// Sets whether a copy is protected. Returns its size if that has changed.
+    pub(super) fn set_protected(&self, attempt: Attempt, is_protected: bool) -> Option<u64> {
+        let known = self.known.lock();
+        let copy = known.get(&attempt)?;
+        if copy.is_whole {
+            protected::mark(&self.path(attempt, Kind::Whole), is_protected);
+        }
+
+        let mut unprotected = self.unprotected.lock();
+        let has_changed = if is_protected { unprotected.remove(&attempt) } else { unprotected.insert(attempt) };
+        has_changed.then_some(copy.bytes)
     }
 
     /// Returns the jobs that have copies.
@@ -95,13 +124,13 @@ impl Copies {
         jobs
     }
 
-    /// Finds the copies of earlier runs, and returns their sizes.
-    pub(super) fn load(&self) -> io::Result<Vec<u64>> {
+    /// Finds the copies of earlier runs.
+    pub(super) fn load(&self) -> io::Result<Vec<FoundCopy>> {
         let entries = match fs::read_dir(&self.folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
-        let mut sizes = Vec::new();
+        let mut found = Vec::new();
         for entry in entries.flatten() {
             let Some((attempt, kind)) = entry.file_name().to_str().and_then(parse_name) else { continue };
             let mut known = self.known.lock();
@@ -113,10 +142,13 @@ impl Copies {
                 fs::remove_file(entry.path())?;
             } else if let Ok(meta) = entry.metadata() {
                 known.insert(attempt, Copy { bytes: meta.len(), is_whole: kind == Kind::Whole });
-                sizes.push(meta.len());
+                if !protected::is_marked(&meta) {
+                    self.unprotected.lock().insert(attempt);
+                }
+                found.push(FoundCopy { attempt, meta });
             }
         }
-        Ok(sizes)
+        Ok(found)
     }
 
     /// Stores a part. The last one completes the copy, which replaces an earlier one. Returns the sizes of both; `None`
@@ -134,6 +166,9 @@ impl Copies {
         };
         file.write_all_at(&part.bytes, part.offset)?;
         let mut known = self.known.lock();
+        if !known.contains_key(&attempt) {
+            self.unprotected.lock().insert(attempt);
+        }
         let copy = known.entry(attempt).or_default();
         if part.offset + (part.bytes.len() as u64) < part.total {
             return Ok(Some((copy.bytes, copy.bytes)));
@@ -175,30 +210,21 @@ impl Copies {
         Ok(None)
     }
 
-    /// Deletes the copy of the oldest job, if that is older than `than`. Returns its size.
-    pub(super) fn remove_oldest(&self, than: Option<Attempt>) -> Option<u64> {
+    /// Deletes the copy of an attempt, and returns its size.
+    pub(super) fn remove(&self, attempt: Attempt) -> u64 {
         let mut known = self.known.lock();
-        let oldest = known.first_entry().filter(|entry| than.is_none_or(|than| *entry.key() < than))?;
-        let (attempt, copy) = oldest.remove_entry();
-        self.remove_files(attempt, copy);
-        Some(copy.bytes)
+        self.unprotected.lock().remove(&attempt);
+        self.remove_files(attempt);
+        known.remove(&attempt).map_or(0, |copy| copy.bytes)
     }
 
-    /// Deletes all copies of a job, and returns their sizes.
-    pub(super) fn remove_job(&self, job: JobId) -> Vec<u64> {
-        let mut known = self.known.lock();
-        let attempts: Vec<Attempt> = known.range((job, 0)..=(job, u16::MAX)).map(|(attempt, _)| *attempt).collect();
-        let removed = attempts.into_iter().filter_map(|attempt| {
-            let copy = known.remove(&attempt)?;
-            self.remove_files(attempt, copy);
-            Some(copy.bytes)
-        });
-        removed.collect()
+    /// Returns the attempts of a job that have copies.
+    pub(super) fn of_job(&self, job: JobId) -> Vec<Attempt> {
+        self.known.lock().range((job, 0)..=(job, u16::MAX)).map(|(attempt, _)| *attempt).collect()
     }
 
-    fn remove_files(&self, attempt: Attempt, copy: Copy) {
-        let kinds = if copy.is_whole { &[Kind::Whole][..] } else { &[Kind::End, Kind::Part] };
-        for path in kinds.iter().map(|kind| self.path(attempt, *kind)) {
+    fn remove_files(&self, attempt: Attempt) {
+        for path in [Kind::Whole, Kind::End, Kind::Part].map(|kind| self.path(attempt, kind)) {
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!(path = %path.display(), %error, "failed to delete a copy of output");

@@ -10,7 +10,7 @@
 
 use super::packed::{pack, pack_end};
 use super::segments::{Attempt, SegmentFiles};
-use super::{Chunk, CopyPart, Output, OutputLengths, Start, View, blocking, read};
+use super::{Chunk, CopyPart, Output, OutputLengths, Protection, Shelf, Start, View, blocking, read};
 use bytes::Bytes;
 use relais_protocol::ids::JobId;
 use relais_protocol::time::UnixMs;
@@ -122,8 +122,17 @@ impl Output {
     /// # Errors
     /// If a file can't be written.
     pub async fn store_copies(&self, parts: Vec<CopyPart>) -> io::Result<Vec<bool>> {
+        let shelves = vec![Shelf::unnamed(Protection::Ordinary); parts.len()];
+        self.store_copies_on(parts, shelves).await
+    }
+
+    /// Like [`Output::store_copies`], with the shelf of each part.
+    ///
+    /// # Errors
+    /// If a file can't be written.
+    pub async fn store_copies_on(&self, parts: Vec<CopyPart>, shelves: Vec<Shelf>) -> io::Result<Vec<bool>> {
         let store = Arc::clone(&self.store);
-        blocking(move || parts.iter().map(|part| store.store_copy(part)).collect()).await
+        blocking(move || parts.iter().zip(shelves).map(|(part, shelf)| store.store_copy(part, shelf)).collect()).await
     }
 
     /// Reads up to `bytes_max` bytes from a copy. `None` if there is none here.

@@ -8,7 +8,7 @@
 //! whose numbers show that others are missing before them. So [`read`] reads all output in the same way.
 
 use super::read::{self, end_of, has_gap};
-use super::segments::{Segments, header, push_frame, start_of};
+use super::segments::{Segments, header, push_frame, push_time, start_of};
 use super::{OutputLengths, Position, Start, Stream, TAIL_BYTES, View};
 use bytes::Bytes;
 use relais_protocol::codec;
@@ -88,8 +88,17 @@ pub(super) fn pack_end(segments: &dyn Segments, lengths: OutputLengths) -> io::R
                 built.len() - 1
             }
         };
-        push_frame(&mut built[at].2, next.of(View::Merged), &piece.data);
-        *next.of_stream(piece.stream) += piece.data.len() as u64;
+        let segment = &mut built[at].2;
+        if piece.data.is_empty() {
+            push_frame(segment, next.of(View::Merged), &[]);
+        }
+        for (time, data) in piece.timed_parts(piece.data.len()) {
+            push_frame(segment, next.of(View::Merged), data);
+            if let Some(time) = time {
+                push_time(segment, time);
+            }
+            *next.of_stream(piece.stream) += data.len() as u64;
+        }
     }
     let mut packer = Packer::default();
     for (stream, number, content) in built {

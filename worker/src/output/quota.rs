@@ -4,31 +4,37 @@
 //! is deleted in this order:
 //!
 //! 1. copies of other nodes' output, those of the oldest jobs first
-//! 2. the output of ended attempts, oldest first
+//! 2. the output of ended attempts, as the [shelves](super::shelves) choose it
 //! 3. old segments of the running attempt with the most segments
+//!
+//! Protected output and its copies are spared, as long as they leave a quarter of the room to other output.
 //!
 //! Deleting only removes files, so it works on a full disk. The record of an attempt still tells that there was output.
 
 use super::copies::{Copies, CopyPart};
 use super::copy_queue::CopyQueue;
 use super::segments::Attempt;
-use super::{LiveAttempts, Stream, segments};
+use super::shelves::{Entry, Protection, Shelf, Shelves};
+use super::{LiveAttempts, Stream, protected, segments};
 use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::SystemTime;
+use tokio::sync::Notify;
 
 /// The block size of a typical file system. Files take up whole blocks.
 const BLOCK_BYTES: u64 = 4_096;
 /// The default quota is the size of the file system divided by this.
 const DISK_SHARE: u64 = 4;
-/// How many removed jobs may remain in the queue of ended attempts before it is cleaned up.
-const REMOVED_MAX: usize = 1_024;
+/// Protected output leaves one part in so many of the room to other output.
+const UNPROTECTED_SHARE: u64 = 4;
 
 /// Limits for the output of all jobs on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,7 +64,11 @@ pub(super) struct SegmentStore {
     /// Negative only until the files of earlier runs are counted.
     bytes: AtomicI64,
     dropped_bytes: AtomicU64,
-    ended: Mutex<EndedAttempts>,
+    /// The output of attempts that no longer run.
+    pub(super) shelves: Mutex<Shelves>,
+    pub(super) has_unsorted: Notify,
+    /// Attempts started in this run. `None` once the output of earlier runs is counted.
+    begun: Mutex<Option<HashSet<Attempt>>>,
     /// Ended attempts whose output waits to be copied to another node.
     pub(super) copy_queue: CopyQueue,
     /// Copies of other nodes' output.
@@ -67,19 +77,8 @@ pub(super) struct SegmentStore {
     cleanup_lock: Mutex<()>,
 }
 
-/// Attempts that have output and no longer run.
-struct EndedAttempts {
-    oldest_first: VecDeque<Attempt>,
-    /// Jobs whose output was removed while their attempts are still in the queue.
-    removed: HashSet<JobId>,
-    /// Attempts started in this run. `None` once the output of earlier runs is counted.
-    begun: Option<HashSet<Attempt>>,
-}
-
 impl SegmentStore {
     pub(super) fn new(folder: Arc<Path>, quota: Quota, live: LiveAttempts) -> Self {
-        let ended =
-            EndedAttempts { oldest_first: VecDeque::new(), removed: HashSet::new(), begun: Some(HashSet::new()) };
         Self {
             copies: Copies::new(&folder),
             folder,
@@ -87,7 +86,9 @@ impl SegmentStore {
             live,
             bytes: AtomicI64::new(0),
             dropped_bytes: AtomicU64::new(0),
-            ended: Mutex::new(ended),
+            shelves: Mutex::default(),
+            has_unsorted: Notify::new(),
+            begun: Mutex::new(Some(HashSet::new())),
             copy_queue: CopyQueue::default(),
             cleanup_lock: Mutex::new(()),
         }
@@ -95,23 +96,52 @@ impl SegmentStore {
 
     /// Registers that an attempt starts to write.
     pub(super) fn begin(&self, attempt: Attempt) {
-        if let Some(begun) = &mut self.ended.lock().begun {
+        if let Some(begun) = &mut *self.begun.lock() {
             begun.insert(attempt);
         }
     }
 
     /// Registers that an attempt with output has ended.
-    pub(super) fn end(&self, attempt: Attempt) {
-        self.ended.lock().oldest_first.push_back(attempt);
+    pub(super) fn end(&self, attempt: Attempt, bytes: u64) {
+        self.shelves.lock().add_newest(Shelf::unnamed(Protection::Unsorted), Entry::original(attempt, bytes));
+        self.has_unsorted.notify_one();
         self.copy_queue.push(attempt);
+    }
+
+    /// Moves output to another shelf, unless it was deleted meanwhile.
+    pub(super) fn move_entry(&self, entry: Entry, from: &Shelf, to: Shelf) {
+        let _guard = self.cleanup_lock.lock();
+        let is_protected = to.is_protected();
+
+        let mut shelves = self.shelves.lock();
+        if !shelves.take(from, entry) {
+            return;
+        }
+        if is_protected || !entry.is_copy {
+            shelves.put(to, entry);
+        }
+        drop(shelves);
+
+        if entry.is_copy {
+            self.copies.set_protected((entry.job, entry.attempt), is_protected);
+        } else if is_protected != from.is_protected() {
+            protected::mark(&self.folder.join(entry.job.to_string()), is_protected);
+        }
+    }
+
+    /// Puts a whole copy on a protected shelf, unless it is on one.
+    pub(super) fn protect_copy(&self, attempt: Attempt, shelf: Shelf) {
+        let _guard = self.cleanup_lock.lock();
+        if let Some(bytes) = self.copies.set_protected(attempt, true) {
+            self.shelves.lock().add_newest(shelf, Entry::copy(attempt, on_disk(bytes)));
+        }
     }
 
     /// Returns all ended attempts that have output here, the newest first; `None` until those of earlier runs are
     /// counted.
     pub(super) fn ended(&self) -> Option<Vec<Attempt>> {
-        let ended = self.ended.lock();
-        let stored = ended.oldest_first.iter().rev().filter(|(job, _)| !ended.removed.contains(job));
-        ended.begun.is_none().then(|| stored.copied().collect())
+        let is_counted = self.begun.lock().is_none();
+        is_counted.then(|| self.shelves.lock().originals())
     }
 
     /// Returns for each attempt whether [`SegmentStore::store_copy`] would add a copy.
@@ -121,18 +151,30 @@ impl SegmentStore {
         attempts.iter().map(|attempt| !self.copies.has(*attempt) && has_room_for(attempt)).collect()
     }
 
-    /// Stores a part of a copy. It replaces only copies of older jobs. Returns `false` if there is no room, or an
-    /// earlier part is missing.
-    pub(super) fn store_copy(&self, part: &CopyPart) -> io::Result<bool> {
-        let delete_older = || self.delete_oldest_copy(Some((part.job, part.attempt)));
-        if part.offset == 0 && !self.delete_until(part.total, delete_older) {
-            return Ok(false);
+    /// Stores a part of a copy. Unless its shelf is protected, it replaces only copies of older jobs. Returns `false` if there is
+    /// no room, or an earlier part is missing.
+    pub(super) fn store_copy(&self, part: &CopyPart, shelf: Shelf) -> io::Result<bool> {
+        let attempt = (part.job, part.attempt);
+        let is_protected = shelf.is_protected() && !part.is_end;
+        if part.offset == 0 {
+            let has_room = if is_protected {
+                part.total <= self.capacity() / UNPROTECTED_SHARE && self.make_room(part.total)
+            } else {
+                self.delete_until(part.total, || self.delete_oldest_copy(Some(attempt)))
+            };
+            if !has_room && self.shortfall(part.total) > 0 {
+                return Ok(false);
+            }
         }
-        let stored = self.copies.store(part)?;
-        if let Some((before, after)) = stored {
-            self.record_size(before, after);
+
+        // Nothing may delete the copy before it is protected.
+        let _guard = is_protected.then(|| self.cleanup_lock.lock());
+        let Some((before, after)) = self.copies.store(part)? else { return Ok(false) };
+        self.record_size(before, after);
+        if is_protected && self.copies.set_protected(attempt, true).is_some() {
+            self.shelves.lock().add_newest(shelf, Entry::copy(attempt, on_disk(part.total)));
         }
-        Ok(stored.is_some())
+        Ok(true)
     }
 
     /// Registers that the size of a file has changed.
@@ -161,13 +203,36 @@ impl SegmentStore {
 
     /// Deletes output until there is room for `wanted` more bytes. Returns whether there is.
     pub(super) fn make_room(&self, wanted: u64) -> bool {
+        // It is measured once, since some file systems report free space only after a delay.
+        let protected_max = LazyCell::new(|| {
+            let capacity = self.capacity();
+            capacity.saturating_sub(on_disk(wanted).max(capacity / UNPROTECTED_SHARE))
+        });
+
         self.delete_until(wanted, || {
-            self.delete_oldest_copy(None).or_else(|| {
-                let bytes = self.delete_oldest_ended().or_else(|| self.delete_from_running())?;
-                self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
-                Some(bytes)
-            })
+            let protected_max = *protected_max;
+            let has_too_much_protected = self.shelves.lock().protected_bytes() > protected_max;
+            if !has_too_much_protected && let Some(bytes) = self.delete_oldest_copy(None) {
+                return Some(bytes);
+            }
+
+            let next = self.shelves.lock().take_next(protected_max);
+            let bytes = match next {
+                Some(entry) if entry.is_copy => return Some(self.delete_copy((entry.job, entry.attempt))),
+                Some(entry) => self.delete_ended((entry.job, entry.attempt)),
+                None => self.delete_from_running()?,
+            };
+            self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
+            Some(bytes)
         })
+    }
+
+    /// Returns how many bytes the quota and the disk allow for all output.
+    fn capacity(&self) -> u64 {
+        let disk = disk(&self.folder);
+        let usage = self.usage_of(disk);
+        let available = disk.map_or(u64::MAX, |disk| disk.free_bytes.saturating_add(usage.bytes));
+        usage.max_bytes.min(available.saturating_sub(self.quota.free_bytes))
     }
 
     /// Calls `delete`, which returns how many bytes it has freed, until there is room for `wanted` more bytes. Returns
@@ -186,18 +251,22 @@ impl SegmentStore {
         freed >= shortfall
     }
 
-    /// Deletes the copy of the oldest job, if that is older than `than`.
+    /// Deletes the unprotected copy of the oldest job, if that is older than `than`.
     fn delete_oldest_copy(&self, than: Option<Attempt>) -> Option<u64> {
-        let bytes = self.copies.remove_oldest(than)?;
-        self.record_size(bytes, 0);
-        Some(on_disk(bytes))
+        let oldest = self.copies.oldest().filter(|oldest| than.is_none_or(|than| *oldest < than))?;
+        Some(self.delete_copy(oldest))
     }
 
-    fn delete_oldest_ended(&self) -> Option<u64> {
-        let (job, attempt) = self.ended.lock().oldest_first.pop_front()?;
+    fn delete_copy(&self, attempt: Attempt) -> u64 {
+        let bytes = self.copies.remove(attempt);
+        self.record_size(bytes, 0);
+        on_disk(bytes)
+    }
+
+    fn delete_ended(&self, (job, attempt): Attempt) -> u64 {
         if self.live.lock().contains_key(&(job, attempt)) {
             // The attempt was started again, and will be queued when it ends.
-            return Some(0);
+            return 0;
         }
         let folder = self.folder.join(job.to_string());
         let own = segments::list(&folder).unwrap_or_default().into_iter().filter(|(number, ..)| *number == attempt);
@@ -211,7 +280,7 @@ impl SegmentStore {
         let freed = freed.sum();
         // This fails if the folder contains output of other attempts.
         let _ = fs::remove_dir(&folder);
-        Some(freed)
+        freed
     }
 
     /// Deletes the oldest segment of the running attempt with the most segments. The newest segment of each stream is
@@ -251,15 +320,15 @@ impl SegmentStore {
     /// Removes all output of a job.
     pub(super) fn remove_job(&self, job: JobId) -> io::Result<()> {
         let _guard = self.cleanup_lock.lock();
-        self.copies.remove_job(job).into_iter().for_each(|bytes| self.record_size(bytes, 0));
+        let mut freed: u64 = self.copies.of_job(job).into_iter().map(|attempt| self.delete_copy(attempt)).sum();
         let folder = self.folder.join(job.to_string());
-        let all = segments::list(&folder)?;
-        for (attempt, stream, number) in &all {
-            self.remove_file(&segments::path(&folder, *attempt, *stream, *number))?;
+        for (attempt, stream, number) in segments::list(&folder)? {
+            freed += self.remove_file(&segments::path(&folder, attempt, stream, number))?;
         }
-        if !all.is_empty() {
-            self.ended.lock().forget(job);
+        if freed > 0 {
+            self.shelves.lock().forget(job, freed);
         }
+
         match fs::remove_dir_all(folder) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -269,42 +338,55 @@ impl SegmentStore {
     /// Counts the output of earlier runs of this node. Until then, no output is deleted.
     pub(super) fn count_stored(&self) -> io::Result<()> {
         let _guard = self.cleanup_lock.lock();
-        self.copies.load()?.into_iter().for_each(|bytes| self.record_size(0, bytes));
         let mut found = Vec::new();
-        for entry in fs::read_dir(&self.folder)?.flatten() {
-            let Some(job) = entry.file_name().to_str().and_then(|name| name.parse::<JobId>().ok()) else { continue };
-            let mut newest = BTreeMap::new();
-            for (attempt, stream, number) in segments::list(&entry.path()).unwrap_or_default() {
-                let begun = self.ended.lock().begun.as_ref().is_some_and(|begun| begun.contains(&(job, attempt)));
-                let path = segments::path(&entry.path(), attempt, stream, number);
-                let Some(meta) = fs::metadata(path).ok().filter(|_| !begun) else { continue };
-                self.record_size(0, meta.len());
-                let at = meta.modified().ok();
-                newest.entry(attempt).and_modify(|newest| *newest = at.max(*newest)).or_insert(at);
+        for copy in self.copies.load()? {
+            self.record_size(0, copy.meta.len());
+            if protected::is_marked(&copy.meta) {
+                found.push((
+                    copy.meta.modified().ok(),
+                    Protection::Kept,
+                    Entry::copy(copy.attempt, on_disk(copy.meta.len())),
+                ));
             }
-            found.extend(newest.into_iter().map(|(attempt, at)| (at, (job, attempt))));
         }
-        found.sort_unstable();
-        let mut ended = self.ended.lock();
-        ended.begun = None;
-        found.into_iter().rev().for_each(|(_, attempt)| ended.oldest_first.push_front(attempt));
+
+        for folder in fs::read_dir(&self.folder)?.flatten() {
+            let Some(job) = folder.file_name().to_str().and_then(|name| name.parse::<JobId>().ok()) else { continue };
+            let is_protected = folder.metadata().is_ok_and(|meta| protected::is_marked(&meta));
+            let protection = if is_protected { Protection::Kept } else { Protection::Unsorted };
+            for (attempt, (changed_at, bytes)) in self.count_job(job, &folder.path()) {
+                found.push((changed_at, protection, Entry::original((job, attempt), bytes)));
+            }
+        }
+
+        found.sort_unstable_by_key(|(changed_at, _, entry)| (*changed_at, entry.job, entry.attempt));
+        for (_, protection, entry) in found.into_iter().rev() {
+            self.shelves.lock().add_oldest(Shelf::unnamed(protection), entry);
+        }
+        *self.begun.lock() = None;
         Ok(())
     }
-}
 
-impl EndedAttempts {
-    /// Removes a job from the queue. Several removals are combined, since each needs a pass over the whole queue.
-    fn forget(&mut self, job: JobId) {
-        self.removed.insert(job);
-        if self.removed.len() > REMOVED_MAX.max(self.oldest_first.len() / 4) {
-            let removed = std::mem::take(&mut self.removed);
-            self.oldest_first.retain(|(job, _)| !removed.contains(job));
+    /// Counts what earlier runs have left of a job. Returns the last change and the size of each attempt.
+    fn count_job(&self, job: JobId, folder: &Path) -> BTreeMap<u16, (Option<SystemTime>, u64)> {
+        let mut attempts = BTreeMap::new();
+        for (attempt, stream, number) in segments::list(folder).unwrap_or_default() {
+            if self.begun.lock().as_ref().is_some_and(|begun| begun.contains(&(job, attempt))) {
+                continue;
+            }
+            let Ok(meta) = fs::metadata(segments::path(folder, attempt, stream, number)) else { continue };
+            self.record_size(0, meta.len());
+
+            let (changed_at, bytes) = attempts.entry(attempt).or_insert((None, 0));
+            *changed_at = meta.modified().ok().max(*changed_at);
+            *bytes += on_disk(meta.len());
         }
+        attempts
     }
 }
 
 /// Returns the disk space that a file of this size takes up.
-fn on_disk(bytes: u64) -> u64 {
+pub(super) fn on_disk(bytes: u64) -> u64 {
     bytes.next_multiple_of(BLOCK_BYTES)
 }
 

@@ -4,9 +4,10 @@
 //! and a deleted segment is a gap. The output before a gap ends with a whole line, and so begins the output after it,
 //! unless the line is longer than a segment.
 
-use super::segments::{FRAME_HEADER_BYTES, HEADER_BYTES, MAGIC, Segments, number_at};
-use super::{OutputLengths, Position, Start, Stream, View};
+use super::segments::{FRAME_HEADER_BYTES, HEADER_BYTES, MAGIC, Segments, marked_time, number_at};
+use super::{OutputLengths, Position, Start, Stream, TimeMark, View};
 use bytes::Bytes;
+use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -41,6 +42,26 @@ pub struct Piece {
     pub offset: u64,
     /// The bytes. There are none if output of the other stream follows the gap.
     pub data: Vec<u8>,
+    /// When the bytes arrived. Version 0.6.0 has no place for this in a message, so it is sent beside the chunk.
+    #[serde(skip)]
+    pub times: Vec<TimeMark>,
+}
+
+impl Piece {
+    /// Splits the first `length` bytes into parts that arrived at one time.
+    #[must_use]
+    pub fn timed_parts(&self, length: usize) -> Vec<(Option<UnixMs>, &[u8])> {
+        let mut parts = Vec::new();
+        let mut rest = &self.data[..length];
+        for mark in self.times.iter().rev() {
+            let (before, part) = rest.split_at(mark.place.min(rest.len()));
+            parts.push((Some(mark.time), part));
+            rest = before;
+        }
+        parts.push((None, rest));
+
+        parts.into_iter().rev().filter(|(_, part)| !part.is_empty()).collect()
+    }
 }
 
 impl Chunk {
@@ -65,8 +86,19 @@ impl Chunk {
         *self.next.of_stream(stream) = offset + data.len() as u64;
         match self.pieces.last_mut() {
             Some(last) if last.stream == stream && dropped == 0 => last.data.extend_from_slice(data),
-            _ => self.pieces.push(Piece { stream, dropped, offset, data: data.to_vec() }),
+            _ => self.pieces.push(Piece { stream, dropped, offset, data: data.to_vec(), times: Vec::new() }),
         }
+    }
+
+    /// Notes when the last `bytes` bytes arrived. Returns how much longer that makes a message.
+    fn note_time(&mut self, bytes: usize, time: UnixMs) -> usize {
+        let Some(piece) = self.pieces.last_mut() else { return 0 };
+        if piece.times.last().is_some_and(|mark| mark.time == time) {
+            return 0;
+        }
+
+        piece.times.push(TimeMark { place: piece.data.len() - bytes, time });
+        size_of::<TimeMark>()
     }
 }
 
@@ -104,7 +136,8 @@ pub(super) fn read(
         let pieces = chunk.pieces.len();
         chunk.push(part.stream, part.dropped, part.frame.offset, &part.frame.data);
         let overhead = if chunk.pieces.len() > pieces { PIECE_OVERHEAD_BYTES } else { 0 };
-        room = room.saturating_sub(part.frame.data.len() + overhead);
+        let mark_bytes = part.frame.time.map_or(0, |time| chunk.note_time(part.frame.data.len(), time));
+        room = room.saturating_sub(part.frame.data.len() + overhead + mark_bytes);
     }
     Ok(chunk)
 }
@@ -190,6 +223,7 @@ struct Frame {
     /// The offset in both streams taken together.
     merged_offset: u64,
     data: Bytes,
+    time: Option<UnixMs>,
 }
 
 impl Frame {
@@ -202,7 +236,7 @@ impl Frame {
         let (start, end) = (self.offset.max(from), self.end().min(to));
         let range = start.checked_sub(self.offset)? as usize..end.checked_sub(self.offset)? as usize;
         let merged_offset = self.merged_offset + range.start as u64;
-        (start < end).then(|| Self { offset: start, merged_offset, data: self.data.slice(range) })
+        (start < end).then(|| Self { offset: start, merged_offset, data: self.data.slice(range), time: self.time })
     }
 }
 
@@ -243,7 +277,7 @@ impl<'a> Reader<'a> {
                 None if self.lengths.running => continue,
                 None => {
                     let end = self.lengths.of(View::Only(stream));
-                    Frame { offset: end.max(*next), merged_offset: u64::MAX, data: Bytes::new() }
+                    Frame { offset: end.max(*next), merged_offset: u64::MAX, time: None, data: Bytes::new() }
                 }
             };
             let dropped = frame.offset - *next;
@@ -336,6 +370,8 @@ struct Segment {
     /// The range of offsets to return.
     from: u64,
     to: u64,
+    /// The time of the last mark.
+    time: Option<UnixMs>,
 }
 
 impl Segment {
@@ -347,7 +383,7 @@ impl Segment {
     fn parse(bytes: Bytes) -> Option<Self> {
         let is_segment = bytes.len() >= HEADER_BYTES && bytes.starts_with(&MAGIC);
         let offset = number_at(&bytes, 8);
-        is_segment.then(|| Self { bytes: bytes.slice(HEADER_BYTES..), offset, from: 0, to: u64::MAX })
+        is_segment.then(|| Self { bytes: bytes.slice(HEADER_BYTES..), offset, from: 0, to: u64::MAX, time: None })
     }
 
     /// Leaves out the bytes before the first line that begins in this segment.
@@ -381,7 +417,8 @@ impl Iterator for Segment {
             let merged_offset = number_at(&self.bytes, 4);
             let data = self.bytes.slice(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length);
             self.bytes = self.bytes.slice(FRAME_HEADER_BYTES + length..);
-            let frame = Frame { offset: self.offset, merged_offset, data };
+            self.time = marked_time(&self.bytes).or(self.time);
+            let frame = Frame { offset: self.offset, merged_offset, data, time: self.time };
             self.offset = frame.end();
             if let Some(kept) = frame.within(self.from, self.to) {
                 return Some(kept);

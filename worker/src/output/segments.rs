@@ -5,11 +5,16 @@
 //!             then frames: length (u32), merged position (u64), data         all little-endian
 //! ```
 //!
+//! A frame without data can be a time mark: it then has [`TIME_FLAG`] and a time in place of the position. The time is that of
+//! the frame before the mark, and of the later ones without a mark. Version 0.6.0 skips empty frames, but needs the position of
+//! a segment's first frame. That is why the mark comes second.
+//!
 //! If the node crashes during a write, the segment ends with an incomplete frame. Readers ignore it.
 
 use super::Stream;
 use bytes::Bytes;
 use relais_protocol::ids::JobId;
+use relais_protocol::time::UnixMs;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -23,6 +28,9 @@ pub(super) const MAGIC: [u8; 8] = *b"RLO1\0\0\0\0";
 pub(super) const HEADER_BYTES: usize = 16;
 /// The size of a frame's header: length and merged position.
 pub(super) const FRAME_HEADER_BYTES: usize = 12;
+
+/// The bit that tells a time from a position.
+const TIME_FLAG: u64 = 1 << 62;
 
 /// The segments of one attempt: its files, or a copy of them.
 pub(super) trait Segments {
@@ -94,6 +102,18 @@ pub(super) fn push_frame(segment: &mut Vec<u8>, merged_offset: u64, data: &[u8])
     segment.extend((data.len() as u32).to_le_bytes());
     segment.extend(merged_offset.to_le_bytes());
     segment.extend(data);
+}
+
+/// Adds the time of the last frame to a segment.
+pub(super) fn push_time(segment: &mut Vec<u8>, time: UnixMs) {
+    push_frame(segment, TIME_FLAG | time.0, &[]);
+}
+
+/// Returns the time of the mark with which `frames` begin, if they do.
+pub(super) fn marked_time(frames: &[u8]) -> Option<UnixMs> {
+    let number = number_at(frames, 4);
+    let is_mark = frames.starts_with(&[0; 4]) && number & TIME_FLAG != 0;
+    is_mark.then_some(UnixMs(number & !TIME_FLAG))
 }
 
 impl Stream {

@@ -1,8 +1,9 @@
 //! Writes one output stream of an attempt to segment files, and deletes segments from the middle of long streams.
 
-use super::quota::SegmentStore;
-use super::segments::{FRAME_HEADER_BYTES, HEADER_BYTES, header, list, path, push_frame};
+use super::quota::{SegmentStore, on_disk};
+use super::segments::{FRAME_HEADER_BYTES, HEADER_BYTES, header, list, path, push_frame, push_time};
 use super::{Stream, StreamLimits};
+use relais_protocol::time::UnixMs;
 use std::collections::VecDeque;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -24,6 +25,8 @@ pub(super) struct StreamWriter {
     tail: VecDeque<u32>,
     length: u64,
     truncated: bool,
+    /// The time of the last mark.
+    marked: Option<UnixMs>,
 }
 
 impl StreamWriter {
@@ -47,12 +50,20 @@ impl StreamWriter {
             tail: VecDeque::new(),
             length: 0,
             truncated: false,
+            marked: None,
         }
     }
 
     /// Returns the number of bytes written, stored or not.
     pub(super) fn length(&self) -> u64 {
         self.length
+    }
+
+    /// Returns about how much of the disk the stream takes up.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        let Some((_, used)) = &self.current else { return 0 };
+        let segments = u64::from(self.next_number.min(self.limits.head_segments)) + self.tail.len() as u64;
+        segments.saturating_sub(1) * on_disk(self.limits.segment_bytes) + on_disk(*used)
     }
 
     /// Returns whether segments in the middle were deleted.
@@ -65,10 +76,13 @@ impl StreamWriter {
     ///
     /// # Errors
     /// If a disk operation fails. Then the positions no longer match the files, and nothing more may be appended.
-    pub(super) fn append(&mut self, mut data: &[u8], mut merged: u64) -> io::Result<()> {
+    pub(super) fn append(&mut self, mut data: &[u8], mut merged: u64, time: Option<UnixMs>) -> io::Result<()> {
         let segment_bytes = self.limits.segment_bytes;
+        let headers = if time.is_some() { 2 } else { 1 };
+        let overhead = headers * FRAME_HEADER_BYTES as u64;
+
         while !data.is_empty() {
-            let is_full = |used: u64| used + FRAME_HEADER_BYTES as u64 >= segment_bytes;
+            let is_full = |used: u64| used + overhead >= segment_bytes;
             let needs_segment = self.current.as_ref().is_none_or(|(_, used)| is_full(*used));
             if needs_segment && !self.has_room()? {
                 // Numbering from 1 tells readers that the first segment is missing.
@@ -76,15 +90,22 @@ impl StreamWriter {
                 self.length += data.len() as u64;
                 return Ok(());
             }
+
+            let needs_mark = needs_segment || self.marked != time;
+            self.marked = time;
             let (file, used) = match &mut self.current {
                 Some(current) if !needs_segment => current,
                 _ => self.start_segment()?,
             };
-            let room = segment_bytes.saturating_sub(*used + FRAME_HEADER_BYTES as u64).max(1);
+            let room = segment_bytes.saturating_sub(*used + overhead).max(1);
             let (now, later) = data.split_at(data.len().min(usize::try_from(room).unwrap_or(usize::MAX)));
             let mut frame = Vec::new();
             push_frame(&mut frame, merged, now);
+            if needs_mark && let Some(time) = time {
+                push_time(&mut frame, time);
+            }
             file.write_all(&frame)?;
+
             let before = *used;
             *used += frame.len() as u64;
             let after = *used;

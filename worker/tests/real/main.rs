@@ -7,5 +7,6 @@ mod node;
 mod noop;
 mod output;
 mod quota;
+mod search;
 mod spawner;
 mod stops;

@@ -2,9 +2,11 @@
 
 use super::node::Node;
 use relais_protocol::ids::JobId;
+use relais_protocol::time::UnixMs;
 use relais_worker::executor::Outcome;
 use relais_worker::output::{Chunk, Output, Position, Start, Stream, StreamLimits, View};
 use std::os::unix::fs::PermissionsExt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const SMALL: StreamLimits = StreamLimits { segment_bytes: 100, head_segments: 2, tail_segments: 2 };
 const JOB: JobId = JobId(7);
@@ -164,4 +166,26 @@ async fn a_disk_error_loses_output_but_does_not_fail_the_job() {
     assert_eq!(ended.outcome, Outcome::Succeeded);
     assert!(ended.output.tail.ends_with(b"END"));
     assert!(ended.output.problem.unwrap().starts_with("failed to store the output"));
+}
+
+#[tokio::test]
+async fn each_byte_has_its_time_from_any_offset() {
+    let folder = tempfile::tempdir().unwrap();
+    let writes = AtomicU64::new(0);
+    let clock = move || UnixMs(writes.fetch_add(1, Ordering::Relaxed) / 2);
+    let output = Output::with_limits(folder.path().join("o"), SMALL).unwrap().with_clock(clock);
+
+    // Two writes share each time, and each byte is its own time.
+    let capture = output.capture(JOB, 1);
+    for write in 0..8 {
+        capture.write(Stream::Stdout, vec![write / 2; 20]).await;
+    }
+    drop(capture);
+
+    for offset in 0..160 {
+        let chunk = output.read(JOB, 1, View::Merged, Start::Offset(offset), 1_000).await.unwrap();
+        for (time, part) in chunk.pieces[0].timed_parts(160 - offset as usize) {
+            assert!(part.iter().all(|byte| time == Some(UnixMs(u64::from(*byte)))), "{offset}: {chunk:?}");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Tests of the quota for all output together: which output is deleted when the quota or the disk is full.
 
 use relais_protocol::ids::JobId;
-use relais_worker::output::{CopyPart, Output, Quota, Start, Stream, StreamLimits, View};
+use relais_worker::output::{CopyPart, Output, Protection, Quota, Shelf, Start, Stream, StreamLimits, View};
 use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -178,4 +178,60 @@ async fn a_long_copy_arrives_in_parts() {
     );
     output.store_copies(parts(&end, true)).await.unwrap();
     assert_eq!(read().await, Some(after), "an end that comes late changes nothing");
+}
+
+/// Moves all output that has the protection `from`.
+async fn sort(output: &Output, from: Protection, protection: Protection, owner: &str) {
+    for batch in output.batches(from, 2) {
+        let shelves = vec![Shelf { protection, owner: owner.to_owned() }; batch.jobs().len()];
+        output.sort(batch, shelves).await.unwrap();
+    }
+}
+
+async fn fill(output: &Output, jobs: std::ops::Range<u128>, protection: Protection, owner: &str) {
+    for job in jobs {
+        write(output, job, 10).await;
+        sort(output, Protection::Unsorted, protection, owner).await;
+        assert!(output.usage().bytes <= output.usage().max_bytes);
+    }
+}
+
+#[tokio::test]
+async fn a_busy_queue_pushes_out_only_its_own_output() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = open(folder.path(), blocks(8));
+    fill(&output, 1..2, Protection::Ordinary, "quiet").await;
+    fill(&output, 2..7, Protection::Retained, "audit").await;
+    fill(&output, 10..50, Protection::Ordinary, "busy").await;
+    assert_eq!(kept(&output).await, [1, 2, 3, 4, 5, 6, 48, 49]);
+}
+
+#[tokio::test]
+async fn protected_output_stays_within_the_quota_and_leaves_room() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = open(folder.path(), blocks(8));
+    fill(&output, 1..2, Protection::Kept, "monthly").await;
+    fill(&output, 10..30, Protection::Kept, "wide").await;
+    fill(&output, 30..50, Protection::Ordinary, "busy").await;
+    assert_eq!(kept(&output).await, [1, 25, 26, 27, 28, 29, 48, 49]);
+}
+
+#[tokio::test]
+async fn protection_outlasts_a_restart_and_ends_when_it_is_lifted() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = open(folder.path(), blocks(4));
+    fill(&output, 1..2, Protection::Kept, "monthly").await;
+    assert!(copy(&output, 2).await);
+    output.sort_copies(vec![((JobId(2), 1), Shelf::unnamed(Protection::Kept))]).await.unwrap();
+
+    let output = open(folder.path(), blocks(4));
+    output.count_stored().await.unwrap();
+    for job in 10..20 {
+        write(&output, job, 10).await;
+    }
+    assert_eq!(kept(&output).await, [1, 2, 18, 19], "although no job could be looked up");
+
+    sort(&output, Protection::Kept, Protection::Ordinary, "busy").await;
+    fill(&output, 20..22, Protection::Ordinary, "busy").await;
+    assert_eq!(kept(&output).await, [18, 19, 20, 21]);
 }

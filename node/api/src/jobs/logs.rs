@@ -5,6 +5,7 @@
 
 mod follow;
 mod frame;
+pub(crate) mod search;
 
 pub(crate) use follow::StreamEnd;
 pub(crate) use frame::{GapEvent, MissingOutput, OutputEvent};
@@ -23,7 +24,7 @@ use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptOutcome, Job};
 use relais_protocol::role::JobRole;
 use relais_protocol::time::UnixMs;
-use relais_worker::output::{Chunk, Position, Start, Stream, View};
+use relais_worker::output::{Chunk, LineStamper, Start, Stream, View};
 use std::io;
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ struct OutputRequest {
     view: View,
     attempt: Option<u16>,
     start: Start,
+    with_times: bool,
 }
 
 /// The output of one attempt.
@@ -95,10 +97,10 @@ impl AttemptOutput {
     async fn read(
         &self,
         backend: &dyn Backend,
-        view: View,
-        start: Start,
+        request: OutputRequest,
         bytes_max: usize,
     ) -> Result<ReadOutput, OutputFailed> {
+        let OutputRequest { view, start, with_times, .. } = request;
         let own = |chunk| Ok(ReadOutput { chunk, copy: None, cut: None });
         match &self.external_worker {
             Some(_) if self.is_task => return own(Chunk::default()),
@@ -106,7 +108,7 @@ impl AttemptOutput {
             None => {}
         }
         let wrote = self.tail_bytes.is_some_and(|bytes| bytes > 0);
-        let query = OutputQuery { job: self.job, attempt: self.attempt, view, start, bytes_max };
+        let query = OutputQuery { job: self.job, attempt: self.attempt, view, start, bytes_max, with_times };
         let failed = match backend.output(self.node, query).await {
             Ok(chunk) if wrote && chunk.lengths.of(View::Merged) == 0 => {
                 let why = "its node deleted it to free disk space (--max-output, --min-free)";
@@ -147,7 +149,7 @@ impl OutputRequest {
             (offset, None) => Start::Offset(offset.unwrap_or(0)),
         };
         let attempt = query.integer("attempt", 1, u64::from(u16::MAX))?.and_then(|number| u16::try_from(number).ok());
-        Ok(Self { view, attempt, start })
+        Ok(Self { view, attempt, start, with_times: query.boolean("timestamps")? })
     }
 }
 
@@ -188,10 +190,10 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
         return Err(Problem::new(ProblemKind::Conflict, detail));
     }
     let source = source(&job, output_request.attempt)?.filter(|source| source.external_worker.is_none());
-    let OutputRequest { view, start, .. } = output_request;
+
     if follows {
         let copy = match source.filter(|source| source.has_ended) {
-            Some(source) => source.read(&*api.backend, view, start, 0).await.ok().and_then(|read| read.copy),
+            Some(source) => source.read(&*api.backend, output_request, 0).await.ok().and_then(|read| read.copy),
             None => None,
         };
         return Ok(with_copy(follow::stream(api, request, &job, output_request, true)?, copy.as_deref()));
@@ -201,7 +203,7 @@ pub(crate) async fn logs(api: &Arc<Api>, request: &Request, text: &str) -> Handl
         None => Ok(Response::text(StatusCode::OK, Bytes::new())),
         Some(source) if wants_events => {
             // Output that can't be read is a problem, as for text.
-            let copy = source.read(&*api.backend, view, start, 0).await?.copy;
+            let copy = source.read(&*api.backend, output_request, 0).await?.copy;
             Ok(with_copy(follow::stream(api, request, &job, output_request, false)?, copy.as_deref()))
         }
         Some(source) => read_all(api, source, output_request).await,
@@ -233,8 +235,8 @@ fn source(job: &Job, attempt: Option<u16>) -> Result<Option<AttemptOutput>, Prob
 }
 
 async fn read_all(api: &Arc<Api>, source: AttemptOutput, output_request: OutputRequest) -> HandlerResult {
-    let OutputRequest { view, start, .. } = output_request;
-    let first = source.read(&*api.backend, view, start, PIECE_BYTES).await?;
+    let view = output_request.view;
+    let first = source.read(&*api.backend, output_request, PIECE_BYTES).await?;
     let copy = first.copy.clone();
     let first = first.whole()?;
     let headers = [
@@ -243,7 +245,7 @@ async fn read_all(api: &Arc<Api>, source: AttemptOutput, output_request: OutputR
         ("relais-output-truncated", Some(first.truncated.to_string())),
         ("relais-output-dropped", first.dropped.map(|bytes| bytes.to_string())),
     ];
-    let body = Body::Stream(text(api.backend.clone(), source, view, first).boxed());
+    let body = Body::Stream(text(api.backend.clone(), source, output_request, first).boxed());
     let response = with_copy(Response::new(StatusCode::OK, "text/plain; charset=utf-8", body), copy.as_deref());
     Ok(headers.into_iter().fold(response, |response, (name, value)| match value {
         Some(value) => response.with_header(HeaderName::from_static(name), &value),
@@ -255,30 +257,40 @@ async fn read_all(api: &Arc<Api>, source: AttemptOutput, output_request: OutputR
 fn text(
     backend: Arc<dyn Backend>,
     source: AttemptOutput,
-    view: View,
+    request: OutputRequest,
     first: Chunk,
 ) -> impl futures::Stream<Item = io::Result<Bytes>> + Send + 'static {
+    let view = request.view;
     let end = first.lengths.of(view);
-    let first_bytes = first.bytes();
-    let rest = stream::try_unfold(first.next, move |mut next: Position| {
+    let mut stamper = request.with_times.then(LineStamper::default);
+    let first_bytes = text_of(&first, &mut stamper);
+
+    let rest = stream::try_unfold((first.next, stamper), move |(mut next, mut stamper)| {
         let (backend, source) = (backend.clone(), source.clone());
         async move {
             while next.of(view) < end {
                 // An error breaks the connection, so that the client does not take a part for the whole.
-                let read = source.read(&*backend, view, Start::After(next), PIECE_BYTES).await;
+                let read =
+                    source.read(&*backend, OutputRequest { start: Start::After(next), ..request }, PIECE_BYTES).await;
                 let chunk = read.and_then(ReadOutput::whole).map_err(|error| io::Error::other(error.to_string()))?;
                 if chunk.pieces.is_empty() {
                     break;
                 }
                 next = chunk.next;
-                let bytes = chunk.bytes();
+                let bytes = text_of(&chunk, &mut stamper);
                 // An empty piece would end the response.
                 if !bytes.is_empty() {
-                    return Ok(Some((bytes.into(), next)));
+                    return Ok(Some((bytes.into(), (next, stamper))));
                 }
             }
             Ok(None)
         }
     });
     stream::iter((!first_bytes.is_empty()).then(|| Ok(first_bytes.into()))).chain(rest)
+}
+
+fn text_of(chunk: &Chunk, stamper: &mut Option<LineStamper>) -> Vec<u8> {
+    let Some(stamper) = stamper else { return chunk.bytes() };
+    let parts = chunk.pieces.iter().flat_map(|piece| piece.timed_parts(piece.data.len()));
+    parts.flat_map(|(time, part)| stamper.stamp(time.map(UnixMs::rfc3339).as_deref(), part)).collect()
 }

@@ -7,6 +7,7 @@ use crate::jobs::events::JobEvents;
 use crate::jobs::explain::Explanation;
 use crate::jobs::fields::JobFieldsPage;
 use crate::jobs::groups::{GroupDetails, GroupSubmitted};
+use crate::jobs::logs::search::LogSearch;
 use crate::jobs::logs::{GapEvent, MissingOutput, OutputEvent, StreamEnd};
 use crate::jobs::retry::RetryBody;
 use crate::jobs::submit::JobSummary;
@@ -16,7 +17,8 @@ use crate::jobs::{CancelBody, Counts, Page};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FAILURE, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY,
-    IDEMPOTENCY_KEY, LAST_EVENT_ID, LIMIT, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TRACEPARENT, TRACESTATE, WAIT,
+    IDEMPOTENCY_KEY, LAST_EVENT_ID, LIMIT, LOG_SEARCH, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TIMESTAMPS,
+    TRACEPARENT, TRACESTATE, WAIT,
 };
 use crate::schema;
 use crate::type_schema::schema_of;
@@ -119,6 +121,17 @@ fn lists() -> Vec<Operation> {
                 Content::AnyOf(vec![schema_of::<Page<'_>>(), schema_of::<JobFieldsPage<'_>>()]),
                 "A page of jobs.",
             ),
+        operation("GET", "/v1/logs:search", "searchLogs", "Search the output of jobs, newest job first")
+            .served(Permission::Read, QueueAccess::Filtered, |api, request| logs::search::search(api, request).boxed())
+            .details(
+                "A page can be short or empty while it has a `next_cursor`. No line matches only if all pages have \
+                 neither `matches` nor `not_searched`.",
+            )
+            .query(&LOG_SEARCH)
+            .query(&FILTER)
+            .query(&[CONSISTENCY])
+            .response(200, Content::Json(schema_of::<LogSearch>()), "A page of lines, and what was not searched.")
+            .problems(&[404]),
         operation("GET", "/v1/jobs:count", "countJobs", "Count jobs")
             .served(Permission::Read, QueueAccess::Filtered, |api, request| jobs::count(api, request).boxed())
             .query(&FILTER)
@@ -177,7 +190,7 @@ fn reads() -> Vec<Operation> {
                 "Of long output, the middle is dropped. Its size is in the header `Relais-Output-Dropped`, and its place \
                  in an event `gap`.",
             )
-            .query(&[STREAM, ATTEMPT, OFFSET, TAIL, FOLLOW_LOGS, FORMAT, CONSISTENCY])
+            .query(&[STREAM, ATTEMPT, OFFSET, TAIL, FOLLOW_LOGS, FORMAT, TIMESTAMPS, CONSISTENCY])
             .header(&[LAST_EVENT_ID])
             .response(200, Content::Text, "The output. With `follow` it is streamed until the job ends.")
             .response_headers(&[

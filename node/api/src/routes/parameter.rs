@@ -19,7 +19,7 @@ impl Parameter {
     pub(crate) fn to_json(self, location: &str) -> Value {
         let mut object =
             json!({"name": self.name, "in": location, "description": self.description, "schema": (self.schema)()});
-        if location == "path" {
+        if location == "path" || self.name == PATTERN.name {
             object["required"] = true.into();
         }
         object
@@ -195,6 +195,19 @@ pub(crate) const TAIL: Parameter = parameter(
     "The number of bytes to return from the end. Can't be combined with `offset`.",
     || json!({"type": "integer", "minimum": 0}),
 );
+pub(crate) const TIMESTAMPS: Parameter =
+    parameter("timestamps", "Begin each line of text with the time of its arrival. Events get `time` instead.", switch);
+const PATTERN: Parameter =
+    parameter("pattern", "A regular expression that a line must contain, of at most 1,000 bytes.", any_text);
+pub(crate) const LOG_SEARCH: [Parameter; 7] = [
+    PATTERN,
+    parameter("fixed", "The pattern is plain text.", switch),
+    parameter("ignore_case", "Upper and lower case are the same.", switch),
+    parameter("run", "Only the steps of this run.", || named("Id")),
+    parameter("workflow", "Only the steps of this workflow's runs.", any_text),
+    parameter("limit", "The maximum number of lines per page; 100 by default.", || number(1, 1_000)),
+    SCHEDULE_CURSOR,
+];
 pub(crate) const FOLLOW_LOGS: Parameter =
     parameter("follow", "Stream the output as server-sent events until the job ends.", switch);
 pub(crate) const FORMAT: Parameter = parameter(

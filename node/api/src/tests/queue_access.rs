@@ -78,6 +78,7 @@ async fn no_route_shows_or_changes_jobs_of_other_queues() {
             let query = match operation.route.id {
                 "listEvents" => "?follow=false",
                 "cancelJobs" | "retryJobs" => "?all=true",
+                "searchLogs" => "?pattern=.",
                 "countJobs" => "?group_by=queue",
                 _ => "",
             };

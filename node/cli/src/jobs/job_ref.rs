@@ -97,8 +97,12 @@ async fn last(client: &Client, owner: Owner) -> Result<Found, Failure> {
             newest
         }
     };
-    announce(&job, None);
-    Ok(Found { job: job.id, group: None })
+
+    // The items of a step are a group, too, but nobody has submitted that. A command that changes jobs takes a whole group only
+    // if it remembers the submit.
+    let group = if owner == Owner::Anybody && job.step.is_none() { job.group.clone() } else { None };
+    announce(&job, group.as_deref());
+    Ok(Found { job: job.id, group })
 }
 
 async fn newest(client: &Client, filter: &str) -> Result<Option<types::Job>, Failure> {

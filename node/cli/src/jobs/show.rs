@@ -11,6 +11,9 @@ use relais_client::{Request, Response, types};
 use relais_protocol::time::UnixMs;
 use serde_json::Value;
 
+/// Longer arguments of a task are cut off.
+const ARGUMENTS_CHARS_MAX: usize = 2_000;
+
 /// Show a job and its attempts
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -55,6 +58,10 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("id", &job.id);
     table.field("job", &job.title());
     table.field("kind", &job.kind);
+    if let Some(task) = &job.requires.task {
+        table.field("task", task);
+        table.field("arguments", &arguments(&job.payload));
+    }
     table.field("state", &job.state);
     if let Some(mark) = &job.marked_done {
         table.field("marked as done", &format!("by {}: {}", mark.by.as_deref().unwrap_or("hand"), mark.note));
@@ -142,5 +149,34 @@ fn text(value: &Value) -> String {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
         other => other.to_string(),
+    }
+}
+
+/// Writes the payload of a task like the arguments of a call: `7, lang="de"`.
+fn arguments(payload: &Value) -> String {
+    let is_argument =
+        |(key, value): (&String, &Value)| (key == "args" && value.is_array()) || (key == "kwargs" && value.is_object());
+    let is_call = payload.as_object().is_some_and(|members| members.iter().all(is_argument));
+
+    let positional = payload["args"].as_array().into_iter().flatten().map(Value::to_string);
+    let named = payload["kwargs"].as_object().into_iter().flatten().map(|(name, value)| format!("{name}={value}"));
+    let all = if is_call { positional.chain(named).collect::<Vec<_>>().join(", ") } else { text(payload) };
+
+    match all.char_indices().nth(ARGUMENTS_CHARS_MAX) {
+        Some((end, _)) => format!("{}… (`-o json` shows all)", &all[..end]),
+        None => all,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn arguments_look_like_a_call_and_other_payloads_stay_json() {
+        assert_eq!(arguments(&json!({"args": [7, "a"], "kwargs": {"lang": "de"}})), r#"7, "a", lang="de""#);
+        assert_eq!(arguments(&json!({"customer": 7})), r#"{"customer":7}"#);
+        assert!(arguments(&json!({"args": ["é".repeat(9_000)]})).ends_with("é… (`-o json` shows all)"));
     }
 }

@@ -10,6 +10,7 @@ use crate::output::{Format, Printer};
 use relais_client::sse::{Event, Parser};
 use relais_client::types::{LogEnd, LogGap, LogMissing, LogOutput};
 use relais_client::{Client, Request, types};
+use relais_worker::output::LineStamper;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -50,6 +51,8 @@ pub(crate) struct LogFollower {
     pub(super) lines: Option<usize>,
     /// Whether that output is read a second time, to follow it.
     is_repeating: bool,
+    /// One for each stream of each attempt, if lines get their times.
+    stampers: Option<BTreeMap<(u64, String), LineStamper>>,
 }
 
 /// The reason why an event stream ended.
@@ -84,6 +87,7 @@ impl LogFollower {
             present_path: path("format", "events"),
             lines: None,
             is_repeating: false,
+            stampers: selection.timestamps.then(BTreeMap::new),
             follows: true,
             has_attempt: selection.attempt.is_some(),
             output: OutputPrinter::new(printer),
@@ -188,7 +192,11 @@ impl LogFollower {
         self.output.message(&format!("{why}{part} as stored with the job, both streams together"))?;
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let wanted = &lines[self.lines.map_or(0, |count| lines.len().saturating_sub(count))..];
-        self.output.output("stdout", wanted.concat().as_bytes())?;
+        let mut bytes = wanted.concat().into_bytes();
+        if self.stampers.is_some() {
+            bytes = LineStamper::default().stamp(None, &bytes);
+        }
+        self.output.output("stdout", &bytes)?;
         Ok(is_whole)
     }
 
@@ -200,6 +208,7 @@ impl LogFollower {
                 let output: LogOutput = serde_json::from_str(&event.data).map_err(invalid)?;
                 if let Some(bytes) = self.take_new_bytes(&output)? {
                     self.is_repeating = false;
+                    let bytes = self.stamped(&output, bytes);
                     match self.output.printer.format {
                         Format::Json | Format::Jsonl if self.follows => self.output.printer.line(&event.data)?,
                         _ => self.output.output(&output.stream, &bytes)?,
@@ -208,13 +217,17 @@ impl LogFollower {
                 Ok(None)
             }
             "gap" if !self.is_repeating => {
-                let LogGap { stream, bytes, .. } = serde_json::from_str(&event.data).map_err(invalid)?;
+                let LogGap { stream, bytes, attempt, .. } = serde_json::from_str(&event.data).map_err(invalid)?;
                 let why = match self.is_copy {
                     true => "",
                     false => ": of long output, only the beginning and the end are kept",
                 };
                 let message = format!("{bytes} bytes of {stream} are missing here{why}");
                 self.output.gap(&stream, &message)?;
+                if let Some(stampers) = &mut self.stampers {
+                    // A new line begins after the gap.
+                    stampers.remove(&(attempt, stream));
+                }
                 Ok(None)
             }
             "missing" => {
@@ -233,6 +246,11 @@ impl LogFollower {
             // Newer nodes may send other events.
             _ => Ok(None),
         }
+    }
+
+    fn stamped(&mut self, event: &LogOutput, bytes: Vec<u8>) -> Vec<u8> {
+        let Some(stampers) = &mut self.stampers else { return bytes };
+        stampers.entry((event.attempt, event.stream.clone())).or_default().stamp(event.time.as_deref(), &bytes)
     }
 
     /// Returns the bytes of an event that were not printed yet, and marks them as printed.

@@ -1,6 +1,6 @@
 //! Shows the steps of a run as a tree with their output, and waits for its end.
 
-use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_TIMED_OUT, Failure, one_line};
+use crate::failure::{EXIT_CANCELLED, EXIT_FAILED, EXIT_INTERRUPTED, EXIT_TIMED_OUT, Failure, one_line};
 use crate::jobs::wait::interrupted;
 use crate::output::humanize::{elapsed, format_ms};
 use crate::output::{Format, Printer};
@@ -8,6 +8,7 @@ use crate::signals::unless_interrupted;
 use relais_client::types::{Job, RunStep, WorkflowRun};
 use relais_client::{Client, Request, Response};
 use relais_protocol::time::UnixMs;
+use relais_worker::output::STAMP_BYTES;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ struct Tree {
     current: String,
     /// For each job, its attempt and the bytes of that which were printed.
     printed: HashMap<String, (u64, usize)>,
+    has_timestamps: bool,
 }
 
 fn has_ended(state: &str) -> bool {
@@ -44,17 +46,34 @@ async fn read(
     Ok(client.poll(&request, ends_wait).await?)
 }
 
-/// Prints the steps that have begun, with their output so far.
-pub(crate) async fn print(client: &Client, printer: Printer, id: &str) -> Result<(), Failure> {
-    Tree::default().update(client, printer, &read(client, id, Duration::ZERO, false).await?.1).await
+/// Prints the steps with their output: so far, or until the run has ended. Returns the exit code of `relais logs`.
+pub(super) async fn print(
+    client: &Client,
+    printer: Printer,
+    id: &str,
+    follows: bool,
+    has_timestamps: bool,
+) -> Result<u8, Failure> {
+    let mut tree = Tree { has_timestamps, ..Tree::default() };
+    if follows {
+        let code = follow(client, printer, id, true, tree).await?;
+        return Ok(if code == EXIT_INTERRUPTED { code } else { 0 });
+    }
+
+    let (_, run) = read(client, id, Duration::ZERO, false).await?;
+    tree.update(client, printer, &run).await?;
+    Ok(0)
 }
 
 /// Waits for the end of a run, and returns the exit code for it.
 pub(crate) async fn until_ended(client: &Client, printer: Printer, id: &str, shows_steps: bool) -> Result<u8, Failure> {
+    follow(client, printer, id, shows_steps, Tree::default()).await
+}
+
+async fn follow(client: &Client, printer: Printer, id: &str, shows_steps: bool, mut tree: Tree) -> Result<u8, Failure> {
     let is_json = matches!(printer.format, Format::Json | Format::Jsonl);
     let shows_steps = shows_steps && printer.format == Format::Table;
     let wait = async {
-        let mut tree = Tree::default();
         loop {
             let (response, run) = read(client, id, if shows_steps { SHORT_WAIT } else { LONG_WAIT }, is_json).await?;
             if shows_steps {
@@ -138,7 +157,8 @@ impl Tree {
             let job: Job = response.json()?;
             let offset =
                 self.printed.get(&id).filter(|(attempt, _)| *attempt == job.attempt).map_or(0, |(_, bytes)| *bytes);
-            let output = match client.send(&Request::get(format!("/v1/jobs/{id}/logs?offset={offset}"))).await {
+            let times = if self.has_timestamps { "&timestamps=true" } else { "" };
+            let output = match client.send(&Request::get(format!("/v1/jobs/{id}/logs?offset={offset}{times}"))).await {
                 Ok(response) => response.body,
                 Err(error) if job.is_terminal() => format!("relais: {}\n", Failure::from(error)).into(),
                 Err(_) => continue,
@@ -151,7 +171,10 @@ impl Tree {
             }
             let item = job.array.as_ref().map_or_else(String::new, |array| format!("[{}] ", array.index));
             String::from_utf8_lossy(new).lines().try_for_each(|line| printer.line(&format!("│    {item}{line}")))?;
-            self.printed.insert(id, (job.attempt, offset + new.len()));
+
+            // Offsets count only what the job has written.
+            let stamps = if self.has_timestamps { new.split_inclusive(|byte| *byte == b'\n').count() } else { 0 };
+            self.printed.insert(id, (job.attempt, offset + new.len().saturating_sub(stamps * STAMP_BYTES)));
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use relais_protocol::codec;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::time::Mono;
 use relais_transport::Purpose;
-use relais_worker::output::{CopiedChunk, CopyPart, OutputLengths, View};
+use relais_worker::output::{CopiedChunk, CopyPart, OutputLengths, Source, View};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ const SEARCH_INTERVAL_MS: u64 = 60_000;
 /// The number of attempts in one question for missing copies.
 const ASKED_AT_ONCE: usize = 1_000;
 /// The most nodes that are asked for a copy that is to be read.
-const HOLDERS_ASKED: usize = 16;
+pub(super) const HOLDERS_ASKED: usize = 16;
 
 /// How often a node that stops looks whether all output is copied.
 const POLL: Duration = Duration::from_millis(20);
@@ -82,20 +82,51 @@ enum CopyReply {
 
 impl JobOutput {
     /// Answers a request about copies.
-    pub(super) async fn answer_copy_request(&self, request: &[u8]) -> Result<Bytes, String> {
+    pub(super) async fn answer_copy_request(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
         let request = codec::decode(COPY_FORMAT, request, OUTPUT_BYTES_MAX).map_err(|error| error.to_string())?;
         let reply = match request {
             CopyRequest::Store(parts) => {
-                let stored = self.store.store_copies(parts).await;
+                let stored = self.store_copies(parts).await;
                 CopyReply::Stored(stored.map_err(|error| format!("cannot store copies of output: {error}"))?)
             }
-            CopyRequest::Want(attempts) => CopyReply::Wanted(self.store.wants_copies(&attempts)),
+            CopyRequest::Want(attempts) => CopyReply::Wanted(self.wanted_copies(&attempts).await),
             CopyRequest::Read(query) => CopyReply::Read(self.read_copy_here(query).await?),
         };
         Ok(codec::encode(COPY_FORMAT, &reply).into())
     }
 
-    async fn read_copy_here(&self, q: OutputQuery) -> Result<Option<CopiedChunk>, String> {
+    async fn store_copies(self: &Arc<Self>, parts: Vec<CopyPart>) -> std::io::Result<Vec<bool>> {
+        if parts.iter().all(|part| part.is_end) {
+            return self.store.store_copies(parts).await;
+        }
+
+        let jobs = parts.iter().map(|part| part.job).collect();
+        let stored = if let Some(shelves) = self.shelves_of(jobs).await {
+            self.store.store_copies_on(parts, shelves).await
+        } else {
+            let stored = self.store.store_copies(parts).await;
+            self.has_unsorted_copy.store(true, Ordering::Relaxed);
+            stored
+        };
+        self.has_new_copy.notify_one();
+        stored
+    }
+
+    /// A full store still makes room for protected copies.
+    async fn wanted_copies(self: &Arc<Self>, attempts: &[Attempt]) -> Vec<bool> {
+        let mut wanted = self.store.wants_copies(attempts);
+        let refused: Vec<usize> =
+            (0..attempts.len()).filter(|at| !wanted[*at] && !self.store.has_copy(attempts[*at])).collect();
+
+        let jobs = refused.iter().map(|at| attempts[*at].0).collect();
+        let shelves = self.shelves_of(jobs).await.unwrap_or_default();
+        for (at, shelf) in refused.into_iter().zip(shelves) {
+            wanted[at] = shelf.is_protected();
+        }
+        wanted
+    }
+
+    pub(super) async fn read_copy_here(&self, q: OutputQuery) -> Result<Option<CopiedChunk>, String> {
         let bytes_max = q.bytes_max.min(CHUNK_BYTES_MAX);
         self.store.read_copy(q.job, q.attempt, q.view, q.start, bytes_max).await.map_err(|error| error.to_string())
     }
@@ -108,7 +139,7 @@ impl JobOutput {
     }
 
     /// Returns the nodes that can keep copies of the output of `source`.
-    fn holders(&self, source: NodeId) -> Vec<Holder> {
+    pub(super) fn holders(&self, source: NodeId) -> Vec<Holder> {
         holders(&self.node.ledger.read(), source, self.node.clock.unix())
     }
 
@@ -120,6 +151,8 @@ impl JobOutput {
         for holder in rank(query.job, &holders).into_iter().take(HOLDERS_ASKED) {
             let copied = if holder == self.node.id {
                 self.read_copy_here(query).await.ok().flatten()
+            } else if query.with_times && self.knows_requests(holder) {
+                self.read_with_times(holder, Source::Copy, query).await
             } else {
                 match self.request_copies(holder, &CopyRequest::Read(query), OUTPUT_LIMIT).await {
                     Some(CopyReply::Read(copied)) => copied,

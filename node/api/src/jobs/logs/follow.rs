@@ -182,7 +182,8 @@ impl Follow {
             return Ok(String::new());
         }
         let start = self.start.unwrap_or(Start::After(self.at.next));
-        let ReadOutput { chunk, cut, .. } = source.read(&*self.api.backend, view, start, READ_BYTES_MAX).await?;
+        let request = OutputRequest { start, ..self.output_request };
+        let ReadOutput { chunk, cut, .. } = source.read(&*self.api.backend, request, READ_BYTES_MAX).await?;
         let cut = match cut {
             // The node may come back, and has all output.
             Some((_, failed)) if !has_ended && self.follows => return Err(failed),
@@ -204,9 +205,12 @@ impl Follow {
             }
             let is_last = index + 1 == chunk.pieces.len();
             let sent = if is_last && !is_complete { whole_characters(&piece.data) } else { piece.data.len() };
-            if sent > 0 {
-                *self.at.next.of_stream(piece.stream) += sent as u64;
-                events += &frame::output(piece.stream, piece.offset, &piece.data[..sent], self.at);
+            let parts =
+                if request.with_times { frame::timed_texts(piece, sent) } else { vec![(None, &piece.data[..sent])] };
+            for (time, part) in parts.into_iter().filter(|(_, part)| !part.is_empty()) {
+                let offset = *self.at.next.of_stream(piece.stream);
+                *self.at.next.of_stream(piece.stream) += part.len() as u64;
+                events += &frame::output(piece.stream, offset, part, time, self.at);
             }
         }
         if let Some(reason) = cut.filter(|_| is_complete) {

@@ -5,7 +5,8 @@ use crate::http::response::server_event;
 use crate::schema;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use relais_worker::output::{Position, Stream};
+use relais_protocol::time::UnixMs;
+use relais_worker::output::{Piece, Position, Stream};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -35,7 +36,7 @@ impl JobPosition {
 }
 
 /// The name of a stream in the API.
-fn stream_name(stream: Stream) -> &'static str {
+pub(super) fn stream_name(stream: Stream) -> &'static str {
     match stream {
         Stream::Stdout => "stdout",
         Stream::Stderr => "stderr",
@@ -55,6 +56,10 @@ pub(crate) struct OutputEvent<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
+    /// With `timestamps`: when the output arrived, if that is known.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
 }
 
 /// A gap in long output: `bytes` bytes from `offset` on are no longer stored.
@@ -78,7 +83,7 @@ pub(crate) struct MissingOutput {
 }
 
 /// An event with a piece of output that starts at `offset`. `next` is the position after it.
-pub(crate) fn output(stream: Stream, offset: u64, bytes: &[u8], next: JobPosition) -> String {
+pub(crate) fn output(stream: Stream, offset: u64, bytes: &[u8], time: Option<UnixMs>, next: JobPosition) -> String {
     let text = std::str::from_utf8(bytes).ok();
     let frame = OutputEvent {
         stream: stream_name(stream),
@@ -86,6 +91,7 @@ pub(crate) fn output(stream: Stream, offset: u64, bytes: &[u8], next: JobPositio
         offset,
         text,
         base64: text.is_none().then(|| STANDARD.encode(bytes)),
+        time: time.map(UnixMs::rfc3339),
     };
     server_event("output", Some(next.text()), &frame)
 }
@@ -108,6 +114,21 @@ pub(crate) fn whole_characters(bytes: &[u8]) -> usize {
         Err(error) if error.error_len().is_none() && error.valid_up_to() > 0 => error.valid_up_to(),
         _ => bytes.len(),
     }
+}
+
+/// Like [`Piece::timed_parts`], but a character that arrived in two parts belongs to the second.
+pub(super) fn timed_texts(piece: &Piece, length: usize) -> Vec<(Option<UnixMs>, &[u8])> {
+    let mut texts = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    for (time, part) in piece.timed_parts(length) {
+        end += part.len();
+        let bytes = &piece.data[start..end];
+        let whole = if end == length { bytes.len() } else { whole_characters(bytes) };
+        texts.push((time, &bytes[..whole]));
+        start += whole;
+    }
+    texts
 }
 
 #[cfg(test)]
@@ -134,7 +155,7 @@ mod tests {
     #[test]
     fn bytes_that_are_not_text_are_sent_as_base64() {
         let next = JobPosition { attempt: 1, next: Position { stdout: 4, stderr: 0 } };
-        let event = output(Stream::Stdout, 3, &[0xff], next);
+        let event = output(Stream::Stdout, 3, &[0xff], None, next);
         let expected = "id: 1:4:0\nevent: output\ndata: \
                         {\"stream\":\"stdout\",\"attempt\":1,\"offset\":3,\"base64\":\"/w==\"}\n\n";
         assert_eq!(event, expected);
