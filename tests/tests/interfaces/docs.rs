@@ -52,6 +52,7 @@ pages! {
     deployment: "docs/deployment.md",
     guarantees: "docs/guarantees.md",
     handlers: "docs/handlers.md",
+    history: "docs/history.md",
     jobs: "docs/jobs.md",
     monitoring: "docs/monitoring.md",
     networks: "docs/networks.md",
