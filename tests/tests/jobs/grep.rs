@@ -29,7 +29,7 @@ fn pages_have_each_line_of_all_attempts_once() {
     cluster.await_state(&job, "failed");
     relais(&cluster, 0, &["retry", &job]);
     cluster.await_row(&job, "a second failure", |row| row["attempt"] == 2 && row["state"] == "failed");
-    cluster.nodes[0].submit(&shell(&format!("echo hit running; {}", cluster.gate("end").wait())));
+    let _ = cluster.nodes[0].submit(&shell(&format!("echo hit running; {}", cluster.gate("end").wait())));
     cluster.until("output of the running job", |cluster| {
         cluster.nodes[0].relais(&["grep", "-q", "running"]).status.success().then_some(())
     });
@@ -92,7 +92,7 @@ fn without_its_node_output_is_searched_in_a_copy_or_named() {
     assert_eq!(relais(&cluster, 0, &["grep", "copied|alone|short"]).lines().count(), 3);
 
     cluster.nodes[2].kill();
-    cluster.dispatcher_of(&[0, 1]);
+    let _ = cluster.dispatcher_of(&[0, 1]);
     let said = relais(&cluster, 2, &["grep", "copied|alone|short"]);
     assert!(said.contains("stdout:1:copied") && said.contains("merged:1:short"), "{said}");
 

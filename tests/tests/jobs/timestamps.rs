@@ -21,7 +21,7 @@ fn lines_have_the_same_times_however_they_are_read() {
     assert_eq!(relais(&cluster, 0, &["logs", "-tn1", &job]), format!("{second} two\n"));
 
     cluster.nodes[2].kill();
-    cluster.dispatcher_of(&[0, 1]);
+    let _ = cluster.dispatcher_of(&[0, 1]);
     for node in &cluster.nodes[..2] {
         assert_eq!(node.ask("GET", &format!("/v1/jobs/{job}/logs?timestamps=true"), "").unwrap().text(), stamped);
     }
