@@ -37,7 +37,7 @@ pub use copies::CopyPart;
 pub use copying::CopiedChunk;
 pub use quota::{Quota, Usage};
 pub use read::{Chunk, Piece};
-pub use search::{FoundLine, LINE_BYTES_MAX, Matcher, Pattern, Search, SearchTarget, Searched, Source};
+pub use search::{FoundLine, LINE_BYTES_MAX, MISSING_NOTE, Matcher, Pattern, Search, SearchTarget, Searched, Source};
 pub use shelves::{Batch, Protection, Shelf};
 pub use times::{LineStamper, STAMP_BYTES, TimeMark};
 

@@ -10,7 +10,7 @@ use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::lease::OutputReport;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::node::NodeState;
-use relais_worker::output::{Capture, Output, Stream};
+use relais_worker::output::{Capture, MISSING_NOTE, Output, Stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +144,7 @@ impl Received {
 async fn append(capture: &Capture, received: &mut u64, report: &OutputReport) {
     let mut offset = report.offset.unwrap_or(*received);
     if offset > *received {
-        let note = format!("relais: {} bytes of output are missing here\n", offset - *received);
+        let note = format!("relais: {}{MISSING_NOTE}", offset - *received);
         capture.write(Stream::Stderr, note.into_bytes()).await;
         *received = offset;
     }

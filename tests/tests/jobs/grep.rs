@@ -100,3 +100,18 @@ fn without_its_node_output_is_searched_in_a_copy_or_named() {
     assert!(said.contains(&format!("job {alone} (attempt 1): its output is on node `n3`")), "{said}");
     relais(&cluster, 0, &["grep", "-q", "copied"]);
 }
+
+#[test]
+fn output_that_the_disk_has_lost_is_not_taken_for_no_match() {
+    let cluster = one_node();
+    let job = cluster.nodes[0].submit(&shell("seq 50000"));
+    cluster.await_state(&job, "succeeded");
+    relais(&cluster, 1, &["grep", "absent"]);
+
+    let segment = cluster.nodes[0].data_dir.join(format!("output/{job}/1.out.0"));
+    std::fs::File::options().write(true).open(&segment).unwrap().set_len(150_000).unwrap();
+    assert!(relais(&cluster, 2, &["grep", "40000"]).contains("the end of its output is missing"));
+
+    std::fs::remove_file(segment).unwrap();
+    assert!(relais(&cluster, 2, &["grep", "40000"]).contains("only its last 4 KiB were searched"));
+}

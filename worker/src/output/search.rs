@@ -3,7 +3,7 @@
 //! Secrets were masked before the output was stored, so no pattern can find out anything about them.
 
 use super::segments::{SegmentFiles, Segments};
-use super::{Output, OutputLengths, Piece, Position, Start, Stream, View, blocking, read};
+use super::{Output, OutputLengths, Piece, Position, Start, Stream, TAIL_BYTES, View, blocking, read};
 use regex::bytes::{Regex, RegexBuilder};
 use relais_protocol::ids::JobId;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,11 @@ const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// How much of a line is returned, and how much of a longer line comes before the match.
 const SHOWN_BYTES: usize = 1_000;
 const CONTEXT_BYTES: usize = 200;
+
+/// The end of the line on stderr that stands for output which an external worker has not delivered to this node.
+pub const MISSING_NOTE: &str = " bytes of output are missing here\n";
+/// How much of the end of the output is returned.
+const END_BYTES: u64 = 64;
 
 /// One call ends at the first of these limits. So many lines still fit into a message.
 const FOUND_MAX: usize = 500;
@@ -101,6 +106,10 @@ pub struct Searched {
     pub written_bytes: u64,
     /// Those of them that are no longer stored.
     pub missing_bytes: u64,
+    /// Whether it has a [`MISSING_NOTE`].
+    pub has_missing_note: bool,
+    /// The last stored bytes of a long output. They differ from those in the job's row if the disk has lost the rest.
+    pub end: Vec<u8>,
     /// The lines that were left out because of [`LINE_BYTES_MAX`].
     pub long_lines: u64,
     /// Whether this is a copy that was made while the attempt ran.
@@ -187,6 +196,15 @@ impl Matcher {
             searched.missing_bytes += lengths.of(view).saturating_sub(stored as u64);
             self.search_stream(&chunk.pieces, &mut next, budget, &mut searched);
         }
+
+        // Of shorter output, the length of the end in the job's row shows whether all is here.
+        if !lengths.running && searched.rest.is_none() && searched.written_bytes >= TAIL_BYTES as u64 {
+            // The last frame also counts the bytes of a stream for which there was no room at all.
+            let counted = read::merged_position(segments, u64::MAX)?.of(View::Merged);
+            searched.missing_bytes += counted.saturating_sub(searched.written_bytes);
+            searched.end =
+                read::read(segments, View::Merged, Start::End(END_BYTES), usize::MAX, Some(lengths))?.bytes();
+        }
         Ok(searched)
     }
 
@@ -198,6 +216,7 @@ impl Matcher {
             for line in piece.data.split_inclusive(|byte| *byte == b'\n') {
                 number += 1;
                 end += line.len() as u64;
+                searched.has_missing_note |= piece.stream == Stream::Stderr && line.ends_with(MISSING_NOTE.as_bytes());
                 if line.len() > LINE_BYTES_MAX && !self.is_plain {
                     searched.long_lines += 1;
                     continue;

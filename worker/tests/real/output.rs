@@ -173,7 +173,8 @@ async fn each_byte_has_its_time_from_any_offset() {
     let folder = tempfile::tempdir().unwrap();
     let writes = AtomicU64::new(0);
     let clock = move || UnixMs(writes.fetch_add(1, Ordering::Relaxed) / 2);
-    let output = Output::with_limits(folder.path().join("o"), SMALL).unwrap().with_clock(clock);
+    let uncut = StreamLimits { head_segments: 20, ..SMALL };
+    let output = Output::with_limits(folder.path().join("o"), uncut).unwrap().with_clock(clock);
 
     // Two writes share each time, and each byte is its own time.
     let capture = output.capture(JOB, 1);

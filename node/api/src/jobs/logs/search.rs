@@ -220,6 +220,10 @@ impl Searching<'_> {
             );
         } else if searched.missing_bytes > 0 {
             self.note(target, "a part of its output was cut, because it was too long or the disk was full");
+        } else if searched.has_missing_note {
+            self.note(target, "a part of its external worker's output is missing");
+        } else if !target.tail.is_empty() && !target.tail.ends_with(&searched.end) {
+            self.note(target, "the end of its output is missing, after an error of the disk or a power cut");
         }
         if searched.long_lines > 0 {
             self.note(
