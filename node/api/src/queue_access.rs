@@ -17,6 +17,7 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::route::QueueAccess;
 use crate::{Api, read};
+use relais_core::ledger::Ledger;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::lease::LeaseRequest;
@@ -90,6 +91,19 @@ fn is_own_summary(api: &Api, caller: &Caller, id: &str) -> bool {
 /// Refuses a workflow or a run with a step in another queue.
 pub(crate) fn check_run(caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
     if caller.may_use_job(spec) { Ok(()) } else { Err(refused(caller)) }
+}
+
+/// Refuses the name of a workflow that is misspelt or that the caller may not use. To find nothing would look like good news.
+pub(crate) fn check_workflow(ledger: &Ledger, caller: &Caller, name: &str) -> Result<(), Problem> {
+    if let Some((row, _)) = ScheduleName::parse(name).ok().and_then(|name| ledger.schedule(&name)) {
+        return check_run(caller, &row.schedule.job);
+    }
+    if ledger.runs(None).chain(ledger.summarized_runs()).any(|(_, run)| run.workflow == name) {
+        return Ok(());
+    }
+
+    let detail = format!("`workflow`: there is no workflow `{name}`, and no run of one; GET /v1/workflows lists them");
+    Err(Problem::new(ProblemKind::InvalidRequest, detail))
 }
 
 pub(crate) fn refused(caller: &Caller) -> Problem {

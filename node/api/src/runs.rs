@@ -82,7 +82,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let wrong = |detail: &str| Problem::new(ProblemKind::InvalidRequest, detail);
     let before =
         query.one("cursor")?.map(str::parse).transpose().map_err(|_| wrong("`cursor` must be a `next_cursor`"))?;
-    let filter = RunFilter::of(query)?;
+    let filter = RunFilter::of(query, &api.backend.ledger())?;
 
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let (backend, versions, caller) = (api.backend.clone(), api.versions.clone(), request.caller.clone());

@@ -230,9 +230,12 @@ impl Findings {
 
         match self.pages.searched_jobs {
             0 => {
-                tell!("relais: there was nothing to search: no started job passes the filters");
+                tell!(
+                    "relais: there was nothing to search: no started job passes the filters. Retention may have deleted the \
+                     jobs, and --since and --until mean the time at which a job was created"
+                );
             }
-            jobs => printer.note(&format!("no line matches; jobs searched: {jobs}")),
+            jobs => printer.note(&format!("no line matches in the jobs that are still stored; jobs searched: {jobs}")),
         }
         EXIT_NO_MATCH
     }

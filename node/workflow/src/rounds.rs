@@ -156,7 +156,10 @@ pub fn next(
     for &at in &new.order {
         let step = &new.steps[at];
         let past = pasts[at].as_ref();
-        let repeated_need = step.needs.iter().map(|(need, _)| *need).find(|need| is_repeated[*need]);
+        // A marked step can follow another one, since neither does any work.
+        let are_both_marked = |need: &usize| wish.marked.contains(&at) && wish.marked.contains(need);
+        let repeated_need =
+            step.needs.iter().map(|(need, _)| *need).find(|need| is_repeated[*need] && !are_both_marked(need));
         let reason = match (past, repeated_need) {
             (None, _) => Reason::New,
             _ if wish.from == Some(at) => Reason::Asked,

@@ -49,7 +49,7 @@ fn the_last_run_keeps_its_output_beside_a_busy_queue_until_it_is_deleted() {
     let first = flood(&cluster);
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.nodes.iter_mut().for_each(|node| node.start());
-    cluster.dispatcher_of(&[0]);
+    let _ = cluster.dispatcher_of(&[0]);
     flood(&cluster);
     for node in &cluster.nodes {
         cluster.until("the quota to hold", |_| (bytes_in(&node.data_dir.join("output")) <= MAX_OUTPUT).then_some(()));

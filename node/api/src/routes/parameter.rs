@@ -133,8 +133,12 @@ pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Check the request
 pub(crate) const RUN_FILTER: [Parameter; 5] = [
     parameter("workflow", "Only the runs of this workflow.", any_text),
     parameter("state", "Only runs in these states, separated by commas.", any_text),
-    parameter("since", "Only the runs for this `time` or a later one.", time),
-    parameter("until", "Only the runs for an earlier `time`.", time),
+    parameter(
+        "since",
+        "Only the runs for this `time` or a later one. A date begins in the time zone of the workflow.",
+        any_text,
+    ),
+    parameter("until", "Only the runs for an earlier `time`.", any_text),
     parameter(
         "param",
         "Only runs with this parameter, as `NAME=VALUE`. If it is repeated, runs must have all.",

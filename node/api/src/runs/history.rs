@@ -170,7 +170,7 @@ fn read_cursor(text: &str) -> Result<Position, Problem> {
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let query = &request.query;
     let page = PageRequest {
-        filter: RunFilter::of(query)?,
+        filter: RunFilter::of(query, &api.backend.ledger())?,
         caller: request.caller.clone(),
         before: query.one("cursor")?.map(read_cursor).transpose()?,
         limit: query.integer("limit", 1, 1_000)?.unwrap_or(50) as usize,

@@ -4,16 +4,17 @@ use super::filter::RunFilter;
 use super::retry::{self, ContinueBody, DONE_TWICE, NextRound};
 use crate::commit::{commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{Id, Time};
 use crate::{Api, audit, queue_access, read};
+use relais_core::ledger::Ledger;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
-use relais_spec::json;
+use relais_spec::json::{self, Json};
 use relais_workflow::params;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashSet};
@@ -73,6 +74,9 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Fills in the report about a run, and returns its next round.
     fn plan(&mut self, report: &mut ContinuedRun) -> Result<NextRound, Problem> {
+        let summary = self.api.backend.ledger().stored_summary(report.id.0);
+        report.time = summary.filter(|run| self.request.caller.may_use_all(&run.queues)).map(|run| Time(run.time));
+
         let missing = || Problem::new(ProblemKind::NotFound, "this run is not stored; start a new one for its time");
         let run: Job = self.api.backend.ledger().job(report.id.0).ok_or_else(missing)?;
         queue_access::check_run(&self.request.caller, &run.spec)?;
@@ -106,8 +110,23 @@ fn parse_ids(texts: &[String]) -> Result<BTreeSet<JobId>, Problem> {
     texts.iter().enumerate().map(parse).collect()
 }
 
-/// Stops at one run more than a request may have.
+/// Returns the parameters of a run or of its summary, if the caller may see it.
+fn visible_params(ledger: &Ledger, caller: &Caller, id: JobId) -> Option<Json> {
+    match ledger.job(id) {
+        Some(run) => caller.may_use_job(&run.spec).then(|| params::stored(&run.spec)),
+        None => Json::parse(&ledger.stored_summary(id).filter(|run| caller.may_use_all(&run.queues))?.params).ok(),
+    }
+}
+
+/// Stops at one run more than a request may have. Runs of which only a summary is left are selected, too, so that the
+/// answer names them.
 async fn matching(api: &Api, request: &Request, mut filter: RunFilter) -> Result<BTreeSet<JobId>, Problem> {
+    if let Some(name) = &filter.workflow {
+        queue_access::check_workflow(&api.backend.ledger(), &request.caller, name)?;
+    }
+    if filter.is_reversed() {
+        return Err(Problem::new(ProblemKind::InvalidRequest, "`until` must be later than `since`"));
+    }
     if filter.states.is_empty() {
         filter.states.push(StateName::Failed);
     }
@@ -115,21 +134,35 @@ async fn matching(api: &Api, request: &Request, mut filter: RunFilter) -> Result
     let backend = api.backend.clone();
     let caller = request.caller.clone();
     let search = move || {
-        let ids: Vec<JobId> =
-            backend.ledger().runs(None).filter(|(_, run)| filter.passes(run)).map(|(id, _)| id).collect();
-        let is_wanted = |run: Job| caller.may_use_job(&run.spec) && filter.has_params(&params::stored(&run.spec));
-        ids.into_iter()
-            .filter(|id| backend.ledger().job(*id).is_some_and(is_wanted))
-            .take(RUNS_MAX + 1)
-            .collect::<BTreeSet<_>>()
+        let ids: Vec<JobId> = {
+            let ledger = backend.ledger();
+            ledger
+                .runs(None)
+                .chain(ledger.summarized_runs())
+                .filter(|(_, run)| filter.passes(run))
+                .map(|(id, _)| id)
+                .collect()
+        };
+        let visible = || ids.iter().filter_map(|id| Some((*id, visible_params(&backend.ledger(), &caller, *id)?)));
+
+        let is_unknown = |name: &&str| visible().all(|(_, params)| params.member(name).is_none());
+        if visible().next().is_some()
+            && let Some(name) = filter.param_names().find(is_unknown)
+        {
+            return Err(Problem::new(
+                ProblemKind::InvalidRequest,
+                format!("none of the selected runs has a parameter `{name}`; check its spelling"),
+            ));
+        }
+        Ok(visible().filter(|(_, params)| filter.has_params(params)).map(|(id, _)| id).take(RUNS_MAX + 1).collect())
     };
-    read::in_turn(api, search).await
+    read::in_turn(api, search).await?
 }
 
 /// Returns the runs that a request names or that its filter matches.
 async fn select(api: &Api, request: &Request, ids: Option<&[String]>) -> Result<BTreeSet<JobId>, Problem> {
     let wrong = |detail: &str| Problem::new(ProblemKind::InvalidRequest, detail);
-    let filter = RunFilter::of(&request.query)?;
+    let filter = RunFilter::of(&request.query, &api.backend.ledger())?;
     let has_filter = filter != RunFilter::default();
     let selected = match ids {
         Some(ids) if !has_filter => parse_ids(ids)?,

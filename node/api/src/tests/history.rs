@@ -160,3 +160,24 @@ async fn a_repeated_submit_of_a_deleted_job_is_answered_at_once() {
     assert_eq!((again.status, &again.json()["id"], &again.json()["state"]), (200, &first["id"], &json!("failed")));
     assert!(server.get(again.header("location")).await.problem(404).to_string().contains("retention"));
 }
+
+#[actix_web::test]
+async fn a_retry_of_many_takes_the_dates_of_a_backfill_and_names_what_it_cannot_continue() {
+    let server = TestServer::current(8);
+    let on = json!({"schedule": {"cron": "0 1 * * *", "time_zone": "Asia/Tokyo"}});
+    let params = json!({"shop": {"default": "north"}, "rate": {"type": "number", "default": 2.0}});
+    send(&server, "PUT", "workflows/w", json!({"on": on, "params": params, "steps": {"a": {"run": "true"}}})).await;
+    send(&server, "PATCH", "cluster/settings", json!({"retention_runs": 0})).await;
+    backfill(&server, "north", 3).await;
+    clean_up_after(&server, 8 * DAY_MS);
+
+    let answer =
+        send(&server, "POST", "runs:retry?state=succeeded&since=2021-03-01&until=2021-03-02&param=rate=2", json!({}))
+            .await;
+    assert_eq!(answer["refused"], 1);
+    assert!(answer["runs"][0]["time"].as_str().unwrap().starts_with("2021-02-28T16:00"), "{answer}");
+
+    for mistake in ["workflow=v", "param=shpo=north", "since=2021-03-02&until=2021-03-01"] {
+        server.post(&format!("/v1/runs:retry?state=succeeded&{mistake}"), "{}").await.problem(400);
+    }
+}

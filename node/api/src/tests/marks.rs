@@ -119,3 +119,17 @@ async fn a_mark_waits_for_the_end_of_an_upgrade() {
     let run = failed_run(&server, json!({"a": {"run": ":"}})).await;
     assert_refused(&server, &run, "a", "0.7.0").await;
 }
+
+#[actix_web::test]
+async fn a_failed_step_is_marked_together_with_the_one_before_it() {
+    let server = TestServer::current(1);
+    let path =
+        start_run(&server, json!({"a": {"run": "false"}, "b": {"needs": {"a": "finished"}, "run": "false"}})).await;
+    advance(&server, None);
+
+    let marked =
+        server.send_json("POST", &format!("{path}:mark-done"), &json!({"steps": ["a", "b"], "note": "by hand"})).await;
+    assert_eq!(marked.status, 200, "{}", marked.text);
+    advance(&server, None);
+    assert_eq!(server.get(&path).await.json()["state"], "succeeded");
+}

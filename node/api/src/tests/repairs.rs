@@ -77,7 +77,7 @@ async fn a_limited_token_neither_continues_nor_reads_other_runs() {
     let ids = failed_runs(&server).await;
     let other = token(&server, r#"{"role":"submit","queues":["other"]}"#).await;
 
-    assert_eq!(with(&server, &other, "POST", "/v1/runs:retry?workflow=w", "").await.json()["runs"], json!([]));
+    assert_eq!(with(&server, &other, "POST", "/v1/runs:retry?state=failed", "").await.json()["runs"], json!([]));
     assert_eq!(
         with(&server, &other, "POST", "/v1/runs:retry", &json!({"ids": ids}).to_string()).await.json()["refused"],
         4

@@ -115,20 +115,22 @@ fn print_step(printer: Printer, runs: &[RunSummary], name: &str) -> Result<(), F
 }
 
 fn print_trends(printer: Printer, runs: &[RunSummary]) -> Result<(), Failure> {
-    let mut by_step: BTreeMap<String, Vec<&StepSummary>> = BTreeMap::new();
+    let mut by_step: BTreeMap<(&String, &String), Vec<&StepSummary>> = BTreeMap::new();
     for run in runs.iter().rev() {
         for (name, step) in &run.steps {
-            by_step.entry(format!("{}.{name}", run.workflow)).or_default().push(step);
+            by_step.entry((&run.workflow, name)).or_default().push(step);
         }
     }
 
-    let mut table = Table::new(printer, &["STEP", "FAILED", "RETRIED", "MEDIAN", "LONGEST", "LAST", "TREND"]);
-    for (name, steps) in by_step {
+    let mut table =
+        Table::new(printer, &["WORKFLOW", "STEP", "FAILED", "RETRIED", "MEDIAN", "LONGEST", "LAST", "TREND"]);
+    for ((workflow, name), steps) in by_step {
         // A step that fails early has not become faster.
         let successes = steps.iter().filter(|step| step.state == "succeeded" && !step.marked_done);
         let durations: Vec<u64> = successes.filter_map(|step| step.duration_ms).collect();
         table.row([
-            name,
+            workflow.clone(),
+            name.clone(),
             steps.iter().filter(|step| step.state == "failed" || step.marked_done).count().to_string(),
             steps.iter().filter(|step| step.attempts > 1).count().to_string(),
             duration(median(&durations)),

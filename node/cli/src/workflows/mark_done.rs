@@ -59,7 +59,13 @@ fn step_result(text: &str) -> Result<(String, Box<RawValue>), &'static str> {
 impl MarkDone {
     pub(super) async fn run(self, printer: Printer, client: &Client) -> Result<u8, Failure> {
         let id = self.run.find(client, Owner::User).await?.job;
-        let results = self.results.into_iter().collect();
+        let mut results = BTreeMap::new();
+        for (step, result) in self.results {
+            if results.insert(step.clone(), result).is_some() {
+                return Err(Failure::Usage(format!("--result names `{step}` twice; give each step one result")));
+            }
+        }
+
         let body = Body { steps: &self.steps, note: &self.note, results, without_outputs: self.without_outputs };
         let body = serde_json::to_string(&body).map_err(relais_client::Error::from)?;
         let request = |dry_run: bool| Request::post(format!("/v1/runs/{id}:mark-done?dry_run={dry_run}"), body.clone());
@@ -69,7 +75,7 @@ impl MarkDone {
         if !missing_outputs.is_empty() && !self.without_outputs {
             let missing = missing_outputs.join("; ");
             return Err(Failure::Local(format!(
-                "{missing}; give a result with --result, or accept that with --without-outputs"
+                "{missing}; a step without items can get its result from --result; to go on anyway, add --without-outputs"
             )));
         }
         for warning in retry.warnings.iter().chain(&missing_outputs) {
@@ -85,6 +91,9 @@ impl MarkDone {
 
         for line in lines {
             tell!("relais: {line}");
+        }
+        if !self.yes && !printer.can_ask() && !retry.warnings.is_empty() {
+            return Err(Failure::Local("nothing was changed; to go on despite the warnings, add --yes".to_owned()));
         }
         if !self.yes && printer.can_ask() && !printer.confirm(&format!("mark {names} as done?"))? {
             tell!("relais: nothing was changed");

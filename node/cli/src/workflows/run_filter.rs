@@ -24,15 +24,21 @@ pub(super) struct RunFilter {
     /// Only runs in these states, separated by commas
     #[arg(long, value_name = "STATES")]
     state: Option<String>,
-    /// Only runs for this time or a later one: `30d` ago, or like `2026-11-23` in local time
-    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    /// Only runs for this time or a later one: `30d` ago, or a date like `2026-11-23` in the workflow's time zone
+    #[arg(long, value_name = "TIME", value_parser = date_or_time)]
     since: Option<String>,
     /// Only runs for a time before this one
-    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    #[arg(long, value_name = "TIME", value_parser = date_or_time)]
     until: Option<String>,
     /// Only runs with this value of a parameter. Can be repeated
     #[arg(short = 'p', long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
+}
+
+/// A date stays a date, since only the cluster knows the time zones of the workflows.
+fn date_or_time(text: &str) -> Result<String, String> {
+    let is_date = !text.contains(':') && UnixMs::bounds_of_date(text, "UTC").is_some();
+    if is_date { Ok(text.to_owned()) } else { past_time(text) }
 }
 
 /// The runs of one or more pages.

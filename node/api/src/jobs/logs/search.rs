@@ -7,11 +7,11 @@ mod cursor;
 mod targets;
 
 use super::frame::stream_name;
-use crate::Api;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::{self, Freshness, NodeNames};
+use crate::{Api, queue_access};
 use cursor::Cursor;
 use futures::future::join_all;
 use relais_protocol::ids::{JobId, NodeId};
@@ -101,6 +101,13 @@ fn scope(api: &Api, request: &Request, freshness: Freshness) -> Result<Scope, Pr
     let ledger = api.backend.ledger();
     let filter = crate::jobs::filter(request, &NodeNames::of(&ledger))?;
     let workflow = request.query.one("workflow")?.map(str::to_owned);
+    if filter.queue.as_ref().is_some_and(|queue| !request.caller.may_use(queue)) {
+        return Err(queue_access::refused(&request.caller));
+    }
+    if let Some(name) = &workflow {
+        queue_access::check_workflow(&ledger, &request.caller, name)?;
+    }
+
     let Some(text) = request.query.one("run")? else { return Ok(Scope { filter, run: None, workflow }) };
 
     let job = text.parse().ok().and_then(|id| ledger.job(id));
