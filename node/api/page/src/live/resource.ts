@@ -12,6 +12,8 @@ export interface Resource<T> {
 }
 
 const DEBOUNCE_MS = 300;
+/** Polls wait so long for an open request. On a slow node they would otherwise use up the connections of the browser. */
+const PATIENCE_MS = 30_000;
 
 export interface ResourceOptions<T> {
   /** How to read it, if not by a plain request. */
@@ -27,20 +29,23 @@ export function useResource<T>(path: string, events: string[], everyMs: number, 
   useEffect(() => {
     const stop = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
+    let awaitedUntil = 0;
     const read = async () => {
       timer = undefined;
+      awaitedUntil = Date.now() + PATIENCE_MS;
       try {
         value.value = await (own === undefined ? requestJson<T>(path, { signal: stop.signal }) : own(path, stop.signal));
         error.value = null;
       } catch (thrown) {
         if (!stop.signal.aborted) error.value = errorText(thrown);
       }
+      awaitedUntil = 0;
     };
     const unsubscribe = listen(({ name }) => {
       if (events.some((start) => name.startsWith(start))) timer ??= setTimeout(read, debounceMs);
     });
     const poll = setInterval(() => {
-      if (!document.hidden) void read();
+      if (!document.hidden && Date.now() >= awaitedUntil) void read();
     }, everyMs);
     void read();
     return () => {

@@ -43,7 +43,7 @@ export function Filter({ view }: { view: Way }) {
   const clean = FIELDS.every((field) => field === "state" || value(field) === "");
   return (
     <form class="filter" role="search" aria-label="Filter jobs" onSubmit={(event) => event.preventDefault()}>
-      <label class="search">{view === "output" ? "Only jobs with" : "Search"}<FilterInput field="search" id="filter-search" type="search" placeholder="id, name, command, argument, error …" title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error. Press / to search." /></label>
+      <label class="search">{view === "output" ? "Only jobs with" : "Search"}<FilterInput field="search" id="filter-search" type="search" placeholder="id, name, argument, error … …" title="Finds jobs by the short id, by the first 4 or more digits of the id, and by any part of the name, the command, the URL, a label, the arguments or the error. Press / to search." /></label>
       {value("name") !== "" && <label>Name contains<FilterInput field="name" /></label>}
       <label>Queue
         {queueCount.value > (queues.value?.length ?? 0) ? (

@@ -11,7 +11,7 @@ const RUNS_MAX = 10_000;
 /** Months without any run are drawn only this far back. */
 const MONTHS_FILLED = 14;
 const WEEKDAYS = ["M", "T", "W", "T", "F", "S", "S"];
-const LEGEND = [["ok", "succeeded"], ["bad", "failed"], ["busy", "not ended"], ["cancelled", "cancelled"], ["retried", "continued or run again"]];
+const LEGEND = [["ok", "succeeded"], ["bad", "failed"], ["busy", "not ended"], ["cancelled", "cancelled"], ["retried", "continued, run again or marked as done"]];
 
 function lookOf(runs: RunSummary[]): string {
   const work = (run: RunSummary) => run.time + JSON.stringify(run.params);
@@ -32,7 +32,7 @@ function Day({ date, runs }: { date: string; runs: RunSummary[] }) {
   if (latest === undefined || earliest === undefined) return <span title={`${date}: no run`}>{number}</span>;
 
   const states = [...new Set(runs.map((run) => run.state))];
-  const label = `${date}: ${states.map((state) => `${runs.filter((run) => run.state === state).length} ${state}`).join(", ")}`;
+  const label = `${number} ${monthOf(date)} ${date.slice(0, 4)}: ${states.map((state) => `${runs.filter((run) => run.state === state).length} ${state}`).join(", ")}`;
   const href = runs.length === 1 ? hrefOfSummary(latest) : hrefOfTab(latest.workflow, "runs", { since: earliest.time, until: justAfter(latest.time) });
   return <a class={`grid-cell ${lookOf(runs)}`} href={href} title={label} aria-label={label}>{number}</a>;
 }

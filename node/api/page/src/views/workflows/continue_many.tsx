@@ -34,7 +34,7 @@ function Outcome({ run }: { run: ContinuedRun }) {
   return (
     <li>
       {name}: {plural(run.steps, "step")}
-      {run.repeated_successes.length > 0 && <>; <strong>repeats work that has succeeded</strong> in {run.repeated_successes.join(", ")}</>}
+      {run.repeated_successes.length > 0 && <>; <strong>may repeat the success</strong> of {run.repeated_successes.join(", ")}</>}
       {run.warnings.map((warning) => <span key={warning}>; <strong>warning:</strong> <Prose text={warning} /></span>)}
     </li>
   );

@@ -17,6 +17,8 @@ const POLL_MS = 3_000;
 const WIDE = { names: 170, trend: 150 };
 const NARROW = { names: 120, trend: 0 };
 const CELL = { withDuration: 44, plain: 26 };
+/** The runs that wait for their turn have no steps yet. During a backfill they would fill the whole grid. */
+const STATES = "running,succeeded,failed,cancelled,expired";
 const LEGEND = ["succeeded", "failed", "running", "waiting", "skipped", MARKED];
 
 export function Grid({ workflow }: { workflow: Workflow }) {
@@ -28,7 +30,7 @@ export function Grid({ workflow }: { workflow: Workflow }) {
   const sides = isNarrow ? NARROW : WIDE;
   const room = useWidth(box) - sides.names - sides.trend;
   const columns = Math.max(1, Math.floor(room / (showsDurations.value ? CELL.withDuration : CELL.plain)));
-  const { value, error, again } = useHistory([["workflow", workflow.name], ["cursor", cursors.value.at(-1) ?? ""]], columns, POLL_MS);
+  const { value, error, again } = useHistory([["workflow", workflow.name], ["state", STATES], ["cursor", cursors.value.at(-1) ?? ""]], columns, POLL_MS);
   const page = value.value;
 
   const tools = (
@@ -52,7 +54,7 @@ export function Grid({ workflow }: { workflow: Workflow }) {
 }
 
 function Table({ workflow, runs, showsDurations }: { workflow: Workflow; runs: RunSummary[]; showsDurations: boolean }) {
-  if (runs.length === 0) return <Empty title="No run yet" />;
+  if (runs.length === 0) return <Empty title="No run has started yet" />;
   const clock = new Clock(workflow);
   const times = runs.map((run) => clock.minute(run.time));
   const sharesDays = new Set(times.map((time) => time.slice(0, 10))).size < runs.length;
@@ -116,9 +118,10 @@ function Cell({ run, name, time, showsDuration }: { run: RunSummary; name?: stri
     !run.stored && "only the summary is left",
   ];
   const label = `${name ?? "The run"} for ${time}: ${facts.filter(Boolean).join(", ")}`;
+  const duration = showsDuration && state === "succeeded" && ms !== null ? tiny(ms) : null;
   return (
-    <a class={`grid-cell ${toneOf(state)}${tries > 1 ? " retried" : ""}`} href={hrefOfSummary(run, name)} title={label} aria-label={label} tabIndex={step && -1}>
-      {showsDuration && state === "succeeded" && ms !== null ? tiny(ms) : signOf(state)}
+    <a class={`grid-cell ${toneOf(state)}${tries > 1 ? " retried" : ""}`} href={hrefOfSummary(run, name)} title={label} aria-label={duration === null ? label : `${duration} ${label}`} tabIndex={step && -1}>
+      {duration ?? signOf(state)}
     </a>
   );
 }

@@ -5,7 +5,8 @@ import type { RunHistory, RunSummary, Workflow } from "../../api/types";
 import { type Resource, useResource } from "../../live/resource";
 import { hrefOfWorkflow, hrefOfWorkflowRun } from "../../router";
 
-const PAGE_MAX = 1_000;
+/** The node reads all steps of a page in one turn, and other lists wait meanwhile. */
+const PAGE_MAX = 100;
 export const DAY_MS = 86_400_000;
 
 /** Reads as many runs as the `limit` in the query asks for. A page can be short although more runs follow. */
