@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A page ends after so many runs and steps were read. Its cursor continues.
-const READS_MAX: usize = 20_000;
+const READS_MAX: usize = 4_000;
 
 /// The place of a run in the history.
 type Position = (UnixMs, JobId);
