@@ -1,18 +1,37 @@
 """Runs Python functions as background tasks on a Relais cluster."""
 
 from .app import Relais
+from .chains import Call, Chain, chain, chord
 from .current import CurrentJob, current_job
-from .errors import Fail, JobFailed, Postpone, RelaisError, RequestRefused, Retry, Unreachable
+from .errors import (
+    Cancelled,
+    Fail,
+    InvalidResult,
+    JobFailed,
+    Postpone,
+    RelaisError,
+    RequestRefused,
+    Retry,
+    SoftTimeout,
+    Unreachable,
+)
 from .jobs import Group, Job, Run
+from .middleware import Middleware
 from .options import Options
+from .schedules import Schedule
 from .tasks import Task
 
 __all__ = [
+    "Call",
+    "Cancelled",
+    "Chain",
     "CurrentJob",
     "Fail",
     "Group",
+    "InvalidResult",
     "Job",
     "JobFailed",
+    "Middleware",
     "Options",
     "Postpone",
     "Relais",
@@ -20,7 +39,11 @@ __all__ = [
     "RequestRefused",
     "Retry",
     "Run",
+    "Schedule",
+    "SoftTimeout",
     "Task",
     "Unreachable",
+    "chain",
+    "chord",
     "current_job",
 ]

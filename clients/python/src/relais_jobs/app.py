@@ -5,18 +5,21 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-import warnings
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, overload
 from urllib.parse import quote
 
 from . import options as job_options
+from .conversion import to_json
 from .jobs import Job, Run
+from .middleware import Middleware
 from .options import Options
+from .schedules import Schedules, declared
 from .settings import Settings
+from .submits import new_key, submit_one
 from .tasks import CoroutineTask, PlainTask, Task, name_of
 from .transport import HttpTransport, Transport
-from .values import Json, check, encode
+from .values import Json, encode
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -48,21 +51,54 @@ class Relais:
         retry_for: float = 10,
     ) -> None:
         self.tasks: dict[str, Task[..., Any]] = {}
+        self.middleware: list[Middleware] = []
+        self._start_hooks: list[Callable[[], object]] = []
         self.connect: Callable[[], HttpTransport] = lambda: HttpTransport(Settings.find(addr, token, ca), retry_for)
 
     @functools.cached_property
     def transport(self) -> Transport:
         return self.connect()
 
+    def use(self, middleware: Middleware) -> None:
+        """Adds middleware. The first one surrounds the later ones."""
+        if not isinstance(middleware, Middleware):
+            raise TypeError(f"{middleware!r} is no instance of Middleware; write app.use(YourMiddleware())")
+        self.middleware.append(middleware)
+
+    def on_process_start(self, hook: Callable[[], R]) -> Callable[[], R]:
+        """Decorates a function that each process of a worker calls before its first task."""
+        if inspect.iscoroutinefunction(hook):
+            raise TypeError("a hook must be a plain function, because no loop runs yet")
+        self._start_hooks.append(hook)
+        return hook
+
+    def start_process(self) -> None:
+        for middleware in self.middleware:
+            middleware.process_started()
+        for hook in self._start_hooks:
+            hook()
+
+    def stop_process(self) -> None:
+        for middleware in reversed(self.middleware):
+            middleware.process_stopping()
+
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> CoroutineTask[P, R]: ...  # type: ignore[overload-overlap]
     @overload
     def task(self, function: Callable[P, R], /) -> PlainTask[P, R]: ...
     @overload
-    def task(self, /, *, name: str | None = None, **options: Unpack[Options]) -> Decorator: ...
+    def task(
+        self, /, *, name: str | None = None, schedule: Schedules = (), **options: Unpack[Options]
+    ) -> Decorator: ...
 
     def task(
-        self, function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Unpack[Options]
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        schedule: Schedules = (),
+        **options: Unpack[Options],
     ) -> Any:
         """Makes a function a task. Its name is `module.function`, unless you give another."""
 
@@ -71,8 +107,9 @@ class Relais:
                 raise TypeError("with `key` here, all calls would be one job; use task.options(key=...)")
             kind = CoroutineTask if inspect.iscoroutinefunction(function) else PlainTask
             task: Task[..., Any] = kind(self, function, name or name_of(function), options)
-            if task.name in self.tasks and name_of(self.tasks[task.name].function) != name_of(function):
-                raise ValueError(f"two tasks have the name {task.name}; give one of them another")
+            task.schedules = declared(schedule)
+            if task.name in self.tasks:
+                _check_replacement(self.tasks[task.name], task)
             self.tasks[task.name] = task
             return task
 
@@ -80,19 +117,15 @@ class Relais:
 
     def submit(self, spec: Mapping[str, Any], **options: Unpack[Options]) -> Job[Any]:
         """Submits a job in the form of the HTTP API."""
-        job = job_options.apply(options, dict(spec))
-        job.setdefault("idempotency_key", os.urandom(16).hex())
-        answer = self.transport.send("POST", "jobs", encode(job))
-        for warning in answer.get("warnings", []):
-            warnings.warn(f"{warning['pointer']} {warning['detail']}", stacklevel=3)
-        return Job(self.transport, answer.get("id") or answer["group"])
+        if "retry_on" in options:
+            raise TypeError("a job can't carry classes, so only the decorator takes `retry_on`")
+        return Job(self.transport, submit_one(self.transport, self.middleware, job_options.apply(options, dict(spec))))
 
     def call(
         self, name: str, args: Sequence[Any] = (), kwargs: Json | None = None, **options: Unpack[Options]
     ) -> Job[Any]:
         """Submits a task whose code is not here."""
-        payload = {"args": list(args), "kwargs": kwargs or {}}
-        check(payload, "the call")
+        payload = to_json({"args": list(args), "kwargs": kwargs or {}}, "the call")
         return self.submit(
             {"kind": "external", "name": name, "requires": {"task": name}, "payload": payload}, **options
         )
@@ -110,13 +143,27 @@ class Relais:
 
     def run(self, workflow: str, params: Json | None = None, *, key: str | None = None) -> Run:
         """Starts a run of a stored workflow."""
-        check(params, "params")
-        path, body = f"workflows/{quote(workflow, safe='')}:run", encode({"params": params or {}})
-        return Run(self.transport, self.transport.send("POST", path, body, key=key or os.urandom(16).hex())["id"])
+        path = f"workflows/{quote(workflow, safe='')}:run"
+        body = encode({"params": to_json(params or {}, "params")})
+        return Run(self.transport, self.transport.send("POST", path, body, key=key or new_key())["id"])
 
     def job(self, id: str) -> Job[Any]:
         """Returns the handle of a job, without a request."""
         return Job(self.transport, id)
+
+
+def _check_replacement(old: Task[..., Any], new: Task[..., Any]) -> None:
+    """A module may define a function twice, since the worker then has the later one, too."""
+    path = name_of(new.function)
+    if name_of(old.function) != path:
+        raise ValueError(f"two tasks have the name {new.name}; give one of them another")
+
+    is_top_level = "<" not in path and not inspect.ismethod(new.function)
+    if not is_top_level and not old.does_the_same(new):
+        raise ValueError(
+            f"two tasks have the name {new.name}, so a worker could run the wrong one; give each a `name`, or use "
+            "functools.wraps in their decorator"
+        )
 
 
 def _end_of_copy(end: str | Json) -> Json:

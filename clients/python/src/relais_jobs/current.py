@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
+from .errors import Cancelled, Fail, Postpone, Retry
 from .values import Json, check, encode, printable
 
 PROGRESS_BYTES_MAX, CHECKPOINT_BYTES_MAX = 1 << 10, 4 << 10
@@ -15,7 +16,8 @@ PROGRESS_BYTES_MAX, CHECKPOINT_BYTES_MAX = 1 << 10, 4 << 10
 class CurrentJob:
     """The job and its attempt.
 
-    `attempt` counts from 1. `fence` grows with each attempt. `secrets` has the values for the option of that name.
+    `attempt` counts every lease from 1, and `retries` only the earlier attempts that have failed. `fence` grows with
+    each attempt. `secrets` has the values for the option of that name. `args`, `kwargs` and `result` are JSON.
     """
 
     def __init__(self, order: Json, report: Callable[[str, str], None], is_cancelled: Callable[[], bool]) -> None:
@@ -23,9 +25,33 @@ class CurrentJob:
         self.attempt: int = order["attempt"]
         self.fence: int = order["fence"]
         self.secrets: dict[str, str] = order["secrets"]
+        self.task: str = order["task"]
+        self.queue: str = order["queue"]
+        self.args: list[Any] = order["args"]
+        self.kwargs: Json = order["kwargs"]
+        self.metadata: Json = order["metadata"]
+        self.retries: int = order["retries"]
+        self.max_retries: int = order["max_retries"]
+        self.retry_on: tuple[type[BaseException], ...] = (BaseException,)
+        self.result: Any = None
+
+        # These tell the worker how to stop the task.
+        self.in_function = False
+        self.polls_cancel = False
         self.has_seen_cancel = False
+
         self._checkpoint: str | None = order["checkpoint"]
-        self._report, self._is_cancelled = report, is_cancelled
+        self._report = report
+        self._is_cancelled = is_cancelled
+
+    def is_retryable(self, error: BaseException) -> bool:
+        return isinstance(error, (Retry, *self.retry_on)) and not isinstance(error, Fail)
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Returns whether another attempt follows if this one ends with `error`."""
+        if isinstance(error, (Postpone, Cancelled)):
+            return isinstance(error, Postpone)
+        return self.is_retryable(error) and self.retries < self.max_retries
 
     def progress(self, text: object) -> None:
         """Shows how far the task is, such as "40 %"."""
@@ -48,6 +74,7 @@ class CurrentJob:
     @property
     def cancelled(self) -> bool:
         """Whether the task should stop. Once it has seen True, what it returns does not count as a success."""
+        self.polls_cancel = True
         self.has_seen_cancel = self.has_seen_cancel or self._is_cancelled()
         return self.has_seen_cancel
 

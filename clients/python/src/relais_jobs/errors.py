@@ -43,6 +43,18 @@ class Fail(Exception):
     """Fails the job for good, also if it has retries left."""
 
 
+class InvalidResult(Fail):
+    """The task has done its work, but its result can't be stored. A retry would end in the same way."""
+
+
+class SoftTimeout(Exception):
+    """Is raised in a task at its `soft_timeout`. The task may catch it, and still succeed."""
+
+
+class Cancelled(BaseException):
+    """Is raised in a plain function that must stop, so that it can clean up. `except Exception` does not catch it."""
+
+
 class Retry(Exception):
     """Fails this attempt like any exception, but names the time until the next one."""
 

@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import logging
 import re
 import traceback
-from collections.abc import Callable
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from .app import Relais
+from .chains import read_input
+from .conversion import to_json
 from .current import CurrentJob, running
-from .errors import TRACEBACK_TITLE, Fail, Postpone, Retry
-from .values import Json, check, duration, encode, printable
+from .errors import TRACEBACK_TITLE, Cancelled, Fail, InvalidResult, Postpone, Retry
+from .tasks import Task
+from .threads import in_thread
+from .values import Json, duration, encode, printable
 
-RESULT_BYTES_MAX, MESSAGE_CHARS_MAX = 64 << 10, 1000
+RESULT_BYTES_MAX = 64 << 10
+MESSAGE_CHARS_MAX = 1000
+
+log = logging.getLogger("relais_jobs.task")
+log.addHandler(logging.NullHandler())
 
 
 class End(NamedTuple):
@@ -28,14 +40,42 @@ RELEASE = End("release", {})
 def order_of(job: Json) -> Json:
     """Returns what the process of a task needs to know of a leased job."""
     payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
+    retry = job.get("retry") or {}
     return {
         "task": job["requires"]["task"],
         "args": [job["array"]["input"]] if payload.get("map") and job.get("array") else payload.get("args", []),
         "kwargs": payload.get("kwargs", {}),
         "secrets": payload.get("env", {}),
-        "unknown": sorted(payload.keys() - {"args", "kwargs", "env", "map"}),
+        "unknown": sorted(payload.keys() - {"args", "kwargs", "env", "map", "input"}),
+        "input": payload.get("input"),
+        "parents": [parent["id"] for parent in job.get("depends_on") or []] if "input" in payload else [],
+        "queue": job.get("queue", "default"),
+        "metadata": job.get("metadata") or {},
+        "retries": _earlier_failures(job),
+        "max_retries": retry.get("max_attempts", 1) - 1,
+        "at_most_once": retry.get("on_lost") == "fail",
         **{field: job[field] for field in ("id", "attempt", "fence", "checkpoint")},
     }
+
+
+def _earlier_failures(job: Json) -> int:
+    """A retry by hand begins to count anew, as the cluster does."""
+    failures = [attempt for attempt in job["attempts"] if attempt["outcome"] in ("failed", "timed_out")]
+    if not failures or not job.get("endings"):
+        return len(failures)
+
+    last_end = max(ending["finished_at"] for ending in job["endings"])
+    return sum(attempt["finished_at"] > last_end for attempt in failures)
+
+
+def soft_timeout(app: Relais, order: Json) -> float | None:
+    """Returns the seconds after which the task gets SoftTimeout."""
+    own = order["metadata"].get("soft_timeout")
+    if isinstance(own, (int, float)):
+        return own if own > 0 else None
+
+    task = app.tasks.get(order["task"])
+    return task.soft_timeout if task else None
 
 
 def failure(kind: str, message: str, note: str = "", **more: object) -> End:
@@ -43,58 +83,144 @@ def failure(kind: str, message: str, note: str = "", **more: object) -> End:
     return End("fail", {"error": error, **more}, printable(note))
 
 
-def _start(function: Callable[..., Any], order: Json) -> Any:
-    if order["unknown"] or not isinstance(order["args"], list) or not isinstance(order["kwargs"], dict):
-        raise Fail('the payload of a task must be like {"args": [1], "kwargs": {"to": "a"}}')
-    return function(*order["args"], **order["kwargs"])
-
-
-def call(function: Callable[..., Any], order: Json, job: CurrentJob) -> End:
+def call(app: Relais, order: Json, job: CurrentJob) -> End:
     token = running.set(job)
     try:
-        return _returned(_start(function, order), job)
+        with _attempt(app, job):
+            task = _task_of(app, order, job)
+            if order["input"] is not None:
+                job.args = [read_input(app.transport, order["input"], order["parents"]), *job.args]
+
+            args, kwargs = _arguments(task, job)
+            try:
+                job.in_function = True
+                result = task.function(*args, **kwargs)
+            finally:
+                job.in_function = False
+            stored = job.result = _storable(result, job)
+        return End("complete", {"result": stored})
     except BaseException as error:  # noqa: BLE001 - whatever a task raises is its outcome
-        return _raised(error)
+        return _raised(error, job)
     finally:
         running.reset(token)
 
 
-async def call_coroutine(function: Callable[..., Any], order: Json, job: CurrentJob) -> End:
+async def call_coroutine(app: Relais, order: Json, job: CurrentJob) -> End:
     running.set(job)
     try:
-        return _returned(await _start(function, order), job)
+        with _attempt(app, job):
+            task = _task_of(app, order, job)
+            if order["input"] is not None:
+                first = await in_thread(lambda: read_input(app.transport, order["input"], order["parents"]))
+                job.args = [first, *job.args]
+
+            args, kwargs = _arguments(task, job)
+            try:
+                job.in_function = True
+                result = await task.function(*args, **kwargs)
+            finally:
+                job.in_function = False
+            stored = job.result = _storable(result, job)
+        return End("complete", {"result": stored})
     except BaseException as error:  # noqa: BLE001 - whatever a task raises is its outcome
-        return _raised(error)
+        return _raised(error, job)
 
 
-def _returned(result: object, job: CurrentJob) -> End:
-    if job.has_seen_cancel:
-        return RELEASE
-    # The work is done. A retry would do it again, and end in the same way.
+@contextlib.contextmanager
+def _attempt(app: Relais, job: CurrentJob, depth: int = 0) -> Iterator[None]:
+    """Enters the middleware from `depth` on. An exception is logged where it arises, and passes all of them."""
+    if depth == len(app.middleware):
+        try:
+            yield
+        except BaseException as error:
+            _log(error, job)
+            raise
+        return
+
+    inner: BaseException | None = None
     try:
-        check(result, "the result")
-        size = len(encode(result))
+        with app.middleware[depth].run(job):
+            try:
+                with _attempt(app, job, depth + 1):
+                    yield
+            except BaseException as error:
+                inner = error
+                raise
+    except BaseException as error:
+        if error is not inner:
+            _log(error, job)
+        raise
+    if inner is not None:
+        raise inner
+
+
+def _task_of(app: Relais, order: Json, job: CurrentJob) -> Task[..., Any]:
+    if order["unknown"] or not isinstance(job.args, list) or not isinstance(job.kwargs, dict):
+        raise Fail('the payload of a task must be like {"args": [1], "kwargs": {"to": "a"}}')
+    if job.task not in app.tasks:
+        raise LookupError(f"the code has changed, and no longer has the task {job.task}; restart the worker")
+
+    task = app.tasks[job.task]
+    job.retry_on = task.retry_on
+    return task
+
+
+def _arguments(task: Task[..., Any], job: CurrentJob) -> tuple[list[Any], Json]:
+    try:
+        return task.annotations.restore(job.args, job.kwargs)
+    except TypeError as error:
+        raise Fail(str(error)) from None
+
+
+def _storable(result: object, job: CurrentJob) -> Any:
+    if job.has_seen_cancel:
+        raise Cancelled
+
+    try:
+        json = to_json(result, "the result")
+        size = len(encode(json))
     except (TypeError, ValueError) as error:
-        return failure("InvalidResult", str(error), retryable=False)
+        raise InvalidResult(str(error)) from None
     if size > RESULT_BYTES_MAX:
-        message = f"the result has {size} bytes, but may have 64 KiB; store it elsewhere, and return its place"
-        return failure("InvalidResult", message, retryable=False)
-    return End("complete", {"result": result})
+        raise InvalidResult(
+            f"the result has {size} bytes, but may have 64 KiB; store it elsewhere, and return its place"
+        )
+    return json
 
 
-def _raised(error: BaseException) -> End:
+def _log(error: BaseException, job: CurrentJob) -> None:
+    was_stopped = isinstance(error, (Cancelled, asyncio.CancelledError)) and job.cancelled
+    if was_stopped or isinstance(error, Postpone):
+        return
+
+    # The app may have switched off all loggers that it does not know.
+    log.disabled = False
+    if job.will_retry(error):
+        log.warning("%s has failed in job %s, and will be retried", job.task, job.id, exc_info=error)
+    else:
+        log.error("%s has failed in job %s", job.task, job.id, exc_info=error)
+
+
+def _raised(error: BaseException, job: CurrentJob) -> End:
+    job.in_function = False
+    if isinstance(error, Cancelled) and job.cancelled:
+        return RELEASE
     if isinstance(error, Postpone):
         return End("release", {"delay": duration(error.after)})
-    kind, frames = type(error), error.__traceback__
+
+    kind = type(error)
     path = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.").replace("relais_jobs.errors.", "")
-    while frames and frames.tb_frame.f_code.co_filename == __file__:
-        frames = frames.tb_next
-    note = TRACEBACK_TITLE + "".join(traceback.format_exception(kind, error, frames))
-    more: Json = {"delay": duration(error.after)} if isinstance(error, Retry) else {}
     try:
         message = str(error)
     except Exception:  # noqa: BLE001 - this runs code of the task, too
         message = "its message can't be shown"
+
+    frames = error.__traceback__
+    while frames and frames.tb_frame.f_code.co_filename in (__file__, contextlib.__file__):
+        frames = frames.tb_next
+    note = TRACEBACK_TITLE + "".join(traceback.format_exception(kind, error, frames))
+
+    more: Json = {"delay": duration(error.after)} if isinstance(error, Retry) else {}
     return failure(
-        re.sub(r"[^A-Za-z0-9_.-]", "_", path)[-64:], message, note, retryable=not isinstance(error, Fail), **more
+        re.sub(r"[^A-Za-z0-9_.-]", "_", path)[-64:], message, note, retryable=job.is_retryable(error), **more
     )

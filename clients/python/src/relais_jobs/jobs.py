@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from typing import Generic, TypeVar, cast
+import warnings
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar, cast
 from urllib.parse import quote
 
+from .current import running
 from .errors import TRACEBACK_TITLE, JobFailed, RelaisError, RequestRefused
 from .threads import in_thread
-from .transport import Transport
+from .transport import HttpTransport, Transport
 from .values import Json, duration
 
 R = TypeVar("R")
@@ -27,8 +30,10 @@ class Handle(Generic[R]):
 
     _collection: str
 
-    def __init__(self, transport: Transport, id: str) -> None:
-        self.id, self._transport = id, transport
+    def __init__(self, transport: Transport, id: str, restore: Callable[[Any], Any] = lambda json: json) -> None:
+        self.id = id
+        self._transport = transport
+        self._restore = restore
 
     @property
     def _path(self) -> str:
@@ -54,16 +59,23 @@ class Handle(Generic[R]):
 
     def result(self, timeout: float | None = None) -> R:
         """Waits for the end. Raises JobFailed unless that is a success, and TimeoutError after `timeout` seconds."""
+        self._warn_in_task()
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         while (ended := self._wait(deadline)) is None:
             pass
         return self._result(ended)
 
     async def aresult(self, timeout: float | None = None) -> R:
+        self._warn_in_task()
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         while (ended := await in_thread(lambda: self._wait(deadline))) is None:
             pass
         return await in_thread(lambda: self._result(ended))
+
+    def _warn_in_task(self) -> None:
+        if (job := running.get(None)) and isinstance(self._transport, HttpTransport):
+            advice = "if all workers wait like this, nothing runs any more; use chain() or chord()"
+            warnings.warn(f"the task {job.task} waits for another job: {advice}", RuntimeWarning, stacklevel=3)
 
     def _wait(self, deadline: float) -> Json | None:
         wait = min(WAIT_MAX, max(0, deadline - time.monotonic()))
@@ -93,7 +105,7 @@ class Job(Handle[R]):
 
     def _result(self, info: Json) -> R:
         if info["state"] == "succeeded":
-            return cast(R, info["result"])
+            return cast(R, self._restore(info["result"]))
         message = (info.get("error") or {}).get("message", "no reason is known")
         traceback = self._traceback(info["attempts"][-1]) if info["attempts"] else ""
         raise JobFailed(info["id"], info["state"], message, traceback)
@@ -115,7 +127,7 @@ class Group(Handle[list[R]]):
 
     def jobs(self) -> list[Job[R]]:
         """Returns the jobs that the cluster has created so far, in order."""
-        return [Job(self._transport, job["id"]) for job in self._members("state")]
+        return [Job(self._transport, job["id"], self._restore) for job in self._members("state")]
 
     def _members(self, fields: str) -> list[Json]:
         jobs: list[Json] = []
@@ -135,7 +147,7 @@ class Group(Handle[list[R]]):
             raise JobFailed(self.id, info["state"], info["reason"] or "not all of its jobs have succeeded")
         if len(jobs) != info["total"] or any(job["state"] != "succeeded" for job in jobs):
             raise RelaisError(f"some jobs of the group {self.id} were deleted, so their results are unknown")
-        return [job["result"] for job in jobs]
+        return [self._restore(job["result"]) for job in jobs]
 
 
 class EmptyGroup(Group[R]):

@@ -4,23 +4,33 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 
 from .jobs import Handle
-from .values import Duration, Json, duration, moment
+from .values import Duration, Json, duration, moment, seconds
+
+# The retries of a task that names exceptions, but no number.
+NAMED_RETRIES = 3
 
 
 class Options(TypedDict, total=False):
     queue: str
     priority: int
     retries: int
+    retry_on: type[BaseException] | Sequence[type[BaseException]]
     retry_delay: Duration
+    retry_backoff: float
+    retry_max_delay: Duration
+    retry_jitter: bool
+    at_most_once: bool
     timeout: Duration
+    soft_timeout: Duration
     delay: Duration
     run_at: datetime | str
     expires_at: datetime | str
     key: str
     labels: Mapping[str, str]
+    metadata: Mapping[str, Any]
     depends_on: Sequence[Handle[Any] | str]
     secrets: Mapping[str, str]
     fields: Mapping[str, Any]
@@ -32,38 +42,68 @@ def check(options: Options) -> Options:
     return options
 
 
+def _merged(base: Mapping[str, Any], changes: Mapping[str, Any]) -> Json:
+    merged = dict(base)
+    for name, value in changes.items():
+        are_maps = isinstance(value, Mapping) and isinstance(base.get(name, {}), Mapping)
+        merged[name] = _merged(base.get(name, {}), value) if are_maps else value
+    return merged
+
+
+def merge(base: Options, changes: Options) -> Options:
+    """Maps such as `fields` and `labels` keep the entries that `changes` does not name."""
+    return cast(Options, _merged(base, check(changes)))
+
+
+def retried_errors(options: Options) -> tuple[type[BaseException], ...]:
+    named = options.get("retry_on")
+    if named is None:
+        return (BaseException,)
+
+    errors = tuple(named) if isinstance(named, Sequence) else (named,)
+    if not all(isinstance(error, type) and issubclass(error, BaseException) for error in errors):
+        raise TypeError("`retry_on` takes classes of exceptions, like (ConnectionError, TimeoutError)")
+    return errors
+
+
+def _fields_of(name: str, value: Any, given: Json) -> Json:
+    match name:
+        case "retries":
+            return {"retry": {"max_attempts": value + 1}}
+        case "retry_on":
+            attempts = given.get("retries", NAMED_RETRIES) + 1
+            return {"retry": {"max_attempts": attempts, "non_retryable": ["timeout", "worker:ProcessDied"]}}
+        case "retry_delay":
+            return {"retry": {"initial_interval": duration(value)}}
+        case "retry_backoff":
+            return {"retry": {"backoff_coefficient": value}}
+        case "retry_max_delay":
+            return {"retry": {"maximum_interval": duration(value)}}
+        case "retry_jitter":
+            return {"retry": {"jitter": "full" if value else "none"}}
+        case "at_most_once":
+            if value and given.get("retries") and "retry_on" not in given:
+                raise TypeError("with `retries`, the task could run twice; name the safe exceptions in `retry_on`")
+            return {"retry": {"on_lost": "fail" if value else "retry"}}
+        case "timeout" | "delay":
+            return {name: duration(value)}
+        case "soft_timeout":
+            return {"metadata": {name: seconds(value)}}
+        case "run_at" | "expires_at":
+            return {name: moment(value)}
+        case "key":
+            return {"idempotency_key": value}
+        case "depends_on":
+            return {name: [{"id": parent if isinstance(parent, str) else parent.id} for parent in value]}
+        case "secrets":
+            return {"payload": {"env": {own: {"secret": stored} for own, stored in value.items()}}}
+    return {name: value}
+
+
 def apply(options: Options, spec: Json) -> Json:
     """Returns `spec` with the options. It is not changed itself."""
-    spec = dict(spec)
-
-    def add(field: str, more: Mapping[str, Any]) -> None:
-        spec[field] = {**spec.get(field, {}), **more}
-
     given: Json = {name: value for name, value in check(options).items() if value is not None}
+    fields = given.pop("fields", {})
     for name, value in given.items():
-        match name:
-            case "retries":
-                add("retry", {"max_attempts": value + 1})
-            case "retry_delay":
-                add("retry", {"initial_interval": duration(value)})
-            case "timeout" | "delay":
-                spec[name] = duration(value)
-            case "run_at" | "expires_at":
-                spec[name] = moment(value)
-            case "key":
-                spec["idempotency_key"] = value
-            case "depends_on":
-                spec[name] = [{"id": parent if isinstance(parent, str) else parent.id} for parent in value]
-            case "secrets":
-                secrets = {own: {"secret": stored} for own, stored in value.items()}
-                add("payload", {"env": {**spec["payload"].get("env", {}), **secrets}})
-            case "labels":
-                add(name, value)
-            case "queue" | "priority":
-                spec[name] = value
-    for field, value in given.get("fields", {}).items():
-        if isinstance(value, Mapping):
-            add(field, value)
-        else:
-            spec[field] = value
-    return spec
+        spec = _merged(spec, _fields_of(name, value, given))
+    return _merged(spec, fields)

@@ -53,6 +53,8 @@ class _LocalCluster:
         match method, url.path.split("/"):
             case "POST", ["jobs"]:
                 return self.submit(json.loads(body or b""))
+            case "POST", ["jobs:batch"]:
+                return {"results": self.submit_chain(json.loads(body or b""))}
             case "POST", ["workflows", name]:
                 return self.submit(
                     {"workflow": name.removesuffix(":run"), "idempotency_key": key} | json.loads(body or b"")
@@ -95,9 +97,23 @@ class _LocalCluster:
                 self.add(spec | answer | {"group": None})
         return self.answers[spec["idempotency_key"]]
 
+    def submit_chain(self, specs: list[Json]) -> list[Json]:
+        answers: dict[str, Json] = {}
+        for spec in specs:
+            parents = [answers[parent["ref"]] if "ref" in parent else parent for parent in spec.get("depends_on", [])]
+            answers[spec["ref"]] = self.submit(spec | {"depends_on": parents})
+        return list(answers.values())
+
+    def follows_failure(self, job: Json) -> bool:
+        parents = {parent["id"] for parent in job["depends_on"]}
+        return any(other["state"] != "succeeded" for other in self.jobs if {other["id"], other["group"]} & parents)
+
     def add(self, job: Json) -> None:
         job.update(state="queued", attempts=[], result=None, error=None, checkpoint=None, progress=None)
         self.jobs.append(job)
+        if "ref" in job and self.follows_failure(job):
+            job["state"] = "cancelled"
+
         tries_left = job.get("retry", {}).get("max_attempts", 1)
         while job["state"] == "queued" and job.get("requires", {}).get("task") in self.app.tasks:
             if len(job["attempts"]) == ATTEMPTS_MAX:
@@ -120,8 +136,9 @@ class _LocalCluster:
             if isinstance(task, CoroutineTask):
                 # The thread of the test may have a loop already.
                 with ThreadPoolExecutor(1) as thread:
-                    end = thread.submit(asyncio.run, execution.call_coroutine(task.function, order, current)).result()
+                    end = thread.submit(asyncio.run, execution.call_coroutine(self.app, order, current)).result()
             else:
-                end = execution.call(task.function, order, current)
-        job["attempts"].append({"output_tail": output.getvalue() + end.note, "outcome": None})
+                end = execution.call(self.app, order, current)
+        outcome = "failed" if end.action == "fail" else None
+        job["attempts"].append({"output_tail": output.getvalue() + end.note, "outcome": outcome, "worker": None})
         return end

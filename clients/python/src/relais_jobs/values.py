@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -11,6 +12,8 @@ Json = dict[str, Any]
 Duration = str | float | timedelta
 
 DEPTH_MAX = 100
+_SECONDS_IN = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
+_DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
@@ -45,8 +48,15 @@ def duration(value: Duration) -> str:
     """A number is in seconds. The cluster checks a string."""
     if isinstance(value, str):
         return value
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    return f"{max(0, math.ceil(seconds * 1000))}ms"
+    return f"{max(0, math.ceil(seconds(value) * 1000))}ms"
+
+
+def seconds(value: Duration) -> float:
+    if not isinstance(value, str):
+        return value.total_seconds() if isinstance(value, timedelta) else value
+    if not value or _DURATION_PART.sub("", value).strip():
+        raise ValueError(f"{value!r} is no duration; write it like '90s' or '1m30s'")
+    return sum(float(number) * _SECONDS_IN[unit] for number, unit in _DURATION_PART.findall(value))
 
 
 def moment(value: datetime | str) -> str:

@@ -1,0 +1,201 @@
+"""Tasks that pass their results on. All their jobs are stored at once and depend on each other, so no process waits.
+
+The payload of a later job says in `input` what it takes. Its worker reads that from the jobs on which it depends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from .errors import Fail, Postpone, RelaisError, RequestRefused, Unreachable
+from .jobs import EmptyGroup, Group, Handle, Job
+from .submits import new_key, submit_all
+from .transport import Transport
+from .values import Json
+
+if TYPE_CHECKING:
+    from .tasks import Task
+
+R = TypeVar("R")
+
+# So many jobs fit into one atomic batch.
+JOBS_MAX = 1000
+# The seconds after which a task tries again if it could not read its input.
+INPUT_RETRY = 5
+
+
+@dataclass(frozen=True)
+class Call(Generic[R]):
+    """A task with arguments that is not submitted yet. `task.bind` makes it."""
+
+    task: Task[..., R]
+    args: tuple[Any, ...]
+    kwargs: Json
+    takes_input: bool = True
+
+    def submit(self) -> Job[R]:
+        return self.task.submit(*self.args, **self.kwargs)
+
+    def without_input(self) -> Call[R]:
+        """In a chain, the call then only waits for the part before it, and does not get its result."""
+        return replace(self, takes_input=False)
+
+
+@dataclass(frozen=True)
+class _Output:
+    """What the next part of a chain waits for and gets."""
+
+    parents: list[Json]
+    # "job" or "group" for the result of one parent, or a list with "job" for each parent.
+    shape: Any
+
+
+class Chain:
+    """Parts that run one after the other. `chain` and `chord` make it."""
+
+    def __init__(self, parts: Iterable[Part]) -> None:
+        self.parts = [part if isinstance(part, (Call, Chain, Handle)) else _side_by_side(part) for part in parts]
+        if not self.parts:
+            raise TypeError("a chain needs at least one call")
+
+    def submit(self, *, key: str | None = None) -> SubmittedChain:
+        """Stores all its jobs or none. For 24 hours, a submit with the same `key` returns the first chain."""
+        plan = _Plan(key or new_key())
+        output = plan.add(self, None)
+        if output.shape != "job" or "ref" not in output.parents[0]:
+            raise TypeError("a chain must end with one call, which gives its result; add one after the last list")
+        if len(plan.specs) > JOBS_MAX:
+            raise ValueError(f"a chain has {JOBS_MAX} calls at most; for more, use chord(task.map(items), call)")
+
+        app = plan.tasks[-1].app
+        ids = submit_all(app.transport, app.middleware, plan.specs)
+        jobs: list[Job[Any]] = [
+            Job(app.transport, id, task.annotations.restore_result) for id, task in zip(ids, plan.tasks, strict=True)
+        ]
+        return SubmittedChain(jobs, plan.earlier)
+
+
+Part = Call[Any] | Chain | Job[Any] | Group[Any] | Iterable[Call[Any] | Chain]
+
+
+def _side_by_side(parts: object) -> list[Any]:
+    calls = list(parts) if isinstance(parts, Iterable) else [parts]
+    for call in calls:
+        if not isinstance(call, (Call, Chain)):
+            raise TypeError(f"{call!r} can't be a part of a chain; write task.bind(…)")
+    return calls
+
+
+def chain(*parts: Part) -> Chain:
+    """Each call gets the result before it as its first argument. A list runs side by side, and passes a list on."""
+    return Chain(parts)
+
+
+def chord(calls: Iterable[Call[Any] | Chain] | Group[Any], then: Call[Any] | Chain) -> Chain:
+    """Runs `calls` side by side. Then `then` gets the list of their results."""
+    return Chain([calls, then])
+
+
+class _Plan:
+    """The jobs of a chain, each after those on which it depends."""
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.specs: list[Json] = []
+        self.tasks: list[Task[..., Any]] = []
+        self.earlier: list[Handle[Any]] = []
+
+    def add(self, part: Any, before: _Output | None) -> _Output:
+        if isinstance(part, Call):
+            return self._add_call(part, before)
+        if isinstance(part, Handle):
+            return self._add_submitted(part, before)
+
+        if isinstance(part, Chain):
+            output = self.add(part.parts[0], before)
+            for later in part.parts[1:]:
+                output = self.add(later, output)
+            return output
+
+        if not part:
+            # What follows an empty list must still wait for what came before it.
+            return _Output(before.parents if before else [], [])
+        outputs = [self.add(one, before) for one in part]
+        if any(one.shape != "job" for one in outputs):
+            raise TypeError("a chain inside a list must end with one call")
+        return _Output([one.parents[0] for one in outputs], ["job"] * len(outputs))
+
+    def _add_submitted(self, work: Handle[Any], before: _Output | None) -> _Output:
+        if before is not None or not isinstance(work, (Job, Group)):
+            raise TypeError("only the first part of a chain can be a submitted job or map; write task.bind(…)")
+        if isinstance(work, EmptyGroup):
+            return _Output([], [])
+
+        self.earlier.append(work)
+        return _Output([{"id": work.id}], "group" if isinstance(work, Group) else "job")
+
+    def _add_call(self, call: Call[Any], before: _Output | None) -> _Output:
+        if before is not None and call.takes_input:
+            spec = call.task.spec((None, *call.args), call.kwargs)
+            del spec["payload"]["args"][0]
+            spec["payload"]["input"] = before.shape
+        else:
+            spec = call.task.spec(call.args, call.kwargs)
+
+        # The cluster would refuse such a job by itself, and leave half of the chain.
+        if "idempotency_key" in spec or "unique" in spec:
+            raise TypeError(f"{call.task.name} has a key of its own; give the chain one with .submit(key=…)")
+        if before is not None:
+            if "depends_on" in spec:
+                raise TypeError("only the first calls of a chain can have `depends_on`")
+            spec["depends_on"] = before.parents
+
+        name = f"call-{len(self.specs)}"
+        self.specs.append(spec | {"ref": name, "idempotency_key": f"{self.key}/{name}"})
+        self.tasks.append(call.task)
+        return _Output([{"ref": name}], "job")
+
+
+class SubmittedChain(Job[Any]):
+    """The last job of a chain. `jobs` has all of them."""
+
+    def __init__(self, jobs: list[Job[Any]], earlier: list[Handle[Any]]) -> None:
+        super().__init__(jobs[-1]._transport, jobs[-1].id, jobs[-1]._restore)
+        self.jobs = jobs
+        self._all = [*earlier, *jobs]
+
+    def cancel(self) -> None:
+        """Cancels all its jobs. It begins with the last, so that none starts meanwhile."""
+        for work in reversed(self._all):
+            work.cancel()
+
+    def _result(self, info: Json) -> Any:
+        if info["state"] == "cancelled":
+            for work in self._all:
+                cause = work.info()
+                if cause["state"] in ("failed", "expired"):
+                    return work._result(cause)
+        return super()._result(info)
+
+
+def read_input(transport: Transport, shape: Any, parents: list[str]) -> Any:
+    """Returns the first argument of a task in a chain."""
+    kinds = shape if isinstance(shape, list) else [shape]
+    gone = "the result of an earlier task of the chain was deleted; raise the retention, and submit the chain again"
+    if len(parents) < len(kinds):
+        raise Fail(gone)
+
+    results = []
+    for kind, id in zip(kinds, parents, strict=False):
+        work: Handle[Any] = Group(transport, id) if kind == "group" else Job(transport, id)
+        try:
+            results.append(work._result(work.info()))
+        except (Unreachable, RequestRefused) as error:
+            if isinstance(error, Unreachable) or error.status == 429 or error.status >= 500:
+                raise Postpone(INPUT_RETRY) from error
+            raise Fail(gone if error.status == 404 else f"can't read the result of {id}: {error}") from error
+        except RelaisError as error:
+            raise Fail(f"can't read the result of {id}: {error}") from error
+    return results if isinstance(shape, list) else results[0]

@@ -1,0 +1,258 @@
+"""Turns values such as a UUID or a dataclass into plain JSON, and restores them by annotations.
+
+The JSON names no class. So only the code of a task decides what is built from it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import inspect
+import sys
+import types
+import typing
+from collections.abc import Callable, Collection, Iterable, Mapping, MutableMapping, MutableSequence, Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+from .values import DEPTH_MAX, Json, check, encode
+
+# Restores a value from its JSON. None stands for a type that needs no reader.
+Reader = Callable[[Any], Any]
+
+_SCALARS: dict[object, Reader] = {
+    UUID: UUID,
+    Decimal: lambda number: Decimal(str(number)),
+    date: date.fromisoformat,
+    time: time.fromisoformat,
+    # Python 3.10 does not read the Z.
+    datetime: lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")),
+    timedelta: lambda seconds: timedelta(seconds=seconds),
+}
+_LISTS = (list, Sequence, MutableSequence, Iterable, Collection)
+_MAPS = (dict, Mapping, MutableMapping)
+_WRONG_VALUE = (TypeError, ValueError, AttributeError, ArithmeticError)
+
+
+def _is_model(kind: object) -> bool:
+    return isinstance(kind, type) and hasattr(kind, "model_validate_json")
+
+
+def _fields(value: Any) -> Json:
+    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+
+
+def to_json(value: Any, place: str, depth: int = 0) -> Any:
+    """Raises a TypeError that names the place of what JSON can't hold."""
+    if value is None or type(value) in (str, int, bool):
+        return value
+    if depth > DEPTH_MAX:
+        check(value, place, depth)
+
+    match value:
+        case Enum():
+            return to_json(value.value, place, depth + 1)
+        case dict():
+            check(dict.fromkeys(value), place)
+            return {key: to_json(item, f"{place}[{key!r}]", depth + 1) for key, item in value.items()}
+        case list() | tuple():
+            return [to_json(item, f"{place}[{index}]", depth + 1) for index, item in enumerate(value)]
+        case UUID() | Decimal():
+            return str(value)
+        case date() | time():
+            return value.isoformat()
+        case timedelta():
+            return value.total_seconds()
+
+    if dataclasses.is_dataclass(type(value)):
+        return to_json(_fields(value), place, depth + 1)
+    if _is_model(type(value)):
+        value = value.model_dump(mode="json", by_alias=True, round_trip=True)
+    check(value, place)
+    return value
+
+
+def _check_arrival(sent: Any, restored: Any, place: str) -> None:
+    """Raises TypeError if the task would get something else than its caller means."""
+    if sent is None or isinstance(sent, (str, int, float)):
+        return
+    if isinstance(sent, dict):
+        for key in sent if isinstance(restored, dict) else ():
+            _check_arrival(sent[key], restored[key], f"{place}[{key!r}]")
+    elif isinstance(sent, (list, tuple)):
+        for index, item in enumerate(restored if isinstance(restored, (list, tuple)) else ()):
+            _check_arrival(sent[index], item, f"{place}[{index}]")
+    elif type(restored) is not type(sent) and not (type(restored) in _SCALARS and isinstance(sent, type(restored))):
+        raise TypeError(
+            f"{place} has the type {type(sent).__name__}, but would arrive as {type(restored).__name__}; convert it "
+            "first, or annotate the parameter with that type and import the type outside of TYPE_CHECKING"
+        )
+    elif dataclasses.is_dataclass(sent):
+        _check_arrival(_fields(sent), _fields(restored), place)
+    elif _is_model(type(sent)):
+        for name, value in sent:
+            if getattr(restored, name, None) != value:
+                raise TypeError(f"{place}.{name} would arrive changed, because its model writes other JSON for it")
+
+
+def _resolve(annotation: object, module: str) -> Any:
+    """An annotation whose names exist only for the type checker restores nothing."""
+    holder = types.SimpleNamespace(__annotations__={"value": annotation})
+    try:
+        return typing.get_type_hints(holder, vars(sys.modules[module]))["value"]
+    except (NameError, KeyError, TypeError, AttributeError, SyntaxError):
+        return Any
+
+
+def _read(reader: Reader | None, value: Any) -> Any:
+    return value if reader is None or value is None else reader(value)
+
+
+def _reader(hint: Any) -> Reader | None:
+    origin = typing.get_origin(hint)
+    parts = typing.get_args(hint)
+    if origin in (typing.Union, types.UnionType):
+        return _union_reader(parts)
+    if origin is tuple and Ellipsis not in parts:
+        readers = [_reader(part) for part in parts]
+        return (
+            (lambda items: tuple(_read(*pair) for pair in zip(readers, items, strict=True))) if any(readers) else None
+        )
+    if origin in (tuple, *_LISTS) and parts and (of_item := _reader(parts[0])):
+        return lambda items: (tuple if origin is tuple else list)(_read(of_item, item) for item in _as_list(items))
+    if origin in _MAPS and parts and (of_value := _reader(parts[-1])):
+        return lambda items: {key: _read(of_value, value) for key, value in items.items()}
+
+    if isinstance(hint, typing.NewType):
+        return _reader(hint.__supertype__)
+    if type(hint).__name__ == "TypeAliasType":
+        # An alias can contain itself.
+        return lambda value: _read(_reader(hint.__value__), value)
+    kind = origin or hint
+    return _class_reader(kind) if isinstance(kind, type) else None
+
+
+def _as_list(value: object) -> list[Any]:
+    if not isinstance(value, list):
+        raise TypeError("it is no list")
+    return value
+
+
+def _class_reader(kind: Any) -> Reader | None:
+    if issubclass(kind, Enum):
+        return lambda value: kind(tuple(value) if isinstance(value, list) else value)
+    if _is_model(kind):
+        return lambda value: kind.model_validate_json(encode(value))
+    if dataclasses.is_dataclass(kind):
+        return functools.partial(_read_dataclass, kind)
+    if typing.is_typeddict(kind):
+        return functools.partial(_read_fields, kind)
+    return _SCALARS.get(kind)
+
+
+def _union_reader(choices: Sequence[Any]) -> Reader | None:
+    readers = [reader for choice in choices if (reader := _reader(choice))]
+    plain = [typing.get_origin(choice) or choice for choice in choices if not _reader(choice)]
+    accepts_plain = any(kind is not type(None) for kind in plain)
+
+    def read(value: Any) -> Any:
+        if type(value) in plain:
+            return value
+
+        errors = []
+        for reader in readers:
+            try:
+                return reader(value)
+            except _WRONG_VALUE as error:
+                errors.append(error)
+        if accepts_plain:
+            return value
+        raise errors[0]
+
+    return read if readers else None
+
+
+@functools.cache
+def _field_readers(kind: type) -> dict[str, Reader | None]:
+    return {
+        name: _reader(_resolve(annotation, base.__module__))
+        for base in reversed(kind.__mro__)
+        for name, annotation in inspect.get_annotations(base).items()
+    }
+
+
+def _read_fields(kind: Any, fields: Json) -> Json:
+    return {name: _read(_field_readers(kind).get(name), value) for name, value in fields.items()}
+
+
+def _read_dataclass(kind: Any, fields: Json) -> Any:
+    given = _read_fields(kind, fields)
+    later = {field.name for field in dataclasses.fields(kind) if not field.init}
+    value = kind(**{name: item for name, item in given.items() if name not in later})
+    for name in later & given.keys():
+        object.__setattr__(value, name, given[name])
+    return value
+
+
+def _restore(reader: Reader | None, value: Any, place: str) -> Any:
+    try:
+        return _read(reader, value)
+    except _WRONG_VALUE as error:
+        raise TypeError(f"{place} does not fit its annotation: {error}") from error
+
+
+class Annotations:
+    """Converts the arguments and the result of a function. It reads the annotations at their first use."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._module = getattr(inspect.unwrap(function), "__module__", "")
+        self._signature = inspect.signature(function)
+
+    @functools.cached_property
+    def _readers(self) -> dict[str, Reader]:
+        hints = {name: _resolve(one.annotation, self._module) for name, one in self._signature.parameters.items()}
+        return {name: reader for name, hint in hints.items() if (reader := _reader(hint))}
+
+    @functools.cached_property
+    def _result_reader(self) -> Reader | None:
+        return _reader(_resolve(self._signature.return_annotation, self._module))
+
+    def dump(self, args: Sequence[Any], kwargs: Json) -> tuple[list[Any], Json]:
+        """Returns the arguments as JSON. Raises TypeError unless `restore` would bring them back."""
+        json_args = to_json(tuple(args), "args")
+        json_kwargs = to_json(kwargs, "kwargs")
+
+        restored_args, restored_kwargs = self.restore(json_args, json_kwargs)
+        _check_arrival(tuple(args), restored_args, "args")
+        _check_arrival(kwargs, restored_kwargs, "kwargs")
+        return json_args, json_kwargs
+
+    def restore(self, args: Sequence[Any], kwargs: Json) -> tuple[list[Any], Json]:
+        if not self._readers:
+            return list(args), kwargs
+
+        parameters = self._signature.parameters
+        rest = next((name for name, one in parameters.items() if one.kind is one.VAR_KEYWORD), "")
+
+        def restore(name: str, value: Any) -> Any:
+            return _restore(self._readers.get(name if name in parameters else rest), value, f"the argument {name}")
+
+        names = self._positional_names(args, kwargs)
+        positional = [restore(*pair) for pair in zip(names, args, strict=True)] if names else list(args)
+        return positional, {name: restore(name, value) for name, value in kwargs.items()}
+
+    def _positional_names(self, args: Sequence[Any], kwargs: Json) -> list[str]:
+        try:
+            self._signature.bind(*args, **kwargs)
+        except TypeError:
+            # A decorator adds arguments of its own, so the positions are unknown.
+            return []
+
+        names = [name for name, one in self._signature.parameters.items() if one.kind <= one.VAR_POSITIONAL]
+        return [names[min(index, len(names) - 1)] for index in range(len(args))]
+
+    def restore_result(self, value: Any) -> Any:
+        return _restore(self._result_reader, value, "the result")

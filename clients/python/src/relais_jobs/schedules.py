@@ -1,0 +1,120 @@
+"""Schedules that are declared beside their tasks."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from .errors import RelaisError, RequestRefused
+from .values import Duration, Json, duration, encode
+
+if TYPE_CHECKING:
+    from .app import Relais
+
+NAME_CHARS_MAX = 64
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """When a task runs by itself: by a `cron` expression or `every` so often. `fields` are other fields of a schedule."""
+
+    cron: str | None = None
+    every: Duration | None = None
+    time_zone: str = "UTC"
+    args: Sequence[Any] = ()
+    kwargs: Mapping[str, Any] = field(default_factory=dict)
+    name: str | None = None
+    fields: Mapping[str, Any] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        if (self.cron is None) == (self.every is None):
+            raise TypeError("a schedule needs either `cron` or `every`")
+
+
+Schedules = str | timedelta | Schedule | Sequence[str | timedelta | Schedule]
+
+
+def declared(given: Schedules) -> list[Schedule]:
+    match given:
+        case Schedule():
+            return [given]
+        case str():
+            return [Schedule(cron=given)]
+        case timedelta():
+            return [Schedule(every=given)]
+        case Sequence():
+            return [schedule for one in given for schedule in declared(one)]
+    raise TypeError("`schedule` takes a cron expression, a timedelta, a Schedule, or a list of those")
+
+
+def _default_name(task: str, index: int) -> str:
+    name = re.sub(r"[^a-z0-9._-]", "-", task.lower()).lstrip("._-") + (f"-{index + 1}" if index else "")
+    if len(name) <= NAME_CHARS_MAX:
+        return name
+
+    digest = hashlib.sha256(name.encode()).hexdigest()[:8]
+    return f"{name[: NAME_CHARS_MAX - len(digest) - 1]}-{digest}"
+
+
+def _documents(app: Relais) -> list[Json]:
+    documents = []
+    for task in app.tasks.values():
+        for index, schedule in enumerate(task.schedules):
+            try:
+                job = task.spec(schedule.args, dict(schedule.kwargs))
+            except TypeError as error:
+                raise RelaisError(f"the schedule of {task.name} has wrong arguments: {error}") from None
+
+            name = schedule.name or _default_name(task.name, index)
+            times = {"cron": schedule.cron} if schedule.every is None else {"every": duration(schedule.every)}
+            documents.append(
+                {"schedule": name, **times, "time_zone": schedule.time_zone, "job": job, **schedule.fields}
+            )
+    return documents
+
+
+def _stored(app: Relais) -> list[Json]:
+    return list(app.transport.send("GET", "schedules")["schedules"])
+
+
+def missing(app: Relais) -> list[str]:
+    """Returns the names of the declared schedules that the cluster does not have."""
+    names = {document["schedule"] for document in _documents(app)}
+    return sorted(names - {schedule["name"] for schedule in _stored(app)}) if names else []
+
+
+def apply(app: Relais, project: str, dry_run: bool = False) -> list[str]:
+    """Stores the declared schedules, and deletes those of `project` that are no longer declared. Says what it does."""
+    # A project of YAML files can have the same name. Neither may delete the objects of the other.
+    owner = f"python-{project}"
+    documents = _documents(app)
+    lines = _store(app, owner, documents, dry_run) if documents else _delete_all(app, owner, dry_run)
+    return (lines or ["no task has a schedule"]) + (["this was a dry run; nothing was changed"] if dry_run else [])
+
+
+def _store(app: Relais, owner: str, documents: list[Json], dry_run: bool) -> list[str]:
+    def with_names(text: str) -> str:
+        return re.sub(r"/documents/(\d+)/?", lambda found: f"{documents[int(found[1])]['schedule']}: ", text)
+
+    body = encode({"project": owner, "documents": documents, "prune": True})
+    try:
+        answer = app.transport.send("POST", f"apply?dry_run={int(dry_run)}", body)
+    except RequestRefused as refused:
+        raise RelaisError(f"no schedule was changed: {with_names(str(refused))}") from None
+
+    warnings = [with_names(f"warning: {one['pointer']} {one['detail']}") for one in answer["warnings"]]
+    return [f"{one['action']} {one['name']}" for one in answer["objects"]] + warnings
+
+
+def _delete_all(app: Relais, owner: str, dry_run: bool) -> list[str]:
+    """The cluster applies no empty list."""
+    names = [schedule["name"] for schedule in _stored(app) if schedule.get("project") == owner]
+    if not dry_run:
+        for name in names:
+            app.transport.send("DELETE", f"schedules/{quote(name)}")
+    return [f"delete {name}" for name in names]

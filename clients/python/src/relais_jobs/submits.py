@@ -1,0 +1,94 @@
+"""Sends new jobs to the cluster, through the middleware of their app."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import warnings
+from collections.abc import Iterator, Sequence
+
+from .errors import RelaisError, RequestRefused
+from .middleware import Middleware
+from .transport import Transport
+from .values import Json, encode
+
+_JOB_ID = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}")
+
+
+def new_key() -> str:
+    return os.urandom(16).hex()
+
+
+@contextlib.contextmanager
+def _through(middleware: Sequence[Middleware], spec: Json) -> Iterator[None]:
+    spec["metadata"] = dict(spec.get("metadata") or {})
+    with contextlib.ExitStack() as stack:
+        for one in middleware:
+            stack.enter_context(one.submit(spec))
+        if not spec["metadata"]:
+            del spec["metadata"]
+        yield
+
+
+def _adopt_metadata(transport: Transport, spec: Json, problem: Json) -> bool:
+    """Lets a repeated key find its job, although middleware has added other metadata, such as a new trace.
+
+    Returns whether it has changed `spec`. The cluster still compares all other fields.
+    """
+    first = _JOB_ID.search(problem.get("detail", ""))
+    if not first or not problem.get("type", "").endswith("key-reused"):
+        return False
+
+    try:
+        if "array" in spec:
+            job = transport.send("GET", f"jobs?group={first[0]}&limit=1&fields=metadata")["jobs"][0]
+        else:
+            job = transport.send("GET", f"jobs/{first[0]}")
+    except (RequestRefused, IndexError):
+        return False
+
+    own = spec.pop("metadata", None)
+    if job.get("metadata"):
+        spec["metadata"] = job["metadata"]
+    return bool(spec.get("metadata") != own)
+
+
+def _id_in(answer: Json) -> str:
+    for warning in answer.get("warnings", []):
+        warnings.warn(f"{warning['pointer']} {warning['detail']}", stacklevel=5)
+    return str(answer.get("id") or answer["group"])
+
+
+def submit_one(transport: Transport, middleware: Sequence[Middleware], spec: Json) -> str:
+    """Returns the id of the job or the group."""
+    spec.setdefault("idempotency_key", new_key())
+    if not middleware:
+        return _id_in(transport.send("POST", "jobs", encode(spec)))
+
+    with _through(middleware, spec):
+        try:
+            return _id_in(transport.send("POST", "jobs", encode(spec)))
+        except RequestRefused as refused:
+            if not _adopt_metadata(transport, spec, refused.problem):
+                raise
+        return _id_in(transport.send("POST", "jobs", encode(spec)))
+    raise RelaisError("the submit has failed, and a middleware has swallowed the error")
+
+
+def submit_all(transport: Transport, middleware: Sequence[Middleware], specs: list[Json]) -> list[str]:
+    """Stores jobs that have keys in one request, and returns their ids."""
+    for spec in specs:
+        with _through(middleware, spec):
+            pass
+
+    while True:
+        results = transport.send("POST", "jobs:batch?atomic=true", encode(specs))["results"]
+        refused = [(spec, result) for spec, result in zip(specs, results, strict=True) if "problem" in result]
+        if not refused:
+            return [_id_in(result) for result in results]
+
+        adopted = [_adopt_metadata(transport, spec, result["problem"]) for spec, result in refused]
+        if not any(adopted):
+            first = refused[0][1]
+            raise RequestRefused(first["status"], first["problem"])
