@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import os
+import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, overload
 from urllib.parse import quote
@@ -73,6 +74,11 @@ class Relais:
         return hook
 
     def start_process(self) -> None:
+        if "django.db" in sys.modules:
+            from .django import adopt
+
+            adopt(self)
+
         for middleware in self.middleware:
             middleware.process_started()
         for hook in self._start_hooks:

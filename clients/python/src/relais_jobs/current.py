@@ -24,7 +24,8 @@ class CurrentJob:
         self.id: str = order["id"]
         self.attempt: int = order["attempt"]
         self.fence: int = order["fence"]
-        self.secrets: dict[str, str] = order["secrets"]
+        # Error trackers send the local variables of a traceback, and `order` is one of them.
+        self.secrets: dict[str, str] = order.pop("secrets")
         self.task: str = order["task"]
         self.queue: str = order["queue"]
         self.args: list[Any] = order["args"]

@@ -78,14 +78,11 @@ def _documents(app: Relais) -> list[Json]:
     return documents
 
 
-def _stored(app: Relais) -> list[Json]:
-    return list(app.transport.send("GET", "schedules")["schedules"])
-
-
 def missing(app: Relais) -> list[str]:
     """Returns the names of the declared schedules that the cluster does not have."""
     names = {document["schedule"] for document in _documents(app)}
-    return sorted(names - {schedule["name"] for schedule in _stored(app)}) if names else []
+    stored = app.transport.send("GET", "schedules")["schedules"] if names else []
+    return sorted(names - {schedule["name"] for schedule in stored})
 
 
 def apply(app: Relais, project: str, dry_run: bool = False) -> list[str]:
@@ -113,7 +110,8 @@ def _store(app: Relais, owner: str, documents: list[Json], dry_run: bool) -> lis
 
 def _delete_all(app: Relais, owner: str, dry_run: bool) -> list[str]:
     """The cluster applies no empty list."""
-    names = [schedule["name"] for schedule in _stored(app) if schedule.get("project") == owner]
+    documents = app.transport.send("GET", f"export?project={quote(owner)}")["documents"]
+    names = [document["schedule"] for document in documents if "schedule" in document]
     if not dry_run:
         for name in names:
             app.transport.send("DELETE", f"schedules/{quote(name)}")

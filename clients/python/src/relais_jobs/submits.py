@@ -55,6 +55,9 @@ def _adopt_metadata(transport: Transport, spec: Json, problem: Json) -> bool:
 
 
 def _id_in(answer: Json) -> str:
+    if "problem" in answer:
+        raise RequestRefused(answer["status"], answer["problem"])
+
     for warning in answer.get("warnings", []):
         warnings.warn(f"{warning['pointer']} {warning['detail']}", stacklevel=5)
     return str(answer.get("id") or answer["group"])
@@ -82,13 +85,15 @@ def submit_all(transport: Transport, middleware: Sequence[Middleware], specs: li
         with _through(middleware, spec):
             pass
 
-    while True:
-        results = transport.send("POST", "jobs:batch?atomic=true", encode(specs))["results"]
-        refused = [(spec, result) for spec, result in zip(specs, results, strict=True) if "problem" in result]
-        if not refused:
-            return [_id_in(result) for result in results]
+    def send(option: str) -> list[Json]:
+        return list(transport.send("POST", f"jobs:batch?{option}=true", encode(specs))["results"])
 
-        adopted = [_adopt_metadata(transport, spec, result["problem"]) for spec, result in refused]
+    try:
+        return [_id_in(result) for result in send("atomic")]
+    except RequestRefused:
+        # The refusal names only the first job, but a dry run names all.
+        checked = zip(specs, send("dry_run"), strict=True) if middleware else ()
+        adopted = [_adopt_metadata(transport, spec, result.get("problem", {})) for spec, result in checked]
         if not any(adopted):
-            first = refused[0][1]
-            raise RequestRefused(first["status"], first["problem"])
+            raise
+    return [_id_in(result) for result in send("atomic")]

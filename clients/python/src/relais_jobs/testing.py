@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs
 
 from . import execution
 from .app import Relais
@@ -49,8 +49,8 @@ class _LocalCluster:
     def send(
         self, method: str, path: str, body: bytes | None = None, *, key: str | None = None, wait: float = 0
     ) -> Any:
-        url = urlsplit(path)
-        match method, url.path.split("/"):
+        route, _, query = path.partition("?")
+        match method, route.split("/"):
             case "POST", ["jobs"]:
                 return self.submit(json.loads(body or b""))
             case "POST", ["jobs:batch"]:
@@ -60,7 +60,7 @@ class _LocalCluster:
                     {"workflow": name.removesuffix(":run"), "idempotency_key": key} | json.loads(body or b"")
                 )
             case "GET", ["jobs"]:
-                return {"jobs": self.members(parse_qs(url.query)["group"][0]), "next_cursor": None}
+                return {"jobs": self.members(parse_qs(query)["group"][0]), "next_cursor": None}
             case "GET", ["groups", id]:
                 states = [job["state"] for job in self.members(id)]
                 return {"state": "failed" if "failed" in states else "succeeded", "total": len(states), "reason": None}
