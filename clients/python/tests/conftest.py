@@ -83,9 +83,9 @@ class Cluster:
         command = [os.environ["RELAIS_BIN"], *arguments]
         return subprocess.run(command, env=self.env, input=input, check=True, text=True, stdout=subprocess.PIPE).stdout
 
-    def worker(self, *arguments, cwd=HERE, **env):
+    def worker(self, *arguments, cwd=HERE, stderr=None, **env):
         command = [sys.executable, "-m", "relais_jobs", "worker", *arguments]
-        self.workers.append(subprocess.Popen(command, cwd=cwd, env=self.env | env))
+        self.workers.append(subprocess.Popen(command, cwd=cwd, env=self.env | env, stderr=stderr))
         return self.workers[-1]
 
     def stop_workers(self):

@@ -101,3 +101,11 @@ def square(number):
         locks.write(".")
         time.sleep(0.002)
     return number * number
+
+
+@app.task(at_most_once=True)
+def charge(number, hangs):
+    with file("charges").open("a") as charges:
+        charges.write(f"{number} {os.getpid()}\n")
+    time.sleep(600 if hangs else 0.005)
+    return number

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import argparse
-import logging
 import os
+import re
 import socket
 import sys
 from collections.abc import Callable
 
+from . import schedules
 from .errors import RelaisError
+from .loading import load_app
 
 
 def _number(low: int, high: int) -> Callable[[str], int]:
@@ -28,15 +30,31 @@ def _label(text: str) -> tuple[str, str]:
     return key, value
 
 
+def _size(text: str) -> int:
+    match = re.fullmatch(r"(\d+(?:\.\d+)?) ?([KMG])(B|IB)?", text.upper())
+    if not match or float(match[1]) == 0:
+        raise argparse.ArgumentTypeError("must be a size with a unit, like 500MiB or 2GB")
+
+    base = 1000 if match[3] == "B" else 1024
+    power = "KMG".index(match[2]) + 1
+    return int(float(match[1]) * base**power)
+
+
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="relais-jobs", description="Background tasks for Python on Relais.")
-    about = "Run the tasks of an app. SIGTERM lets running tasks finish; a second one stops them."
-    add = (
-        parser.add_subparsers(required=True, dest="command")
-        .add_parser("worker", help=about, description=about)
-        .add_argument
+    commands = parser.add_subparsers(required=True, dest="command")
+
+    def command(name: str, run: Callable[[argparse.Namespace], None], about: str) -> Callable[..., object]:
+        own = commands.add_parser(name, help=about, description=about)
+        own.set_defaults(run=run)
+        own.add_argument(
+            "app", metavar="MODULE:APP", help="where the object of the class Relais is, like shop.tasks:app"
+        )
+        return own.add_argument
+
+    add = command(
+        "worker", _work, "Run the tasks of an app. SIGTERM lets running tasks finish; a second one stops them."
     )
-    add("app", metavar="MODULE:APP", help="where the object of the class Relais is, like shop.tasks:app")
     add(
         "--concurrency",
         type=_number(1, 10_000),
@@ -60,26 +78,44 @@ def _arguments() -> argparse.Namespace:
         metavar="SECONDS",
         help="the time that a cancelled task has to end by itself (default: 5)",
     )
+    add("--max-tasks", type=_number(1, 10**9), metavar="N", help="replace a process after so many tasks")
+    add("--max-memory", type=_size, metavar="SIZE", help="replace a process that has more after a task, like 500MiB")
+
+    add = command("apply", _apply, "Store the schedules that an app declares, and remove those that it no longer does.")
+    add("--project", required=True, metavar="NAME", help="marks the schedules of this app; use the same name each time")
+    add("--dry-run", action="store_true", help="only show what would change")
     return parser.parse_args()
+
+
+def _work(given: argparse.Namespace) -> None:
+    if os.name != "posix":
+        raise RelaisError("a worker needs Linux; other systems can only submit")
+    from .worker import Worker
+    from .worker.config import Config
+
+    config = Config(
+        app=given.app,
+        concurrency=given.concurrency,
+        queues=[name for names in given.queue for name in names.split(",")],
+        labels=dict(given.label),
+        name=given.name,
+        lease=given.lease,
+        grace=given.grace,
+        max_tasks=given.max_tasks,
+        max_memory=given.max_memory,
+    )
+    Worker(config).run()
+
+
+def _apply(given: argparse.Namespace) -> None:
+    for line in schedules.apply(load_app(given.app), given.project, dry_run=given.dry_run):
+        print(line)
 
 
 def main() -> int:
     given = _arguments()
-    if os.name != "posix":
-        sys.exit("relais-jobs: a worker needs Linux; other systems can only submit")
-    from .worker import Worker
-    from .worker.config import Config
-
-    queues = [name for names in given.queue for name in names.split(",")]
-    config = Config(given.app, given.concurrency, queues, dict(given.label), given.name, given.lease, given.grace)
-    # The worker's own lines must not depend on how the app sets up its logging.
-    handler, log = logging.StreamHandler(), logging.getLogger("relais_jobs")
-    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
-    log.addHandler(handler)
-    log.setLevel(logging.INFO)
-    log.propagate = False
     try:
-        Worker(config).run()
+        given.run(given)
     except RelaisError as error:
         sys.exit(f"relais-jobs: {error}")
     return 0

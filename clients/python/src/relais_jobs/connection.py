@@ -12,6 +12,7 @@ import ssl
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from .proxy import Proxy
 from .settings import Address
 
 LINE_BYTES_MAX, HEADERS_MAX = 64 << 10, 100
@@ -28,14 +29,36 @@ class Response(NamedTuple):
 class Connection:
     """It sends one request at a time. Every failure of the network or of the other side is an OSError."""
 
-    def __init__(self, node: Address, tls: ssl.SSLContext | None, connect_limit: float) -> None:
-        plain = socket.create_connection((node.host, node.port), connect_limit)
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._socket = tls.wrap_socket(plain, server_hostname=node.host) if tls else plain
-        self._reader = self._socket.makefile("rb")
+    def __init__(
+        self, node: Address, tls: ssl.SSLContext | None, connect_limit: float, proxy: Proxy | None = None
+    ) -> None:
         host = f"[{node.host}]" if ":" in node.host else node.host.encode("idna").decode()
         self._host = host if node.port == (443 if tls else 80) else f"{host}:{node.port}"
+        # With TLS, the proxy only opens a tunnel, and sees no request.
+        self._forwarder = None if tls else proxy
+
+        peer = proxy or node
+        self._socket = socket.create_connection((peer.host, peer.port), connect_limit)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._reader = self._socket.makefile("rb")
+        if tls:
+            if proxy:
+                self._open_tunnel(proxy, f"{host}:{node.port}")
+            self._reader.close()
+            self._socket = tls.wrap_socket(self._socket, server_hostname=node.host)
+            self._reader = self._socket.makefile("rb")
         self.is_open = True
+
+    def _open_tunnel(self, proxy: Proxy, target: str) -> None:
+        lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
+        lines += [f"{name}: {value}" for name, value in proxy.headers.items()]
+        self._socket.sendall("\r\n".join([*lines, "", ""]).encode())
+
+        if not (first := _STATUS_LINE.match(self._read_line())):
+            raise ConnectionError("the answer is not HTTP")
+        if not first[2].startswith("2"):
+            raise ConnectionError(f"the proxy answers {first[2]}")
+        self._read_headers()
 
     def close(self) -> None:
         self.is_open = False
@@ -48,6 +71,10 @@ class Connection:
 
     def exchange(self, method: str, target: str, headers: Mapping[str, str], body: bytes, limit: float) -> Response:
         """Sends a request and reads its response. Each read and write may take `limit` seconds."""
+        if self._forwarder:
+            target = f"http://{self._host}{target}"
+            headers = {**headers, **self._forwarder.headers}
+
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self._host}", f"Content-Length: {len(body)}"]
         lines += [f"{name}: {value}" for name, value in headers.items()]
         for line in lines:
@@ -57,7 +84,7 @@ class Connection:
             self._socket.settimeout(limit)
         try:
             # A server that refuses a long body may answer and close before it has read all of it.
-            with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+            with contextlib.suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
                 self._socket.sendall("\r\n".join([*lines, "", ""]).encode() + body)
             while (response := self._read_response()).status < 200:
                 pass

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from .connection import Connection, Response
 from .errors import RelaisError, RequestRefused, Unreachable
+from .proxy import Proxy, proxy_for
 from .settings import Address, Settings
 from .values import Json
 
@@ -32,13 +33,24 @@ class Transport(Protocol):
         """Returns the JSON or the text of the answer. `wait` is how long the node may hold the request."""
 
 
+class ForeignAnswer(RelaisError):
+    """The answer is not from a node. A proxy has sent it, or the address is wrong."""
+
+
+class ForeignRefusal(RequestRefused, ForeignAnswer):
+    """Such an answer with the status of an error."""
+
+
 class _TryAgain(Exception):
     """This try has failed, but the next one may work."""
 
 
 class HttpTransport:
     def __init__(self, settings: Settings, retry_for: float) -> None:
-        self.settings, self.retry_for = settings, retry_for
+        self.settings = settings
+        self.retry_for = retry_for
+        # NO_PROXY seldom lists the nodes that are learned later. If the given ones need no proxy, neither do they.
+        self._uses_proxy = any(proxy_for(node) for node in settings.addresses)
         self.nodes = list(settings.addresses)
         self.current = self.nodes[0]
         self._learn_at = 0.0
@@ -67,13 +79,28 @@ class HttpTransport:
         try:
             answer, served_by = self._exchange(node, method, path, body, key, limit)
         except _TryAgain as failure:
-            nodes = self.nodes
-            if self.current == node:
-                self.current = nodes[(nodes.index(node) + 1) % len(nodes) if node in nodes else 0]
-            raise Unreachable(f"{node} does not serve: {failure}; check the address and the cluster") from None
+            self._leave(node)
+            raise Unreachable(f"{node} does not serve: {failure}; {self._advice(node)}") from None
+        except ForeignAnswer:
+            self._leave(node)
+            raise
+
         if time.monotonic() >= self._learn_at:
             self._learn_nodes(node, served_by)
         return answer
+
+    def _leave(self, node: Address) -> None:
+        nodes = self.nodes
+        if self.current == node:
+            self.current = nodes[(nodes.index(node) + 1) % len(nodes) if node in nodes else 0]
+
+    def _proxy(self, node: Address) -> Proxy | None:
+        return proxy_for(node) if self._uses_proxy else None
+
+    def _advice(self, node: Address) -> str:
+        if proxy := self._proxy(node):
+            return f"check the proxy {proxy}, or add {node.host} to NO_PROXY"
+        return "check the address and the cluster"
 
     def _exchange(
         self, node: Address, method: str, path: str, body: bytes | None, key: str | None, limit: float
@@ -82,7 +109,7 @@ class HttpTransport:
         headers = self._headers if key is None else {**self._headers, "Idempotency-Key": key}
         try:
             tls = self._tls if node.scheme == "https" else None
-            connection = self._reuse(idle) or Connection(node, tls, CONNECT_LIMIT)
+            connection = self._reuse(idle) or Connection(node, tls, CONNECT_LIMIT, self._proxy(node))
             response = connection.exchange(method, f"{node.prefix}/v1/{path}", headers, body or b"", limit)
         except OSError as error:
             while other := self._reuse(idle):
@@ -94,7 +121,27 @@ class HttpTransport:
             raise _TryAgain(str(error) or type(error).__name__) from None
         if connection.is_open:
             idle.append((time.monotonic(), connection))
-        return _read(node, response)
+        return self._read(node, response)
+
+    def _read(self, node: Address, response: Response) -> tuple[Any, str]:
+        status = response.status
+        served_by = response.headers.get("relais-node")
+        if served_by is None:
+            if status in TRY_AGAIN:
+                raise _TryAgain(f"a proxy answers {status}")
+            if status >= 300:
+                raise ForeignRefusal(status, {"detail": f"{node} answers {status}; {self._advice(node)}"})
+            raise ForeignAnswer(f"{node} is not a node of Relais; {self._advice(node)}")
+
+        is_json = bool(response.body) and "json" in response.headers.get("content-type", "")
+        if status >= 300:
+            problem: Json = json.loads(response.body) if is_json else {"detail": f"{node} answers {status}"}
+            if status in TRY_AGAIN:
+                raise _TryAgain(problem.get("detail"))
+            raise RequestRefused(status, problem)
+
+        answer = json.loads(response.body.decode()) if is_json else response.body.decode(errors="replace")
+        return answer, served_by
 
     @staticmethod
     def _reuse(idle: list[tuple[float, Connection]]) -> Connection | None:
@@ -120,16 +167,3 @@ class HttpTransport:
             is_beside = node.is_loopback and served_by in found and found[served_by].port == node.port
             others = [one for one in found.values() if one.scheme == node.scheme and (is_beside or not one.is_loopback)]
             self.nodes = list(dict.fromkeys(self.settings.addresses + others))
-
-
-def _read(node: Address, response: Response) -> tuple[Any, str]:
-    data, served_by = response.body, response.headers.get("relais-node")
-    is_json = "json" in response.headers.get("content-type", "")
-    if response.status >= 300:
-        problem: Json = json.loads(data) if is_json and served_by else {"detail": f"{node} answers {response.status}"}
-        if response.status in TRY_AGAIN:
-            raise _TryAgain(problem.get("detail"))
-        raise RequestRefused(response.status, problem)
-    if served_by is None:
-        raise RelaisError(f"{node} is not a node of Relais; check the address")
-    return json.loads(data.decode()) if is_json else data.decode(errors="replace"), served_by

@@ -1,6 +1,6 @@
 """Runs the tasks of an app.
 
-    cluster ◄─► feed ◄─► pool ◄─► process ◄─► child: the code of the tasks
+    cluster ◄─► feed ◄─► pool ◄─► process ◄─► child: the code of the tasks, below a keeper that adopts their orphans
                            └────► guard: kills the children if this process can't
 
 This process runs no task. Its one loop handles the messages of the children, the answers of the cluster, and the clock.
@@ -15,90 +15,142 @@ import queue
 import selectors
 import signal
 import socket
-import subprocess
+import threading
 import time
 from collections.abc import Callable
 
-from ..execution import RELEASE
+from .. import schedules
+from ..errors import RelaisError
+from ..loading import load_app
 from ..tasks import CoroutineTask
-from .config import Config, load_app
+from .config import Config
 from .feed import Feed
 from .guard import Guard
 from .pool import Pool
+from .service import Service
 
 log = logging.getLogger("relais_jobs")
 
 COROUTINES_AT_ONCE = 100
-# The time between two looks at the clock, and the time that the children have to exit, in seconds.
-TICK, EXIT_LIMIT = 0.1, 3.0
+# The time between two looks at the clock, in seconds.
+TICK = 0.1
 
 
 class Worker:
     def __init__(self, config: Config) -> None:
-        self.config, app = config, load_app(config.app)
-        # The app may have switched off all loggers that it does not know.
-        log.disabled = False
-        transport, self.guard, self.selector = app.connect(), Guard(), selectors.DefaultSelector()
+        self.config = config
+        self.service = Service()
+        self.app = load_app(config.app)
+        if not self.app.tasks:
+            raise RelaisError(f"{config.app} has no tasks; import their modules in {config.app.partition(':')[0]}")
+        _set_up_log()
+
+        transport = self.app.connect()
+        self.guard = Guard()
+        self.selector = selectors.DefaultSelector()
         self.posted: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self.bell, ringing = socket.socketpair()
+        self.bell.setblocking(False)
         self.selector.register(ringing, selectors.EVENT_READ, lambda _: ringing.recv(4096))
+
+        self.is_ready = False
+        self.is_stopping = False
+        self.has_got_signal = False
+        self.error: RelaisError | None = None
+
         self.feeds: list[Feed] = []
-        self.signals = 0
         cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-        for kind, usual in (("functions", cores), ("coroutines", COROUTINES_AT_ONCE)):
-            names = [
-                name for name, task in app.tasks.items() if isinstance(task, CoroutineTask) == (kind == "coroutines")
-            ]
+        coroutines = [name for name, task in self.app.tasks.items() if isinstance(task, CoroutineTask)]
+        functions = [name for name in self.app.tasks if name not in coroutines]
+        for kind, names, usual in (("functions", functions, cores), ("coroutines", coroutines, COROUTINES_AT_ONCE)):
             if names:
-                size = config.concurrency or usual
-                self.feeds.append(
-                    Feed(config, names, Pool(config, kind, size, self.selector, self.guard), transport, self.post)
-                )
-                log.info("%s runs %d at a time of: %s", config.name, size, ", ".join(sorted(names)))
+                pool = Pool(config, kind, config.concurrency or usual, self.selector, self.guard)
+                self.feeds.append(Feed(config, names, pool, transport, self.post))
+                log.info("%s runs %d at a time of: %s", config.name, pool.size, ", ".join(sorted(names)))
 
     def post(self, call: Callable[[], None]) -> None:
         """Lets the loop make a call. Other threads and signal handlers may use this."""
         self.posted.put(call)
-        self.bell.send(b"!")
+        with contextlib.suppress(BlockingIOError):
+            self.bell.send(b"!")
 
     def run(self) -> None:
-        """Returns after a signal, when the running tasks have ended."""
+        """Returns after a signal, or raises an error that it can't get past. Running tasks end first."""
         for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, lambda *_: self.post(self._stop))
+            signal.signal(number, self._on_signal)
         try:
             self._loop()
-            self._close_children()
         finally:
             self.guard.close()
+        if self.error:
+            raise self.error
 
     def _loop(self) -> None:
         tick_at = 0.0
-        while not (self.signals and all(feed.is_done(time.monotonic()) for feed in self.feeds)):
+        while not (self.is_stopping and all(feed.is_done(time.monotonic()) for feed in self.feeds)):
             for key, events in self.selector.select(max(0, tick_at - time.monotonic())):
                 key.data(events)
             while not self.posted.empty():
                 self.posted.get()()
+
             if (now := time.monotonic()) >= tick_at:
                 tick_at = now + TICK
-                for feed in self.feeds:
-                    feed.tick(now)
-                self.guard.update({pid: at for feed in self.feeds for pid, at in feed.pool.deadlines().items()})
+                self._tick(now)
             for feed in self.feeds:
                 feed.step(now)
 
-    def _stop(self) -> None:
-        self.signals += 1
-        log.info("stopping the running tasks" if self.signals > 1 else "stopping when the running tasks have ended")
+    def _tick(self, now: float) -> None:
         for feed in self.feeds:
-            feed.is_stopping = True
-            for attempt in feed.attempts.values() if self.signals > 1 else ():
-                feed.pool.stop(attempt, RELEASE, 0)
+            feed.tick(now)
+            self.error = self.error or feed.error or feed.pool.error
+        self.guard.update({pid: at for feed in self.feeds for pid, at in feed.pool.deadlines().items()})
+        if self.error:
+            self._drain()
 
-    def _close_children(self) -> None:
-        processes = [process for feed in self.feeds for process in feed.pool.processes]
-        for process in processes:
-            process.close()
-        deadline = time.monotonic() + EXIT_LIMIT
-        for process in processes:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                process.child.wait(max(0, deadline - time.monotonic()))
+        if self.is_ready or self.is_stopping:
+            return
+        if all(feed.is_accepted and feed.pool.good_starts >= feed.pool.count for feed in self.feeds):
+            self.is_ready = True
+            log.info("ready")
+            self.service.notify("READY=1")
+            threading.Thread(target=self._warn_of_schedules, daemon=True).start()
+
+    def _warn_of_schedules(self) -> None:
+        # The worker's token may not be allowed to read schedules.
+        with contextlib.suppress(RelaisError):
+            if names := schedules.missing(self.app):
+                command = f"relais-jobs apply {self.config.app} --project NAME"
+                log.warning("the cluster lacks the schedules %s; run `%s`", ", ".join(names), command)
+
+    def _on_signal(self, *_: object) -> None:
+        # The loop may read the failure of a task that this signal has caused before it makes the posted call.
+        for feed in self.feeds:
+            feed.pool.is_stopping = True
+        self.post(self._stop_tasks if self.has_got_signal else self._drain)
+        self.has_got_signal = True
+
+    def _drain(self) -> None:
+        if self.is_stopping:
+            return
+
+        log.info("stopping when the running tasks have ended")
+        self.is_stopping = True
+        self.service.notify("STOPPING=1")
+        for feed in self.feeds:
+            feed.pool.is_stopping = True
+
+    def _stop_tasks(self) -> None:
+        log.info("stopping the running tasks")
+        for feed in self.feeds:
+            for attempt in feed.attempts.values():
+                feed.pool.stop(attempt, "the worker was stopped", self.config.grace)
+
+
+def _set_up_log() -> None:
+    """The worker's own lines must not depend on how the app has set up its logging."""
+    handler = logging.StreamHandler()
+    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+    log.addHandler(handler)
+    log.setLevel(logging.INFO)
+    log.propagate = False
+    log.disabled = False

@@ -6,12 +6,12 @@ import math
 from collections import deque
 from typing import NamedTuple
 
-from ..execution import End, order_of
+from ..execution import RELEASE, End, failure, order_of
 from ..values import Json
 
 # The limits of one report, and of the output that waits. If a task writes faster than it is sent, the oldest is dropped.
 REPORT_BYTES_MAX, REPORT_PIECES_MAX, WAITING_BYTES_MAX = 256 << 10, 1000, 8 << 20
-PIECE_CHARS_MAX = 16_000
+PIECE_CHARS_MAX = 2000
 # The time between two heartbeats, and the same while there is news, in seconds.
 HEARTBEAT_EVERY, NEWS_EVERY = 1.0, 0.25
 # The worker stops a task when this share of its lease has passed without a renewal.
@@ -39,12 +39,34 @@ class Attempt:
         self.lease_seconds = lease_seconds
         self.timeout_at = leased_at + (lease["timeout_ms"] / 1000 if lease.get("timeout_ms") else math.inf)
         self.end: End | None = None
-        # Once it was told to stop: the end that it gets unless it succeeds, and when its process is killed.
+        # The end that it gets when its process is dead. Until then, its threads or programs may run.
+        self.held_end: End | None = None
+        self.has_begun = False
+        self.has_used_programs = False
+        self.is_cancelled = False
+
+        # Once it was told to stop: the end that it gets unless it succeeds, and why.
         self.stop: End | None = None
+        self.stop_reason = "its process was stopped"
+        self.insist_at = math.inf
         self.kill_at = math.inf
+
         self.news: dict[str, str] = {}
         self.pieces: deque[Piece] = deque()
         self.written = 0
+
+    def __str__(self) -> str:
+        return f"job {self.order['id']} ({self.order['task']})"
+
+    def finish(self, end: End) -> End:
+        """Sets its end and returns it. A task that may run only once is never given back after it has begun."""
+        if self.order["at_most_once"] and self.has_begun and end == RELEASE and not self.is_cancelled:
+            message = f"{self.stop_reason}, and the task runs at most once; check what it has done before you retry it"
+            end = failure("Interrupted", message, retryable=False)
+
+        self.write("stderr", end.note)
+        self.end = end
+        return end
 
     @property
     def lease_ends_at(self) -> float:
@@ -68,10 +90,9 @@ class Attempt:
         pause = min(NEWS_EVERY if self.news or self.pieces else HEARTBEAT_EVERY, self.lease_seconds / 6)
         return self.end is not None or is_full or now >= self.reported_at + pause
 
-    def reports(self, now: float) -> list[Report]:
+    def reports(self, bytes_max: int) -> list[Report]:
         """Returns a heartbeat, or the end once all output fits beside it. A checkpoint goes ahead of the end."""
-        self.reported_at = now
-        output, sent = self._output()
+        output, sent = self._output(min(bytes_max, REPORT_BYTES_MAX))
         if self.end is None or sent < self.written:
             return [Report(self, "heartbeat", self.news | output, sent, False)]
         end = Report(self, self.end.action, self.end.body | output, sent, True)
@@ -79,13 +100,13 @@ class Attempt:
             return [Report(self, "heartbeat", {"checkpoint": self.news["checkpoint"]}, 0, False), end]
         return [end]
 
-    def _output(self) -> tuple[Json, int]:
+    def _output(self, bytes_max: int) -> tuple[Json, int]:
         if self.written == 0:
             return {}, 0
         offset = sent = self.pieces[0].start if self.pieces else self.written
         runs: list[tuple[str, list[str]]] = []
         for piece in self.pieces:
-            if piece.stop - offset > REPORT_BYTES_MAX or len(runs) == REPORT_PIECES_MAX:
+            if (runs and piece.stop - offset > bytes_max) or len(runs) == REPORT_PIECES_MAX:
                 break
             if not runs or runs[-1][0] != piece.stream:
                 runs.append((piece.stream, []))

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import importlib
 import os
-import sys
-from dataclasses import dataclass
-
-from ..app import Relais
-from ..errors import RelaisError
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True)
@@ -21,29 +16,8 @@ class Config:
     # In seconds.
     lease: float
     grace: float
-
-
-def load_app(place: str) -> Relais:
-    """Imports MODULE:APP, also from the current folder."""
-    module_name, _, name = place.partition(":")
-    if os.getcwd() not in sys.path:
-        sys.path.insert(0, os.getcwd())
-    if not all(part.isidentifier() for part in module_name.split(".")) or module_name.endswith(".py"):
-        raise RelaisError(f"{module_name!r} is not the name of a module; for shop/tasks.py, write shop.tasks:app")
-    try:
-        module = importlib.import_module(module_name)
-    except ModuleNotFoundError as error:
-        if not f"{module_name}.".startswith(f"{error.name}."):
-            raise
-        raise RelaisError(f"there is no module {module_name}; start the worker in the folder of your project") from None
-    try:
-        app = getattr(module, name or "app")
-    except AttributeError as error:
-        if error.name not in (None, name or "app"):
-            raise
-        raise RelaisError(f"{error}; name the app after a colon") from None
-    if not isinstance(app, Relais):
-        raise RelaisError(f"{place} is a {type(app).__name__}, but must be made by `Relais()`")
-    if not app.tasks:
-        raise RelaisError(f"{place} has no tasks; import their modules in {module_name}")
-    return app
+    # A process is replaced after so many tasks, or when it has more bytes than this after a task.
+    max_tasks: int | None = None
+    max_memory: int | None = None
+    # The import of the app may change the current folder.
+    folder: str = field(default_factory=os.getcwd)

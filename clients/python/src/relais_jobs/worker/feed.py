@@ -12,9 +12,9 @@ import threading
 import time
 from collections.abc import Callable
 
-from ..errors import RequestRefused, Unreachable
-from ..execution import RELEASE, failure
-from ..transport import HttpTransport
+from ..errors import RelaisError, RequestRefused, Unreachable
+from ..execution import failure
+from ..transport import ForeignAnswer, HttpTransport
 from ..values import Json, duration, encode
 from .attempt import Attempt, Report
 from .config import Config
@@ -24,8 +24,14 @@ log = logging.getLogger("relais_jobs")
 
 # The limits of one request.
 LEASES_MAX, REPORTS_MAX, BYTES_MAX = 100, 200, 4 << 20
-# How long a request waits for jobs, and the pause after a failure, in seconds.
-WAIT, PAUSE = 5.0, 0.1
+# After a 413, requests shrink down to this size, for so many seconds.
+BYTES_MIN = 4 << 10
+SHRINK_FOR = 60.0
+# How long a request waits for jobs, in seconds. A worker that stops waits for its answer.
+WAIT = 2.0
+# The pause after a failure, and after a refusal such as that of a rate limit, in seconds.
+PAUSE = 0.1
+REFUSAL_PAUSE = 0.3
 
 Post = Callable[[Callable[[], None]], None]
 
@@ -62,8 +68,10 @@ class Lane:
 
 class Feed:
     def __init__(self, config: Config, tasks: list[str], pool: Pool, transport: HttpTransport, post: Post) -> None:
-        self.config, self.pool = config, pool
-        self.reporting, self.polling = Lane(transport, post), Lane(transport, post)
+        self.config = config
+        self.pool = pool
+        self.reporting = Lane(transport, post)
+        self.polling = Lane(transport, post)
         self.attempts: dict[str, Attempt] = {}
         self.ask: Json = {
             "worker": config.name,
@@ -73,24 +81,34 @@ class Feed:
         }
         self.ask |= {"queues": config.queues} if config.queues else {}
         self.limit = min(6, max(2, config.lease / 3))
-        self.is_asking = self.is_stopping = self.is_due = self.is_cut_off = False
+        self.bytes_max = BYTES_MAX
+        self.shrunk_until = 0.0
+
+        self.is_asking = False
+        self.is_due = False
+        self.is_cut_off = False
+        # Whether the cluster has ever accepted a request, and so the token, the queues and the names of the tasks.
+        self.is_accepted = False
+        self.error: RelaisError | None = None
         # Whether the last request has got all the jobs that it asked for. Only then are jobs leased ahead.
         self.has_backlog = False
         self.paused_until = 0.0
 
     def tick(self, now: float) -> None:
         self.pool.tick(now)
+        if now > self.shrunk_until:
+            self.bytes_max = BYTES_MAX
         self.is_due = any(attempt.is_due(now) for attempt in self.attempts.values())
 
     def step(self, now: float) -> None:
-        if self.is_stopping:
+        if self.pool.is_stopping:
             self.pool.release_waiting()
         self.pool.start_waiting()
         if now < self.paused_until:
             return
         if (self.is_due or self.pool.has_ends) and not self.reporting.is_busy:
             self._report(now)
-        if not self.is_asking and not self.is_stopping and self.pool.free() > 0:
+        if not self.is_asking and not self.pool.is_stopping and self.pool.free() > 0:
             self._send(self.polling, [], [], now)
 
     def _report(self, now: float) -> None:
@@ -98,36 +116,44 @@ class Feed:
         reports: list[Report] = []
         texts: list[bytes] = []
         size = 0
-        for attempt in sorted(
-            (one for one in self.attempts.values() if one.is_due(now)), key=lambda one: one.reported_at
-        ):
-            if size > BYTES_MAX or len(reports) >= REPORTS_MAX - 1:
+        due = [attempt for attempt in self.attempts.values() if attempt.is_due(now)]
+        for attempt in sorted(due, key=lambda one: one.reported_at):
+            own = attempt.reports(self.bytes_max // 2)
+            own_texts = [encode({"lease_id": attempt.id, "action": one.action, "body": one.body}) for one in own]
+            size += sum(map(len, own_texts))
+            if reports and (size > self.bytes_max or len(reports) + len(own) > REPORTS_MAX):
                 self.is_due = True
                 break
-            for report in attempt.reports(now):
-                reports.append(report)
-                texts.append(encode({"lease_id": attempt.id, "action": report.action, "body": report.body}))
-                size += len(texts[-1])
+
+            attempt.reported_at = now
+            reports += own
+            texts += own_texts
         if reports:
             self._send(self.reporting, reports, texts, now)
 
     def _send(self, lane: Lane, reports: list[Report], texts: list[bytes], now: float) -> None:
         room = self.pool.free() + (self.pool.ahead() if self.has_backlog else 0)
-        count = 0 if self.is_asking or self.is_stopping else max(0, min(room, LEASES_MAX))
-        wait = 0 if reports else WAIT
+        count = 0 if self.is_asking or self.pool.is_stopping else max(0, min(room, LEASES_MAX))
+        wait = WAIT if self.is_accepted and not reports else 0
         ask = self.ask | {"max": count, "wait": duration(wait)} if count else None
         self.is_asking |= count > 0
         body = b'{"reports":[%b],"lease":%b}' % (b",".join(texts), encode(ask))
-        lane.send(body, wait + self.limit, lambda answer: self._answered(answer, reports, count, now))
 
-    def _answered(self, answer: Json | Exception, reports: list[Report], count: int, sent_at: float) -> None:
-        self.is_asking &= count == 0
-        if isinstance(answer, Exception):
-            self._failed(answer)
-            return
+        def then(answer: Json | Exception) -> None:
+            self.is_asking &= count == 0
+            if isinstance(answer, Exception):
+                self._failed(answer, reports, len(body))
+            else:
+                self._answered(answer, reports, count, now)
+
+        lane.send(body, wait + self.limit, then)
+
+    def _answered(self, answer: Json, reports: list[Report], count: int, sent_at: float) -> None:
         if self.is_cut_off:
             log.info("the cluster answers again")
         self.is_cut_off = False
+        self.is_accepted = True
+
         for report, result in zip(reports, answer["results"], strict=True):
             self._take_result(report, result, sent_at)
         if count:
@@ -137,35 +163,72 @@ class Feed:
             attempt = Attempt(lease, sent_at + answer["waited_ms"] / 1000, self.config.lease)
             self.attempts[attempt.id] = attempt
             self.pool.waiting.append(attempt)
+            # If this worker dies, such a job fails although it has only waited here.
+            if attempt.order["at_most_once"]:
+                self.has_backlog = False
 
-    def _failed(self, error: Exception) -> None:
-        if not isinstance(error, Unreachable) and not (isinstance(error, RequestRefused) and error.status >= 500):
-            raise error
-        if not self.is_cut_off:
+    def _failed(self, error: Exception, reports: list[Report], size: int) -> None:
+        if isinstance(error, RelaisError) and self._is_final(error):
+            self.error = error
+        elif not self.is_cut_off:
             log.warning("trying again: %s", error)
-        self.is_cut_off, self.paused_until = True, time.monotonic() + PAUSE
+        self.is_cut_off = True
+
+        pause = PAUSE if isinstance(error, Unreachable) else REFUSAL_PAUSE
+        self.paused_until = time.monotonic() + pause
+        if isinstance(error, RequestRefused) and error.status == 413:
+            self._shrink(reports, size)
+
+    def _is_final(self, error: RelaisError) -> bool:
+        """Returns whether only a change of the worker's settings can help."""
+        if isinstance(error, (Unreachable, ForeignAnswer)):
+            return False
+        if isinstance(error, RequestRefused):
+            return error.status in (401, 403) or (error.status in (400, 404, 422) and not self.is_accepted)
+        return not self.is_accepted
+
+    def _shrink(self, reports: list[Report], size: int) -> None:
+        now = time.monotonic()
+        self.bytes_max = max(BYTES_MIN, min(size, self.bytes_max) // 2)
+        self.shrunk_until = now + SHRINK_FOR
+        if len(reports) != 1 or len(encode(reports[0].body.get("result"))) < BYTES_MIN:
+            return
+
+        # A result can't be split. Without an end, the job would be lost and run again, with the same result.
+        attempt = reports[0].attempt
+        if now > attempt.renewed_at + self.config.lease / 2:
+            self._refuse(attempt, f"a proxy has refused the result with 413; let it take requests of {size} bytes")
+
+    def _refuse(self, attempt: Attempt, message: str) -> None:
+        log.error("%s has failed: %s", attempt, message)
+        attempt.end = failure("Refused", message, retryable=False)
+        self.is_due = True
 
     def _take_result(self, report: Report, result: Json, sent_at: float) -> None:
-        attempt, status = report.attempt, result["status"]
-        if status >= 500:
+        attempt = report.attempt
+        status = result["status"]
+        if status >= 500 or status == 429:
             self.paused_until = time.monotonic() + PAUSE
         elif status == 200 and not report.is_last:
             attempt.accepted(report, sent_at)
             self.is_due |= attempt.is_due(sent_at)
             if result["cancel_requested"]:
-                self.pool.stop(attempt, RELEASE, self.config.grace)
+                attempt.is_cancelled = True
+                self.pool.stop(attempt, "it was cancelled", self.config.grace)
         elif (
             status in (400, 422)
             and report.action != "heartbeat"
             and report.body.get("error", {}).get("type") != "Refused"
         ):
             message = f"the cluster has refused the end of the task: {RequestRefused(status, result['problem'])}"
-            attempt.end, self.is_due = failure("Refused", message, retryable=False), True
+            self._refuse(attempt, message)
         elif self.attempts.pop(attempt.id, None) and status != 200:
-            log.warning("giving up job %s: %s", attempt.order["id"], RequestRefused(status, result["problem"]))
-            self.pool.stop(attempt, RELEASE, 0)
+            log.warning("giving up %s: %s", attempt, RequestRefused(status, result["problem"]))
+            self.pool.stop(attempt, "its lease has ended", 0)
 
     def is_done(self, now: float) -> bool:
         """Returns whether nothing runs, and no report is left that could still be accepted."""
-        is_idle = not any(process.attempts for process in self.pool.processes) and not self.reporting.is_busy
-        return is_idle and all(now > attempt.renewed_at + self.config.lease for attempt in self.attempts.values())
+        # A proxy keeps a request for jobs open when its client has gone. The jobs in its answer would be lost.
+        if self.pool.processes or self.reporting.is_busy or self.polling.is_busy:
+            return False
+        return all(now > attempt.renewed_at + self.config.lease for attempt in self.attempts.values())

@@ -13,11 +13,13 @@ import signal
 import subprocess
 import sys
 import time
+from typing import TYPE_CHECKING
 
-
-def kill_group(pid: int) -> None:
-    with contextlib.suppress(ProcessLookupError, PermissionError):
-        os.killpg(pid, signal.SIGKILL)
+if TYPE_CHECKING or __package__:
+    from . import tree
+else:
+    sys.path.append(os.path.dirname(__file__))
+    import tree
 
 
 class Guard:
@@ -29,7 +31,7 @@ class Guard:
 
     @staticmethod
     def _start() -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-I", "-S", __file__]
+        command = [sys.executable, "-I", "-S", "-B", __file__]
         return subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, start_new_session=True)
 
     def limit(self, pid: int, deadline: float) -> None:
@@ -63,11 +65,11 @@ def _watch() -> None:
             for line in lines[-1:]:
                 deadlines = {int(pid): float(at) for pid, at in (word.split(b":") for word in line.split())}
         else:
-            for pid in [pid for pid, at in deadlines.items() if at <= time.monotonic()]:
-                kill_group(pid)
+            overdue = [pid for pid, at in deadlines.items() if at <= time.monotonic()]
+            tree.kill(overdue)
+            for pid in overdue:
                 del deadlines[pid]
-    for pid in deadlines:
-        kill_group(pid)
+    tree.kill(deadlines)
 
 
 if __name__ == "__main__":

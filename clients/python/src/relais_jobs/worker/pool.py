@@ -8,11 +8,12 @@ import selectors
 import signal
 import sys
 import time
-from collections import deque
+from collections import Counter, deque
 from typing import Any
 
 from ..errors import RelaisError
 from ..execution import RELEASE, End, failure
+from . import signals, tree
 from .attempt import TIMED_OUT, Attempt
 from .config import Config
 from .guard import Guard
@@ -26,129 +27,292 @@ AHEAD, WAIT_MAX = 0.02, 0.25
 AHEAD_MAX = 100
 # The time that a task has to end after its time limit, and when its lease runs out.
 SHORT_GRACE = 0.3
-# The worker gives up when so many rounds of processes in a row have died before they were ready.
+# The time that a task has after its grace, for the `finally` blocks of a function that has polled in vain.
+LAST_CALL = 0.3
+# The worker gives up when it has no process left, and so many rounds of them have died before they were ready.
 FAILED_STARTS_MAX = 3
+START_PAUSE_MAX = 30.0
+# Retired processes finish their coroutines beside the new one. This limits the memory that they hold.
+LOOPS_MAX = 4
+# A single look could fall between the death of the processes of a `Pool` and the start of their successors.
+LOOKS_AFTER_SIGTERM = 3
+PROGRAMS_TERMINATED = "the SIGTERM for the worker has also reached the programs of the task"
 
 
 class Pool:
     def __init__(self, config: Config, kind: str, size: int, selector: selectors.BaseSelector, guard: Guard) -> None:
-        self.config, self.kind, self.selector, self.guard = config, kind, selector, guard
-        count, self.each = (size, 1) if kind == "functions" else (1, size)
-        self.processes = [self._spawn() for _ in range(count)]
+        self.config = config
+        self.kind = kind
+        self.size = size
+        self.selector = selector
+        self.guard = guard
+        self.count = size if kind == "functions" else 1
+
+        self.processes: list[Process] = []
         self.waiting: deque[Attempt] = deque()
         self.has_ends = False
+        self.is_stopping = False
+        self.looks_after_sigterm: Counter[Process] = Counter()
         # How long a task takes. It follows a long one at once.
         self.usual_time = 1.0
-        self.failed_starts = 0
 
-    def _spawn(self) -> Process:
-        process = Process(self.config.app, self.kind, self.selector, self._on_message)
-        self.guard.limit(process.pid, math.inf)
-        return process
+        self.good_starts = 0
+        self.failed_starts = 0
+        self.start_at = 0.0
+        self.error: RelaisError | None = None
+
+    def _fill(self) -> None:
+        if self.is_stopping or time.monotonic() < self.start_at:
+            return
+
+        missing = self.count - sum(not process.is_retired for process in self.processes)
+        limit = self.count if self.kind == "functions" else LOOPS_MAX
+        for _ in range(min(missing, limit - len(self.processes))):
+            try:
+                process = Process(self.config, self.kind, self.selector, self._on_message)
+            except OSError as error:
+                log.warning("can't start a process for tasks: %s", error)
+                self._note_failed_start()
+                return
+            self.guard.limit(process.pid, math.inf)
+            self.processes.append(process)
+
+    def _note_failed_start(self) -> None:
+        self.failed_starts += 1
+        if any(process.takes_tasks for process in self.processes):
+            # The code on disk may be broken, while these processes still have the code that works.
+            self.start_at = time.monotonic() + min(self.failed_starts, START_PAUSE_MAX)
+        elif self.failed_starts > FAILED_STARTS_MAX * self.count:
+            self.error = RelaisError(f"new processes can't load {self.config.app}; the lines above say why")
+
+    def _room(self, process: Process) -> int:
+        if not process.takes_tasks:
+            return 0
+        if self.kind == "functions":
+            return 1 - len(process.attempts)
+
+        room = self.size - sum(len(other.attempts) for other in self.processes)
+        return min(room, self._tasks_left(process))
+
+    def _tasks_left(self, process: Process) -> int:
+        return (self.config.max_tasks or sys.maxsize) - process.tasks_started
 
     def free(self) -> int:
         """Returns how many more tasks could start now. It is negative if some wait."""
-        return sum(self.each - len(process.attempts) for process in self.processes if process.is_ready) - len(
-            self.waiting
-        )
+        return sum(map(self._room, self.processes)) - len(self.waiting)
 
     def ahead(self) -> int:
-        ready = sum(process.is_ready for process in self.processes)
-        return min(AHEAD_MAX, int(ready * AHEAD / self.usual_time))
+        ready = [process for process in self.processes if process.takes_tasks]
+        ahead = min(AHEAD_MAX, int(len(ready) * AHEAD / self.usual_time))
+        if self.config.max_tasks:
+            return min(ahead, sum(self._tasks_left(process) - self._room(process) for process in ready))
+        return ahead
 
     def start_waiting(self) -> None:
         for process in self.processes:
-            while self.waiting and process.is_ready and len(process.attempts) < self.each:
-                attempt = self.waiting.popleft()
-                attempt.started_at = time.monotonic()
-                if attempt.started_at >= min(attempt.lease_ends_at, attempt.deadline):
-                    self._end(attempt, RELEASE)
-                    continue
-                self.guard.limit(process.pid, attempt.deadline)
-                process.attempts[attempt.id] = attempt
-                process.send(attempt.id, attempt.order)
+            while self.waiting and self._room(process) > 0:
+                self._start(process, self.waiting.popleft())
+
+    def _start(self, process: Process, attempt: Attempt) -> None:
+        attempt.started_at = time.monotonic()
+        if attempt.started_at >= min(attempt.lease_ends_at, attempt.deadline):
+            self._end(attempt, RELEASE)
+            return
+
+        self.guard.limit(process.pid, attempt.deadline)
+        attempt.has_begun = True
+        process.attempts[attempt.id] = attempt
+        process.wake_at = math.inf
+        process.send(attempt.id, attempt.order)
+
+        process.tasks_started += 1
+        if process.tasks_started == self.config.max_tasks:
+            process.takes_tasks = False
 
     def release_waiting(self) -> None:
         while self.waiting:
             self._end(self.waiting.popleft(), RELEASE)
 
-    def stop(self, attempt: Attempt, end: End, grace: float) -> None:
-        """Tells a task to stop, and kills its process if it has not ended after `grace`."""
+    def stop(self, attempt: Attempt, reason: str, grace: float, end: End = RELEASE) -> None:
+        """Tells a task to stop, and kills its process if it has not ended soon after `grace`."""
         if attempt in self.waiting:
             self.waiting.remove(attempt)
             self._end(attempt, RELEASE)
-        for process in self.processes:
-            if attempt.id in process.attempts:
-                if attempt.stop is None:
-                    process.send(attempt.id, None)
-                attempt.stop, attempt.kill_at = attempt.stop or end, min(attempt.kill_at, time.monotonic() + grace)
+        process = next((process for process in self.processes if attempt.id in process.attempts), None)
+        if process is None:
+            return
+
+        insist_at = time.monotonic() + grace
+        if insist_at + LAST_CALL < attempt.kill_at:
+            attempt.insist_at = insist_at
+            attempt.kill_at = insist_at + LAST_CALL
+
+        if attempt.stop is None:
+            attempt.stop = attempt.held_end or end
+            attempt.stop_reason = reason
+            process.send(attempt.id, None)
+            if self.kind == "functions" and not attempt.held_end:
+                # An exception at an arbitrary line can leave any library in a broken state.
+                process.takes_tasks = False
+                process.signal(signals.WAKE)
 
     def tick(self, now: float) -> None:
         if self.waiting and now - self.waiting[0].leased_at > WAIT_MAX:
             self.usual_time = 1.0
             self.release_waiting()
         for process in list(self.processes):
-            for attempt in list(process.attempts.values()):
-                self._check_times(process, attempt, now)
-            # A program that the task has forked may keep the channel open.
-            has_died = process.child.poll() is not None
-            while has_died and not process.is_closed and process.read_messages():
-                pass
-            if not process.is_closed and (has_died or any(now >= one.kill_at for one in process.attempts.values())):
-                self._replace(process)
+            self._check_process(process, now)
+        self._fill()
+
+    def _check_process(self, process: Process, now: float) -> None:
+        # If the keeper was killed, the processes below it keep the channel open.
+        has_died = process.child.poll() is not None
+        while has_died and not process.is_closed and process.read_messages():
+            pass
+        if process.is_closed:
+            return
+        if has_died or now >= process.exit_by or any(now >= one.kill_at for one in process.attempts.values()):
+            self._remove(process)
+            return
+
+        for attempt in process.attempts.values():
+            self._check_times(process, attempt, now)
+        if self.is_stopping:
+            process.takes_tasks = False
+            self._check_programs(process)
+        self._close_if_done(process)
 
     def _check_times(self, process: Process, attempt: Attempt, now: float) -> None:
-        if attempt.kill_at <= now + SHORT_GRACE:
+        if self.kind == "functions" and not attempt.held_end:
+            if now >= attempt.insist_at:
+                attempt.insist_at = math.inf
+                process.signal(signals.INSIST)
+            elif now >= process.wake_at:
+                process.wake_at = math.inf
+                process.signal(signals.WAKE)
+
+        if attempt.kill_at <= time.monotonic() + SHORT_GRACE + LAST_CALL:
             return
         if now >= attempt.timeout_at:
             attempt.write("stderr", "relais: the task is stopped at its time limit\n")
             if self.kind == "functions":
-                process.print_stack()
-            self.stop(attempt, TIMED_OUT, SHORT_GRACE)
+                process.signal(signals.PRINT_STACK)
+            self.stop(attempt, "it has reached its time limit", SHORT_GRACE, TIMED_OUT)
         elif now >= attempt.lease_ends_at:
-            log.warning("stopping job %s, because its lease could not be renewed", attempt.order["id"])
-            self.stop(attempt, RELEASE, SHORT_GRACE)
+            log.warning("stopping %s, because its lease could not be renewed", attempt)
+            self.stop(attempt, "the worker could not renew its lease", SHORT_GRACE)
+
+    def _check_programs(self, process: Process) -> None:
+        """Stops a function whose programs have got the worker's SIGTERM. A `Pool` would wait for their results for ever."""
+        if self.kind != "functions" or self.looks_after_sigterm[process] == LOOKS_AFTER_SIGTERM:
+            return
+        if not tree.has_pending_sigterm(process.pid):
+            return
+
+        self.looks_after_sigterm[process] += 1
+        for attempt in process.attempts.values():
+            programs = [program for program in tree.below([process.pid]) if program.pid != process.runner]
+            is_hit = any(one.started_since(attempt.started_at) and not one.ignores_sigterm for one in programs)
+            if is_hit and not attempt.stop:
+                log.warning("stopping %s, because %s", attempt, PROGRAMS_TERMINATED)
+                self.stop(attempt, PROGRAMS_TERMINATED, self.config.grace)
+
+    def _close_if_done(self, process: Process) -> None:
+        if (process.is_retired or self.is_stopping) and all(one.held_end for one in process.attempts.values()):
+            process.close()
 
     def deadlines(self) -> dict[int, float]:
         return {one.pid: min((it.deadline for it in one.attempts.values()), default=math.inf) for one in self.processes}
 
     def _end(self, attempt: Attempt, end: End) -> None:
-        attempt.write("stderr", end.note)
-        attempt.end, self.has_ends = end, True
+        end = attempt.finish(end)
+        self.has_ends = True
+
+        if end.action == "fail":
+            # The message may hold a secret, which only the cluster masks. The task's process has logged the exception,
+            # so an error here would reach Sentry as a second event.
+            kind = end.body["error"]["type"]
+            level = logging.ERROR if kind in ("ProcessDied", "Interrupted") else logging.WARNING
+            log.log(level, "%s has failed with %s; see `relais logs %s`", attempt, kind, attempt.order["id"])
+        elif end is TIMED_OUT:
+            log.error("%s was stopped at its time limit", attempt)
 
     def _on_message(self, process: Process, lease: str, kind: str, value: Any) -> None:
         attempt = process.attempts.get(lease)
-        if kind == "ready":
-            process.is_ready, self.failed_starts = True, 0
+        if attempt and kind in ("end", "ending"):
+            self._on_end(process, attempt, End(*value), has_work_left=kind == "ending")
+        elif kind == "ready":
+            process.runner = value
+            process.takes_tasks = True
+            self.good_starts += 1
+            self.failed_starts = 0
         elif kind == "closed":
-            self._replace(process)
+            self._remove(process)
+        elif kind == "wake":
+            process.wake_at = min(process.wake_at, time.monotonic() + value)
         elif kind in ("stdout", "stderr"):
             (attempt.write if attempt else _write_own)(kind, value)
-        elif attempt and kind == "end":
-            del process.attempts[lease]
-            took = time.monotonic() - attempt.started_at
-            self.usual_time = max(took, (self.usual_time + took) / 2, 1e-6)
-            self._end(attempt, attempt.stop if attempt.stop and value[0] != "complete" else End(*value))
+        elif attempt and kind == "used_programs":
+            attempt.has_used_programs = True
         elif attempt:
             attempt.news[kind] = value
 
-    def _replace(self, process: Process) -> None:
-        now, attempts = time.monotonic(), process.attempts.values()
+    def _on_end(self, process: Process, attempt: Attempt, end: End, *, has_work_left: bool) -> None:
+        took = time.monotonic() - attempt.started_at
+        self.usual_time = max(took, (self.usual_time + took) / 2, 1e-6)
+
+        if self._is_caused_by_sigterm(process, attempt, end):
+            log.warning("%s has ended after %s", attempt, PROGRAMS_TERMINATED)
+            attempt.write("stderr", end.note)
+            attempt.stop = RELEASE
+            attempt.stop_reason = PROGRAMS_TERMINATED
+            has_work_left = True
+        if attempt.stop and end.action != "complete":
+            end = attempt.stop
+            has_work_left |= self.kind == "functions"
+
+        if has_work_left:
+            attempt.held_end = end
+            process.takes_tasks = False
+        else:
+            del process.attempts[attempt.id]
+            self._end(attempt, end)
+
+        limit = self.config.max_memory
+        if limit and process.takes_tasks and (used := process.memory_bytes()) > limit:
+            log.info("replacing a process that has %d MiB after %s", used >> 20, attempt)
+            process.takes_tasks = False
+        if not process.takes_tasks:
+            self._close_if_done(process)
+
+    def _is_caused_by_sigterm(self, process: Process, attempt: Attempt, end: End) -> bool:
+        if not (self.is_stopping and attempt.has_used_programs) or attempt.stop:
+            return False
+        return bool(end.body.get("retryable")) and tree.has_pending_sigterm(process.pid)
+
+    def _remove(self, process: Process) -> None:
+        now = time.monotonic()
+        attempts = process.attempts.values()
         # Other coroutines die with one that does not stop. That is no failure of theirs.
         was_stopped = any(now >= min(one.kill_at, one.deadline) for one in attempts)
         code = process.kill()
-        how = f"was ended by {signal.strsignal(-code)} (signal {-code})" if code < 0 else f"has exited with code {code}"
-        for attempt in attempts:
-            crash = failure("ProcessDied", f"the process of the task {how}")
-            late = TIMED_OUT if now >= attempt.timeout_at else RELEASE
-            self._end(attempt, attempt.stop or (late if was_stopped else crash))
-        if not was_stopped:
-            log.warning("a process for tasks %s", how)
-        self.failed_starts += not process.is_ready
         self.processes.remove(process)
-        if self.failed_starts > FAILED_STARTS_MAX * (len(self.processes) + 1):
-            raise RelaisError(f"new processes can't load {self.config.app}; the lines above say why")
-        self.processes.append(self._spawn())
+
+        how = f"was ended by {signal.strsignal(-code)} (signal {-code})" if code < 0 else f"has exited with code {code}"
+        has_obeyed = process.exit_by < math.inf and code == 0
+        if now >= process.exit_by and not has_obeyed:
+            log.warning("a process for tasks was killed, because a thread or a hook has kept it from exiting")
+        elif not was_stopped and not has_obeyed:
+            log.warning("a process for tasks %s", how)
+
+        for attempt in attempts:
+            crash = failure(
+                "ProcessDied", f"the process of the task {how}", retryable=not attempt.order["at_most_once"]
+            )
+            late = TIMED_OUT if now >= attempt.timeout_at else RELEASE
+            self._end(attempt, attempt.held_end or attempt.stop or (late if was_stopped else crash))
+        if process.runner is None and not self.is_stopping:
+            self._note_failed_start()
 
 
 def _write_own(stream: str, text: str) -> None:

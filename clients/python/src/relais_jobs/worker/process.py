@@ -5,40 +5,55 @@ from __future__ import annotations
 import codecs
 import contextlib
 import json
+import math
 import os
 import select
 import selectors
-import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from typing import IO, Any
 
 from ..values import encode
+from . import tree
 from .attempt import Attempt
-from .guard import kill_group
+from .config import Config
 
 READ_BYTES = 1 << 16
+# The time that a child has for its hooks and exit handlers, in seconds.
+EXIT_LIMIT = 5.0
 
 
 class Process:
     def __init__(
         self,
-        app: str,
+        config: Config,
         kind: str,
         selector: selectors.BaseSelector,
         on_message: Callable[[Process, str, str, Any], None],
     ) -> None:
         """`on_message` also gets the kind `closed`."""
-        self.kind, self.selector, self.on_message = kind, selector, on_message
+        self.kind = kind
+        self.selector = selector
+        self.on_message = on_message
         self.attempts: dict[str, Attempt] = {}
-        self.is_ready = self.is_closed = False
-        self.unread, self.unsent = b"", bytearray()
+        self.tasks_started = 0
+        # The process that runs the tasks, once it is ready. `pid` is that of its keeper.
+        self.runner: int | None = None
+        self.takes_tasks = False
+        self.is_closed = False
+        self.wake_at = math.inf
+        self.exit_by = math.inf
+        self.unread = b""
+        self.unsent = bytearray()
+
         self.channel, theirs = socket.socketpair()
         with theirs:
             self.child = subprocess.Popen(
-                [sys.executable, "-m", "relais_jobs.worker.child", app, str(theirs.fileno()), kind],
+                [sys.executable, "-m", "relais_jobs.worker.child", config.app, str(theirs.fileno()), kind],
+                cwd=config.folder,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -56,6 +71,10 @@ class Process:
             self.pipes[stream] = pipe, codecs.getincrementaldecoder("utf-8")("replace")
             self.output.register(pipe, select.POLLIN)
             selector.register(pipe, selectors.EVENT_READ, lambda _, stream=stream: self._read_pipe(stream))
+
+    @property
+    def is_retired(self) -> bool:
+        return self.runner is not None and not self.takes_tasks
 
     def send(self, lease: str, order: object) -> None:
         is_waiting = bool(self.unsent)
@@ -91,7 +110,7 @@ class Process:
         *lines, self.unread = (self.unread + data).split(b"\n")
         for line in lines:
             lease, kind, value = json.loads(line.decode())
-            if kind in ("end", "ready"):
+            if kind in ("end", "ending", "ready"):
                 self.read_output()
             self.on_message(self, lease, kind, value)
         if not data:
@@ -120,13 +139,18 @@ class Process:
         self.output.unregister(pipe)
         pipe.close()
 
-    def print_stack(self) -> None:
-        self.child.send_signal(signal.SIGUSR2)
+    def signal(self, number: int) -> None:
+        if self.runner:
+            tree.send(self.runner, number)
+
+    def memory_bytes(self) -> int:
+        program = tree.find(self.runner or self.pid)
+        return program.memory_bytes if program else 0
 
     def kill(self) -> int:
         """Kills it with all that it has started, and returns its exit code."""
         self.is_closed = True
-        kill_group(self.pid)
+        tree.kill([self.pid])
         code = self.child.wait()
         self.read_output()
         for stream in list(self.pipes):
@@ -137,5 +161,6 @@ class Process:
 
     def close(self) -> None:
         """Tells it to exit by itself, so that its exit handlers run."""
+        self.exit_by = min(self.exit_by, time.monotonic() + EXIT_LIMIT)
         with contextlib.suppress(OSError):
             self.channel.shutdown(socket.SHUT_WR)

@@ -1,0 +1,58 @@
+"""The parent of a process for tasks. It adopts the orphans of the tasks, and kills them when that process ends.
+
+So no program escapes by a session of its own or by a double fork. If the process for tasks adopted them itself, they
+would be lost in its crash, and `os.wait` in a task would find children that the task has never started.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import signal
+from typing import NoReturn
+
+from . import tree
+
+PR_SET_CHILD_SUBREAPER = 36
+
+
+def split() -> None:
+    """Forks, and returns only in the new process."""
+    # Other systems, and a Python without ctypes, have only the process group.
+    with contextlib.suppress(ImportError, AttributeError):
+        import ctypes
+
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
+
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    # A blocked SIGTERM stays pending. By that, the worker sees that all of its processes have got the signal.
+    signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
+    if child := os.fork():
+        _keep(child)
+    signal.pthread_sigmask(signal.SIG_SETMASK, [])
+
+
+def _keep(child: int) -> NoReturn:
+    while True:
+        pid, status = os.wait()
+        if pid == child:
+            break
+
+    tree.kill_below([os.getpid()])
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    _exit_like(status)
+
+
+def _exit_like(status: int) -> NoReturn:
+    if os.WIFSIGNALED(status):
+        number = os.WTERMSIG(status)
+        # A second core dump would replace that of the task.
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        if number != signal.SIGKILL:
+            signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [number])
+        signal.raise_signal(number)
+    os._exit(os.WEXITSTATUS(status))

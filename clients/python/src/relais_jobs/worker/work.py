@@ -1,0 +1,193 @@
+"""Notes what each coroutine starts, so that its work can be stopped without that of the others in its process.
+
+Python has no hooks for this, so `watch_starts` wraps the methods that start threads and programs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from contextvars import Context, ContextVar
+from multiprocessing.process import BaseProcess
+from typing import Any
+
+from ..current import CurrentJob
+from ..errors import Cancelled
+from ..execution import End
+from . import tree
+
+# The threads of these packages only wait or report.
+HARMLESS_PACKAGES = ("relais_jobs", "asyncio", "sentry_sdk")
+
+owner: ContextVar[Work | None] = ContextVar("owner", default=None)
+
+
+def runs_again(job: CurrentJob, end: End) -> bool:
+    if end.action == "fail":
+        return bool(end.body.get("retryable", True)) and job.retries < job.max_retries
+    return end.action == "release"
+
+
+class Work:
+    """What one attempt has started."""
+
+    def __init__(self, job: CurrentJob) -> None:
+        self.job = job
+        self.started_at = time.monotonic()
+        self.tasks: set[asyncio.Task[Any]] = set()
+        self.calls: set[Future[Any]] = set()
+        self.threads: set[threading.Thread | BaseProcess] = set()
+        self.programs: list[tree.Program] = []
+        # The threads of executors that are inside one of the calls.
+        self.calling: set[int] = set()
+        self.lock = threading.Lock()
+
+    def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Runs in the thread of an executor."""
+        token = owner.set(self)
+        try:
+            self.calling.add(threading.get_ident())
+            return function(*args, **kwargs)
+        finally:
+            # With the lock, `Cancelled` can't reach the thread's next call.
+            with self.lock:
+                self.calling.discard(threading.get_ident())
+            owner.reset(token)
+
+    def interrupt(self) -> None:
+        for task in list(self.tasks):
+            task.cancel()
+        for call in list(self.calls):
+            call.cancel()
+        with self.lock:
+            while self.calling:
+                _raise_in_thread(self.calling.pop())
+
+        if pids := self._running_programs():
+            # A shell would start its next command when the current one is killed.
+            for pid in pids:
+                tree.send(pid, signal.SIGSTOP)
+            tree.kill_below(pids)
+            for pid in pids:
+                tree.send(pid, signal.SIGKILL)
+
+    def goes_on(self, *, with_daemons: bool) -> bool:
+        if self.tasks or self.calls or self._running_programs():
+            return True
+        for thread in list(self.threads):
+            is_daemon = isinstance(thread, threading.Thread) and thread.daemon
+            if _is_alive(thread) and (with_daemons or not is_daemon):
+                return True
+        return bool(self.programs) and self._may_have_orphans()
+
+    def _running_programs(self) -> list[int]:
+        pids = []
+        for program in self.programs:
+            found = tree.find(program.pid)
+            if found and found.is_alive and found.started == program.started:
+                pids.append(program.pid)
+        return pids
+
+    def _may_have_orphans(self) -> bool:
+        keeper = os.getppid()
+        orphans = [one for one in tree.below([keeper]) if one.parent == keeper and one.pid != os.getpid()]
+        return any(orphan.is_alive and orphan.started_since(self.started_at) for orphan in orphans)
+
+
+def _is_alive(thread: threading.Thread | BaseProcess) -> bool:
+    # A process that was closed refuses the question.
+    with contextlib.suppress(ValueError):
+        return thread.is_alive()
+    return False
+
+
+def _raise_in_thread(ident: int) -> None:
+    with contextlib.suppress(ImportError, AttributeError):
+        import ctypes
+
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(ident), ctypes.py_object(Cancelled))
+
+
+def create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
+    """The task factory of the loop."""
+    task = asyncio.Task(coroutine, loop=loop, **options)
+    work = owner.get()
+    if work and work.job.in_function:
+        work.tasks.add(task)
+        task.add_done_callback(work.tasks.discard)
+    return task
+
+
+def watch_starts() -> None:
+    _wrap(subprocess.Popen, "__init__", _start_program)
+    _wrap(threading.Thread, "start", _start_thread)
+    _wrap(BaseProcess, "start", _start_thread)
+    _wrap(ThreadPoolExecutor, "submit", _submit)
+    _wrap(ProcessPoolExecutor, "submit", _submit)
+    os.register_at_fork(after_in_child=lambda: owner.set(None))
+
+
+def _wrap(kind: type, name: str, watched: Callable[..., Any]) -> None:
+    original = getattr(kind, name)
+
+    @functools.wraps(original)
+    def method(*args: Any, **kwargs: Any) -> Any:
+        if work := owner.get():
+            return watched(work, original, *args, **kwargs)
+        return original(*args, **kwargs)
+
+    setattr(kind, name, method)
+
+
+def _start_program(work: Work, start: Callable[..., None], popen: Any, /, *args: Any, **kwargs: Any) -> None:
+    start(popen, *args, **kwargs)
+    if program := tree.find(popen.pid):
+        work.programs.append(program)
+
+
+def _package_of(thread: object) -> str:
+    target = getattr(thread, "_target", None)
+    # `Context.run` only calls its first argument.
+    if isinstance(getattr(target, "__self__", None), Context):
+        target = next(iter(getattr(thread, "_args", ())), None)
+    return str(getattr(target, "__module__", "")).partition(".")[0]
+
+
+def _start_thread(work: Work, start: Callable[..., None], thread: threading.Thread | BaseProcess) -> None:
+    package = _package_of(thread)
+    start(thread)
+
+    # What middleware starts belongs to the process.
+    if work.job.in_function and package not in HARMLESS_PACKAGES:
+        work.threads -= {earlier for earlier in list(work.threads) if not _is_alive(earlier)}
+        work.threads.add(thread)
+
+
+def _submit(
+    work: Work, submit: Callable[..., Future[Any]], executor: object, function: Any, /, *args: Any, **kwargs: Any
+) -> Future[Any]:
+    # A slow name server is a common cause of a time-out, and no reason to kill a process.
+    is_watched = function is not socket.getaddrinfo
+    if is_watched and isinstance(executor, ThreadPoolExecutor):
+        function = functools.partial(work.call, function)
+
+    # The threads that an executor starts also serve other attempts.
+    token = owner.set(None)
+    try:
+        future = submit(executor, function, *args, **kwargs)
+    finally:
+        owner.reset(token)
+
+    if is_watched:
+        work.calls.add(future)
+        future.add_done_callback(work.calls.discard)
+    return future
