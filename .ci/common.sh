@@ -36,9 +36,9 @@ install_python() {
 # Installs Python of the version $2 with some packages, as the program $1. A link would not find those packages.
 install_other_python() {
     local python=$cache/$1/bin/python program=$cache/python/bin/$1
-    [ ! -x "$program" ] || return 0
-    micromamba create --yes --quiet --prefix "$cache/$1" --channel conda-forge "python=$2" pip
-    "$python" -m pip install --quiet "${@:3}"
+    [ -x "$program" ] || micromamba create --yes --quiet --prefix "$cache/$1" --channel conda-forge "python=$2" pip
+    # A cached environment may lack a package. If it has them all, pip asks no index.
+    "$python" -m pip install --quiet --disable-pip-version-check "${@:3}"
     printf '#!/bin/sh\nexec "%s" "$@"\n' "$python" >"$program"
     chmod +x "$program"
 }
@@ -59,8 +59,9 @@ install_real_parts() {
     install catatonit catatonit
     install busybox busybox-static
     install_python aiosmtpd
-    install_other_python python-old 3.10 pytest django django-tasks
-    install_other_python python-new 3.13 pytest 'django>=6' django-stubs mypy
+    install_other_python python-old 3.10 pytest django django-tasks pydantic 'sentry-sdk<3' opentelemetry-sdk
+    install_other_python python-new 3.13 pytest 'django>=6' django-stubs mypy pydantic 'psycopg[binary]' \
+        'sentry-sdk>=3' opentelemetry-sdk opentelemetry-exporter-otlp-proto-http
     worker/copy/tests/install-servers "$cache/servers"
 }
 

@@ -1,0 +1,6 @@
+"""The routes of the shop."""
+
+from django.urls import path
+from orders import views
+
+urlpatterns = [path("orders", views.place), path("orders/<uuid:order_id>", views.show)]

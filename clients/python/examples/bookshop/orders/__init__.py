@@ -1,0 +1,1 @@
+"""Takes orders for books, and bills them in the background."""

@@ -1,0 +1,100 @@
+"""Looks after Django's connections between tasks, as Django does between requests."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import weakref
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextvars import Context
+from typing import Any
+
+from asgiref.sync import SyncToAsync
+from django import db
+from django.core.cache import close_caches
+from django.db.backends.signals import connection_created
+
+from ..current import CurrentJob
+from ..middleware import Middleware
+
+
+class Django(Middleware):
+    """Makes a worker set Django up and find its tasks, and gives each task working connections."""
+
+    def __init__(self) -> None:
+        self._is_in_worker = False
+        self._coroutines = 0
+        self._lock = threading.Lock()
+        self._of_all_threads: weakref.WeakSet[Any] = weakref.WeakSet()
+
+    def process_started(self) -> None:
+        self._is_in_worker = True
+        connection_created.connect(self._remember)
+        for connection in db.connections.all(initialized_only=True):
+            self._remember(connection)
+
+    def run(self, job: CurrentJob) -> AbstractContextManager[None]:
+        if not self._is_in_worker:
+            # In a test, the task shares the connection and the transaction of its caller.
+            return nullcontext()
+
+        self._ask_for_health_checks()
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return self._around_function()
+        return self._around_coroutine()
+
+    def _remember(self, connection: Any, **_: object) -> None:
+        with self._lock:
+            self._of_all_threads.add(connection)
+
+    def _ask_for_health_checks(self) -> None:
+        """Only its own thread may use a connection. That thread tests it before its next query, and connects again."""
+        with self._lock:
+            for connection in self._of_all_threads:
+                if not connection.in_atomic_block:
+                    connection.health_check_enabled = True
+                    connection.health_check_done = False
+
+    @contextmanager
+    def _around_function(self) -> Iterator[None]:
+        _close_old()
+        try:
+            yield
+        finally:
+            _close_old()
+            close_caches()
+
+    @contextmanager
+    def _around_coroutine(self) -> Iterator[None]:
+        """All coroutines query through one thread. Closing its sound connection would end the cursors of the others."""
+        self._coroutines += 1
+        try:
+            yield
+        finally:
+            self._coroutines -= 1
+            close = _close_broken if self._coroutines else _close_old
+            # In the task's context, the worker would stop this call together with the task.
+            Context().run(SyncToAsync.single_thread_executor.submit, close)
+
+
+def _close_old() -> None:
+    db.reset_queries()
+    for connection in db.connections.all(initialized_only=True):
+        # An error in closing must not fail a task whose work is committed.
+        with suppress(db.Error):
+            if connection.in_atomic_block:
+                # A task was interrupted at the edge of `atomic`. Django would never connect this object again.
+                del db.connections[connection.alias]
+                connection.close()
+            else:
+                connection.close_if_unusable_or_obsolete()
+
+
+def _close_broken() -> None:
+    """Django makes no health check of a connection that it has taken from a pool."""
+    for connection in db.connections.all(initialized_only=True):
+        if connection.errors_occurred and not connection.in_atomic_block and not connection.is_usable():
+            connection.close()
