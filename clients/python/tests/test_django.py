@@ -8,6 +8,8 @@ import urllib.request
 import django
 from conftest import until
 
+from relais_jobs import Relais
+
 PACKAGE = "django.tasks" if django.VERSION >= (6, 0) else "django_tasks"
 SETTINGS = """
 ALLOWED_HOSTS = ["*"]
@@ -38,6 +40,32 @@ def show(request, id):
 
 urlpatterns = [path("enqueue/<name>", enqueue), path("show/<id>", show)]
 """
+WITHOUT_MIDDLEWARE = """
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.db import connection
+from relais_jobs import Relais
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "notes.db"}})
+app = Relais()
+
+@app.task
+def plain():
+    connection.cursor().execute("CREATE TEMPORARY TABLE once_for_each_connection (id)")
+
+@app.task
+async def coroutine():
+    await sync_to_async(plain.function)()
+"""
+
+
+def test_an_app_without_the_middleware_gets_fresh_connections(cluster, worker, tmp_path):
+    (tmp_path / "notes.py").write_text(WITHOUT_MIDDLEWARE)
+    worker("notes:app", "--concurrency", "1", cwd=tmp_path)
+
+    client = Relais(cluster.addresses[0], retry_for=60)
+    for task in ["notes.plain", "notes.coroutine"] * 2:
+        client.call(task).result(90)
 
 
 def test_a_view_enqueues_a_task_and_another_reads_its_result(cluster, worker, tmp_path):
