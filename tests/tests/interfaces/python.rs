@@ -27,7 +27,10 @@ fn pytest(python: &str, files: &[&str]) {
 #[ignore = "needs Python with pytest"]
 fn tasks_run_and_end_as_they_should() {
     for python in tier::size(&[OLD][..], &[OLD, NEW]) {
-        pytest(python, &["test_tasks.py", "test_local.py", "test_connection.py"]);
+        pytest(
+            python,
+            &["test_tasks.py", "test_local.py", "test_connection.py", "test_definitions.py", "test_chains.py"],
+        );
     }
 }
 
@@ -46,11 +49,37 @@ fn tasks_go_through_kills_of_the_dispatcher_and_of_workers() {
 #[test]
 #[ignore = "needs Python with pytest and Django"]
 fn django_enqueues_a_task_and_reads_its_result() {
-    [OLD, NEW].into_iter().for_each(|python| pytest(python, &["test_django.py"]));
+    [OLD, NEW].into_iter().for_each(|python| pytest(python, &["test_django.py", "test_django_backend.py"]));
 }
 
 #[test]
 #[ignore = "needs Python with pytest, and an index of packages"]
 fn the_installed_package_runs_the_example_of_the_manual() {
     pytest(NEW, &["test_install.py"]);
+}
+
+#[test]
+#[ignore = "needs Python with pytest"]
+fn the_processes_of_a_worker_behave_like_ordinary_ones() {
+    for python in tier::size(&[NEW][..], &[OLD, NEW]) {
+        pytest(python, &["test_processes.py"]);
+    }
+}
+
+#[test]
+#[ignore = "needs Python with pytest"]
+fn workers_go_on_through_proxies_and_deploys() {
+    pytest(NEW, &["test_proxies.py", "test_deploys.py"]);
+}
+
+#[test]
+#[ignore = "needs Python with pytest, Sentry and OpenTelemetry"]
+fn errors_and_traces_reach_their_receivers() {
+    [OLD, NEW].into_iter().for_each(|python| pytest(python, &["test_monitoring.py"]));
+}
+
+#[test]
+#[ignore = "needs Python with pytest and Django, and PostgreSQL"]
+fn the_example_project_runs_on_postgres() {
+    pytest(NEW, &["test_bookshop.py"]);
 }

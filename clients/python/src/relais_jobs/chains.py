@@ -38,6 +38,10 @@ class Call(Generic[R]):
     def submit(self) -> Job[R]:
         return self.task.submit(*self.args, **self.kwargs)
 
+    def check(self) -> None:
+        """Raises the errors of a submit that need no cluster."""
+        self.task.spec(self.args, self.kwargs)
+
     def without_input(self) -> Call[R]:
         """In a chain, the call then only waits for the part before it, and does not get its result."""
         return replace(self, takes_input=False)
@@ -60,15 +64,22 @@ class Chain:
         if not self.parts:
             raise TypeError("a chain needs at least one call")
 
-    def submit(self, *, key: str | None = None) -> SubmittedChain:
-        """Stores all its jobs or none. For 24 hours, a submit with the same `key` returns the first chain."""
-        plan = _Plan(key or new_key())
+    def check(self) -> None:
+        """Raises the errors of a submit that need no cluster."""
+        self._plan("")
+
+    def _plan(self, key: str) -> _Plan:
+        plan = _Plan(key)
         output = plan.add(self, None)
         if output.shape != "job" or "ref" not in output.parents[0]:
             raise TypeError("a chain must end with one call, which gives its result; add one after the last list")
         if len(plan.specs) > JOBS_MAX:
             raise ValueError(f"a chain has {JOBS_MAX} calls at most; for more, use chord(task.map(items), call)")
+        return plan
 
+    def submit(self, *, key: str | None = None) -> SubmittedChain:
+        """Stores all its jobs or none. For 24 hours, a submit with the same `key` returns the first chain."""
+        plan = self._plan(key or new_key())
         app = plan.tasks[-1].app
         ids = submit_all(app.transport, app.middleware, plan.specs)
         jobs: list[Job[Any]] = [

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import math
+import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
@@ -42,8 +44,14 @@ class CurrentJob:
         self.has_seen_cancel = False
 
         self._checkpoint: str | None = order["checkpoint"]
+        self._timeout_at: float = order.get("timeout_at", math.inf)
         self._report = report
         self._is_cancelled = is_cancelled
+
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the attempt has reached its `timeout`."""
+        return time.monotonic() >= self._timeout_at
 
     def is_retryable(self, error: BaseException) -> bool:
         return isinstance(error, (Retry, *self.retry_on)) and not isinstance(error, Fail)

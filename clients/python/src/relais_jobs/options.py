@@ -39,6 +39,8 @@ class Options(TypedDict, total=False):
 def check(options: Options) -> Options:
     for name in options.keys() - Options.__annotations__.keys():
         raise TypeError(f"{name!r} is not an option; use one of {', '.join(Options.__annotations__)}")
+    if isinstance(options.get("retry_backoff"), bool):
+        raise TypeError("`retry_backoff` is the factor between two pauses: 2 by default, and 1 for equal pauses")
     return options
 
 

@@ -4,26 +4,21 @@ from __future__ import annotations
 
 import os
 import socket
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
 from django.utils import timezone
-from django.utils.dateparse import parse_datetime
 
 from ..app import Relais
 from ..current import CurrentJob
 from ..errors import Cancelled, Postpone, RelaisError
 from ..jobs import ENDED
 from ..middleware import Middleware
-from ..values import Json, seconds
+from ..values import Json
 from ._framework import Status, signals
 from ._results import new_result, raised_error, stored_fields, update
-
-# The seconds by which this machine's clock may be behind that of the cluster.
-CLOCK_TOLERANCE = 1
 
 running_result: ContextVar[Any] = ContextVar("running_result")
 
@@ -76,7 +71,7 @@ class Signals(Middleware):
         if isinstance(error, Cancelled) and job.cancelled:
             stored = self._stored(job)
             runs_again = stored is None or _outlives_stop(job, stored)
-            is_failure = stored is not None and (_has_timed_out(stored) or not runs_again)
+            is_failure = stored is not None and (job.has_timed_out or not runs_again)
         else:
             runs_again = job.will_retry(error)
             is_failure = not isinstance(error, Postpone)
@@ -100,14 +95,6 @@ class Signals(Middleware):
 def _outlives_stop(job: CurrentJob, stored: Json) -> bool:
     if stored["cancel_requested"] or stored["state"] in ENDED:
         return False
-    if _has_timed_out(stored):
+    if job.has_timed_out:
         return job.retries < job.max_retries and "timeout" not in stored["retry"]["non_retryable"]
     return bool(stored["retry"]["on_lost"] == "retry")
-
-
-def _has_timed_out(stored: Json) -> bool:
-    """`Cancelled` does not tell its cause, and the cluster notes a time-out only when the process is dead."""
-    start = parse_datetime(stored["attempts"][-1]["started_at"])
-    if start is None or not stored["timeout"]:
-        return False
-    return time.time() + CLOCK_TOLERANCE >= start.timestamp() + seconds(stored["timeout"])

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from django.db import transaction
 
 from .. import options as job_options
-from ..chains import Call, Chain, _Plan
+from ..chains import Call, Chain
 from ..options import Options
 from ..schedules import Schedules, declared
 from ..tasks import Task
@@ -51,7 +51,7 @@ def on_commit(work: Call[Any] | Chain, *, using: str | None = None) -> None:
         raise TypeError(f"{work!r} is no call or chain; write on_commit(task.bind(…))")
 
     # A wrong call must raise while the transaction can still be rolled back.
-    _Plan("").add(work, None)
+    work.check()
     transaction.on_commit(work.submit, using=using)
 
 
