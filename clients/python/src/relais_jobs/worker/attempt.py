@@ -38,6 +38,9 @@ class Attempt:
         self.leased_at = self.renewed_at = self.reported_at = self.started_at = leased_at
         self.lease_seconds = lease_seconds
         self.timeout_at = leased_at + (lease["timeout_ms"] / 1000 if lease.get("timeout_ms") else math.inf)
+        if lease.get("timeout_ms"):
+            self.order["timeout_at"] = self.timeout_at
+
         self.end: End | None = None
         # The end that it gets when its process is dead. Until then, its threads or programs may run.
         self.held_end: End | None = None

@@ -10,11 +10,14 @@ import contextlib
 import os
 import resource
 import signal
+import time
 from typing import NoReturn
 
 from . import tree
 
 PR_SET_CHILD_SUBREAPER = 36
+# A program of another user can't be killed. The keeper gives up after so many seconds.
+KILL_LIMIT = 3.0
 
 
 def split() -> None:
@@ -39,11 +42,20 @@ def _keep(child: int) -> NoReturn:
         if pid == child:
             break
 
-    tree.kill_below([os.getpid()])
-    with contextlib.suppress(ChildProcessError):
+    deadline = time.monotonic() + KILL_LIMIT
+    while _has_children() and time.monotonic() < deadline:
+        tree.kill_below([os.getpid()])
+    _exit_like(status)
+
+
+def _has_children() -> bool:
+    """Reaps the dead ones. Unlike a search of /proc, this can't miss a process that is just forking."""
+    try:
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
-    _exit_like(status)
+    except ChildProcessError:
+        return False
+    return True
 
 
 def _exit_like(status: int) -> NoReturn:

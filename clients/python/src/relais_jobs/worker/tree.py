@@ -13,6 +13,7 @@ from typing import NamedTuple
 # How long to wait for killed processes, in seconds. One that hangs in the kernel runs no more code of its own.
 DEATH_LIMIT = 0.5
 LOOK_EVERY = 0.002
+LISTINGS_MAX = 5
 SIGTERM_BIT = 1 << (signal.SIGTERM - 1)
 
 
@@ -53,13 +54,23 @@ def has_pending_sigterm(pid: int) -> bool:
     return False
 
 
+def _all_programs() -> list[Program]:
+    seen: dict[int, Program | None] = {}
+    # A daemon forks and exits. If it does so during the search, only the next listing has its child.
+    with contextlib.suppress(FileNotFoundError):
+        for _ in range(LISTINGS_MAX):
+            new = {int(name) for name in os.listdir("/proc") if name.isdecimal()} - seen.keys()
+            if not new:
+                break
+            seen.update((pid, find(pid)) for pid in sorted(new))
+    return [program for program in seen.values() if program]
+
+
 def below(roots: Collection[int]) -> list[Program]:
     """Returns the descendants, with each parent before its children."""
     children = defaultdict(list)
-    with contextlib.suppress(FileNotFoundError):
-        for name in os.listdir("/proc"):
-            if name.isdecimal() and (program := find(int(name))):
-                children[program.parent].append(program)
+    for program in _all_programs():
+        children[program.parent].append(program)
 
     found: list[Program] = []
     parents = list(roots)
@@ -97,5 +108,10 @@ def kill(leaders: Collection[int]) -> None:
         # The leader is a keeper, which reaps the dead.
         send(leader, signal.SIGCONT)
     kill_below(leaders)
+
+    # Only a keeper knows for sure that nothing is left below it. Then it exits.
+    deadline = time.monotonic() + DEATH_LIMIT
     for leader in leaders:
+        while (keeper := find(leader)) and keeper.is_alive and time.monotonic() < deadline:
+            time.sleep(LOOK_EVERY)
         send(-leader, signal.SIGKILL)
