@@ -42,5 +42,5 @@ def charge(is_declined: bool):
 
 
 @app.task
-def impatient():
+def impatient() -> Decimal:
     return price.submit(Decimal(1)).result(60)

@@ -13,7 +13,7 @@ from conftest import HERE, until
 from postgres import Postgres
 from receiver import Receiver
 
-from relais_jobs import Relais
+from relais_jobs import JobFailed, Relais
 
 APP = "bookshop.jobs:app"
 WEB_PORT = 7792
@@ -190,7 +190,8 @@ def test_no_task_fails_after_a_restart_of_the_database(shop):
 
 def test_an_open_transaction_does_not_reach_the_next_task(shop):
     before = shop.call("count")
-    shop.call("leave_transaction_open")
+    with pytest.raises(JobFailed, match="rolled back"):
+        shop.call("leave_transaction_open")
     assert shop.call("count") == before
 
 

@@ -8,12 +8,12 @@ import importlib
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import Annotated, NewType
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
 
-from relais_jobs import JobFailed, Middleware, Relais
+from relais_jobs import JobFailed, Middleware, Relais, chain
 from relais_jobs.testing import local
 
 ID = UUID(int=7)
@@ -33,6 +33,14 @@ class Box:
 class Order(pydantic.BaseModel, strict=True):
     order_id: UUID = pydantic.Field(alias="orderId")
     password: pydantic.SecretStr | None = None
+
+
+@dataclasses.dataclass
+class Cents:
+    amount: int
+
+    def __post_init__(self):
+        self.amount *= 100
 
 
 @pytest.fixture
@@ -76,7 +84,8 @@ def test_a_value_arrives_and_returns_as_it_was(app, hint, value):
     ("hint", "value", "said"),
     [
         (str, ID, "would arrive as str"),
-        (dict, {"day": DAY}, r"args\[0\]\['day'\]"),
+        (Cents, Cents(2), "would arrive changed"),
+        (dict, {"day": DAY}, r"\['day'\] has the type date"),
         (date, datetime(2030, 1, 1, 12), "does not fit"),
         (Order, Order(orderId=ID, password=pydantic.SecretStr("x")), "password would arrive changed"),
     ],
@@ -84,6 +93,30 @@ def test_a_value_arrives_and_returns_as_it_was(app, hint, value):
 def test_a_value_that_would_arrive_changed_is_refused(app, hint, value, said):
     with pytest.raises(TypeError, match=said):
         echo_for(app, hint).submit(value)
+
+    @app.task
+    def give() -> hint:
+        return value
+
+    with pytest.raises(JobFailed, match=f"InvalidResult.*{said}"):
+        give.submit().result()
+
+
+def test_the_unset_fields_of_a_model_stay_unset(app):
+    class Change(pydantic.BaseModel):
+        id: UUID = pydantic.Field(default_factory=uuid4)
+        name: str | None = None
+        mail: str | None = None
+
+    change = Change(name="new")
+    arrived = echo_for(app, Change).submit(change).result()
+    assert arrived.model_dump(exclude_unset=True) == {"id": change.id, "name": "new"}
+
+
+def test_a_chain_is_refused_if_a_result_would_lose_its_type(app):
+    double = app.task(lambda amount: amount * 2)
+    with pytest.raises(TypeError, match="bare JSON"):
+        chain(echo_for(app, Decimal).bind(Decimal(1)), double.bind()).submit()
 
 
 def test_a_wrong_argument_from_elsewhere_fails_without_a_retry(app):

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from .conversion import Annotations
 from .errors import Fail, Postpone, RelaisError, RequestRefused, Unreachable
 from .jobs import EmptyGroup, Group, Handle, Job
 from .submits import new_key, submit_all
@@ -54,6 +55,8 @@ class _Output:
     parents: list[Json]
     # "job" or "group" for the result of one parent, or a list with "job" for each parent.
     shape: Any
+    # The annotations of the tasks that give those results, where they are known.
+    sources: tuple[Annotations | None, ...] = ()
 
 
 class Chain:
@@ -83,7 +86,7 @@ class Chain:
         app = plan.tasks[-1].app
         ids = submit_all(app.transport, app.middleware, plan.specs)
         jobs: list[Job[Any]] = [
-            Job(app.transport, id, task.annotations.restore_result) for id, task in zip(ids, plan.tasks, strict=True)
+            Job(app.transport, id, task.annotations) for id, task in zip(ids, plan.tasks, strict=True)
         ]
         return SubmittedChain(jobs, plan.earlier)
 
@@ -136,7 +139,9 @@ class _Plan:
         outputs = [self.add(one, before) for one in part]
         if any(one.shape != "job" for one in outputs):
             raise TypeError("a chain inside a list must end with one call")
-        return _Output([one.parents[0] for one in outputs], ["job"] * len(outputs))
+        return _Output(
+            [one.parents[0] for one in outputs], ["job"] * len(outputs), tuple(one.sources[0] for one in outputs)
+        )
 
     def _add_submitted(self, work: Handle[Any], before: _Output | None) -> _Output:
         if before is not None or not isinstance(work, (Job, Group)):
@@ -145,10 +150,15 @@ class _Plan:
             return _Output([], [])
 
         self.earlier.append(work)
-        return _Output([{"id": work.id}], "group" if isinstance(work, Group) else "job")
+        return _Output([{"id": work.id}], "group" if isinstance(work, Group) else "job", (work._annotations,))
 
     def _add_call(self, call: Call[Any], before: _Output | None) -> _Output:
         if before is not None and call.takes_input:
+            if any(call.task.annotations.loses_type_of(source) for source in set(before.sources) if source):
+                raise TypeError(
+                    f"{call.task.name} would get bare JSON; annotate its first parameter like the result before it"
+                )
+
             spec = call.task.spec((None, *call.args), call.kwargs)
             del spec["payload"]["args"][0]
             spec["payload"]["input"] = before.shape
@@ -166,14 +176,14 @@ class _Plan:
         name = f"call-{len(self.specs)}"
         self.specs.append(spec | {"ref": name, "idempotency_key": f"{self.key}/{name}"})
         self.tasks.append(call.task)
-        return _Output([{"ref": name}], "job")
+        return _Output([{"ref": name}], "job", (call.task.annotations,))
 
 
 class SubmittedChain(Job[Any]):
     """The last job of a chain. `jobs` has all of them."""
 
     def __init__(self, jobs: list[Job[Any]], earlier: list[Handle[Any]]) -> None:
-        super().__init__(jobs[-1]._transport, jobs[-1].id, jobs[-1]._restore)
+        super().__init__(jobs[-1]._transport, jobs[-1].id, jobs[-1]._annotations)
         self.jobs = jobs
         self._all = [*earlier, *jobs]
 

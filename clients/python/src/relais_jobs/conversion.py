@@ -70,14 +70,40 @@ def to_json(value: Any, place: str, depth: int = 0) -> Any:
     if dataclasses.is_dataclass(type(value)):
         return to_json(_fields(value), place, depth + 1)
     if _is_model(type(value)):
-        value = value.model_dump(mode="json", by_alias=True, round_trip=True)
+        value = _model_json(value)
     check(value, place)
     return value
 
 
+def _model_json(model: Any) -> Any:
+    """Unset fields stay unset, unless a default such as a new id would then differ."""
+    dump = functools.partial(type(model).model_dump, mode="json", by_alias=True, round_trip=True)
+    whole = dump(model)
+    given = dump(model, exclude_unset=True)
+    if given == whole:
+        return whole
+
+    try:
+        again = dump(type(model).model_validate_json(encode(given)))
+    except ValueError:
+        return whole
+    return _with_differences(given, whole, again)
+
+
+def _with_differences(given: Any, whole: Any, again: Any) -> Any:
+    """Returns `given` with those parts of `whole` that `again` does not have."""
+    if whole == again:
+        return given
+    if not all(isinstance(part, dict) for part in (given, whole, again)):
+        return whole
+
+    changed = [name for name in whole if whole[name] != again.get(name)]
+    return given | {name: _with_differences(given.get(name), whole[name], again.get(name)) for name in changed}
+
+
 def _check_arrival(sent: Any, restored: Any, place: str) -> None:
     """Raises TypeError if the task would get something else than its caller means."""
-    if sent is None or isinstance(sent, (str, int, float)):
+    if sent is restored or sent is None or isinstance(sent, (str, int, float)):
         return
     if isinstance(sent, dict):
         for key in sent if isinstance(restored, dict) else ():
@@ -88,9 +114,11 @@ def _check_arrival(sent: Any, restored: Any, place: str) -> None:
     elif type(restored) is not type(sent) and not (type(restored) in _SCALARS and isinstance(sent, type(restored))):
         raise TypeError(
             f"{place} has the type {type(sent).__name__}, but would arrive as {type(restored).__name__}; convert it "
-            "first, or annotate the parameter with that type and import the type outside of TYPE_CHECKING"
+            "first, or annotate it with that type and import the type outside of TYPE_CHECKING"
         )
     elif dataclasses.is_dataclass(sent):
+        if to_json(sent, place) != to_json(restored, place) and sent != restored:
+            raise TypeError(f"{place} would arrive changed, since it is built again from its fields; pass plain values")
         _check_arrival(_fields(sent), _fields(restored), place)
     elif _is_model(type(sent)):
         for name, value in sent:
@@ -253,6 +281,26 @@ class Annotations:
 
         names = [name for name, one in self._signature.parameters.items() if one.kind <= one.VAR_POSITIONAL]
         return [names[min(index, len(names) - 1)] for index in range(len(args))]
+
+    def dump_result(self, value: Any) -> Any:
+        """Returns the result as JSON. Raises TypeError unless `restore_result` would bring it back."""
+        try:
+            check(value, "the result")
+        except TypeError:
+            pass
+        else:
+            return value
+
+        json = to_json(value, "the result")
+        _check_arrival(value, self.restore_result(json), "the result")
+        return json
+
+    def loses_type_of(self, earlier: Annotations) -> bool:
+        """Returns whether the first parameter would get the bare JSON of the other's result without asking for it."""
+        first = next(iter(self._signature.parameters.values()), None)
+        if first is None or earlier._result_reader is None:
+            return False
+        return _resolve(first.annotation, self._module) in (first.empty, Any, list)
 
     def restore_result(self, value: Any) -> Any:
         return _restore(self._result_reader, value, "the result")

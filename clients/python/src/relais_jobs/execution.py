@@ -8,11 +8,11 @@ import logging
 import re
 import traceback
 from collections.abc import Iterator
+from types import CoroutineType
 from typing import Any, NamedTuple
 
 from .app import Relais
 from .chains import read_input
-from .conversion import to_json
 from .current import CurrentJob, running
 from .errors import TRACEBACK_TITLE, Cancelled, Fail, InvalidResult, Postpone, Retry
 from .tasks import Task
@@ -97,7 +97,7 @@ def call(app: Relais, order: Json, job: CurrentJob) -> End:
                 result = task.function(*args, **kwargs)
             finally:
                 job.in_function = False
-            stored = job.result = _storable(result, job)
+            stored = job.result = _storable(task, result, job)
         return End("complete", {"result": stored})
     except BaseException as error:  # noqa: BLE001 - whatever a task raises is its outcome
         return _raised(error, job)
@@ -120,7 +120,7 @@ async def call_coroutine(app: Relais, order: Json, job: CurrentJob) -> End:
                 result = await task.function(*args, **kwargs)
             finally:
                 job.in_function = False
-            stored = job.result = _storable(result, job)
+            stored = job.result = _storable(task, result, job)
         return End("complete", {"result": stored})
     except BaseException as error:  # noqa: BLE001 - whatever a task raises is its outcome
         return _raised(error, job)
@@ -172,12 +172,17 @@ def _arguments(task: Task[..., Any], job: CurrentJob) -> tuple[list[Any], Json]:
         raise Fail(str(error)) from None
 
 
-def _storable(result: object, job: CurrentJob) -> Any:
+def _storable(task: Task[..., Any], result: object, job: CurrentJob) -> Any:
     if job.has_seen_cancel:
         raise Cancelled
+    if isinstance(result, CoroutineType):
+        result.close()
+        raise Fail(
+            "the task has returned a coroutine, which never ran; await it, or write its decorator with `async def`"
+        )
 
     try:
-        json = to_json(result, "the result")
+        json = task.annotations.dump_result(result)
         size = len(encode(json))
     except (TypeError, ValueError) as error:
         raise InvalidResult(str(error)) from None
@@ -214,6 +219,9 @@ def _raised(error: BaseException, job: CurrentJob) -> End:
         message = str(error)
     except Exception:  # noqa: BLE001 - this runs code of the task, too
         message = "its message can't be shown"
+
+    if isinstance(error, Retry) and not job.will_retry(error):
+        message += f"; none of its {job.max_retries} `retries` is left"
 
     frames = error.__traceback__
     while frames and frames.tb_frame.f_code.co_filename in (__file__, contextlib.__file__):

@@ -6,10 +6,10 @@ import contextlib
 import math
 import time
 import warnings
-from collections.abc import Callable
 from typing import Any, Generic, TypeVar, cast
 from urllib.parse import quote
 
+from .conversion import Annotations
 from .current import running
 from .errors import TRACEBACK_TITLE, JobFailed, RelaisError, RequestRefused
 from .threads import in_thread
@@ -30,10 +30,13 @@ class Handle(Generic[R]):
 
     _collection: str
 
-    def __init__(self, transport: Transport, id: str, restore: Callable[[Any], Any] = lambda json: json) -> None:
+    def __init__(self, transport: Transport, id: str, annotations: Annotations | None = None) -> None:
         self.id = id
         self._transport = transport
-        self._restore = restore
+        self._annotations = annotations
+
+    def _restore(self, result: Any) -> Any:
+        return self._annotations.restore_result(result) if self._annotations else result
 
     @property
     def _path(self) -> str:
@@ -127,7 +130,7 @@ class Group(Handle[list[R]]):
 
     def jobs(self) -> list[Job[R]]:
         """Returns the jobs that the cluster has created so far, in order."""
-        return [Job(self._transport, job["id"], self._restore) for job in self._members("state")]
+        return [Job(self._transport, job["id"], self._annotations) for job in self._members("state")]
 
     def _members(self, fields: str) -> list[Json]:
         jobs: list[Json] = []

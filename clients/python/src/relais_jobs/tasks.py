@@ -90,7 +90,7 @@ class Task(Generic[P, R]):
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Returns when the cluster has stored the job."""
         id = submit_one(self.app.transport, self.app.middleware, self.spec(args, kwargs))
-        return Job(self.app.transport, id, self.annotations.restore_result)
+        return Job(self.app.transport, id, self.annotations)
 
     def bind(self, /, *args: Any, **kwargs: Any) -> Call[R]:
         """Returns a call for a chain, or for a later submit. It has the arguments as they are now."""
@@ -109,7 +109,7 @@ class Task(Generic[P, R]):
             return EmptyGroup(self.app.transport, "")
         spec = self._spec({"map": True}) | {"array": {"inputs": inputs}}
         id = submit_one(self.app.transport, self.app.middleware, spec)
-        return Group(self.app.transport, id, self.annotations.restore_result)
+        return Group(self.app.transport, id, self.annotations)
 
     def _dump_item(self, item: Any, index: int) -> Any:
         try:

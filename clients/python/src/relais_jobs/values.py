@@ -60,6 +60,8 @@ def seconds(value: Duration) -> float:
 
 
 def moment(value: datetime | str) -> str:
+    if not isinstance(value, (datetime, str)):
+        raise TypeError(f"{value!r} is no point in time; write datetime.now(timezone.utc) + timedelta(…)")
     if isinstance(value, datetime) and value.utcoffset() is None:
         raise ValueError(f"{value} has no time zone; use a datetime with tzinfo")
     return value if isinstance(value, str) else value.isoformat(timespec="milliseconds")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import warnings
 import weakref
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
@@ -16,6 +17,7 @@ from django.core.cache import close_caches
 from django.db.backends.signals import connection_created
 
 from ..current import CurrentJob
+from ..errors import Fail
 from ..middleware import Middleware
 
 
@@ -63,6 +65,7 @@ class Django(Middleware):
         _close_old()
         try:
             yield
+            _check_transactions()
         finally:
             _close_old()
             close_caches()
@@ -78,6 +81,15 @@ class Django(Middleware):
             close = _close_broken if self._coroutines else _close_old
             # In the task's context, the worker would stop this call together with the task.
             Context().run(SyncToAsync.single_thread_executor.submit, close)
+
+
+def _check_transactions() -> None:
+    """A task whose writes are about to be rolled back has not succeeded."""
+    for connection in db.connections.all(initialized_only=True):
+        if connection.in_atomic_block:
+            raise Fail(f"the task has left a transaction on {connection.alias!r} open, which is rolled back")
+        if connection.connection is not None and not connection.autocommit and connection.settings_dict["AUTOCOMMIT"]:
+            warnings.warn("the task has left autocommit off; what it has not committed is rolled back", stacklevel=1)
 
 
 def _close_old() -> None:
