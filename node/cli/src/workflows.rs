@@ -170,7 +170,7 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
         "steps",
         &workflow.steps.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", "),
     );
-    for run in workflow.runs.iter().take(5) {
+    for run in workflow.runs.iter().chain(&workflow.backfill_runs).take(5) {
         table.field("run", &format!("{} {} {}", run.time, run.state, run.job.as_deref().unwrap_or_default()));
     }
     table.print()

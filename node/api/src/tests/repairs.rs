@@ -91,7 +91,7 @@ async fn a_workflow_lists_its_backfilled_runs_and_has_their_source() {
     let server = TestServer::current(4);
     let ids = failed_runs(&server).await;
     let workflow = send(&server, "PUT", "/v1/workflows/w", json!({"steps": {"a": {"run": "new"}}})).await;
-    assert_eq!(workflow["runs"].as_array().unwrap().len(), 4);
+    assert_eq!(workflow["backfill_runs"].as_array().unwrap().len(), 4);
 
     let old = server.get(&format!("/v1/runs/{}/source", ids[0])).await.json();
     assert_eq!(old["definition"]["steps"]["a"]["run"], "old");

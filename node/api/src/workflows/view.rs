@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 14] = [
+const READ_ONLY: [&str; 15] = [
     "name",
     "version",
     "project",
@@ -26,6 +26,7 @@ const READ_ONLY: [&str; 14] = [
     "channels",
     "next",
     "runs",
+    "backfill_runs",
     "failed_scan",
     "warnings",
 ];
@@ -71,8 +72,11 @@ pub(crate) struct WorkflowView {
     /// The channels that hear of its trouble.
     channels: Vec<String>,
     next: Vec<Time>,
-    /// The last 20 runs, newest first. Those of backfills are listed only while there are no others.
+    /// The last 20 runs, newest first, without those of backfills.
     runs: Vec<RunView>,
+    /// While `runs` is empty: the last 20 runs of backfills.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    backfill_runs: Vec<RunView>,
     /// The last scan for `on.files`, if it has failed.
     failed_scan: Option<FailedScan>,
     /// After a change: the values that may be mistakes.
@@ -94,10 +98,9 @@ impl WorkflowView {
         let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
-        let mut view = ScheduleView::of(&snapshot, backend.now());
-        if view.runs.is_empty() {
-            view.runs = RunView::last_of_workflow(&backend.ledger(), name.as_str());
-        }
+        let view = ScheduleView::of(&snapshot, backend.now());
+        let backfill_runs =
+            if view.runs.is_empty() { RunView::last_of_workflow(&backend.ledger(), name.as_str()) } else { Vec::new() };
 
         Some(Self {
             workflow: name.to_string(),
@@ -120,6 +123,7 @@ impl WorkflowView {
             channels: view.channels.to_vec(),
             next: view.next,
             runs: view.runs,
+            backfill_runs,
             failed_scan: backend.ledger().failed_scan(schedule).map(|scan| FailedScan {
                 job: Id(scan.id),
                 error: scan.error.map(|error| error.message).unwrap_or_default(),

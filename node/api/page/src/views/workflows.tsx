@@ -28,7 +28,7 @@ export function Workflows() {
               <tr key={row.name}>
                 <th scope="row"><a href={hrefOfWorkflow(row.name)}>{row.name}</a><small>{row.description ?? row.times}</small></th>
                 <td class="schedule-status"><Badge word={row.status} tone={STATUS_TONE[row.status]} /><Lacks of={row} /></td>
-                <td class="schedule-runs"><Strip row={row} href={hrefOfWorkflow(row.name)} /></td>
+                <td class="schedule-runs"><Strip row={{ ...row, runs: row.backfill_runs ?? row.runs }} href={hrefOfWorkflow(row.name)} /></td>
                 <td class="when"><Ago at={row.last_success_at} tick={POLL_MS} /></td>
                 <td class="when"><Ago at={row.next[0]} tick={POLL_MS} /></td>
               </tr>
