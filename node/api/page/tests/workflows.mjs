@@ -53,8 +53,8 @@ export async function workflows(given) {
     await page.getByRole("link", { name: "orders", exact: true }).waitFor();
     await shoot("workflows");
     await page.getByRole("link", { name: "orders", exact: true }).click();
-    await page.getByLabel("region").selectOption("us");
-    await page.getByLabel("note").fill(MARKUP);
+    await page.getByRole("combobox", { name: "region" }).selectOption("us");
+    await page.getByRole("textbox", { name: "note" }).fill(MARKUP);
     await page.getByLabel("publish", { exact: true }).check();
     await click("Start");
     await hasState("failed");
