@@ -65,9 +65,9 @@ export async function workflows(given) {
     const id = page.url().split("/").at(-1);
 
     await page.getByRole("link", { name: "orders", exact: true }).click();
-    await page.locator(".run-grid .bad").first().waitFor();
+    await page.locator(".run-grid a.bad").first().waitFor();
     await shoot("form-and-grid");
-    await page.locator(".run-grid .bad").first().click();
+    await page.locator(".run-grid a.bad").first().click();
     writeFileSync(repaired, "");
     // The newest version changes a step that has succeeded. By default the run gets that version, and keeps the success.
     const mended = await ask(node, "/v1/workflows/orders");
