@@ -22,14 +22,19 @@ def test_every_result_is_right_and_no_attempts_overlap(cluster, worker, monkeypa
         addresses = ",".join(cluster.addresses)
         return worker("shop:app", "--concurrency", "2", "--lease", "4", RELAIS_ADDR=addresses)
 
+    def await_runs(what, count):
+        """The time limit is for a stall. On a busy machine, a whole round can take minutes."""
+        while (done := file("locks").stat().st_size) <= count:
+            until(what, lambda done=done: file("locks").stat().st_size > done)
+
     workers, submitted = [worker("shop:app", "--concurrency", "2", "--lease", "4"), start_worker()], []
     with ThreadPoolExecutor(2) as threads:
         for round in range(rounds):
             dispatcher = cluster.await_whole()
             submitted += [threads.submit(square.submit, number) for number in range(round * each, (round + 1) * each)]
-            until("tasks at work", lambda done=round * each + 50: file("locks").stat().st_size > done)
+            await_runs("tasks at work", round * each + 50)
             cluster.kill(dispatcher)
-            until("tasks after the failover", lambda done=round * each + 150: file("locks").stat().st_size > done)
+            await_runs("tasks after the failover", round * each + 150)
             workers.pop().kill()
             workers.append(start_worker())
             cluster.start(dispatcher)
