@@ -86,6 +86,9 @@ pub enum Feature {
     /// The dispatcher chooses what retention deletes. A run is deleted with its steps and leaves a summary, a step can be marked
     /// as done, and nodes search their output.
     History,
+    /// Workflows call, follow and wait for each other. They have variables, dates, SQL, messages, incremental copies and large
+    /// kept files.
+    Pipelines,
 }
 
 impl Feature {
@@ -128,7 +131,8 @@ impl Feature {
             | Self::OrderedRuns
             | Self::Deploys
             | Self::AlertsByWork
-            | Self::History => 7,
+            | Self::History
+            | Self::Pipelines => 7,
         }
     }
 
