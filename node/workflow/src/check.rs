@@ -3,7 +3,9 @@
 //! A stored version never comes here, so these checks may get stricter from release to release. They build on
 //! [`crate::definition`], which therefore can't use them: the modules of a package have no cycles.
 
+mod answers;
 mod approvals;
+mod choices;
 mod comparisons;
 mod expressions;
 mod fields;
@@ -17,10 +19,11 @@ mod starts;
 mod steps;
 mod truth;
 mod upgrade;
+mod variables;
 mod watch;
 
 pub use reloads::WatchedFolder;
-pub use steps::sample_job;
+pub use steps::{possible_jobs, sample_job};
 pub use upgrade::NewerParts;
 pub use watch::check_scan;
 
@@ -43,7 +46,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most steps, and the most bytes in the stored text.
 const STEPS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 2 << 20;
-const FIELDS: [&str; 8] = ["workflow", "description", "params", "on", "overlap", "alert", "defaults", "steps"];
+const FIELDS: [&str; 9] = ["workflow", "description", "vars", "params", "on", "overlap", "alert", "defaults", "steps"];
 
 /// A new definition that has passed the checks.
 #[derive(Debug)]
@@ -62,11 +65,13 @@ pub struct ValidWorkflow {
     pub newer: NewerParts,
 }
 
-/// Checks a new definition. `name` is the name that it must have, if there is one. [`sample_job`] checks the jobs.
+/// Checks a new definition. `name` is the name that it must have, if there is one. [`possible_jobs`] checks the jobs.
 ///
 /// # Errors
 /// The pointers of the wrong fields.
 pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError> {
+    let filled = variables::fill(text)?;
+    let text = &*filled;
     let mut written = json::read::<Written>(text)?;
     let mut errors = unknown_fields(text)?;
     let name = read_name(&mut written.workflow, name, &mut errors);
@@ -78,6 +83,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
         return Err(SpecError::Fields(Cause::Invalid, errors));
     }
 
+    answers::ask_for_those_read(steps);
     let mut files = take_files(&mut written.defaults, "/defaults", &mut errors);
     for (name, step) in steps {
         files.extend(take_files(step, &member_pointer("/steps", name), &mut errors));

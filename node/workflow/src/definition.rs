@@ -7,6 +7,7 @@
 //! The stored text has the hashes of the files in place of their contents. So its own hash covers the whole version.
 
 mod expectation;
+pub(crate) mod file_wait;
 mod graph;
 pub(crate) mod job;
 pub(crate) mod script;
@@ -34,6 +35,8 @@ pub(crate) struct Written {
     pub(crate) workflow: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
+    #[serde(default, skip_serializing_if = "Json::is_null")]
+    pub(crate) vars: Json,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) params: Option<Ordered>,
     #[serde(default, skip_serializing_if = "Json::is_null")]
@@ -54,6 +57,8 @@ pub struct Workflow {
     pub name: String,
     /// Its parameters.
     pub params: Vec<Param>,
+    /// Its variables, for the expressions that also read something of a run.
+    pub(crate) vars: Json,
     /// Its steps, in the order of the definition.
     pub steps: Vec<Step>,
     /// The positions of the steps, each after those that it needs.
@@ -71,15 +76,23 @@ impl Workflow {
     /// Reads a definition as far as it has a meaning, and adds an error for each part that has none.
     pub(crate) fn read(written: &Written, errors: &mut FieldErrors) -> Self {
         let params = written.params.iter().flat_map(|params| &params.0);
+        let params: Vec<Param> = params.map(|(name, fields)| Param::read(name, fields)).collect();
         let steps = written.steps.as_ref().map_or(&[][..], |steps| &steps.0);
-        let (steps, order) = step::read_all(steps, &written.defaults, errors);
+        let (mut steps, order) = step::read_all(steps, &written.defaults, errors);
+
+        let choices = Json::map(params.iter().filter_map(|param| Some((&param.name, param.listed_values()?))));
+        for step in &mut steps {
+            step.vars = written.vars.clone();
+            step.choices = choices.clone();
+        }
 
         Self {
             name: written.workflow.clone().unwrap_or_default(),
-            params: params.map(|(name, fields)| Param::read(name, fields)).collect(),
+            params,
+            vars: written.vars.clone(),
             steps,
             order,
-            hook: Hook::read(&written.on.get("webhook")),
+            hook: Hook::read(&written.on, &written.vars),
             expected_file: Expectation::read(&written.on.get("files").get("expect")),
             times: Times::read(written.on.get("schedule")),
             has_chosen_folders: ["recursive", "exclude"]

@@ -69,6 +69,32 @@ impl Expr {
         }
     }
 
+    /// Returns whether it, or an expression in it, passes a test.
+    pub(crate) fn has(&self, test: impl Fn(&Self) -> bool) -> bool {
+        let mut is_found = false;
+        self.walk(&mut |inner| is_found |= test(inner));
+        is_found
+    }
+
+    /// Returns whether it is this name.
+    pub(crate) fn is_name(&self, wanted: &str) -> bool {
+        matches!(self, Self::Name(name) if name == wanted)
+    }
+
+    pub(crate) fn is_date_filter(&self) -> bool {
+        matches!(self, Self::Call(function, _) if function.is_for_dates)
+    }
+
+    /// Returns whether its value depends on nothing but these names.
+    pub(crate) fn reads_only(&self, names: &[&str]) -> bool {
+        !self.has(|inner| match inner {
+            Self::Name(name) => !names.contains(&name.as_str()),
+            Self::Step(_) => true,
+            // Such a filter reads the time zone of the run.
+            other => other.is_date_filter(),
+        })
+    }
+
     /// Calls `visit` for it and for all expressions in it.
     pub(crate) fn walk(&self, visit: &mut dyn FnMut(&Self)) {
         visit(self);

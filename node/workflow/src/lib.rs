@@ -17,9 +17,11 @@ pub mod params;
 pub mod periods;
 pub mod rounds;
 pub mod state;
+pub mod vars;
 
 mod basis;
 mod check;
+mod dates;
 mod definition;
 mod driver;
 mod expression;
@@ -33,7 +35,7 @@ mod value_type;
 mod versions;
 mod work;
 
-pub use check::{NewerParts, ValidWorkflow, WatchedFolder, check, check_scan, sample_job};
+pub use check::{NewerParts, ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
 pub use definition::{Expectation, FileHistory, Hook, Need, Step, Workflow};
 pub use driver::Driver;
 pub use failure::failure_in_place_of;

@@ -35,6 +35,11 @@ impl Param {
         }
     }
 
+    /// Returns the list of all values that it can have, unless it is free.
+    pub(crate) fn listed_values(&self) -> Option<Json> {
+        self.choices.clone().or_else(|| (self.kind == "boolean").then(|| Json::list([false.into(), true.into()])))
+    }
+
     pub(crate) fn json_type(&self) -> Type {
         match self.kind {
             "integer" | "number" => Type::Number,

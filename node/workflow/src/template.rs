@@ -20,12 +20,14 @@ pub(crate) enum Place {
     Text,
     /// An expression that is the whole string keeps the type of its value.
     Json,
-    /// Behind the host of a URL.
+    /// A URL. Up to the end of its host, the checks allow only values that the author has listed.
     Url,
     /// The path of a copy.
     Path,
     /// A pattern for the files of a copy.
     Pattern,
+    /// A path that can have patterns.
+    PathPattern,
 }
 
 /// A value, and its strings that have expressions.
@@ -106,6 +108,32 @@ impl Text {
         self.place == Place::Json && self.parts.len() == 1 && self.parts[0].0.is_empty() && self.end.trim().is_empty()
     }
 
+    /// Returns it as if its author had written the values of some expressions. The other expressions stay.
+    pub(crate) fn with_known(&self, is_known: impl Fn(&Expr) -> bool, scope: Scope<'_>) -> Result<Json, String> {
+        let mut text = String::new();
+        for (before, expression, source) in &self.parts {
+            text += before;
+            if !is_known(expression) {
+                text.extend([OPEN, " ", source.as_str(), " }}"]);
+                continue;
+            }
+
+            let value = expression.value(scope).map_err(|why| named(source, &why))?;
+            if value.text().contains(OPEN) {
+                return Err(named(source, "its value has an expression itself; write that expression here instead"));
+            }
+            if text.len() + value.text().len() > RENDERED_BYTES_MAX {
+                return Err(named(source, TOO_LONG));
+            }
+            if self.keeps_type() {
+                return Ok(value);
+            }
+            text += &text_of(&value).map_err(|why| named(source, &why))?;
+        }
+        text += &self.end;
+        Ok(text.into())
+    }
+
     fn uses_item(&self) -> bool {
         let mut is_used = false;
         for (expression, _) in self.expressions() {
@@ -129,7 +157,8 @@ impl Text {
             }
 
             text += before;
-            text += &text_of(&value).and_then(|value| escape(self.place, &value)).map_err(named)?;
+            let place = if self.place == Place::Url && !has_host(&text) { Place::Text } else { self.place };
+            text += &text_of(&value).and_then(|value| escape(place, &value)).map_err(named)?;
         }
         text += &self.end;
 
@@ -143,6 +172,20 @@ impl Text {
     }
 }
 
+/// Returns whether the beginning of a URL reaches beyond its host.
+pub(crate) fn has_host(start: &str) -> bool {
+    start.split_once("://").is_some_and(|(_, rest)| rest.find(['/', '?']) > Some(0))
+}
+
+/// Calls `visit` for each expression in a value that can be parsed.
+pub(crate) fn each_expression(value: &Json, visit: &mut dyn FnMut(&Expr)) {
+    walk(value, &[], &mut |_, part| {
+        if let Some(Ok(text)) = part.as_str().map(|string| Text::parse(&string, Place::Json)) {
+            text.expressions().for_each(|(expression, _)| visit(expression));
+        }
+    });
+}
+
 fn escape(place: Place, value: &str) -> Result<String, String> {
     let refused = |why: &str| Err(format!("its value `{value:.200}` {why}"));
     match place {
@@ -152,6 +195,7 @@ fn escape(place: Place, value: &str) -> Result<String, String> {
         Place::Path if value.starts_with(['/', '\\']) => refused("is an absolute path"),
         Place::Path if PLACEHOLDERS.iter().any(|one| value.contains(one)) => refused("has a placeholder of copies"),
         Place::Path => Ok(value.to_owned()),
+        Place::PathPattern => escape(Place::Pattern, &escape(Place::Path, value)?),
         Place::Pattern if value.contains('\\') => refused("has a backslash"),
         Place::Pattern => {
             Ok(value.chars().map(|c| if "*?[]{},".contains(c) { format!("[{c}]") } else { c.into() }).collect())

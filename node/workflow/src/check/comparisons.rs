@@ -85,7 +85,7 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
         Expr::Step(of) if of.field == "result" && is_like_state(text) => {
             let step = &workflow.steps[workflow.position(&of.step).ok()?];
             fuel.copy(&step.own).ok()?;
-            let writes_result = step.kind == "task" || step.own.text().contains("RELAIS_RESULT_FILE");
+            let writes_result = ["task", "http"].contains(&step.kind) || step.own.text().contains("RELAIS_RESULT_FILE");
             (!writes_result).then(|| {
                 let states = STATES.join(", ");
                 format!(

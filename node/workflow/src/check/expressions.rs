@@ -2,7 +2,7 @@
 
 use super::fields::{ERRORS_MAX, member_pointer};
 use crate::definition::Hook;
-use crate::expression::{Expr, Operator, Type};
+use crate::expression::{Expr, Fuel, Operator, Type};
 use crate::names::unknown;
 use crate::params::Param;
 use crate::template::{self, OPEN, Place, Text};
@@ -10,7 +10,7 @@ use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 
 /// The fields of `run`.
-const OF_RUN: [&str; 5] = ["id", "workflow", "time", "date", "previous_time"];
+const OF_RUN: [&str; 6] = ["id", "workflow", "time", "time_zone", "date", "previous_time"];
 /// The states of a step that has ended.
 pub(super) const STATES: [&str; 4] = ["succeeded", "failed", "cancelled", "skipped"];
 
@@ -62,13 +62,6 @@ fn check_string(string: &str, place: Place, names: Names<'_>) -> Result<Option<T
         last_type = check_expression(expression, names).map_err(|why| template::named(source, &why))?;
     }
 
-    let start = string.split(OPEN).next().unwrap_or_default();
-    let has_host = start.split_once("://").is_some_and(|(_, rest)| rest.find(['/', '?']) > Some(0));
-    if place == Place::Url && !has_host {
-        return Err(
-            "an expression can't choose the host; it may stand behind the `/` or `?` that ends the host".to_owned()
-        );
-    }
     Ok(if text.keeps_type() { last_type } else { Some(Type::String) })
 }
 
@@ -104,6 +97,7 @@ pub(super) fn check_expression(expression: &Expr, names: Names<'_>) -> Result<Op
         Expr::Call(function, arguments) => {
             let types = arguments.iter().map(check).collect::<Result<Vec<_>, _>>()?;
             types[0].map_or(Ok(()), |found| function.check(found))?;
+            expression.try_date_filter(&[], &Fuel::default())?;
             function.gives
         }
         Expr::List(items) => items.iter().try_for_each(|item| check(item).map(drop)).map(|()| Some(Type::List))?,
@@ -128,7 +122,11 @@ fn check_path(path: &[&str], names: Names<'_>) -> Result<Option<Type>, String> {
         [name @ ("item" | "index"), ..] if !names.roots.contains(name) => {
             return Err(format!("`{name}` only exists in the work of a step with `for_each`"));
         }
-        [name, ..] if !names.roots.contains(name) => return Err(unknown("name", name, names.roots.iter().copied())),
+        // The variables were checked when their values were put in.
+        ["vars", ..] => (None, &[][..]),
+        [name, ..] if !names.roots.contains(name) => {
+            return Err(unknown("name", name, names.roots.iter().copied().chain(["vars"])));
+        }
         [name @ ("item" | "index"), rest @ ..] => ((*name == "index").then_some(Type::Number), rest),
         ["params", name, rest @ ..] => {
             let param = names.params.iter().find(|param| param.name == *name);

@@ -1,6 +1,7 @@
 //! The places in a job that may have an expression. A value must not choose what runs, where, or with which rights.
 
-use crate::definition::job;
+use super::choices;
+use crate::definition::{Step, job};
 use crate::template::{OPEN, Place};
 use relais_spec::json::Json;
 
@@ -20,14 +21,25 @@ pub(super) struct JobPlaces {
     /// For each position in the command and for the one after it: whether an argument there would be a program or code.
     is_code_at: Vec<bool>,
     has_json_text: bool,
+    /// Whether a parameter with `choices` stands where a free value would be code.
+    pub(super) has_chosen_argument: bool,
 }
 
 impl JobPlaces {
-    pub(super) fn of(kind: &'static str, payload: &Json) -> Self {
+    pub(super) fn of(step: &Step, payload: &Json) -> Self {
         let command: Vec<String> =
             payload.get("command").items().map(|word| word.as_str().unwrap_or_default().into()).collect();
         let has_json_text = payload.get("body").as_str().is_some_and(|text| text.trim_start().starts_with(['{', '[']));
-        Self { kind, is_code_at: code_positions(&command), has_json_text }
+
+        // The host of `ssh` or `psql` is such an argument.
+        let mut is_code_at = code_positions(&command);
+        if command.first().is_some_and(|program| TAKE_ANY_CODE.contains(&program.as_str())) {
+            for (is_code, word) in is_code_at.iter_mut().zip(&command) {
+                *is_code &= !choices::is_one_choice(word, step);
+            }
+        }
+        let has_chosen_argument = is_code_at != code_positions(&command);
+        Self { kind: step.kind, is_code_at, has_json_text, has_chosen_argument }
     }
 
     /// Returns the kind of a place in the job, or why it can't have an expression.
@@ -36,6 +48,8 @@ impl JobPlaces {
             position.parse().map_or(true, |position: usize| self.is_code_at.get(position) != Some(&false))
         };
         match (self.kind, path) {
+            // `Variants` refuses free values in these places, and in the host of a URL.
+            _ if choices::may_decide(self.kind, path) => Ok(job::place_at_run(self.kind, path)),
             ("run", ["payload", "command", ..]) => Err(
                 "a script can't have an expression, because its value would become code; put it into `env`, and use the variable in quotes",
             ),

@@ -1,11 +1,12 @@
 //! Checks the steps of a new definition, and their defaults.
 
+use super::choices::Variants;
 use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
 use super::places::JobPlaces;
 use super::scripts;
 use crate::definition::job::{KINDS, OF_JOB, OF_PROCESS, WrittenJob, fits};
-use crate::definition::{Need, Step, Workflow};
+use crate::definition::{Need, Step, Workflow, file_wait};
 use crate::expression::Type;
 use crate::names::unknown;
 use crate::template::Place;
@@ -49,9 +50,15 @@ pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut Field
 
     // A mistake in the defaults is found with each step.
     let mut seen = BTreeSet::new();
+    let mut checked_bytes = 0;
     for step in &workflow.steps {
         let mut found = Vec::new();
         check(workflow, step, &mut found);
+        if found.is_empty()
+            && let Err(error) = Variants::of(step).check(&mut checked_bytes)
+        {
+            found = step.locate(error).errors_under("");
+        }
         errors.extend(found.into_iter().filter(|error| seen.insert((error.pointer.clone(), error.detail.clone()))));
         if errors.len() > FINDINGS_MAX {
             return;
@@ -78,6 +85,7 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     scripts::check(step, &pointer, errors);
     check_expressions(workflow, step, &job, &pointer, errors);
     check_counts(step, &pointer, errors);
+    check_attachments(workflow, step, &pointer, errors);
     check_together(step, &job, &pointer, errors);
 }
 
@@ -106,6 +114,7 @@ fn check_work(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         "run" | "command" => {}
         APPROVAL => check_approval(&work, &at_work, errors),
         "task" if work.is_string() => {}
+        "wait" if file_wait::is_one(&step.own) => check_file_wait(step, pointer, errors),
         _ if !work.is_map() => push(errors, &at_work, "must be a map"),
         _ => {}
     }
@@ -114,6 +123,34 @@ fn check_work(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         if step.own.given(field).is_some() && !fits(kind, field) {
             push(errors, &format!("{pointer}/{field}"), &format!("is not for a step with `{kind}`; remove it"));
         }
+    }
+}
+
+fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let wait = step.own.get("wait");
+    check_fields(&wait, &format!("{pointer}/wait"), &["file", "every", "timeout", "quiet"], errors);
+    if !wait.get("file").is_map() {
+        push(errors, &format!("{pointer}/wait/file"), "must be like {connection: partner, path: outbox/done}");
+    }
+    if step.own.given("retry").is_some() {
+        push(
+            errors,
+            &format!("{pointer}/retry"),
+            "is not for a wait, which looks again until its time-out; use `every`",
+        );
+    }
+    if step.own.given("timeout").is_some() && wait.given("timeout").is_some() {
+        push(errors, &format!("{pointer}/timeout"), "means the same as `wait.timeout`; remove one of them");
+    }
+}
+
+fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
+    let may_keep = |other: &Step| other.kind == "copy" || other.own.given("keep").is_some();
+    if step.own.get("message").given("attach").is_some() && !earlier.any(|(other, _)| may_keep(other)) {
+        let why =
+            "no step before this one keeps files; add `keep` to the step that writes them, and put it into `needs`";
+        push(errors, &format!("{pointer}/message/attach"), why);
     }
 }
 
@@ -149,7 +186,7 @@ fn check_expressions(workflow: &Workflow, step: &Step, job: &WrittenJob, pointer
         errors.extend(SpecError::Fields(Cause::Invalid, found).errors_under(pointer));
     }
 
-    let places = JobPlaces::of(step.kind, &job.payload);
+    let places = JobPlaces::of(step, &job.payload);
     let with_item = Names { roots: &["params", "run", "steps", "item", "index"], ..names };
     let in_payload = if step.has_list() { with_item } else { names };
     let mut found = check_value(&job.rest, &[], names, &|path| places.allow(path));
@@ -211,8 +248,27 @@ fn kept_path_error(path: &str) -> Option<&'static str> {
 /// # Errors
 /// The places in the job. See [`Step::locate`].
 pub fn sample_job(step: &Step) -> Result<ValidSpec, SpecError> {
+    check_job(step, Variants::of(step).job(0)?)
+}
+
+/// Like [`sample_job`], once for each image, host or connection that parameters with `choices` can give the step.
+pub fn possible_jobs(step: &Step) -> impl Iterator<Item = Result<ValidSpec, SpecError>> {
+    let variants = Variants::of(step);
+    (0..variants.count()).map(move |number| {
+        let mut checked = check_job(step, variants.job(number)?);
+        if let Err(SpecError::Fields(_, errors)) = &mut checked
+            && variants.count() > 1
+        {
+            let values = variants.values(number);
+            errors.iter_mut().for_each(|error| error.detail += &format!(" (with the parameters {values:.200})"));
+        }
+        checked
+    })
+}
+
+fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
     let invalid = |why: String| SpecError::field(Cause::Invalid, "/payload", why);
-    let template = step.job_template().map_err(invalid)?;
+    let template = step.template_of(job).map_err(invalid)?;
     let mut job = template.render_without_payload(None).map_err(invalid)?;
     job.payload = template.payload.render(None).map_err(invalid)?;
     if step.has_list() {

@@ -1,13 +1,16 @@
 //! The job of a step: puts it together from the step and the defaults, and knows how a value is put into each of its places.
 
+use super::file_wait;
 use super::script::Script;
 use crate::template::Place;
+use relais_protocol::spec::{COPY, MESSAGE};
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::json::Json;
+use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
 
 /// The fields that say what a step does. It has exactly one of them.
-pub(crate) const KINDS: [&str; 6] = ["run", "command", "http", "copy", "task", "approval"];
+pub(crate) const KINDS: [&str; 8] = ["run", "command", "http", "copy", "task", "approval", "message", "wait"];
 /// The fields that go into the payload of a process.
 pub(crate) const OF_PROCESS: [&str; 9] =
     ["env", "cwd", "stdin", "user", "umask", "background", "image", "mounts", "shm_size"];
@@ -33,6 +36,9 @@ pub(crate) const OF_JOB: [&str; 19] = [
     "notify",
     "array",
 ];
+
+/// So often a message is tried unless its step has `retry`.
+const MESSAGE_ATTEMPTS: u16 = 6;
 
 /// Returns whether a step of this kind can have a field.
 pub(crate) fn fits(kind: &str, field: &str) -> bool {
@@ -60,6 +66,8 @@ impl WrittenJob {
             "run" => Json::map([("command", Script::read(own, defaults).command())]),
             "command" => Json::map([("command", work.clone())]),
             APPROVAL => Json::map(["text", "by"].map(|field| (field, work.get(field)))),
+            "message" => message_payload(&work),
+            "wait" if file_wait::is_one(own) => file_wait::payload(own),
             _ if called.is_some() => Json::map(work.members().filter(|(field, _)| field != "name")),
             _ => work.clone(),
         };
@@ -67,6 +75,8 @@ impl WrittenJob {
         let job_kind = match kind {
             "run" | "command" => "exec",
             "task" => "external",
+            "message" => MESSAGE,
+            "wait" if file_wait::is_one(own) => COPY,
             other => other,
         };
         let mut fields = BTreeMap::from([("kind", Json::from(job_kind))]);
@@ -86,6 +96,15 @@ impl WrittenJob {
             }
         }
 
+        if file_wait::is_one(own) {
+            fields.extend([("retry", file_wait::retry(own)), ("timeout", file_wait::LOOK_TIMEOUT.into())]);
+        }
+        if kind == "message" {
+            let usual = Json::of(&json!({"max_attempts": MESSAGE_ATTEMPTS, "jitter": "none"}));
+            let retry = merged("retry", Some(usual), fields.remove("retry"));
+            fields.extend(retry.map(|retry| ("retry", retry)));
+        }
+
         if let Some(name) = called {
             let requires = fields.entry("requires").or_default();
             if requires.is_null() || requires.is_map() {
@@ -100,6 +119,12 @@ impl WrittenJob {
         let files = self.files.map(|files| ("files".into(), files));
         Json::map(self.rest.members().chain(files).chain([("payload".into(), self.payload)]))
     }
+}
+
+/// A single file to attach needs no list.
+fn message_payload(work: &Json) -> Json {
+    let attach = work.get("attach");
+    if attach.is_string() { work.with("attach", Json::list([attach])) } else { work.clone() }
 }
 
 /// Returns the task that a step calls, as `task: NAME` or as `task: {name, args, kwargs}`. Any other map is a payload.
@@ -138,6 +163,7 @@ pub(super) fn pointer_in_step(kind: &str, pointer: &str) -> String {
     match kind {
         "run" if rest.starts_with("/command") => "/run".to_owned(),
         "run" | "command" => rest.to_owned(),
+        "wait" if rest.starts_with("/wait") => file_wait::pointer_in_step(&rest["/wait".len()..]),
         _ => format!("/{kind}{rest}"),
     }
 }
@@ -149,6 +175,8 @@ pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
         ("http", ["payload", "url"]) | ("copy", ["payload", "from" | "to", "url"]) => Some(Place::Url),
         ("copy", ["payload", "from" | "to", "path"]) => Some(Place::Path),
         ("copy", ["payload", "from", "include" | "exclude", _]) => Some(Place::Pattern),
+        ("wait", ["payload", "wait", "path"]) | ("message", ["payload", "attach", _]) => Some(Place::PathPattern),
+        ("message", ["payload", "text" | "subject"]) => Some(Place::Text),
         // A map in one of these places could be the name of a secret.
         (_, ["payload", "env" | "headers", _] | ["payload", "stdin"])
         | ("task", ["payload", "env" | "headers" | "url"]) => Some(Place::Text),
@@ -158,5 +186,14 @@ pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
             Some(Place::Text)
         }
         _ => None,
+    }
+}
+
+/// Returns the kind of any place in a job, also of one that only parameters with `choices` may decide.
+pub(crate) fn place_at_run(kind: &str, path: &[&str]) -> Place {
+    match (kind, path) {
+        (_, ["timeout" | "priority"] | ["requires", "memory" | "cpu" | "slots" | "resources", ..])
+        | ("message", ["payload", "to"]) => Place::Json,
+        _ => place(kind, path).unwrap_or(Place::Text),
     }
 }

@@ -16,6 +16,8 @@ pub struct Hook {
     pub secret: String,
     condition: Json,
     params: Json,
+    vars: Json,
+    time_zone: String,
 }
 
 impl Hook {
@@ -24,10 +26,13 @@ impl Hook {
         ["authorization", "proxy-authorization", "cookie", "webhook-signature", "x-hub-signature-256"];
 
     /// Reads the field `on.webhook`.
-    pub(super) fn read(fields: &Json) -> Option<Self> {
+    pub(super) fn read(on: &Json, vars: &Json) -> Option<Self> {
+        let fields = on.get("webhook");
         let secret = SecretRef::parse(fields.get("secret").text())?.secret;
         let condition = fields.given("if").unwrap_or_else(|| true.into());
-        Some(Self { secret, condition, params: fields.given("params").unwrap_or_else(|| Json::map::<&str>([])) })
+        let params = fields.given("params").unwrap_or_else(|| Json::map::<&str>([]));
+        let time_zone = Times::read(on.get("schedule")).time_zone();
+        Some(Self { secret, condition, params, vars: vars.clone(), time_zone })
     }
 
     /// Returns whether a request passes its `if`. The names in the map `headers` are in lower case.
@@ -35,7 +40,7 @@ impl Hook {
     /// # Errors
     /// Says why the expression fails.
     pub fn takes(&self, body: &Json, headers: &Json) -> Result<bool, String> {
-        let value = render(&self.condition, body, headers)?;
+        let value = render(self, &self.condition, body, headers)?;
         Type::of(&value).require(Type::Boolean)?;
         Ok(value.as_bool() == Some(true))
     }
@@ -45,7 +50,7 @@ impl Hook {
     /// # Errors
     /// Says which expression fails.
     pub fn params(&self, body: &Json, headers: &Json) -> Result<Json, String> {
-        render(&self.params, body, headers)
+        render(self, &self.params, body, headers)
     }
 
     /// Returns whether a parameter depends on a header.
@@ -59,7 +64,7 @@ impl Hook {
     }
 }
 
-fn render(value: &Json, body: &Json, headers: &Json) -> Result<Json, String> {
+fn render(hook: &Hook, value: &Json, body: &Json, headers: &Json) -> Result<Json, String> {
     let template = Template::of_json(value.clone())?;
 
     // The case of a header's name means nothing, so each header is also there as the expressions spell it.
@@ -75,7 +80,8 @@ fn render(value: &Json, body: &Json, headers: &Json) -> Result<Json, String> {
     }
     spelt.extend(headers.members().map(|(name, header)| (name.into_owned(), header)));
 
-    let names = [("body", body.clone()), ("headers", Json::map(spelt))];
+    let run = Json::map([("time_zone", hook.time_zone.as_str().into())]);
+    let names = [("body", body.clone()), ("headers", Json::map(spelt)), ("vars", hook.vars.clone()), ("run", run)];
     template.render(Some(Scope { names: &names, steps: &BTreeMap::new(), item: None, fuel: &Fuel::default() }))
 }
 

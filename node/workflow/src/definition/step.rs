@@ -4,7 +4,8 @@ use super::graph::{self, Need, Sorted};
 use super::job::{self, KINDS, WrittenJob};
 use super::script::Script;
 use crate::expression::{Expr, Scope};
-use crate::template::{Place, Template};
+use crate::template::Template;
+use crate::vars;
 use relais_protocol::spec::COPY;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::fields::{FieldErrors, push};
@@ -32,6 +33,10 @@ pub struct Step {
     /// Its own fields and the defaults, as they are written.
     pub(crate) own: Json,
     defaults: Json,
+    /// The variables of its workflow.
+    pub(crate) vars: Json,
+    /// The lists of values of those parameters that can have no others, by name.
+    pub(crate) choices: Json,
 }
 
 /// The job of a step, with its expressions parsed.
@@ -105,8 +110,13 @@ impl Step {
 
     /// Parses the expressions in its job.
     pub(crate) fn job_template(&self) -> Result<JobTemplate, String> {
-        let WrittenJob { payload, files, rest } = self.written_job();
-        let place = |path: &[&str]| job::place(self.kind, path).unwrap_or(Place::Text);
+        self.template_of(self.written_job())
+    }
+
+    /// Parses the expressions in one of its jobs.
+    pub(crate) fn template_of(&self, job: WrittenJob) -> Result<JobTemplate, String> {
+        let WrittenJob { payload, files, rest } = job;
+        let place = |path: &[&str]| job::place_at_run(self.kind, path);
         let payload = Template::parse(payload, &["payload"], &place)?;
         Ok(JobTemplate { payload, rest: Template::parse(rest, &[], &place)?, files })
     }
@@ -121,7 +131,8 @@ impl Step {
         let work = |step: &Self| {
             let WrittenJob { payload, files, rest } = step.written_job();
             let own = ["needs", "if", "for_each", "keep"].map(|field| step.own.get(field));
-            (payload, files, rest.get("kind"), rest.get("array"), own)
+            let vars = vars::read_by(&Json::list(own.iter().chain([&payload]).cloned()), &step.vars);
+            (payload, files, rest.get("kind"), rest.get("array"), own, vars)
         };
         work(self) == work(other)
     }
@@ -189,6 +200,8 @@ pub(super) fn read_all(
         before,
         own: own.clone(),
         defaults: defaults.clone(),
+        vars: Json::default(),
+        choices: Json::default(),
     });
     (steps.collect(), order)
 }

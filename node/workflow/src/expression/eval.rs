@@ -17,6 +17,10 @@ pub(crate) struct Scope<'a> {
 }
 
 impl Scope<'_> {
+    fn time_zone(&self) -> Json {
+        self.get("run").and_then(|run| run.given("time_zone")).unwrap_or_else(|| "UTC".into())
+    }
+
     fn get(&self, name: &str) -> Option<Json> {
         match (name, self.item) {
             ("index", Some((index, _))) => Some((index as i64).into()),
@@ -42,6 +46,22 @@ impl Expr {
     /// Returns its value, or says what is wrong.
     pub(crate) fn value(&self, scope: Scope<'_>) -> Result<Json, String> {
         self.copied(scope).map_err(|(Fault::Missing(why) | Fault::Other(why))| why)
+    }
+
+    /// If it is a filter for dates, tries the filter with the arguments that are known before a run.
+    pub(crate) fn try_date_filter(&self, names: &[(&str, Json)], fuel: &Fuel) -> Result<(), String> {
+        let Self::Call(function, arguments) = self else { return Ok(()) };
+        if !function.is_for_dates {
+            return Ok(());
+        }
+
+        let scope = Scope { names, steps: &BTreeMap::new(), item: None, fuel };
+        let Ok(argument) = arguments[1].value(scope) else { return Ok(()) };
+        let run = Json::map([("date", "2026-12-31".into())]);
+        let names = [names, &[("run", run)]].concat();
+        let value =
+            arguments[0].value(Scope { names: &names, ..scope }).unwrap_or_else(|_| "2026-12-31T12:00:00Z".into());
+        function.call(&[value, argument, scope.time_zone()], fuel).map(drop)
     }
 
     /// Returns a value that becomes a part of another one.
@@ -98,7 +118,11 @@ impl Expr {
                 result => result.map(|_| true)?.into(),
             },
             Self::Call(function, arguments) => {
-                let values = arguments.iter().map(|argument| argument.eval(scope)).collect::<Result<Vec<_>, _>>()?;
+                let mut values =
+                    arguments.iter().map(|argument| argument.eval(scope)).collect::<Result<Vec<_>, _>>()?;
+                if function.is_for_dates {
+                    values.push(scope.time_zone());
+                }
                 function.call(&values, scope.fuel)?
             }
             Self::List(items) => {

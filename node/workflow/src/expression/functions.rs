@@ -3,6 +3,7 @@
 use super::fuel::{Fuel, VALUE_BYTES};
 use super::operators::{OUT_OF_RANGE, apply, compare_numbers, field, finite, float, integer, item};
 use super::{Operator, Type, text_of};
+use crate::dates;
 use relais_spec::json::Json;
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -19,11 +20,17 @@ pub(crate) struct Function {
     /// The names of the arguments after the first value, and how many of them it needs.
     pub(super) arguments: &'static [&'static str],
     pub(super) required: usize,
+    /// Whether it gets the time zone of the run after its arguments.
+    pub(crate) is_for_dates: bool,
     body: Body,
 }
 
 const fn function(name: &'static str, takes: &'static [Type], gives: Option<Type>, body: Body) -> Function {
-    Function { name, takes, gives, arguments: &[], required: 0, body }
+    Function { name, takes, gives, arguments: &[], required: 0, is_for_dates: false, body }
+}
+
+const fn date_filter(name: &'static str, arguments: &'static [&'static str], body: Body) -> Function {
+    Function { name, takes: STRING, gives: TO_STRING, arguments, required: 1, is_for_dates: true, body }
 }
 
 impl Function {
@@ -55,7 +62,10 @@ const TO_NUMBER: Option<Type> = Some(Type::Number);
 
 pub(super) static RANGE: Function = function("range", &[Type::Number], TO_LIST, range).with(&["end"], 0);
 pub(super) static SLICE: Function = function("[:]", &[Type::List, Type::String], None, slice);
-pub(super) static FILTERS: [Function; 23] = [
+pub(super) static FILTERS: [Function; 26] = [
+    date_filter("add", &["amount"], |v, _| of_date(dates::add, v)),
+    date_filter("format", &["pattern"], |v, _| of_date(dates::format, v)),
+    date_filter("start_of", &["period"], |v, _| of_date(dates::start_of, v)),
     function("length", &[Type::List, Type::String, Type::Map], TO_NUMBER, |v, _| Ok(length(&v[0]).into())),
     function("list", LIST, TO_LIST, |v, _| Ok(v[0].clone())),
     function("first", LIST, None, |v, _| item(&v[0], 0)),
@@ -207,4 +217,8 @@ fn slice(values: &[Json], _: &Fuel) -> Result<Json, String> {
         Some(text) => text.chars().take(end).skip(start).collect::<String>().into(),
         None => Json::list(values[0].items().take(end).skip(start)),
     })
+}
+
+fn of_date(filter: fn(&str, &str, &str) -> Result<String, String>, values: &[Json]) -> Result<Json, String> {
+    filter(&string(&values[0])?, &text_of(&values[1])?, &string(&values[2])?).map(Json::from)
 }
