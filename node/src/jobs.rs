@@ -10,6 +10,7 @@ pub(crate) mod files;
 pub(crate) mod inputs;
 pub(crate) mod instances;
 pub(crate) mod kept_secrets;
+pub(crate) mod message_tasks;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod scans;

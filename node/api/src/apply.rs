@@ -2,22 +2,27 @@
 //! or nothing. [`export`] returns such documents.
 
 mod differences;
+mod documents;
+pub(crate) mod environment;
 pub(crate) mod export;
 mod objects;
+pub(crate) mod offline;
 mod pruned;
 
-use crate::commit::wait_until_applied;
+use crate::commit::{check_feature, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{NotRestored, ask_dispatcher};
-use crate::jobs::members::{self, Members};
 use crate::{Api, audit, read, schema};
 use differences::Difference;
+use documents::Document;
+use environment::Environments;
 use objects::{Kind, Object, Planner};
 use relais_protocol::codec;
 use relais_protocol::document::check_name;
+use relais_protocol::feature::Feature;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record};
 use relais_spec::{Warning, json};
 use serde::{Deserialize, Serialize};
@@ -36,6 +41,9 @@ pub(crate) struct ApplyBody {
     /// The objects remember it.
     #[schema(value_type = Option<schema::DefinitionName>)]
     project: Option<String>,
+    /// The environment whose variables the documents have, or `default`. Once a project has one, each change must name one.
+    #[schema(value_type = Option<schema::DefinitionName>)]
+    environment: Option<String>,
     /// Each has its name under one of the keys `workflow`, `service`, `schedule`, `queue`, `connection` and `channel`. Its other fields are
     /// those of a `PUT` for that object.
     #[schema(value_type = Vec<schema::Anything>, min_items = 1, max_items = 10000)]
@@ -77,28 +85,6 @@ impl AppliedObject {
     }
 }
 
-/// Returns the kind and the name of a document, and its other fields.
-fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
-    let mut fields = members::of(text).ok_or_else(|| Problem::invalid_field("", "must be a map"))?;
-    let Some(kind) = Kind::ALL.into_iter().find(|kind| fields.contains_key(kind.as_str())) else {
-        let kinds = Kind::ALL.map(Kind::as_str);
-        let near = fields.keys().find_map(|key| Some((key, relais_spec::spelling::nearest(key, kinds.into_iter())?)));
-        return Err(match near {
-            Some((key, near)) => {
-                Problem::invalid_field(format!("/{}", json::escaped(key)), format!("did you mean `{near}`?"))
-            }
-            None => Problem::invalid_field(
-                "",
-                format!("must begin with one of the keys {}, and its name", kinds.join(", ")),
-            ),
-        });
-    };
-    let name = fields.remove(kind.as_str()).and_then(|name| serde_json::from_str(name).ok());
-    let name =
-        name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be the name, as a string"))?;
-    Ok((kind, name, fields))
-}
-
 pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let (body, dry_run) = (json::read::<ApplyBody>(&request.body)?, request.query.boolean("dry_run")?);
     let prunes = body.prune == Some(true);
@@ -116,33 +102,24 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         _ => {}
     }
     read::refresh(api, false).await.require_current()?;
-    let at = |index: usize, problem: Problem| problem.at(&format!("/documents/{index}"));
-    let (mut documents, mut problems, mut named) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (index, text) in body.documents.iter().enumerate() {
-        match read_document(text.get()) {
-            Ok((kind, name, _)) if !named.insert((kind.names(), name.clone())) => {
-                let twice = Problem::invalid_field(
-                    format!("/{}", kind.as_str()),
-                    format!("another document has the name `{name}`"),
-                );
-                problems.push(at(index, twice));
-            }
-            Ok((kind, name, fields)) => documents.push((kind, index, name, fields)),
-            Err(problem) => problems.push(at(index, problem)),
-        }
+    if let Some(name) = &body.environment {
+        check_name(name).map_err(|why| Problem::invalid_field("/environment", why))?;
+        check_feature(api, Feature::Pipelines, "/environment")?;
     }
-    // Each object follows those that it can name.
-    documents.sort_by_key(|(kind, index, ..)| (*kind, *index));
-    let mut planner = Planner::new(api, request, body.project);
+
+    let mut problems = Vec::new();
+    let documents = documents::read_all(body.documents.iter().map(|text| text.get()), &mut problems);
+    let named: BTreeSet<_> = documents.iter().map(|document| (document.kind.names(), document.name.clone())).collect();
+    let mut planner = Planner::new(api, request, body.project.clone());
     let pruned = if prunes && problems.is_empty() { planner.prune(&named)? } else { Vec::new() };
     let (mut objects, mut warnings) = (Vec::new(), Vec::new());
-    for (kind, index, name, fields) in documents {
+    for Document { kind, pointer, name, fields } in documents {
         match planner.plan(kind, name, fields).await {
             Ok(mut object) => {
-                warnings.extend(object.warnings.drain(..).map(|warning| warning.under(&format!("/documents/{index}"))));
+                warnings.extend(object.warnings.drain(..).map(|warning| warning.under(&pointer)));
                 objects.push(object);
             }
-            Err(NotRestored::Refused(problem)) => problems.push(at(index, problem)),
+            Err(NotRestored::Refused(problem)) => problems.push(problem.at(&pointer)),
             Err(NotRestored::NoKeys) => return ask_dispatcher(api, request).await,
         }
         // What follows would be refused for the lack of a connection or a channel that only has a mistake.
@@ -154,6 +131,18 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     objects.extend(pruned);
     planner.check_totals(&objects)?;
 
+    let mut of_environment = None;
+    if let Some(project) = &body.project {
+        let environments = Environments::of(&api.backend.ledger(), project, body.environment.as_deref());
+        if objects.iter().any(|object| object.record.is_some()) {
+            warnings.extend(environments.check(dry_run)?);
+        }
+        // A limited token must not change what holds for the objects of other queues.
+        if may_use_project(api, request, project) {
+            of_environment = environments.record();
+        }
+    }
+
     warnings.extend(pruned::check_users(api, &request.caller, &objects).await?);
     if body.strict == Some(true) && !warnings.is_empty() {
         let errors = warnings.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail });
@@ -161,13 +150,24 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     }
 
     let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
-    commit_objects(api, objects, dry_run).await?;
+    commit_objects(api, objects, of_environment, dry_run).await?;
     Response::json(&applied)
 }
 
-async fn commit_objects(api: &Api, mut objects: Vec<Object>, dry_run: bool) -> Result<(), Problem> {
+fn may_use_project(api: &Api, request: &Request, project: &String) -> bool {
+    let ledger = api.backend.ledger();
+    let mut schedules = ledger.schedules().map(|(row, _)| &row.schedule);
+    schedules.all(|schedule| schedule.fields.project() != Some(project) || request.caller.may_use_job(&schedule.job))
+}
+
+async fn commit_objects(
+    api: &Api,
+    mut objects: Vec<Object>,
+    further: Option<Record>,
+    dry_run: bool,
+) -> Result<(), Problem> {
     objects.retain(|object| object.record.is_some());
-    let records: Vec<Record> = objects.iter_mut().filter_map(|object| object.record.take()).collect();
+    let records: Vec<Record> = objects.iter_mut().filter_map(|object| object.record.take()).chain(further).collect();
     if records.len() > CHANGES_MAX || codec::encoded_len(&records) > CHANGES_BYTES_MAX {
         let detail = "more than 1000 objects or 512 KiB would change at once; apply a part of the files first";
         return Err(Problem::new(ProblemKind::TooLarge, detail));

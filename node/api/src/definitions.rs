@@ -153,6 +153,11 @@ impl RawSettings {
         Ok(())
     }
 
+    fn into_document(self, nodes: Option<Labels>) -> Document {
+        let text = Value::from(self.settings).to_string();
+        Document { text, queues: self.queues.unwrap_or_default(), nodes: nodes.unwrap_or_default() }
+    }
+
     /// Stores valid settings.
     async fn store(self, api: &Api, change: Change, nodes: Option<Labels>) -> HandlerResult {
         self.check_secrets(api)?;
@@ -182,11 +187,17 @@ pub(crate) fn plan(api: &Api, id: &DocumentId, body: &[u8]) -> Result<Document, 
             format!("the stored {id} has `{field}`; name them, or write `{field}: {none}` to open it to all"),
         ));
     }
-    Ok(Document {
-        text: Value::from(raw.settings).to_string(),
-        queues: raw.queues.unwrap_or_default(),
-        nodes: nodes.unwrap_or_default(),
-    })
+    Ok(raw.into_document(nodes))
+}
+
+/// The part of [`plan`] that needs no cluster.
+pub(crate) fn read_alone(id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
+    check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
+    let (raw, nodes) = match id.kind {
+        DocumentKind::Channel => (channels::read_alone(body, &id.name)?, None),
+        _ => connections::read(body)?,
+    };
+    Ok(raw.into_document(nodes))
 }
 
 /// Returns a connection or a channel as the body of a `PUT`.

@@ -54,6 +54,8 @@ mod waiters;
 mod workers;
 mod workflows;
 
+pub use apply::environment::DEFAULT_ENVIRONMENT;
+pub use apply::offline::{Findings, check_documents};
 pub use jobs::batch::{parse_job_spec, parse_job_specs};
 pub use jobs::webhook::message as webhook_message;
 pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;

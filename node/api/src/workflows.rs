@@ -4,10 +4,9 @@
 
 pub(crate) mod backfill;
 pub(crate) mod hooks;
+pub(crate) mod reloads;
 pub(crate) mod start;
 pub(crate) mod view;
-
-mod reloads;
 
 use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
@@ -28,7 +27,7 @@ use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
-use relais_workflow::{NewerParts, ValidWorkflow, Workflow, check_scan, sample_job};
+use relais_workflow::{NewerParts, ValidWorkflow, Workflow, check_scan, data_steps, possible_jobs};
 use view::{WorkflowPage, WorkflowView};
 
 /// Returns a stored workflow that the caller may use. The ledger should be current.
@@ -91,8 +90,9 @@ pub(crate) fn check(
     let mut workflow = relais_workflow::check(text, name)?;
     let mut warnings = check_upgrade(api, &workflow.newer)?;
     let mut problems = Vec::new();
-    for step in &workflow.definition.steps {
-        let authorized = sample_job(step).and_then(|mut valid| {
+    for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
+    {
+        let authorized = job.and_then(|mut valid| {
             Access { ledger: &api.backend.ledger(), suggests: true, planned }.check(&mut valid.spec).map(|()| valid)
         });
         let mut valid = match authorized {
@@ -118,6 +118,7 @@ pub(crate) fn check(
     let of_hook = secret.map(|id| access.find(&schedule.job.queue, &id, "/on/webhook/secret").map(drop));
     let of_files = schedule.definition().watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
     problems.extend([of_alert, of_hook, of_files].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
+    problems.extend(data_steps::check_store(&access, &workflow.definition).err().map(Problem::from));
     warnings.extend(reloads::warnings(&ledger, caller, &workflow, planned));
     drop(ledger);
     Problem::first_or_all(problems)?;
@@ -133,6 +134,9 @@ pub(crate) fn check(
 
 /// Refuses what some nodes don't know yet. A script with `#!` gets only a warning, because those nodes have accepted it.
 fn check_upgrade(api: &Api, newer: &NewerParts) -> Result<Vec<Warning>, Problem> {
+    if let Some(pointer) = &newer.of_pipelines {
+        check_feature(api, Feature::Pipelines, pointer)?;
+    }
     match check_feature(api, Feature::WorkflowOptions, newer.field.as_deref().unwrap_or_default()) {
         Ok(()) => Ok(Vec::new()),
         Err(problem) if newer.field.is_some() => Err(problem),

@@ -1,7 +1,8 @@
-//! The YAML files of a project, and the commands that work on them: `apply`, `diff`, `export`, `schema` and `import`.
+//! The YAML files of a project, and the commands that work on them: `check`, `apply`, `diff`, `export`, `schema` and `import`.
 
 pub(crate) mod apply;
 mod changes;
+pub(crate) mod check;
 mod crontab;
 pub(crate) mod documents;
 pub(crate) mod export;
@@ -12,4 +13,6 @@ mod positions;
 pub mod readers;
 pub(crate) mod schema;
 mod sent;
+mod sql_files;
+mod variables;
 pub(crate) mod writer;

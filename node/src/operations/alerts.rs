@@ -5,12 +5,15 @@
 //! dead channel holds up no other. [`watch`] reports what the ledger can't see itself.
 
 mod formats;
+mod letter;
 mod losses;
+pub(crate) mod message_steps;
 mod missing_files;
 mod missing_workers;
 mod notice;
 pub(crate) mod outages;
 mod pagerduty;
+mod post;
 mod smtp;
 mod transport;
 mod undelivered;
@@ -118,8 +121,8 @@ async fn serve(node: Arc<Node>, transport: Arc<Transport>, names: Vec<String>) {
                     );
                     losses::note(&node, &message.channel, &reason).await;
                     remove(&node, &name).await;
-                    if let Remedy::RetryOnly(addresses) = remedy {
-                        node.runtime.spawn(send_deferred(transport.clone(), name.clone(), message, addresses));
+                    if let Remedy::RetryOnly { deferred, .. } = remedy {
+                        node.runtime.spawn(send_deferred(transport.clone(), name.clone(), message, deferred));
                     }
                     break;
                 }
@@ -147,7 +150,7 @@ async fn send_deferred(transport: Arc<Transport>, name: String, message: AlertMe
         let mut progress = Progress { only_to: Some(addresses.clone()), ..Progress::default() };
         match transport.send(&name, &message, &mut progress).await.map_err(|undelivered| undelivered.remedy) {
             Ok(()) | Err(Remedy::Shorten) => return,
-            Err(Remedy::RetryOnly(rest)) => addresses = rest,
+            Err(Remedy::RetryOnly { deferred, .. }) => addresses = deferred,
             Err(Remedy::Retry { .. }) => {}
         }
     }

@@ -5,9 +5,11 @@ use crate::base::supervisor;
 use crate::base::supervisor::Shutdown;
 use crate::jobs::copy_executor::CopyExecutor;
 use crate::jobs::files::JobFiles;
+use crate::operations::alerts::message_steps::MessageExecutor;
 use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
+use relais_protocol::spec::MESSAGE;
 use relais_protocol::units::GPU;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
@@ -57,6 +59,7 @@ pub(super) fn start_worker(
         Some(spawner) => {
             let own = custom.iter().flat_map(|custom| custom.handlers.executors(&clock, custom.runtime));
             let files = Arc::new(JobFiles { node: node.clone(), client: services.client.clone() });
+            let messages = Arc::new(MessageExecutor::new(clock.clone(), files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock))
                 .with_files(files)
                 .with_spare_folders(node.folders.spare());
@@ -73,6 +76,7 @@ pub(super) fn start_worker(
             });
             let _ = services.tunnels.exec.set((exec.clone(), work_dir.clone()));
             let standard = Executors::built_in(&Tools { clock: clock.clone(), exec, copy: Some(copy) });
+            let standard = standard.with(MESSAGE, messages);
             own.fold(standard.with_input(services.inputs.clone()), |all, (kind, executor)| all.with(kind, executor))
         }
         None => Executors::new(clock),

@@ -27,7 +27,7 @@ pub use steps::{possible_jobs, sample_job};
 pub use upgrade::NewerParts;
 pub use watch::check_scan;
 
-use crate::definition::{Step, Workflow, Written};
+use crate::definition::{Step, Workflow, Written, data};
 use crate::names::unknown;
 use fields::{ERRORS_MAX, check_fields, member_pointer};
 use relais_protocol::fields::field;
@@ -46,7 +46,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most steps, and the most bytes in the stored text.
 const STEPS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 2 << 20;
-const FIELDS: [&str; 9] = ["workflow", "description", "vars", "params", "on", "overlap", "alert", "defaults", "steps"];
+const FIELDS: [&str; 10] =
+    ["workflow", "description", "vars", "params", "on", "overlap", "alert", "keep_in", "defaults", "steps"];
 
 /// A new definition that has passed the checks.
 #[derive(Debug)]
@@ -97,6 +98,9 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     written.params.iter().for_each(|params| params::check_all(params, &mut errors));
     let definition = Workflow::read(&written, &mut errors);
     steps::check_all(&definition, &written.defaults, &mut errors);
+    if let Err(why) = data::keep_in(&written.keep_in) {
+        push(&mut errors, "/keep_in", &why);
+    }
 
     let queue = queue_of(&written.defaults, &definition.steps);
     let schedule = check_starts(&written, &definition, &queue, &mut errors);

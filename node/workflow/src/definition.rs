@@ -6,6 +6,7 @@
 //!
 //! The stored text has the hashes of the files in place of their contents. So its own hash covers the whole version.
 
+pub(crate) mod data;
 mod expectation;
 pub(crate) mod file_wait;
 mod graph;
@@ -46,6 +47,8 @@ pub(crate) struct Written {
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) alert: Json,
     #[serde(default, skip_serializing_if = "Json::is_null")]
+    pub(crate) keep_in: Json,
+    #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) defaults: Json,
     pub(crate) steps: Option<Ordered>,
 }
@@ -67,6 +70,8 @@ pub struct Workflow {
     pub hook: Option<Hook>,
     /// When a new file must have come.
     pub expected_file: Option<Expectation>,
+    /// Where its large kept files are stored.
+    pub(crate) keep_in: Json,
     pub(crate) times: Times,
     /// Whether `on.files` says which folders below the watched one count.
     pub(crate) has_chosen_folders: bool,
@@ -90,6 +95,7 @@ impl Workflow {
             name: written.workflow.clone().unwrap_or_default(),
             params,
             vars: written.vars.clone(),
+            keep_in: written.keep_in.clone(),
             steps,
             order,
             hook: Hook::read(&written.on, &written.vars),

@@ -175,6 +175,7 @@ impl<S: Source> Decision<'_, S> {
             "id": id.to_string(),
             "workflow": schedule,
             "time": time.rfc3339(),
+        "time_zone": time_zone,
             "date": time.in_zone(&time_zone).date().to_string(),
             "previous_time": previous_time.map(|time| time.rfc3339()),
         }))
@@ -226,7 +227,8 @@ impl<S: Source> Decision<'_, S> {
 
         let own_expressions = condition.iter().chain(&for_each).flat_map(Template::expressions);
         let uses = Uses::of(own_expressions.chain(template.expressions()));
-        let names = [("params", self.params.clone()), ("run", self.run_fields(uses.run))];
+        let names =
+            [("params", self.params.clone()), ("run", self.run_fields(uses.run)), ("vars", self.workflow.vars.clone())];
         let scope = Scope { names: &names, steps: &self.step_fields(uses.steps)?, item: None, fuel };
 
         if let Some(condition) = condition {

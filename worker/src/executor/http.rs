@@ -6,15 +6,17 @@
 //! times out, the connection is closed; the server may or may not have handled the request.
 
 mod redirects;
+mod result;
 
 use super::origin;
-use super::payload::{Body, HttpPayload};
+use super::payload::{Body, HttpPayload, ResultForm};
 use super::{AttemptResult, AttemptStatus, Clock, Executor, StopSignal, Task, run_with_limits};
 use crate::http_client::{HttpClient, error_text, url_text};
 use crate::output::{Capture, Stream};
 use futures::future::{BoxFuture, FutureExt};
 use redirects::Answer;
 use relais_protocol::job::ErrorKind;
+use relais_protocol::lease::RESULT_BYTES_MAX;
 use reqwest::header::HeaderValue;
 use std::sync::Arc;
 
@@ -39,12 +41,13 @@ impl Http {
 
     async fn exchange(&self, payload: HttpPayload, task: &Task) -> AttemptStatus {
         let what = format!("{} {}", payload.method, url_text(&payload.url));
+        let result_form = payload.result;
         let answer = async {
             let client = self.client.get().await?;
             redirects::send(&client, request(&client, payload, task)?).await
         };
         match answer.await {
-            Ok(answer) => receive(answer, &what, &task.output).await,
+            Ok(answer) => receive(answer, &what, result_form, &task.output).await,
             Err(error) => failed(&what, error),
         }
     }
@@ -90,18 +93,28 @@ impl Executor for Http {
 }
 
 /// Stores the body of an answer. The status decides whether the attempt succeeds.
-async fn receive(answer: Answer, what: &str, output: &Capture) -> AttemptStatus {
+async fn receive(answer: Answer, what: &str, result_form: Option<ResultForm>, output: &Capture) -> AttemptStatus {
     let Answer { mut response, redirected_to, refusal } = answer;
     let status = response.status();
+    let mut body = Vec::new();
     loop {
         match response.chunk().await {
-            Ok(Some(bytes)) => output.write(Stream::Stdout, bytes.to_vec()).await,
+            Ok(Some(bytes)) => {
+                if result_form.is_some() && body.len() <= RESULT_BYTES_MAX {
+                    body.extend_from_slice(&bytes);
+                }
+                output.write(Stream::Stdout, bytes.to_vec()).await;
+            }
             Ok(None) => break,
             Err(error) => return failed(what, error),
         }
     }
     if status.is_success() {
-        return AttemptStatus::succeeded();
+        let content_type = response.headers().get(reqwest::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        return match result_form.map(|form| result::of(&body, form, content_type.unwrap_or_default())).transpose() {
+            Ok(result) => AttemptStatus { result, ..AttemptStatus::succeeded() },
+            Err(why) => AttemptStatus::failed(ErrorKind::Http, format!("{what} got {status}, but its answer {why}")),
+        };
     }
     let via = redirected_to.map(|url| format!(" by {}, to which it was redirected", url_text(&url)));
     let refusal = refusal.map(|refusal| format!("; {refusal}"));

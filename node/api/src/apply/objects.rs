@@ -117,6 +117,20 @@ fn shown_schedule(ledger: &Ledger, schedule: &Schedule, text: Option<&str>) -> J
     shown(&value, &schedule.fields)
 }
 
+/// Returns the fields of a document as the body of a `PUT`.
+pub(super) fn body_of(kind: Kind, name: &str, fields: Members<'_>) -> Result<String, Problem> {
+    if fields.contains_key("paused") {
+        let detail =
+            "is state, which a file does not set; use `relais schedules pause`, `workflows pause` or `queues pause`";
+        return Err(Problem::invalid_field("/paused", detail));
+    }
+
+    let quoted = json!(name).to_string();
+    let mut fields: Members<'_> = fields;
+    fields.extend((kind == Kind::Workflow).then(|| (kind.as_str().to_owned(), quoted.as_str())));
+    Ok(members::write(&fields))
+}
+
 fn set_queue(queue: QueueName, config: QueueConfig) -> Record {
     Record::Queue(Box::new(QueueChange { queue, act: QueueCommand::Set(config) }))
 }
@@ -147,22 +161,12 @@ impl<'a> Planner<'a> {
         if needs_admin { auth::check_permission(&self.request.caller, Permission::Admin) } else { Ok(()) }
     }
 
-    pub(super) async fn plan(
-        &mut self,
-        kind: Kind,
-        name: String,
-        mut fields: Members<'_>,
-    ) -> Result<Object, NotRestored> {
-        if fields.contains_key("paused") {
-            let detail = "is state, which a file does not set; use `relais schedules pause`, `workflows pause` or `queues pause`";
-            return Err(Problem::invalid_field("/paused", detail).into());
-        }
+    pub(super) async fn plan(&mut self, kind: Kind, name: String, fields: Members<'_>) -> Result<Object, NotRestored> {
+        let body = body_of(kind, &name, fields)?;
         if kind < Kind::Schedule && self.request.caller.is_limited() {
             return Err(queue_access::refused(&self.request.caller).into());
         }
-        let quoted = json!(name).to_string();
-        fields.extend((kind == Kind::Workflow).then(|| (kind.as_str().to_owned(), quoted.as_str())));
-        let body = members::write(&fields);
+
         let object = match kind {
             Kind::Channel => self.document(kind, DocumentKind::Channel, &name, &body)?,
             Kind::Connection => self.document(kind, DocumentKind::Connection, &name, &body)?,

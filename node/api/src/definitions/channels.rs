@@ -43,12 +43,19 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 }
 
 pub(super) fn read(api: &Api, body: &[u8], name: &str) -> Result<RawSettings, Problem> {
+    let raw = read_alone(body, name)?;
+    if matches!(Channel::parse(&raw.settings)?, Channel::PagerDuty { .. }) {
+        check_feature(api, Feature::AlertsByWork, "/type")?;
+    }
+    Ok(raw)
+}
+
+/// The part of [`read()`] that needs no cluster.
+pub(super) fn read_alone(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
     let mut raw = RawSettings::read(body)?;
     // Responses have this field of all definitions. The dispatcher sends the alerts, whatever its labels are.
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
-    if let Channel::PagerDuty { .. } = Channel::parse(&raw.settings)? {
-        check_feature(api, Feature::AlertsByWork, "/type")?;
-    }
+    Channel::parse(&raw.settings)?;
     if name == "none" {
         return Err(Problem::new(ProblemKind::InvalidRequest, "`none` stands for no channel; choose another name"));
     }

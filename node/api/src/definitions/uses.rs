@@ -9,8 +9,9 @@ use relais_protocol::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::file::FileHash;
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use relais_protocol::secret::references;
-use relais_protocol::spec::{COPY, JobSpec, QueueName};
-use relais_workflow::{Workflow, check_scan, sample_job};
+use relais_protocol::spec::{COPY, JobSpec, MESSAGE, QueueName};
+use relais_worker::executor::message::MessagePayload;
+use relais_workflow::{Workflow, check_scan, possible_jobs};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +69,7 @@ impl Needs {
 
     fn of_workflow(schedule: &Schedule, workflow: &Workflow) -> Self {
         let mut needs = Self::of(schedule);
-        for job in workflow.steps.iter().filter_map(|step| sample_job(step).ok()) {
+        for job in workflow.steps.iter().flat_map(possible_jobs).flatten() {
             needs.add_job(&job.spec);
         }
         needs.add(&schedule.job.queue, workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret)));
@@ -93,6 +94,11 @@ impl Needs {
             self.add(&job.queue, in_payload.iter().map(|one| DocumentKind::Secret.named(&one.reference.secret)));
             self.add(&job.queue, channels_of(job.fields.alert()));
 
+            if job.kind == MESSAGE
+                && let Ok(message) = MessagePayload::parse_text(&job.payload)
+            {
+                self.add(&job.queue, message.to.iter().map(|name| DocumentKind::Channel.named(name)));
+            }
             if let Some(webhook) = &job.options().notify {
                 let names = webhook.fields.secret_name().into_iter().chain(webhook.fields.url_secret());
                 self.add(&job.queue, names.map(|name| DocumentKind::Secret.named(name)));
@@ -135,13 +141,20 @@ impl Needs {
     }
 }
 
-fn channels_of(rule: Option<&AlertRule>) -> Vec<DocumentId> {
+/// Returns the secrets, connections and channels that a job names.
+pub(crate) fn named_by(job: &JobSpec) -> Vec<DocumentId> {
+    let mut needs = Needs::default();
+    needs.add_job(job);
+    needs.0.into_iter().map(|(id, _)| id).collect()
+}
+
+pub(crate) fn channels_of(rule: Option<&AlertRule>) -> Vec<DocumentId> {
     let names = rule.and_then(|rule| rule.to.as_deref()).unwrap_or_default();
     names.iter().map(|name| DocumentKind::Channel.named(name)).collect()
 }
 
 /// Returns the secrets in the settings of a connection or a channel.
-fn secrets_of(document: &Document) -> BTreeSet<DocumentId> {
+pub(crate) fn secrets_of(document: &Document) -> BTreeSet<DocumentId> {
     let settings: serde_json::Map<String, Value> = serde_json::from_str(&document.text).unwrap_or_default();
     let nested = settings.values().filter_map(Value::as_object).flat_map(|map| map.values());
     let names = settings.values().chain(nested).filter_map(|value| value["secret"].as_str());

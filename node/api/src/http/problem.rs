@@ -112,6 +112,10 @@ impl Problem {
         Self::with_field_errors(kind, vec![FieldError { pointer: pointer.into(), detail: detail.into() }])
     }
 
+    pub(crate) fn into_errors(self) -> Vec<FieldError> {
+        self.0.errors
+    }
+
     pub(crate) fn detail(&self) -> &str {
         &self.0.detail
     }

@@ -239,6 +239,7 @@ impl RunStep {
             state: match (state.progress, job.map(|job| job.state.name()).or(group.map(|group| group.state))) {
                 (Progress::Open, _) if step.kind == APPROVAL => "waiting",
                 (Progress::Open, Some(StateName::Queued | StateName::Scheduled | StateName::Blocked)) => "queued",
+                (Progress::Open, _) if step.waits_for_file() => "waiting",
                 (Progress::Open, Some(StateName::Retrying)) => "retrying",
                 (Progress::Pending, _) if run.state.is_terminal() => "skipped",
                 (progress, _) => progress.as_str(),

@@ -58,6 +58,41 @@ fn of_job() -> Value {
     fields
 }
 
+fn sql() -> Value {
+    let fields = json!({
+        "connection": described("string", "The database."),
+        "query": described("string", "The statements. `:name` stands for a value of `params`."),
+        "file": described("string", "In place of `query`: a file beside the YAML file."),
+        "params": described("object", "The values to bind."),
+        "expect": named("AnyValue"),
+        "max_rows": described("integer", "More rows are an error."),
+        "transaction": described("boolean", "Whether all statements run in one transaction; by default they do."),
+    });
+    closed("SQL for PostgreSQL, MySQL or SQLite.", fields)
+}
+
+fn message() -> Value {
+    let names = json!([{"type": "string"}, {"type": "array", "items": {"type": "string"}}]);
+    let fields = json!({
+        "to": {"description": "The channels.", "anyOf": names},
+        "text": described("string", "Plain text."),
+        "subject": described("string", "The headline."),
+        "attach": {"description": "Kept files, folders or patterns. Only mail carries them.", "anyOf": names},
+    });
+    closed("A message to channels.", fields)
+}
+
+fn wait() -> Value {
+    let file = json!({"connection": {"type": "string"}, "path": described("string", "A path, or a pattern.")});
+    let fields = json!({
+        "file": closed("The file to wait for.", file),
+        "every": named("Duration"),
+        "quiet": named("Duration"),
+        "timeout": named("Duration"),
+    });
+    closed("Waits without a slot.", fields)
+}
+
 fn step() -> Value {
     let (text, mut fields) = (json!({"type": "string"}), of_job());
     let texts = json!({"type": "array", "items": text});
@@ -68,6 +103,9 @@ fn step() -> Value {
         "command": {"type": "array", "description": "A program and its arguments.", "items": {"type": ["string", "number", "boolean"]}},
         "http": described("object", "The payload of an `http` job."),
         "copy": described("object", "The payload of a `copy` job."),
+        "sql": sql(),
+        "message": message(),
+        "wait": wait(),
         "task": {"type": ["string", "object"], "description": "The name of a task; or `name`, `args` and `kwargs`; or any other payload for an external worker."},
         "approval": closed("A question that a person answers.", json!({"text": text, "by": texts, "timeout": named("Duration")})),
         "needs": {"description": "The steps that come before it.", "anyOf": [text, texts, {"type": "object", "additionalProperties": need}]},
@@ -81,7 +119,10 @@ fn step() -> Value {
         "keep": {"type": "array", "items": text, "description": "The files and folders that later steps find in their folders."},
     });
     own.as_object().into_iter().flatten().for_each(|(field, schema)| fields[field] = schema.clone());
-    closed("A step. It has exactly one of `run`, `command`, `http`, `copy`, `task` and `approval`.", fields)
+    closed(
+        "A step. It has exactly one of `run`, `command`, `http`, `copy`, `sql`, `task`, `approval`, `message`, `wait` and `workflow`.",
+        fields,
+    )
 }
 
 fn workflow() -> Value {
@@ -126,6 +167,8 @@ fn workflow() -> Value {
             "workflow": named("QueueName"),
             "description": {"type": "string"},
             "params": by_name("ParamSpec"),
+            "vars": described("object", "The values of `vars.NAME`. `relais apply` adds those of relais.yaml."),
+            "keep_in": {"type": ["string", "object"], "description": "The connection, and the path in it, for large kept files."},
             "on": closed("What starts it without a person.", json!({"schedule": {"anyOf": [named("Cron"), schedule]}, "webhook": webhook, "files": files})),
             "overlap": named("Overlap"),
             "alert": named("AlertSpec"),

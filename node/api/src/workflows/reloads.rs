@@ -12,12 +12,19 @@ use relais_workflow::{ValidWorkflow, WatchedFolder};
 /// The fields of a connection that say which store it leads to.
 const OF_STORE: [&str; 7] = ["endpoint", "host", "port", "user", "bucket", "account", "container"];
 
+/// Returns the warnings that need no stored workflow.
+pub(crate) fn of_steps(ledger: &Ledger, workflow: &ValidWorkflow, planned: &Planned) -> Vec<Warning> {
+    let roots = |name: &str| root_of(ledger, planned, name);
+    let folder = workflow.schedule.definition().watch().and_then(|watch| WatchedFolder::of(watch, &roots));
+    folder.map(|folder| folder.warnings_of_steps(&workflow.definition, &roots)).unwrap_or_default()
+}
+
 pub(super) fn warnings(ledger: &Ledger, caller: &Caller, workflow: &ValidWorkflow, planned: &Planned) -> Vec<Warning> {
     let roots = |name: &str| root_of(ledger, planned, name);
     let stored_roots = |name: &str| root_of(ledger, &Planned::new(), name);
     let Some(watch) = workflow.schedule.definition().watch() else { return Vec::new() };
     let Some(folder) = WatchedFolder::of(watch, &roots) else { return Vec::new() };
-    let mut warnings = folder.warnings_of_steps(&workflow.definition, &roots);
+    let mut warnings = of_steps(ledger, workflow, planned);
 
     let visible = ledger.schedules().map(|(row, _)| &row.schedule).filter(|schedule| caller.may_use_job(&schedule.job));
     let stored: Vec<_> = visible.filter_map(|schedule| schedule.definition().watch()).collect();

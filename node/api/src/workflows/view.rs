@@ -50,6 +50,10 @@ pub(crate) struct WorkflowView {
     on: Option<Box<RawValue>>,
     overlap: Option<String>,
     #[schema(value_type = Value)]
+    vars: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
+    keep_in: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
     alert: Option<Box<RawValue>>,
     #[schema(value_type = Value)]
     defaults: Option<Box<RawValue>>,
@@ -107,6 +111,8 @@ impl WorkflowView {
             name: name.to_string(),
             description: definition.get("description").and_then(|json| serde_json::from_str(json).ok()),
             params: raw("params"),
+            vars: raw("vars"),
+            keep_in: raw("keep_in"),
             on: raw("on"),
             overlap: definition.get("overlap").and_then(|json| serde_json::from_str(json).ok()),
             alert: raw("alert"),

@@ -1,7 +1,7 @@
 //! `relais apply` and `relais diff`: make the cluster match the files of a project, or say where it does not.
 
 use super::changes;
-use super::documents::{self, Document, Documents, PROJECT_FILE, Project};
+use super::documents::{self, Documents, PROJECT_FILE, Project};
 use super::sent::Lookalike;
 use crate::args::ClientOptions;
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ It checks everything first, and then changes all or nothing.
 Examples:
   relais apply orders.yaml
   relais apply . --prune --dry-run
-  relais apply . --strict")]
+  relais apply . --env prod --strict")]
 pub(crate) struct Apply {
     #[command(flatten)]
     files: Files,
@@ -50,6 +50,9 @@ pub(crate) struct Diff {
 struct Files {
     /// A file, or a folder with files
     path: PathBuf,
+    /// Use the variables of this environment in relais.yaml
+    #[arg(long, value_name = "NAME")]
+    env: Option<String>,
     /// Also delete the objects of this project that have no document any more
     #[arg(long)]
     prune: bool,
@@ -101,20 +104,9 @@ impl Diff {
     }
 }
 
-/// Returns the document of a pointer into the request, and the pointer into that.
-fn place<'a>(all: &'a [Document], pointer: &str) -> Option<(&'a Document, String)> {
-    let rest = pointer.strip_prefix("/documents/")?;
-    let (number, pointer) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    Some((all.get(number.parse::<usize>().ok()?)?, pointer.to_owned()))
-}
-
-fn print_warnings(all: &[Document], applied: &Applied) {
+fn print_warnings(documents: &Documents, applied: &Applied) {
     for warning in &applied.warnings {
-        let detail = format!("warning: {}", warning.detail);
-        match place(all, &warning.pointer) {
-            Some((document, pointer)) => tell!("{}", document.message(&pointer, &detail)),
-            None => tell!("relais: {detail}"),
-        }
+        tell!("{}", documents.message(&warning.pointer, &format!("warning: {}", warning.detail)));
     }
 }
 
@@ -124,11 +116,14 @@ impl Files {
         let list = documents.all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
         // The server catches a warning that has come up since the dry run.
         let strict = if self.strict && !dry_run { r#""strict":true,"# } else { "" };
-        let body = format!(r#"{{"project":{project},"prune":{},{strict}"documents":[{list}]}}"#, self.prune);
+        let environment =
+            self.env.as_ref().map(|name| format!(r#""environment":{},"#, json!(name))).unwrap_or_default();
+        let body =
+            format!(r#"{{"project":{project},{environment}"prune":{},{strict}"documents":[{list}]}}"#, self.prune);
 
         let request = Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body);
         let response = self.options.client()?.send(&request).await;
-        response.map_err(|error| documents::refused(error, |pointer| place(&documents.all, pointer)))
+        response.map_err(|error| documents::refused(error, |pointer| documents.place(pointer)))
     }
 
     /// Refuses what a dry run has planned if it prunes an object that still has a document, or breaks `--strict`.
@@ -142,9 +137,9 @@ impl Files {
             }
         }
 
-        let warnings = documents.warnings + plan.warnings.len();
+        let warnings = documents.warnings.len() + plan.warnings.len();
         if self.strict && warnings > 0 {
-            print_warnings(&documents.all, plan);
+            print_warnings(documents, plan);
             let count = plural(warnings, "warning");
             return Err(Failure::Usage(format!("{count}, and --strict allows none; nothing was changed")));
         }
@@ -152,7 +147,7 @@ impl Files {
     }
 
     fn read(&self) -> Result<Documents, Failure> {
-        let documents = Documents::read(&self.path)?;
+        let documents = Documents::read(&self.path, self.env.as_deref())?;
         if self.prune && !documents.project.as_ref().is_some_and(Project::is_whole) {
             return Err(Failure::Usage(format!(
                 "--prune needs the whole project: give the folder that has {PROJECT_FILE}, with `project: NAME`"
@@ -170,7 +165,7 @@ impl Files {
 
         let response = self.post(documents, dry_run).await?;
         let applied: Applied = response.json()?;
-        print_warnings(&documents.all, &applied);
+        print_warnings(documents, &applied);
 
         let printer = self.options.printer();
         let is_changed = |object: &&AppliedObject| object.action != "unchanged";

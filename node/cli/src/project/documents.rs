@@ -2,11 +2,13 @@
 
 use super::ignored::Ignored;
 use super::sent::{Lookalike, Role, Sent};
-use super::{numbers, positions};
+use super::variables::{Mistake, Values, Variables};
+use super::{numbers, positions, sql_files};
 use crate::failure::{Failure, one_line};
 use crate::submit::files::JobFiles;
 use crate::submit::input::tree::Node;
 use crate::submit::input::{pitfalls, yaml};
+use relais_api::DEFAULT_ENVIRONMENT;
 use serde_json::Value;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -35,7 +37,7 @@ const TEXTS: [&str; 15] = [
     "bucket",
 ];
 /// The same in a step, in the defaults, and in a service.
-const TEXTS_OF_STEP: [&str; 22] = [
+const TEXTS_OF_STEP: [&str; 27] = [
     "alert/to/*",
     "image",
     "run",
@@ -58,6 +60,11 @@ const TEXTS_OF_STEP: [&str; 22] = [
     "copy/from/exclude/*",
     "approval/text",
     "approval/by/*",
+    "message/text",
+    "message/subject",
+    "message/to/*",
+    "message/attach/*",
+    "wait/file/path",
 ];
 
 /// A document.
@@ -79,8 +86,9 @@ pub(crate) struct Documents {
     pub(super) project: Option<Project>,
     pub(crate) all: Vec<Document>,
     pub(super) lookalikes: Vec<Lookalike>,
-    /// The number of warnings that were printed.
-    pub(super) warnings: usize,
+    pub(super) warnings: Vec<String>,
+    /// Why some files could not be read.
+    pub(super) mistakes: Vec<String>,
 }
 
 /// The project that a path belongs to.
@@ -89,6 +97,8 @@ pub(super) struct Project {
     /// That path, from the folder of the project.
     part: PathBuf,
     ignored: Ignored,
+    variables: Variables,
+    file: Rc<File>,
 }
 
 impl Project {
@@ -143,8 +153,43 @@ impl Documents {
     ///
     /// # Errors
     /// If one of them can't be read, or there is no document.
-    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn read(path: &Path, environment: Option<&str>) -> Result<Self, Failure> {
+        let mut documents = Self::read_all(path, environment)?;
+        let known =
+            documents.project.as_ref().map(|project| project.variables.environments().join(", ")).unwrap_or_default();
+        if environment.is_none() && !known.is_empty() {
+            tell!("relais: without --env, the plain `vars` count; {PROJECT_FILE} also has the environments {known}");
+        }
+        if let Some(last) = documents.mistakes.pop() {
+            documents.mistakes.iter().for_each(|mistake| tell!("relais: {mistake}"));
+            return Err(Failure::Usage(last));
+        }
+
+        documents.warnings.iter().for_each(|warning| tell!("{warning}"));
+        Ok(documents)
+    }
+
+    /// Returns the document of a pointer into a request with all of them, and the pointer into that document.
+    pub(super) fn place(&self, pointer: &str) -> Option<(&Document, String)> {
+        let rest = pointer.strip_prefix("/documents/")?;
+        let (number, pointer) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        Some((self.all.get(number.parse::<usize>().ok()?)?, pointer.to_owned()))
+    }
+
+    /// Returns a message about the value at such a pointer.
+    pub(super) fn message(&self, pointer: &str, detail: &str) -> String {
+        match self.place(pointer) {
+            Some((document, pointer)) => document.message(&pointer, detail),
+            None => format!("relais: {detail}"),
+        }
+    }
+
+    /// Like [`Documents::read`], but prints nothing, and goes on after a file with a mistake.
+    pub(super) fn read_all(path: &Path, environment: Option<&str>) -> Result<Self, Failure> {
         let project = project_of(path)?;
+        let values = project.as_ref().map_or(&Variables::default(), |project| &project.variables).values(environment);
+        let mut values = values.map_err(|why| Failure::Usage(format!("--env: {why}")))?;
+
         let is_ignored = |found: &Path| {
             let below = found.strip_prefix(path).unwrap_or(found);
             project.as_ref().is_some_and(|project| project.ignored.has(&project.part.join(below)))
@@ -158,17 +203,20 @@ impl Documents {
         }
 
         let mut sent = Sent::default();
-        let read: Vec<_> = paths.iter().map(|path| read_file(path, &mut sent)).collect();
+        let read: Vec<_> = paths.iter().map(|path| read_file(path, &mut sent, &mut values)).collect();
         let mut all = Vec::new();
         let mut lookalikes = Vec::new();
+        let mut mistakes = Vec::new();
         for (path, content) in paths.iter().zip(read) {
             match sent.role_of(path) {
                 Role::Data(found) if paths.len() > 1 => lookalikes.extend(found),
-                _ => {
-                    let (documents, of_file) = content?;
-                    all.extend(documents);
-                    warnings.extend(of_file);
-                }
+                _ => match content {
+                    Ok((documents, of_file)) => {
+                        all.extend(documents);
+                        warnings.extend(of_file);
+                    }
+                    Err(failure) => mistakes.push(failure.to_string()),
+                },
             }
         }
 
@@ -179,12 +227,29 @@ impl Documents {
                 path.display()
             ));
         }
-        warnings.iter().for_each(|warning| tell!("{}", one_line(warning)));
+        if let Some(project) = &project
+            && project.is_whole()
+            && mistakes.is_empty()
+        {
+            let pointer = format!("/environments/{}", environment.unwrap_or_default());
+            for name in &values.unread {
+                let detail = format!(
+                    "warning: `{name}` is not in the plain `vars`, and no document reads it; check its spelling"
+                );
+                warnings.push(project.file.message(0, &pointer, &detail));
+            }
+        }
 
-        if all.is_empty() {
+        if all.is_empty() && mistakes.is_empty() {
             return Err(Failure::Usage(format!("{} has no YAML document; nothing was changed", path.display())));
         }
-        Ok(Self { project, all, lookalikes, warnings: warnings.len() })
+        Ok(Self {
+            project,
+            all,
+            lookalikes,
+            warnings: warnings.iter().map(|warning| one_line(warning)).collect(),
+            mistakes,
+        })
     }
 }
 
@@ -216,13 +281,20 @@ fn find_files(
     Ok(())
 }
 
+/// Returns the environments in which the documents of a path are meant to work.
+pub(super) fn environments_of(path: &Path) -> Result<Vec<String>, Failure> {
+    let variables = project_of(path)?.map(|project| project.variables).unwrap_or_default();
+    let plain = variables.work_without_environment().then_some(DEFAULT_ENVIRONMENT);
+    Ok(plain.into_iter().chain(variables.environments()).map(str::to_owned).collect())
+}
+
 /// Finds the project file in the folder of a path, or above it.
 fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
     let whole = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let Some(root) = whole.ancestors().find(|folder| folder.join(PROJECT_FILE).is_file()) else { return Ok(None) };
     let (file, nodes) = File::read(&root.join(PROJECT_FILE))?;
     let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(0, pointer, why));
-    let usage = "must have `project: NAME`, and may have `ignore: [PATTERN, …]`";
+    let usage = "must have `project: NAME`, and may have `vars`, `environments` and `ignore: [PATTERN, …]`";
     let [settings] = &nodes[..] else { return Err(wrong("", usage)) };
     let Node::Map(entries) = &**settings else { return Err(wrong("", usage)) };
     let name = settings.get("project").ok_or_else(|| wrong("", usage))?.as_text().to_owned();
@@ -230,7 +302,7 @@ fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
     let mut ignored = Ignored::default();
     for (key, value) in entries {
         match (key.as_str(), &**value) {
-            ("project", _) => {}
+            ("project" | "vars" | "environments", _) => {}
             ("ignore", Node::List(patterns)) => {
                 for (at, pattern) in patterns.iter().enumerate() {
                     ignored.add(pattern.as_text()).map_err(|why| wrong(&format!("/ignore/{at}"), &why))?;
@@ -239,11 +311,12 @@ fn project_of(path: &Path) -> Result<Option<Project>, Failure> {
             _ => return Err(wrong(&format!("/{key}"), &format!("this file {usage}"))),
         }
     }
-    Ok(Some(Project { name, part: whole.strip_prefix(root).unwrap_or(&whole).to_owned(), ignored }))
+    let variables = Variables::read(settings).map_err(|(pointer, why)| wrong(&pointer, &why))?;
+    Ok(Some(Project { name, part: whole.strip_prefix(root).unwrap_or(&whole).to_owned(), ignored, variables, file }))
 }
 
 /// Returns the documents of a file, and the warnings about them.
-fn read_file(path: &Path, sent: &mut Sent) -> Result<(Vec<Document>, Vec<String>), Failure> {
+fn read_file(path: &Path, sent: &mut Sent, values: &mut Values) -> Result<(Vec<Document>, Vec<String>), Failure> {
     let (file, nodes) = File::read(path)?;
     let mut warnings = Vec::new();
     for (line, detail) in pitfalls::find(&file.text) {
@@ -258,6 +331,12 @@ fn read_file(path: &Path, sent: &mut Sent) -> Result<(Vec<Document>, Vec<String>
         }
 
         let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(number, pointer, why));
+        let located = |(pointer, why): Mistake| wrong(&pointer, &why);
+        let node = values.put_into(&node).map_err(located)?;
+        // A variable can choose the file of SQL, and that file can read further ones.
+        let node = sql_files::read_into(&node, path.parent().unwrap_or(path)).map_err(located)?;
+        let node = values.put_into(&node).map_err(located)?;
+
         let mut read = |pointer: &str, item: &Node| {
             let local = sent.add(path, item.as_text());
             files_of(&local, item.as_text()).map_err(|why| wrong(pointer, &why))

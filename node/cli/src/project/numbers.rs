@@ -16,6 +16,18 @@ fn changed(node: &Node) -> Option<String> {
     (read != *written).then_some(read)
 }
 
+/// Returns a value in which all such numbers are text.
+pub(super) fn all_as_written(node: &Rc<Node>) -> Rc<Node> {
+    Rc::new(match &**node {
+        Node::List(items) => Node::List(items.iter().map(all_as_written).collect()),
+        Node::Map(entries) => {
+            Node::Map(entries.iter().map(|(key, value)| (key.clone(), all_as_written(value))).collect())
+        }
+        scalar if changed(scalar).is_some() => Node::Text(scalar.as_text().to_owned()),
+        _ => return node.clone(),
+    })
+}
+
 /// Returns a document in which such items are text.
 pub(super) fn with_items_as_written(document: &Rc<Node>) -> Rc<Node> {
     let Some(Node::Map(steps)) = document.get("steps").map(|steps| &**steps) else { return document.clone() };
@@ -40,7 +52,7 @@ fn step_with_items_as_written(step: &Rc<Node>) -> Rc<Node> {
     with_field(step, "for_each", Node::List(items.iter().map(as_written).collect()))
 }
 
-fn with_field(map: &Rc<Node>, field: &str, value: Node) -> Rc<Node> {
+pub(super) fn with_field(map: &Rc<Node>, field: &str, value: Node) -> Rc<Node> {
     let Node::Map(entries) = &**map else { return map.clone() };
     let mut entries = entries.clone();
     if let Some((_, old)) = entries.iter_mut().find(|(key, _)| key == field) {

@@ -49,14 +49,37 @@ fn schema() -> Value {
     let mut used = Map::new();
     link(&mut root, &known, &mut used);
     root["$defs"] = used.into();
+    allow_expressions(&mut root);
     root
 }
 
 fn project_file() -> Value {
     json!({"type": "object", "required": ["project"], "additionalProperties": false, "properties": {
         "project": {"type": "string", "description": "In relais.yaml: the name of the project."},
+        "vars": {"type": "object", "description": "The values of `vars.NAME` in all documents."},
+        "environments": {"type": "object", "description": "Other values, which `--env NAME` chooses.",
+            "additionalProperties": {"type": ["object", "null"], "properties": {"vars": {"type": "object"}}}},
         "ignore": {"type": "array", "items": {"type": "string"}, "description": "Files and folders without documents."},
     }})
+}
+
+/// Lets each field be an expression, since a variable can stand for a number, a duration or a whole map.
+fn allow_expressions(schema: &mut Value) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(allow_expressions),
+        Value::Object(keywords) => keywords.values_mut().for_each(allow_expressions),
+        _ => {}
+    }
+
+    let Some(Value::Object(fields)) = schema.get_mut("properties") else { return };
+    for field in fields.values_mut() {
+        let takes_any_text = field.get("type").is_some_and(|kind| kind == "string")
+            && field.get("enum").is_none()
+            && field.get("pattern").is_none();
+        if !takes_any_text {
+            *field = json!({"anyOf": [field.take(), {"type": "string", "pattern": r"\$\{\{"}]});
+        }
+    }
 }
 
 /// Points all references to `$defs`, and adds the schemas that they name to `used`.

@@ -33,6 +33,9 @@ pub(crate) struct Run {
     /// The time for which it runs, like `2026-12-24` or `2026-12-24 02:30` in the time zone of the workflow [default: now]
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
+    /// For a file: use the variables of this environment in relais.yaml
+    #[arg(long, value_name = "NAME")]
+    env: Option<String>,
     /// Start no second run if this command is repeated with the same key
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
@@ -78,8 +81,8 @@ pub(super) async fn stored(client: &Client, name: &str) -> Result<Value, Failure
 }
 
 /// Returns the only workflow of a file.
-fn read(path: &Path) -> Result<(Document, Value), Failure> {
-    let parsed = Documents::read(path)?
+fn read(path: &Path, environment: Option<&str>) -> Result<(Document, Value), Failure> {
+    let parsed = Documents::read(path, environment)?
         .all
         .into_iter()
         .filter_map(|document| Some((serde_json::from_str::<Value>(&document.json).ok()?, document)));
@@ -98,8 +101,14 @@ impl Run {
         let (printer, client) = (self.options.printer(), self.options.client()?);
         let is_file =
             self.workflow.contains('/') || [".yaml", ".yml", ".json"].iter().any(|end| self.workflow.ends_with(end));
+        if self.env.is_some() && !is_file {
+            let why = "--env is only for a file: a stored workflow has the variables with which it was applied; use -p for parameters";
+            return Err(Failure::Usage(why.to_owned()));
+        }
         let (document, definition) = match is_file {
-            true => read(Path::new(&self.workflow)).map(|(document, value)| (Some(document), value))?,
+            true => {
+                read(Path::new(&self.workflow), self.env.as_deref()).map(|(document, value)| (Some(document), value))?
+            }
             false => (None, stored(&client, &self.workflow).await?),
         };
         let zone =

@@ -9,12 +9,12 @@ use relais_spec::channel::Email;
 use serde_json::{Value, json};
 
 /// Slack refuses a longer header, or a longer text in a section.
-const SLACK_HEADER_CHARS: usize = 150;
-const SLACK_TEXT_CHARS: usize = 3_000;
+pub(super) const SLACK_HEADER_CHARS: usize = 150;
+pub(super) const SLACK_TEXT_CHARS: usize = 3_000;
 pub(super) const LINK_TEXT: &str = "Open in Relais";
 
 /// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
-fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<String> {
+pub(super) fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<String> {
     let escaped = text.map(|c| match c {
         '&' => "&amp;".to_owned(),
         '<' => "&lt;".to_owned(),
@@ -26,28 +26,34 @@ fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<Strin
         .collect()
 }
 
+pub(super) fn slack_block(kind: &str, text: String) -> Value {
+    json!({"type": kind, "text": {"type": "plain_text", "text": text, "emoji": false}})
+}
+
 /// Returns a message of Block Kit.
 pub(super) fn slack(notice: &Notice) -> Value {
     let start = |text: &str, limit| slack_pieces(text.chars(), limit).concat();
     let output: String = slack_pieces(notice.output().chars().rev(), SLACK_TEXT_CHARS).into_iter().rev().collect();
-    let block =
-        |kind: &str, text: String| json!({"type": kind, "text": {"type": "plain_text", "text": text, "emoji": false}});
+
     let texts = [start(&notice.details(), SLACK_TEXT_CHARS), output].into_iter().filter(|text| !text.trim().is_empty());
     let link = format!("<{}|{LINK_TEXT}>", start(&notice.link, SLACK_TEXT_CHARS / 2));
-    let mut blocks = vec![block("header", start(&notice.title(), SLACK_HEADER_CHARS))];
-    blocks.extend(texts.map(|text| block("section", text)));
-    blocks.extend(notice.others().iter().map(|text| block("section", start(text, SLACK_TEXT_CHARS))));
+    let mut blocks = vec![slack_block("header", start(&notice.title(), SLACK_HEADER_CHARS))];
+    blocks.extend(texts.map(|text| slack_block("section", text)));
+    blocks.extend(notice.others().iter().map(|text| slack_block("section", start(text, SLACK_TEXT_CHARS))));
     blocks.push(json!({"type": "section", "text": {"type": "mrkdwn", "text": link, "verbatim": true}}));
     json!({"text": start(&notice.title(), SLACK_TEXT_CHARS), "mrkdwn": false, "blocks": blocks})
 }
 
-/// Returns an Adaptive Card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
+/// Returns a line of a card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
+pub(super) fn teams_line(text: &str, mut style: Value) -> Value {
+    style["type"] = "TextRun".into();
+    // A workflow that posts the card would turn `<at>` into a mention. A space without width prevents that.
+    style["text"] = text.replace('<', "<\u{200b}").into();
+    json!({"type": "RichTextBlock", "inlines": [style]})
+}
+
+/// Returns an Adaptive Card.
 pub(super) fn teams(notice: &Notice) -> Value {
-    let block = |text: &str, mut run: Value| {
-        // A workflow that posts the card would turn `<at>` into a mention. A space without width prevents that.
-        (run["type"], run["text"]) = ("TextRun".into(), text.replace('<', "<\u{200b}").into());
-        json!({"type": "RichTextBlock", "inlines": [run]})
-    };
     let colour = match notice.message.alert.event {
         AlertEvent::Failed | AlertEvent::Late => "Attention",
         AlertEvent::Waiting => "Warning",
@@ -55,17 +61,21 @@ pub(super) fn teams(notice: &Notice) -> Value {
         AlertEvent::Recovered | AlertEvent::Test => "Good",
     };
 
-    let mut body = vec![block(&notice.title(), json!({"weight": "Bolder", "size": "Medium", "color": colour}))];
-    body.extend(notice.details().lines().map(|line| block(line, json!({}))));
+    let mut body = vec![teams_line(&notice.title(), json!({"weight": "Bolder", "size": "Medium", "color": colour}))];
+    body.extend(notice.details().lines().map(|line| teams_line(line, json!({}))));
     for line in notice.output().lines().filter(|line| !line.trim().is_empty()) {
-        let mut line = block(line, json!({"fontType": "Monospace", "size": "Small"}));
+        let mut line = teams_line(line, json!({"fontType": "Monospace", "size": "Small"}));
         line["spacing"] = "None".into();
         body.push(line);
     }
-    body.extend(notice.others().iter().flat_map(|text| text.lines()).map(|line| block(line, json!({}))));
+    body.extend(notice.others().iter().flat_map(|text| text.lines()).map(|line| teams_line(line, json!({}))));
 
+    teams_card(&body, &notice.link)
+}
+
+pub(super) fn teams_card(body: &[Value], link: &str) -> Value {
     let card = json!({"$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2",
-        "body": body, "actions": [{"type": "Action.OpenUrl", "title": LINK_TEXT, "url": notice.link}]});
+        "body": body, "actions": [{"type": "Action.OpenUrl", "title": LINK_TEXT, "url": link}]});
     let attachment =
         json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
     json!({"type": "message", "attachments": [attachment]})

@@ -214,7 +214,7 @@ fn paragraph(mut lines: Vec<String>) -> String {
 }
 
 /// Drops the colours of terminals, and the control characters besides line ends and tabs.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let mut parts = text.split("\x1b[");
     let first = parts.next().unwrap_or_default();
     let after_codes = parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or("", |(_, rest)| rest));

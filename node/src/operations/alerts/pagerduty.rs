@@ -6,7 +6,7 @@ use relais_protocol::alert::{AlertEvent, Subject};
 use serde_json::{Value, json};
 
 /// PagerDuty refuses a longer summary.
-const SUMMARY_BYTES: usize = 1_024;
+pub(super) const SUMMARY_BYTES: usize = 1_024;
 
 /// Returns the events in their order, still without the routing key. `cluster_id` keeps the keys of two clusters apart.
 pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {

@@ -119,6 +119,7 @@ async fn transfer(
 
     let mut refusals = Vec::new();
     let mut deferred = Vec::new();
+    let mut missed = Vec::new();
     for address in to {
         let Err(error) = server.command(Rcpt::new(address.clone(), Vec::new())).await else { continue };
         if error.is_transient() {
@@ -126,6 +127,7 @@ async fn transfer(
         } else if !error.is_permanent() {
             return Err(failed(error));
         }
+        missed.push(address.clone());
         refusals.push(format!("{address}: {error}"));
     }
     if refusals.len() == to.len() {
@@ -140,7 +142,7 @@ async fn transfer(
         Ok(_) => {
             let reason =
                 format!("the server took the mail for the other addresses, but not for {}", refusals.join("; "));
-            Err(Undelivered { remedy: Remedy::RetryOnly(deferred), ..because(reason) })
+            Err(Undelivered { remedy: Remedy::RetryOnly { deferred, missed }, ..because(reason) })
         }
     }
 }

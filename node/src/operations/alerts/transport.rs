@@ -1,6 +1,7 @@
 //! One try to take an alert to its channel, by HTTP or by SMTP. No error has the value of a secret.
 
 use super::notice::{Extent, Notice};
+use super::post::{Post, key_in, url_in};
 use super::undelivered::{Remedy, Undelivered, because};
 use super::{formats, pagerduty, smtp};
 use crate::base::node::Node;
@@ -11,19 +12,14 @@ use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::secret::SealedFor;
 use relais_spec::channel::{Address, Channel, Email};
-use relais_spec::webhook_signature::SigningKey;
 use relais_worker::executor::InputError;
-use relais_worker::http_client::{HttpClient, error_text, retry_after_ms};
-use reqwest::StatusCode;
+use relais_worker::http_client::HttpClient;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Time for a receiver to take a message.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
-/// The answers that refuse one message, and not all.
-const REFUSALS: [StatusCode; 3] =
-    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
 /// The progress of one message in its earlier tries.
 #[derive(Default)]
@@ -139,29 +135,13 @@ impl Transport {
     ) -> Result<(), Undelivered> {
         let url = match to {
             Address::Url(url) => url,
-            Address::Secret(name) => Some(self.secret(&name).await?.trim().to_owned())
-                .filter(|url| url.starts_with("https://") || url.starts_with("http://"))
-                .ok_or_else(|| because(format!("the secret `{name}` has no http or https URL")))?,
+            Address::Secret(name) => url_in(&name, &self.secret(&name).await?)?,
         };
-        let (body, now) = (body.to_string(), self.node.clock.unix());
-        let seconds = now.0 / 1_000;
-        let client = self.client.get().await.map_err(|error| because(error_text(error)))?;
-        let request = client.post(url).header(reqwest::header::CONTENT_TYPE, "application/json");
-        let mut request = request.header("webhook-id", &notice.id).header("webhook-timestamp", seconds);
-        if let Some(name) = signed_by {
-            let key = SigningKey::of(&self.secret(&name).await?);
-            let key =
-                key.map_err(|_| because(format!("the secret `{name}` begins with whsec_, but the rest is no base64")))?;
-            request = request.header("webhook-signature", key.sign(&notice.id, seconds, &body));
-        }
-        let answer = request.body(body).send().await.map_err(|error| because(error_text(error)))?;
-        if answer.status().is_success() {
-            return Ok(());
-        }
-
-        let after_ms = retry_after_ms(answer.headers(), now).unwrap_or(0);
-        let remedy = if REFUSALS.contains(&answer.status()) { Remedy::Shorten } else { Remedy::Retry { after_ms } };
-        Err(Undelivered { remedy, ..because(format!("the receiver answered {}", answer.status())) })
+        let key = match signed_by {
+            Some(name) => Some(key_in(&name, &self.secret(&name).await?)?),
+            None => None,
+        };
+        Post { url, key, id: &notice.id, body }.send(&self.client, self.node.clock.unix()).await
     }
 
     async fn mail(&self, settings: &Email, notice: &Notice, progress: &Progress) -> Result<(), Undelivered> {

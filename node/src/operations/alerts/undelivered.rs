@@ -17,8 +17,8 @@ pub(super) enum Remedy {
     Retry { after_ms: u64 },
     /// The receiver will never take this text.
     Shorten,
-    /// Some addresses have got the mail. The server may take it for these later, and has refused the rest for good.
-    RetryOnly(Vec<Address>),
+    /// Some addresses have got the mail. Of those that have `missed` it, the server may take the `deferred` ones later.
+    RetryOnly { deferred: Vec<Address>, missed: Vec<Address> },
 }
 
 /// Returns trouble of the channel as a whole.

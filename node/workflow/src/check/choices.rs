@@ -28,7 +28,7 @@ const FREE_VALUE: &str = "can't have an expression with a free value, which must
 pub(super) fn may_decide(kind: &str, path: &[&str]) -> bool {
     matches!(
         (kind, path),
-        (_, ["timeout" | "priority"] | ["requires", "memory" | "cpu" | "slots" | "labels" | "resources" | "node", ..])
+        (_, ["timeout" | "priority"] | ["requires", "memory" | "cpu" | "slots" | "labels" | "resources", ..])
             | ("run" | "command", ["payload", "image" | "shm_size"])
             | ("copy", ["payload", "from" | "to", "connection" | "table"])
             | ("sql", ["payload", "connection"])

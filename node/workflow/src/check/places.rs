@@ -53,6 +53,9 @@ impl JobPlaces {
             ("run", ["payload", "command", ..]) => Err(
                 "a script can't have an expression, because its value would become code; put it into `env`, and use the variable in quotes",
             ),
+            ("sql", ["payload", "query"]) | ("copy", ["payload", "from", "query"]) => {
+                Err("a value here would become SQL; write `:name` in the query, and put the expression into `params`")
+            }
             ("command", ["payload", "command", "0"]) => Err("an expression can't choose the program"),
             ("command", ["payload", "command", position]) if is_code_at(position) => Err(AS_CODE),
             ("command", ["payload", "stdin"]) if self.is_code_at.last() == Some(&true) => Err(AS_CODE),

@@ -6,7 +6,7 @@ use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
 use super::places::JobPlaces;
 use super::scripts;
 use crate::definition::job::{KINDS, OF_JOB, OF_PROCESS, WrittenJob, fits};
-use crate::definition::{Need, Step, Workflow, file_wait};
+use crate::definition::{Need, Step, Workflow, data, file_wait};
 use crate::expression::Type;
 use crate::names::unknown;
 use crate::template::Place;
@@ -146,7 +146,7 @@ fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
 
 fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
-    let may_keep = |other: &Step| other.kind == "copy" || other.own.given("keep").is_some();
+    let may_keep = |other: &Step| other.kind == COPY || other.own.given("keep").is_some();
     if step.own.get("message").given("attach").is_some() && !earlier.any(|(other, _)| may_keep(other)) {
         let why =
             "no step before this one keeps files; add `keep` to the step that writes them, and put it into `needs`";
@@ -217,7 +217,7 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
     if step.own.given("keep").is_some_and(|value| !value.is_list()) {
         refuse("keep", "must be a list of files and folders");
     }
-    if !keep.is_empty() && !step.has_folder() {
+    if !keep.is_empty() && !step.has_folder() && !data::delivers(&step.own) {
         refuse("keep", "is only for a step with `run` or `command`, and without `cwd`");
     }
     if step.has_list() && step.kind == APPROVAL {
@@ -237,10 +237,10 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
 }
 
 fn kept_path_error(path: &str) -> Option<&'static str> {
-    if path.contains(['*', '$']) {
-        return Some("must be a plain name; to keep several files, keep their folder");
+    if path.contains('$') {
+        return Some("can't have a variable or an expression; use a pattern like out/*.csv");
     }
-    path_error(path.trim_end_matches('/'))
+    path_error(path.trim_end_matches('/')).or_else(|| data::pattern_error(path))
 }
 
 /// Returns the job of a step with a harmless value for each expression, checked like a submit.
@@ -268,18 +268,16 @@ pub fn possible_jobs(step: &Step) -> impl Iterator<Item = Result<ValidSpec, Spec
 
 fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
     let invalid = |why: String| SpecError::field(Cause::Invalid, "/payload", why);
+    let written = job.payload.clone();
     let template = step.template_of(job).map_err(invalid)?;
     let mut job = template.render_without_payload(None).map_err(invalid)?;
-    job.payload = template.payload.render(None).map_err(invalid)?;
+    job.payload = data::sample_payload(step.kind, &written, template.payload.render(None).map_err(invalid)?);
     if step.has_list() {
         job.rest = job.rest.with("array", Json::map([("count", 1_i64.into())]));
     }
 
-    let valid = check_single(job.into_json().text().as_bytes(), None)?;
-    if step.kind == COPY && relais_copy_spec::increments_identity(&valid.spec.payload).is_some() {
-        let why = "continues where its last run has ended, which only a schedule remembers; use `run.date` in its path";
-        return Err(invalid(why.to_owned()));
-    }
+    let mut valid = check_single(job.into_json().text().as_bytes(), None)?;
+    data::complete(step.kind, step.has_list(), &mut valid)?;
     Ok(valid)
 }
 

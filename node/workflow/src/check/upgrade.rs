@@ -2,7 +2,7 @@
 
 use super::choices::Variants;
 use super::places::JobPlaces;
-use crate::definition::{Need, Step, Workflow, Written};
+use crate::definition::{Need, Step, Workflow, Written, data};
 use crate::expression::Expr;
 use crate::template::each_expression;
 use relais_spec::json::Json;
@@ -57,6 +57,7 @@ fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
 fn first_of_pipelines(workflow: &Workflow, written: &Written) -> Option<String> {
     let of_workflow = [
         ("/vars", !written.vars.is_null()),
+        ("/keep_in", !written.keep_in.is_null()),
         ("/on/webhook", has_newer_expression(&written.on)),
         ("/defaults", has_newer_expression(&written.defaults)),
     ];
@@ -69,6 +70,7 @@ fn first_of_pipelines(workflow: &Workflow, written: &Written) -> Option<String> 
 fn needs_pipelines(step: &Step) -> bool {
     ["message", "wait", "sql", "workflow"].contains(&step.kind)
         || step.own.get("http").member("result").is_some()
+        || data::newer_field(&step.own).is_some()
         || has_newer_expression(&step.own)
         || Variants::of(step).first_pointer().is_some()
         || JobPlaces::of(step, &step.written_job().payload).has_chosen_argument

@@ -3,6 +3,7 @@
 //! Each attempt of a `copy` job looks once, and fails while the file is missing. So between two looks the step is only a timer in
 //! the ledger: it has no slot, no process and no place in the concurrency of its queue.
 
+use relais_protocol::spec::ATTEMPTS_MAX;
 use relais_protocol::time::parse_duration_ms;
 use relais_spec::json::Json;
 use serde_json::json;
@@ -12,7 +13,7 @@ const TIMEOUT_MS: u64 = 24 * 3_600_000;
 const PAUSE_MS_MIN: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 60_000;
 /// The pauses are stretched so that a wait has about so many looks at most, and never runs out of attempts.
-const LOOKS_MAX: u64 = 10_000;
+const LOOKS_MAX: u64 = ATTEMPTS_MAX as u64 * 9 / 10;
 /// The time for one look.
 pub(super) const LOOK_TIMEOUT: &str = "10m";
 
@@ -48,9 +49,10 @@ pub(super) fn retry(own: &Json) -> Json {
     // The last look is meant to fall on the end of the wait.
     let looks = timeout.div_ceil(wanted.max(1)).min(LOOKS_MAX);
     let longest = timeout.div_ceil(looks);
-    let first = if every.is_some() { longest } else { longest.min(PAUSE_MS_MIN) };
+    let first = every.unwrap_or(PAUSE_MS_MIN).min(longest);
+    let growth = if every.is_some() { 1.01 } else { 1.5 };
     Json::of(&json!({
-        "max_attempts": u16::MAX, "max_lost": 1_000, "jitter": "none", "backoff_coefficient": 1.5,
+        "max_attempts": ATTEMPTS_MAX, "max_lost": 1_000, "jitter": "none", "backoff_coefficient": growth,
         "initial_interval": format!("{first}ms"), "maximum_interval": format!("{longest}ms"),
     }))
 }

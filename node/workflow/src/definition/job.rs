@@ -1,7 +1,7 @@
 //! The job of a step: puts it together from the step and the defaults, and knows how a value is put into each of its places.
 
-use super::file_wait;
 use super::script::Script;
+use super::{data, file_wait};
 use crate::template::Place;
 use relais_protocol::spec::{COPY, MESSAGE};
 use relais_protocol::workflow::APPROVAL;
@@ -10,7 +10,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
 
 /// The fields that say what a step does. It has exactly one of them.
-pub(crate) const KINDS: [&str; 8] = ["run", "command", "http", "copy", "task", "approval", "message", "wait"];
+pub(crate) const KINDS: [&str; 9] = ["run", "command", "http", "copy", "sql", "task", "approval", "message", "wait"];
 /// The fields that go into the payload of a process.
 pub(crate) const OF_PROCESS: [&str; 9] =
     ["env", "cwd", "stdin", "user", "umask", "background", "image", "mounts", "shm_size"];
@@ -66,6 +66,7 @@ impl WrittenJob {
             "run" => Json::map([("command", Script::read(own, defaults).command())]),
             "command" => Json::map([("command", work.clone())]),
             APPROVAL => Json::map(["text", "by"].map(|field| (field, work.get(field)))),
+            COPY => data::copy_payload(&work),
             "message" => message_payload(&work),
             "wait" if file_wait::is_one(own) => file_wait::payload(own),
             _ if called.is_some() => Json::map(work.members().filter(|(field, _)| field != "name")),
@@ -170,6 +171,9 @@ pub(super) fn pointer_in_step(kind: &str, pointer: &str) -> String {
 
 /// Returns the kind of a place in a job, if it is meant for values.
 pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
+    if let Some(place) = data::place(kind, path) {
+        return Some(place);
+    }
     match (kind, path) {
         ("command", ["payload", "command", _]) => Some(Place::Text),
         ("http", ["payload", "url"]) | ("copy", ["payload", "from" | "to", "url"]) => Some(Place::Url),

@@ -1,5 +1,6 @@
 //! The steps of a definition. A step keeps its fields as text, and its job is put together when it is needed.
 
+use super::file_wait;
 use super::graph::{self, Need, Sorted};
 use super::job::{self, KINDS, WrittenJob};
 use super::script::Script;
@@ -66,6 +67,12 @@ impl Step {
 
     fn own_or_default(&self, field: &str) -> Option<Json> {
         self.own.given(field).or_else(|| self.defaults.given(field))
+    }
+
+    /// Returns whether it waits for a file. Each attempt of its job is one look.
+    #[must_use]
+    pub fn waits_for_file(&self) -> bool {
+        file_wait::is_one(&self.own)
     }
 
     /// Returns whether it has an `if`.

@@ -1,0 +1,57 @@
+//! Tells what each document of a project is.
+
+use super::objects::Kind;
+use crate::http::problem::Problem;
+use crate::jobs::members::{self, Members};
+use relais_spec::json;
+use std::collections::BTreeSet;
+
+/// The document of one object.
+pub(super) struct Document<'a> {
+    pub(super) kind: Kind,
+    /// Its place in the request.
+    pub(super) pointer: String,
+    pub(super) name: String,
+    pub(super) fields: Members<'a>,
+}
+
+/// Returns the documents, each after those that it can name. Adds a problem for each text that is no document.
+pub(super) fn read_all<'a>(texts: impl Iterator<Item = &'a str>, problems: &mut Vec<Problem>) -> Vec<Document<'a>> {
+    let mut documents = Vec::new();
+    let mut named = BTreeSet::new();
+    for (index, text) in texts.enumerate() {
+        let pointer = format!("/documents/{index}");
+        match read_document(text) {
+            Ok((kind, name, _)) if !named.insert((kind.names(), name.clone())) => {
+                let detail = format!("another document has the name `{name}`");
+                problems.push(Problem::invalid_field(format!("{pointer}/{}", kind.as_str()), detail));
+            }
+            Ok((kind, name, fields)) => documents.push(Document { kind, pointer, name, fields }),
+            Err(problem) => problems.push(problem.at(&pointer)),
+        }
+    }
+    documents.sort_by_key(|document| document.kind);
+    documents
+}
+
+/// Returns the kind and the name of a document, and its other fields.
+fn read_document(text: &str) -> Result<(Kind, String, Members<'_>), Problem> {
+    let mut fields = members::of(text).ok_or_else(|| Problem::invalid_field("", "must be a map"))?;
+    let Some(kind) = Kind::ALL.into_iter().find(|kind| fields.contains_key(kind.as_str())) else {
+        let kinds = Kind::ALL.map(Kind::as_str);
+        let near = fields.keys().find_map(|key| Some((key, relais_spec::spelling::nearest(key, kinds.into_iter())?)));
+        return Err(match near {
+            Some((key, near)) => {
+                Problem::invalid_field(format!("/{}", json::escaped(key)), format!("did you mean `{near}`?"))
+            }
+            None => Problem::invalid_field(
+                "",
+                format!("must begin with one of the keys {}, and its name", kinds.join(", ")),
+            ),
+        });
+    };
+    let name = fields.remove(kind.as_str()).and_then(|name| serde_json::from_str(name).ok());
+    let name =
+        name.ok_or_else(|| Problem::invalid_field(format!("/{}", kind.as_str()), "must be the name, as a string"))?;
+    Ok((kind, name, fields))
+}

@@ -1,0 +1,197 @@
+//! The executor of `message` steps. An attempt succeeds when every channel has taken the message.
+//!
+//! The checkpoint says who has it already, so a further attempt sends it only to the others.
+
+use super::letter::Letter;
+use super::post::{Post, key_in, url_in};
+use super::smtp;
+use super::undelivered::{Remedy, Undelivered, because};
+use crate::jobs::message_tasks::MessageTask;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use lettre::transport::smtp::authentication::Credentials;
+use relais_copy_spec::KeepPattern;
+use relais_protocol::file::{JobFile, pieces_of};
+use relais_protocol::job::ErrorKind;
+use relais_spec::channel::{Address, Channel};
+use relais_worker::executor::{AttemptResult, Clock, Executor, FileStore, StopSignal, Task, run_in_node};
+use relais_worker::http_client::HttpClient;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for a receiver to take a message, and one with attachments.
+const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const UPLOAD_LIMIT: Duration = Duration::from_secs(300);
+/// The longest pause that a receiver can ask for, in ms.
+const ASKED_PAUSE_MS_MAX: u64 = 60_000;
+
+type Failure = (ErrorKind, String);
+
+/// What the attempts of a job have done so far.
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    delivered: BTreeSet<String>,
+    /// By channel: the addresses that lack a mail which others have.
+    missed: BTreeMap<String, Vec<String>>,
+}
+
+/// Sends the messages of steps.
+pub(crate) struct MessageExecutor {
+    clock: Clock,
+    files: Arc<dyn FileStore>,
+    client: HttpClient,
+}
+
+impl Executor for MessageExecutor {
+    fn run(self: Arc<Self>, task: Task, stop: StopSignal) -> BoxFuture<'static, AttemptResult> {
+        let clock = self.clock.clone();
+        run_in_node(task, stop, clock, move |task| async move { self.attempt(task).await }.boxed())
+    }
+}
+
+impl MessageExecutor {
+    pub(crate) fn new(clock: Clock, files: Arc<dyn FileStore>) -> Self {
+        Self { clock, files, client: HttpClient::new(None) }
+    }
+
+    async fn attempt(&self, task: &Task) -> Result<String, Failure> {
+        // The parser's message could quote a secret.
+        let input: MessageTask = serde_json::from_str(&task.payload).map_err(|_| {
+            (ErrorKind::Spawn, "the dispatcher has not sent the channels; finish the upgrade".to_owned())
+        })?;
+        let kept = task.fields.files().map_or(&[][..], Vec::as_slice);
+        let selected = select(kept, &input.message.attach).map_err(|why| (ErrorKind::WorkerFinal, why))?;
+        let files = self.read(selected).await?;
+        let checkpoint = task.input.checkpoint.as_deref().unwrap_or_default();
+        let mut progress: Progress = serde_json::from_str(checkpoint).unwrap_or_default();
+
+        let mut failures = Vec::new();
+        for name in input.channels.keys() {
+            if progress.delivered.contains(name) {
+                continue;
+            }
+
+            let id = format!("message_{}_{name}", task.job);
+            let letter =
+                Letter { id, at: (self.clock)(), message: &input.message, sender: &input.sender, files: &files };
+            let limit = if files.is_empty() { ANSWER_LIMIT } else { UPLOAD_LIMIT };
+            let sent = tokio::time::timeout(limit, self.send(&input, name, &letter, &progress)).await;
+            match sent.unwrap_or_else(|_| Err(because(format!("it has not answered within {} s", limit.as_secs())))) {
+                Ok(()) => drop(progress.delivered.insert(name.clone())),
+                Err(undelivered) => {
+                    if let Remedy::RetryOnly { missed, .. } = &undelivered.remedy {
+                        progress.missed.insert(name.clone(), missed.iter().map(ToString::to_string).collect());
+                    }
+                    failures.push((name.as_str(), undelivered));
+                }
+            }
+            if let Some(save) = &task.input.save_checkpoint {
+                save(json!(progress).to_string());
+            }
+        }
+
+        if failures.is_empty() {
+            return Ok(json!({"to": progress.delivered, "attached": files.len()}).to_string());
+        }
+        let pause_ms = failures.iter().filter_map(|(_, undelivered)| pause_before_retry(&undelivered.remedy)).max();
+        tokio::time::sleep(Duration::from_millis(pause_ms.unwrap_or(0).min(ASKED_PAUSE_MS_MAX))).await;
+        let kind = if pause_ms.is_some() { ErrorKind::Worker } else { ErrorKind::WorkerFinal };
+        Err((kind, describe(&failures, &progress)))
+    }
+
+    async fn read(&self, selected: Vec<&JobFile>) -> Result<Vec<(String, Vec<u8>)>, Failure> {
+        let mut files = Vec::new();
+        for file in selected {
+            let failed = |why: String| (ErrorKind::Worker, format!("can't get `{}`: {why}", file.path));
+            let mut content = Vec::new();
+            for index in 0..pieces_of(file.size) {
+                content.extend_from_slice(&self.files.piece(file.sha256, index).await.map_err(failed)?);
+            }
+            if file.size > 0 && relais_spec::job::hash(&content) != file.sha256 {
+                return Err(failed("its content does not have the expected hash".to_owned()));
+            }
+            files.push((file.path.clone(), content));
+        }
+        Ok(files)
+    }
+
+    async fn send(
+        &self,
+        input: &MessageTask,
+        name: &str,
+        letter: &Letter<'_>,
+        progress: &Progress,
+    ) -> Result<(), Undelivered> {
+        let channel = Channel::parse(&input.channels[name])
+            .map_err(|_| because("this version can't read the settings of the channel; set it again"))?;
+        // `echo` adds a line end to a value.
+        let value_of =
+            |secret: &str| input.secrets.get(secret).map_or("", |value| value.trim_end_matches(['\r', '\n']));
+
+        let (address, signed_by, body) = match channel {
+            Channel::Slack(secret) => (Address::Secret(secret), None, letter.slack()),
+            Channel::Teams(secret) => (Address::Secret(secret), None, letter.teams()),
+            Channel::Webhook { url, secret } => (url, secret, letter.webhook()),
+            Channel::PagerDuty { url, routing_key } => (url, None, letter.pagerduty(value_of(&routing_key))),
+            Channel::Email(settings) => {
+                let mut to: Vec<_> = settings.to.iter().map(|mailbox| mailbox.email.clone()).collect();
+                if let Some(missed) = progress.missed.get(name) {
+                    to.retain(|address| missed.contains(&address.to_string()));
+                }
+                let login =
+                    settings.login.clone().map(|(user, secret)| Credentials::new(user, value_of(&secret).to_owned()));
+                let mail = letter.mail(&settings).map_err(because)?.formatted();
+                return smtp::send(&settings, login, &to, &mail).await;
+            }
+        };
+
+        let url = match address {
+            Address::Url(url) => url,
+            Address::Secret(secret) => url_in(&secret, value_of(&secret))?,
+        };
+        let key = signed_by.map(|secret| key_in(&secret, value_of(&secret))).transpose()?;
+        Post { url, key, id: &letter.id, body }.send(&self.client, letter.at).await
+    }
+}
+
+/// Returns the files to attach. A mail without its report would look like a success, so each pattern must match.
+fn select<'a>(kept: &'a [JobFile], patterns: &[String]) -> Result<Vec<&'a JobFile>, String> {
+    let mut selected = BTreeMap::new();
+    for text in patterns {
+        let pattern = KeepPattern::new(text);
+        let found: Vec<_> = kept.iter().filter(|file| !file.is_folder() && pattern.takes(&file.path)).collect();
+        if found.is_empty() {
+            return Err(format!("no step before this one has kept `{text:.200}`; check `keep`, `needs` and `attach`"));
+        }
+        selected.extend(found.into_iter().map(|file| (&file.path, file)));
+    }
+
+    match selected.values().find(|file| file.is_outside()) {
+        Some(file) => {
+            Err(format!("`{}` is too large to attach; `copy` it to a store, and send its address", file.path))
+        }
+        None => Ok(selected.into_values().collect()),
+    }
+}
+
+/// Returns `None` if no further try can help.
+fn pause_before_retry(remedy: &Remedy) -> Option<u64> {
+    match remedy {
+        Remedy::Retry { after_ms } => Some(*after_ms),
+        Remedy::RetryOnly { deferred, .. } => (!deferred.is_empty()).then_some(0),
+        Remedy::Shorten => None,
+    }
+}
+
+fn describe(failures: &[(&str, Undelivered)], progress: &Progress) -> String {
+    let mut parts = Vec::new();
+    for (name, Undelivered { reason, .. }) in failures {
+        parts.push(format!("the channel `{name}` has not taken the message: {reason}"));
+    }
+    parts.extend(progress.delivered.iter().map(|name| format!("`{name}` has got it")));
+    parts.push(format!("try `relais channels test {}`", failures[0].0));
+    parts.join("; ")
+}

@@ -1,0 +1,116 @@
+//! The payload of a job that waits for a file. Each of its attempts looks once.
+
+use crate::connection::{self, Connection};
+use crate::filter::Filter;
+use crate::json::{Field, Invalid, Parsed};
+use crate::path;
+use crate::scan::ScanSpec;
+use relais_protocol::time::parse_duration_ms;
+use serde_json::json;
+
+/// For so long a file must stay unchanged by default, unless the looks follow each other faster.
+const QUIET_MS: u64 = 5_000;
+const PLACEHOLDERS: [&str; 5] = ["{date}", "{year}", "{month}", "{day}", "{time}"];
+
+/// The file to wait for.
+#[derive(Clone, Debug)]
+pub struct WaitSpec {
+    /// The name of its connection.
+    pub connection: String,
+    /// Its path below the root, as it is written.
+    pub path: String,
+    /// `None` if the path names one file.
+    pub pattern: Option<WaitPattern>,
+    /// How long the job waits in all, in ms.
+    pub timeout_ms: u64,
+    /// For how long the files must stay unchanged, in ms.
+    pub quiet_ms: u64,
+}
+
+/// A path that can match several files.
+#[derive(Clone, Debug)]
+pub struct WaitPattern {
+    /// The folder before its first wildcard. It is empty or ends with a slash.
+    pub folder: String,
+    /// Which files below that folder count.
+    pub filter: Filter,
+    /// How many folders can lie between that folder and a file.
+    pub depth: usize,
+}
+
+impl WaitSpec {
+    pub(crate) fn parse(field: &Field) -> Parsed<Self> {
+        field.only(&["connection", "path", "timeout", "every", "quiet"])?;
+        let connection = field.required("connection", connection::name)?;
+        let path = field.required("path", |f| f.parsed(path::relative))?;
+        let pattern = WaitPattern::of(&path).map_err(|why| field.get("path").invalid(why))?;
+
+        let every_ms = field.optional("every", |f| f.parsed(pause))?;
+        let quiet_ms = field.optional("quiet", |f| f.parsed(parse_duration_ms))?;
+        Ok(Self {
+            connection,
+            path,
+            pattern,
+            timeout_ms: field.required("timeout", |f| f.parsed(pause))?,
+            quiet_ms: quiet_ms.unwrap_or(every_ms.unwrap_or(QUIET_MS).min(QUIET_MS)),
+        })
+    }
+
+    /// Checks that a connection has files.
+    ///
+    /// # Errors
+    /// If it is a database.
+    pub fn check_connection(connection: &Connection) -> Result<(), Invalid> {
+        ScanSpec::check_connection(connection).map_err(|wrong| Invalid::new("/wait/connection", wrong.detail))
+    }
+}
+
+fn pause(text: &str) -> Result<u64, String> {
+    let ms = parse_duration_ms(text)?;
+    if ms < 1_000 { Err("must be 1s or more".to_owned()) } else { Ok(ms) }
+}
+
+impl WaitPattern {
+    fn of(path: &str) -> Result<Option<Self>, String> {
+        if PLACEHOLDERS.iter().any(|one| path.contains(one)) {
+            return Err("can't have a placeholder; use an expression like ${{ run.date }}".to_owned());
+        }
+
+        let is_folder = path.is_empty() || path.ends_with('/');
+        let path = if is_folder { format!("{path}**") } else { path.to_owned() };
+        let Some(wildcard) = path.find(['*', '?', '[', '{']) else { return Ok(None) };
+        let (folder, rest) = path.split_at(path[..wildcard].rfind('/').map_or(0, |slash| slash + 1));
+
+        let fields = json!({"include": [format!("/{rest}")]});
+        let filter = Filter::parse(&Field::root(&fields)).map_err(|wrong| wrong.detail)?;
+        let depth = if rest.contains("**") { usize::MAX } else { rest.matches('/').count() };
+        Ok(Some(Self { folder: folder.to_owned(), filter, depth }))
+    }
+
+    /// Returns whether it matches the file with this path below the root.
+    #[must_use]
+    pub fn takes(&self, path: &str) -> bool {
+        path.strip_prefix(&self.folder).is_some_and(|name| name.matches('/').count() <= self.depth && self.filter.takes(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_at_its_own_depth() {
+        for (pattern, path, is_taken) in [
+            ("in/*.csv", "in/a.csv", true),
+            ("in/*.csv", "in/done/a.csv", false),
+            ("in/*", "in/done/a.csv", false),
+            ("*/day=1/_SUCCESS", "eu/day=1/_SUCCESS", true),
+            ("in/**/*.csv", "in/a/b/c.csv", true),
+            ("in/", "in/a/b", true),
+            ("in/", "inner/b", false),
+            ("in/a[*]", "in/ab", false),
+        ] {
+            assert_eq!(WaitPattern::of(pattern).unwrap().unwrap().takes(path), is_taken, "{pattern} {path}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Looks once for the files that a step waits for. The checkpoint tells the next look what this one has seen.
+
+use crate::ends;
+use crate::error::{Error, Kind, Result};
+use crate::host;
+use crate::seen::hash;
+use crate::store::{Entry, Type, Visitor, split};
+use relais_copy_spec::{Connection, Payload, Secrets, Service, WaitPattern, WaitSpec, WaitTask};
+use relais_protocol::time::{UnixMs, duration_text};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::time::Duration;
+
+/// The paths may have so many bytes in the result.
+const PATHS_BYTES_MAX: usize = 56 << 10;
+/// The times of files come from another clock. A file that is older by so much more needs no second look.
+const CLOCK_MARGIN_MS: u64 = 600_000;
+/// A look waits so long by itself for files to stay unchanged, since the next one may be an hour away.
+const SHORT_QUIET_MS: u64 = 5_000;
+/// A store that has not answered after this time counts as down for this look.
+const LOOK_LIMIT: Duration = Duration::from_secs(300);
+
+/// The versions of the files that a look has found, and since when they are the same.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Sighting {
+    versions: u64,
+    since: UnixMs,
+}
+
+struct Matches<'a> {
+    pattern: &'a WaitPattern,
+    files: Vec<Entry>,
+    bytes: usize,
+}
+
+impl Visitor for Matches<'_> {
+    fn enters(&self, folder: &str) -> bool {
+        let below = folder.strip_prefix(&self.pattern.folder);
+        below.is_some_and(|name| name.trim_end_matches('/').matches('/').count() < self.pattern.depth)
+    }
+
+    fn visit(&mut self, entry: Entry) -> Result<()> {
+        let (_, name) = split(&entry.name);
+        let is_of_running_copy = name.contains(".relais-") && name.ends_with(".partial");
+        if entry.kind != Type::File || is_of_running_copy || !self.pattern.takes(&entry.name) {
+            return Ok(());
+        }
+
+        self.bytes += json!(entry.name).to_string().len() + ",".len();
+        if self.bytes > PATHS_BYTES_MAX {
+            return Err(Kind::Fatal.because("more files match than a result can name; wait for a narrower pattern"));
+        }
+        self.files.push(entry);
+        Ok(())
+    }
+}
+
+fn versions_of(files: &[Entry]) -> u64 { files.iter().map(hash).fold(0, u64::wrapping_add) }
+
+async fn find(spec: &WaitSpec, connection: &Connection, secrets: Secrets) -> Result<Vec<Entry>> {
+    let source = ends::open_to_list(connection, secrets).await?;
+    let found = match &spec.pattern {
+        Some(pattern) => {
+            let mut matches = Matches { pattern, files: Vec::new(), bytes: 0 };
+            source.list(&pattern.folder, &mut matches).await.map(|()| matches.files)
+        }
+        None => source.stat(&spec.path).await.map(|entry| vec![entry]),
+    };
+
+    match found {
+        Err(error) if error.kind == Kind::Missing => Ok(Vec::new()),
+        Ok(files) if files.iter().any(|file| file.kind != Type::File) => {
+            Err(Kind::Fatal.because("this is no plain file; to wait for any file in a folder, end the path with /"))
+        }
+        other => other,
+    }
+}
+
+pub(crate) async fn run(task: WaitTask) -> Result<()> {
+    let Payload::Wait(spec) = Payload::parse(&task.payload)? else { unreachable!("the node has read it as a wait") };
+    let connection = Connection::parse(&task.store.connection)?;
+    WaitSpec::check_connection(&connection)?;
+
+    let place = format!("{}:{}", spec.connection, spec.path);
+    let deadline = task.began_at.plus(spec.timeout_ms);
+    let not_yet = |why: &str, is_over: bool| {
+        if !is_over {
+            return Kind::Awaited.because(format!("waiting for {place} until {deadline}: {why}"));
+        }
+        let waited = duration_text(spec.timeout_ms);
+        let next = "continue the run when the file is there, or increase `timeout`";
+        Kind::Fatal.because(format!("the wait for {place} has timed out after {waited}: {why}; {next}"))
+    };
+
+    let found = tokio::time::timeout(LOOK_LIMIT, find(&spec, &connection, task.store.secrets.clone())).await;
+    let now = host::now();
+    let files = match found {
+        Ok(Ok(files)) if !files.is_empty() => files,
+        Ok(Ok(_)) => return Err(not_yet("there is no such file", now >= deadline)),
+        Ok(Err(error)) if error.kind.retry_can_help() => return Err(not_yet(&error.message, now >= deadline)),
+        Ok(Err(error)) => return Err(error.about(&place)),
+        Err(_) => return Err(not_yet("the store does not answer", now >= deadline)),
+    };
+
+    let versions = versions_of(&files);
+    let earlier: Option<Sighting> = host::read(host::CHECKPOINT);
+    let sighting = earlier.filter(|earlier| earlier.versions == versions).unwrap_or(Sighting { versions, since: now });
+    let is_old = |file: &Entry| file.modified.is_some_and(|time| now.since(time) > spec.quiet_ms + CLOCK_MARGIN_MS);
+    // An object appears only when it is whole.
+    let is_bucket = matches!(connection.service, Service::S3(_) | Service::Azure(_));
+    let mut is_complete = is_bucket || now.since(sighting.since) >= spec.quiet_ms || files.iter().all(is_old);
+if !is_complete && spec.quiet_ms <= SHORT_QUIET_MS {
+    tokio::time::sleep(Duration::from_millis(spec.quiet_ms)).await;
+    let later = find(&spec, &connection, task.store.secrets).await;
+    is_complete = later.is_ok_and(|later| versions_of(&later) == versions);
+}
+if !is_complete {
+        host::write(host::CHECKPOINT, &sighting).map_err(Error::scratch)?;
+        // A file that the last look finds may still show that it is complete.
+        let is_over = earlier.is_some_and(|earlier| earlier.since >= deadline && earlier.versions != versions);
+        return Err(not_yet("the file is there, but has changed a moment ago", is_over));
+    }
+
+    let mut paths: Vec<String> = files.into_iter().map(|file| file.name).collect();
+    paths.sort_unstable();
+    host::write(host::RESULT, &json!({"path": paths[0], "files": paths})).map_err(Error::scratch)
+}

@@ -1,0 +1,56 @@
+//! Makes the body of an answer the result of its job.
+
+use crate::executor::payload::ResultForm;
+use relais_protocol::lease::RESULT_BYTES_MAX;
+use serde_json::Value;
+
+/// Returns the result as JSON text, or the rest of a sentence that begins with "its answer".
+pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<String, &'static str> {
+    const TOO_LONG: &str = "is longer than the 64 KiB that a result can have; fetch it with `copy`";
+    if body.len() > RESULT_BYTES_MAX {
+        return Err(TOO_LONG);
+    }
+    let text = str::from_utf8(body).map_err(|_| "is no text in UTF-8; fetch it with `copy`")?;
+    let text = text.trim_start_matches('\u{feff}');
+
+    let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let claims_json = media_type.ends_with("/json") || media_type.ends_with("+json");
+    let is_json = serde_json::from_str::<Value>(text).is_ok();
+    let wants_json = match form {
+        ResultForm::Json => true,
+        ResultForm::Text => false,
+        ResultForm::Detected if text.trim().is_empty() => return Ok("null".to_owned()),
+        // Many servers don't name the type. But a text such as `1.10` must not become a number.
+        ResultForm::Detected => claims_json || is_json && text.trim_start().starts_with(['{', '[']),
+    };
+    if wants_json && !is_json {
+        return Err("is no JSON; see the output of the job, or write `result: text`");
+    }
+
+    // A parsed number could lose digits. Outside of strings, a line break means nothing in JSON.
+    let result = if wants_json { text.trim().replace(['\n', '\r'], "") } else { Value::from(text).to_string() };
+    if result.len() > RESULT_BYTES_MAX { Err(TOO_LONG) } else { Ok(result) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ResultForm::{Detected, Json, Text};
+
+    #[test]
+    fn an_answer_is_json_or_text_and_is_never_cut() {
+        let long = "\"".repeat(RESULT_BYTES_MAX - 10);
+        for (body, form, content_type, expected) in [
+            ("[123456789012345678901234]\n", Detected, "", Some("[123456789012345678901234]")),
+            ("1.10", Detected, "text/plain", Some(r#""1.10""#)),
+            ("7", Detected, "application/json; charset=utf-8", Some("7")),
+            ("", Detected, "application/json", Some("null")),
+            ("{}", Text, "application/json", Some(r#""{}""#)),
+            ("{\"a\":", Detected, "application/json", None),
+            ("<html>", Json, "text/html", None),
+            (long.as_str(), Text, "", None),
+        ] {
+            assert_eq!(of(body.as_bytes(), form, content_type).ok().as_deref(), expected, "{body:.40}");
+        }
+    }
+}
