@@ -3,6 +3,7 @@
 mod definitions;
 mod expressions;
 mod rules;
+mod variables;
 mod warnings;
 
 use crate::{Workflow, check, sample_job};

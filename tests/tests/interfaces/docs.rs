@@ -73,6 +73,11 @@ pages! {
     webhooks_and_events: "docs/webhooks-and-events.md",
     workers: "docs/workers.md",
     workflows: "docs/workflows.md",
+    expressions: "docs/expressions.md",
+    projects: "docs/projects.md",
+    pipelines: "docs/pipelines.md",
+    sql: "docs/sql.md",
+    kept_files: "docs/kept-files.md",
 }
 
 /// The parts of a page that a test can check.

@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 /// Refuses `gone@` and the word `lottery` for good, and `full@` until it has taken a mail. Keeps each mail with its recipients.
-fn serve_mail(mut stream: &TcpStream, mails: &Mutex<Vec<String>>) -> std::io::Result<()> {
+pub(crate) fn serve_mail(mut stream: &TcpStream, mails: &Mutex<Vec<String>>) -> std::io::Result<()> {
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     let mut mail = String::new();
     stream.write_all(b"220 hello\r\n")?;

@@ -2,10 +2,13 @@
 
 mod apply;
 mod crontab;
+mod environments;
 mod failover;
+mod file_waits;
 mod files;
 mod kept_secrets;
 mod memory;
+mod messages;
 mod runs;
 mod scripts;
 mod starts;

@@ -37,6 +37,9 @@ async fn what_an_earlier_version_would_ignore_waits_for_the_upgrade() {
     server.node.add_nodes_of(&["0.6.0"]);
     for (pointer, definition) in [
         ("/overlap", json!({"overlap": "queue"})),
+        ("/vars", json!({"vars": {"a": 1}})),
+        ("/steps/a", json!({"steps": {"a": {"command": ["echo", "${{ run.date | add('1d') }}"]}}})),
+        ("/steps/a", json!({"steps": {"a": {"http": {"url": "http://a.test/", "result": "json"}}}})),
         ("/defaults/shell", json!({"defaults": {"shell": "bash"}})),
         ("/on/webhook/if", json!({"on": {"webhook": {"secret": {"secret": "s"}, "if": "${{ body.ok }}"}}})),
         ("/steps/b/needs", json!({"steps": {"a": {"run": "true"}, "b": {"run": "true", "needs": {"a": "ran"}}}})),
@@ -83,4 +86,21 @@ async fn a_file_that_can_start_a_second_run_gets_a_warning() {
         let found = warnings.find(|warning| warning["detail"].to_string().contains("file"));
         assert_eq!(found.and_then(|warning| warning["pointer"].as_str()), expected, "{answer}");
     }
+}
+
+#[actix_web::test]
+async fn each_choice_of_a_channel_must_be_open_to_the_queue() {
+    let server = TestServer::current(1);
+    for (name, queues) in [("all", json!([])), ("board", json!(["finance"]))] {
+        let channel = json!({"type": "webhook", "url": "http://a.test/", "queues": queues});
+        server.send_json("PUT", &format!("/v1/channels/{name}"), &channel).await;
+    }
+
+    for (second, queue, status) in [("board", "default", 403), ("nobody", "finance", 400), ("board", "finance", 201)] {
+        let step = json!({"queue": queue, "message": {"to": ["${{ params.to }}"], "text": "hello"}});
+        let definition = json!({"params": {"to": {"choices": ["all", second]}}, "steps": {"a": step}});
+        let answer = put(&server, "w", definition).await;
+        assert_eq!(answer.status, status, "{}", answer.text);
+    }
+    assert_eq!(server.get("/v1/channels/board").await.json()["used_by"][0]["name"], "w");
 }

@@ -45,7 +45,7 @@ fn listed_params(expression: &Expr, step: &Step) -> Option<Vec<String>> {
         Some(Variable::Param(name)) if step.choices.member(&name).is_some() => names.push(name),
         _ => uses += usize::from(inner.is_name("params")),
     });
-    (names.len() == uses && expression.reads_only(&["params", VARS])).then_some(names)
+    (uses > 0 && names.len() == uses && expression.reads_only(&["params", VARS])).then_some(names)
 }
 
 /// Returns whether a string is one expression with listed values.
