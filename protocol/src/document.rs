@@ -50,6 +50,8 @@ pub enum DocumentKind {
     AlertPace,
     /// A [silence](crate::silence::Silence).
     Silence,
+    /// A [store](crate::kept::KeepIn) that has files of one run. It outlives the run until they are deleted.
+    KeptStore,
 }
 
 impl DocumentKind {
@@ -67,6 +69,7 @@ impl DocumentKind {
             Self::Alert => "alert",
             Self::AlertPace => "pace",
             Self::Silence => "silence",
+            Self::KeptStore => "store",
         }
     }
 
@@ -78,6 +81,7 @@ impl DocumentKind {
             Self::State | Self::CopyMark => Feature::OwnDocuments,
             Self::Channel | Self::Incident | Self::Message => Feature::Alerts,
             Self::Alert | Self::AlertPace | Self::Silence => Feature::AlertsByWork,
+            Self::KeptStore => Feature::Pipelines,
         }
     }
 
@@ -88,10 +92,10 @@ impl DocumentKind {
     }
 
     /// Returns whether the row of a deleted one is removed. There are many of these, and one that a merge brings back only
-    /// repeats a message.
+    /// repeats a message or a deletion.
     #[must_use]
     pub fn is_short_lived(self) -> bool {
-        matches!(self, Self::Incident | Self::Message)
+        matches!(self, Self::Incident | Self::Message | Self::KeptStore)
     }
 
     /// Returns the id of the document with this name.

@@ -82,6 +82,31 @@ pub struct JobFile {
     pub sha256: FileHash,
 }
 
+impl JobFile {
+    /// The flag in `mode` of a kept file whose content is in a store, and not in the ledger. No client can set it.
+    pub const OUTSIDE: u32 = 0o10_000;
+    /// The flag of a kept folder without files.
+    pub const FOLDER: u32 = 0o40_000;
+
+    /// See [`Self::OUTSIDE`].
+    #[must_use]
+    pub fn is_outside(&self) -> bool {
+        self.mode & Self::OUTSIDE != 0
+    }
+
+    /// See [`Self::FOLDER`].
+    #[must_use]
+    pub fn is_folder(&self) -> bool {
+        self.mode & Self::FOLDER != 0
+    }
+
+    /// Returns `mode` without those flags.
+    #[must_use]
+    pub fn permissions(&self) -> u32 {
+        self.mode & 0o777
+    }
+}
+
 /// A piece of a file's content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePiece {

@@ -26,6 +26,7 @@ pub mod ids;
 pub mod job;
 pub mod job_checkpoint;
 pub mod json_text;
+pub mod kept;
 pub mod lease;
 pub mod limits;
 pub mod merge;

@@ -412,6 +412,8 @@ pub enum Call {
     SecretsOf(JobId, Fence),
     /// Passes output of an external attempt to the node that stores it.
     StoreOutput(Box<crate::lease::OutputReport>),
+    /// Asks the dispatcher for the stores of large kept files, with their secrets. The reply is `AttemptInput`.
+    KeptStore(crate::kept::StoreUse),
 }
 
 /// A fault that a failover drill injects into a node.

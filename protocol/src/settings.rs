@@ -8,6 +8,7 @@ use crate::alert_rule::CHANNELS_MAX;
 use crate::document::check_name;
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
+use crate::kept::KeepIn;
 use crate::time::{duration_text, is_plain_number, parse_duration_ms};
 use crate::units::{self, Units};
 use serde::{Deserialize, Serialize};
@@ -84,6 +85,8 @@ pub struct Settings {
     pub paused: bool,
     /// The pools: counted resources that belong to no node.
     pub resources: Units,
+    /// Where runs keep large files, unless their workflow names a place.
+    pub keep_in: Option<KeepIn>,
 }
 
 /// A cluster setting.
@@ -169,13 +172,14 @@ impl Default for Settings {
             page_url: None,
             paused: false,
             resources: Units::new(),
+            keep_in: None,
         }
     }
 }
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 28] = [
+    pub const KEYS: [&'static str; 29] = [
         "name",
         "takeover",
         "takeover_after",
@@ -204,6 +208,7 @@ impl Settings {
         "page_url",
         "paused",
         "resources",
+        "keep_in",
     ];
 
     /// Returns the settings that a journal stores. Unknown ones are ignored. If two concurrent changes left values that
@@ -271,6 +276,8 @@ impl Settings {
             "paused" => self.paused = checked("paused", text, switch)?,
             "resources" if text == NONE => self.resources.clear(),
             "resources" => self.resources = checked("resources", text, pools)?,
+            "keep_in" if text == NONE => self.keep_in = None,
+            "keep_in" => self.keep_in = Some(checked("keep_in", text, KeepIn::parse)?),
             _ => return Err(SettingError::Unknown(key.to_owned())),
         }
         Ok(())
@@ -349,6 +356,7 @@ impl Settings {
             "paused" => self.paused.to_string(),
             "resources" if self.resources.is_empty() => NONE.to_owned(),
             "resources" => units::text(&self.resources),
+            "keep_in" => self.keep_in.as_ref().map_or_else(|| NONE.to_owned(), KeepIn::to_string),
             _ => return None,
         })
     }

@@ -24,9 +24,13 @@ pub const DEPENDENCIES_MAX: usize = 1_000;
 pub const ATTEMPTS_MAX: u16 = 10_000;
 
 /// The kinds of jobs that every node can run.
-pub const BUILT_IN_KINDS: [&str; 4] = ["exec", "http", "noop", COPY];
+pub const BUILT_IN_KINDS: [&str; 5] = ["exec", "http", "noop", COPY, MESSAGE];
 /// The kind of jobs that copy data.
 pub const COPY: &str = "copy";
+/// The kind of the job of a `message` step. A custom handler may have the plain word.
+pub const MESSAGE: &str = "relais.message";
+/// The kind of jobs that run SQL. It is not among [`BUILT_IN_KINDS`], because earlier versions let a handler have this name.
+pub const SQL: &str = "sql";
 
 /// Labels, by name.
 pub type Labels = BTreeMap<String, String>;
@@ -368,14 +372,21 @@ impl JobSpec {
             .with_follow_up()
             .flat_map(Self::files)
             .chain(self.fields.hidden::<field::Kept>().into_iter().flatten());
-        let files = files.filter(|file| file.size > 0);
+        let files = files.filter(|file| file.size > 0 && !file.is_outside());
         files.map(|file| (file.sha256, file.size)).collect()
+    }
+
+    /// Returns whether it is of the built-in kind [`SQL`].
+    #[must_use]
+    pub fn is_sql(&self) -> bool {
+        self.fields.sql().is_some()
     }
 
     /// Sets the options. They are only stored if they differ from the defaults.
     #[must_use]
     pub fn with_options(mut self, mut options: JobOptions) -> Self {
-        options.requires.kind = (!BUILT_IN_KINDS.contains(&self.kind.as_str())).then(|| self.kind.clone());
+        let is_built_in = BUILT_IN_KINDS.contains(&self.kind.as_str()) || self.is_sql();
+        options.requires.kind = (!is_built_in).then(|| self.kind.clone());
         self.options = (options != *DEFAULT_OPTIONS).then(|| Box::new(options));
         self
     }

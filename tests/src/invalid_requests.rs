@@ -206,7 +206,7 @@ fn others() -> Vec<Object> {
     let settings = settings.chain(["audit_retention", "audit_retention_count", "plain_http"]);
     let settings = settings.chain(["retention_runs", "summary_retention", "summary_retention_count"]);
     let settings = settings.chain(["backup_folder", "backup_every", "backup_keep", "backup_passphrase_file"]);
-    let settings = settings.chain(["alert_late", "heartbeat_url", "page_url", "paused", "resources"]);
+    let settings = settings.chain(["alert_late", "heartbeat_url", "page_url", "paused", "resources", "keep_in"]);
     let no_setting = vec![json!([]), json!({}), json!(""), json!("?\u{0}")];
     vec![
         Object {

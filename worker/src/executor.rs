@@ -9,13 +9,14 @@ pub mod handler;
 mod http;
 mod input;
 pub mod kind;
+pub mod message;
 mod noop;
 pub mod origin;
 pub mod payload;
 
 pub use exec::{
     ContainerSettings, Containers, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers, KeptFiles,
-    UserError, clear_work_folder,
+    UserError, clear_work_folder, hash_of,
 };
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};
@@ -285,6 +286,25 @@ impl Executors {
         let now = (self.clock)();
         AttemptStatus::failed(ErrorKind::Spawn, message).with(task.output, now, now)
     }
+}
+
+/// Runs an attempt that needs no process. `work` returns its result as JSON text, or its error.
+pub fn run_in_node<W>(task: Task, stop: StopSignal, clock: Clock, work: W) -> BoxFuture<'static, AttemptResult>
+where
+    W: for<'a> FnOnce(&'a Task) -> BoxFuture<'a, Result<String, (ErrorKind, String)>> + Send + 'static,
+{
+    Box::pin(async move {
+        let started_at = clock();
+        let working = work(&task);
+        let ended = async move {
+            match working.await {
+                Ok(result) => AttemptStatus { result: Some(result), ..AttemptStatus::succeeded() },
+                Err((kind, message)) => AttemptStatus::failed(kind, message),
+            }
+        };
+        let status = run_with_limits(ended, task.timeout_ms, stop).await;
+        status.with(task.output, started_at, clock())
+    })
 }
 
 /// Runs `work` until it completes, is stopped, or times out. `work` must clean up when it is dropped.

@@ -18,32 +18,43 @@ defaults:
   queue: etl
   timeout: 30m
   retry: {max_attempts: 3}
-  files: [scripts/]
-  env: {LAKE: "https://lake.example.org/data", LAKE_KEY: {secret: lake-key}, DAY: "${{ run.date }}"}
 
 steps:
+  # Each file comes once. Later steps find the new ones in `new/`.
   fetch:
     copy:
-      from: {connection: partner, path: outbox/, include: ["*.csv"]}
+      from: {connection: partner, path: outbox/, include: ["*.csv"], modified: {since: last_success}}
+      to: {path: new/}
+
+  archive:
+    needs: [fetch]
+    copy:
+      from: {path: new/}
       to: {connection: lake, path: "raw/${{ params.region }}/${{ run.date }}/"}
 
-  list:
-    needs: [fetch]
-    env: {REGION: "${{ params.region }}"}
-    run: scripts/list.py "$REGION" "$DAY" > "$RELAIS_RESULT_FILE"
-
   load:
-    needs: [list]
-    for_each: ${{ steps.list.result.files }}
-    parallel: 8
-    env: {DATABASE: "postgresql://etl@dwh.example.org/dwh", PGPASSWORD: {secret: dwh}}
-    command: [scripts/load.py, --, "${{ item }}"]
+    needs: [archive]
+    copy:
+      from: {path: new/, format: csv}
+      to: {connection: dwh, table: orders, upsert: id}
+
+  total:
+    needs: [load]
+    sql:
+      connection: dwh
+      file: total.sql
+      params: {day: "${{ run.date }}"}
+      expect: {amount: {min: 0}}
 
   report:
-    needs: [load]
-    if: ${{ steps.load.results | length > 0 }}
-    env: {ROWS: "${{ steps.load.results | map(attribute='rows') | sum }}"}
-    run: scripts/report.py "$ROWS" > report.html
+    needs: [total]
+    if: ${{ steps.total.result.rows[0].orders > 0 }}
+    files: [scripts/]
+    env:
+      DAY: ${{ run.date }}
+      ORDERS: ${{ steps.total.result.rows[0].orders }}
+      AMOUNT: ${{ steps.total.result.rows[0].amount }}
+    run: scripts/report.py > report.html
     keep: [report.html]
 
   check:
@@ -53,7 +64,9 @@ steps:
 
   publish:
     needs: [check]
-    run: scripts/lake.sh "/reports/$DAY.html" --upload-file report.html
+    copy:
+      from: {path: report.html}
+      to: {connection: lake, path: "reports/${{ run.date }}.html"}
 
   unlock:
     needs: {publish: finished}

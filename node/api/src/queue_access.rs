@@ -10,8 +10,10 @@
 //! What a handler commits passes the guards of [`commits`].
 
 mod commits;
+mod sql;
 
 pub(crate) use commits::{hide_foreign_jobs, limited_caller, scope};
+pub(crate) use sql::check_sql;
 
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
@@ -127,6 +129,7 @@ fn is_foreign(api: &Api, caller: &Caller, id: JobId) -> bool {
 
 /// Refuses a job that would run in another queue, or change or wait for a job there.
 pub(crate) fn check_spec(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
+    check_sql(api, caller, spec)?;
     if !caller.is_limited() {
         return Ok(());
     }

@@ -241,6 +241,10 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "string", "pattern": "^(none|[a-z][a-z0-9_]*=\\S+( [a-z][a-z0-9_]*=\\S+)*)$"}),
             "The counted resources that all nodes share, with spaces between them: `licence=4 port=a,b`, or `none`.",
         ),
+        "keep_in" => (
+            json!({"type": "string"}),
+            "The folder for kept files beyond 16 MiB, as `CONNECTION` or `CONNECTION:PATH`, or `none`.",
+        ),
         "paused" => (json!({"type": "boolean"}), "No job starts, no schedule fires, and nothing is sent."),
         _ => (duration(), "The additional waiting time for each point of priority below 100: 1ms to 1d."),
     }

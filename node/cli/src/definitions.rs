@@ -52,7 +52,9 @@ pub(crate) fn setting(text: &str) -> Result<(String, Value), String> {
     let (field, value) = text.split_once('=').ok_or("not a setting; write FIELD=VALUE, like path=/srv/export")?;
     let value = match value.starts_with('[') {
         true => serde_json::from_str(value).map_err(|error| format!("not valid JSON: {error}"))?,
-        false if field == "in_place" => value.parse::<bool>().map_err(|_| "write true or false")?.into(),
+        false if ["in_place", "sql"].contains(&field) => {
+            value.parse::<bool>().map_err(|_| "write true or false")?.into()
+        }
         false => value.into(),
     };
     Ok((field.to_owned(), value))

@@ -1,14 +1,19 @@
 //! Decides whether a job may use the secrets, connections and channels that it names, and limits it to the nodes that may.
 
+use crate::channel::secrets_in;
 use crate::error::{Cause, SpecError};
+use crate::job::sql;
 use crate::spelling;
-use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec};
+use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Service, WaitSpec};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::fields::field;
+use relais_protocol::kept::KeepIn;
 use relais_protocol::secret::references;
-use relais_protocol::spec::{COPY, JobSpec, QueueName};
+use relais_protocol::spec::{COPY, JobSpec, MESSAGE, QueueName, SQL};
+use relais_worker::executor::message::MessagePayload;
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].
@@ -18,6 +23,8 @@ pub fn names_any(spec: &JobSpec) -> bool {
     let of_webhook =
         options.notify.as_ref().and_then(|webhook| webhook.fields.secret_name().or(webhook.fields.url_secret()));
     spec.kind == COPY
+        || spec.kind == SQL
+        || spec.kind == MESSAGE
         || of_webhook.is_some()
         || spec.fields.alert().is_some()
         || !references(&spec.kind, &spec.payload).is_empty()
@@ -65,11 +72,19 @@ impl Access<'_> {
         if !named.is_empty() {
             spec.options.get_or_insert_default().fields.set(field::NamesSecrets(()));
         }
+        if spec.kind == MESSAGE {
+            self.check_message(spec)?;
+        }
         if let Some(rule) = spec.fields.alert() {
             self.check_alert(rule, &spec.queue)?;
         }
         if spec.kind == COPY {
             self.check_copy(spec)?;
+        }
+        if spec.is_sql() || spec.kind == SQL && !self.ledger.is_known_kind(SQL) {
+            let sql = sql::adopt(spec)?;
+            let connection = self.connection(spec, &sql.connection, "/payload/connection")?;
+            sql.statements(&connection).map_err(invalid)?;
         }
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
             self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
@@ -92,9 +107,22 @@ impl Access<'_> {
         channels.try_for_each(|id| self.find(queue, &id, "/alert/to").map(drop))
     }
 
+    /// Checks that a step may keep files in a store, and adds the labels that its node needs for that.
+    ///
+    /// # Errors
+    /// If the connection is unknown, not allowed, or can't take files.
+    pub fn require_store(&self, spec: &mut JobSpec, keep_in: &KeepIn) -> Result<(), SpecError> {
+        self.connection(spec, &keep_in.connection, "/keep_in")?;
+        check_store(&self.find(&spec.queue, &DocumentKind::Connection.named(&keep_in.connection), "/keep_in")?)
+    }
+
     fn check_copy(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
         let copy = match Payload::parse(&spec.payload).map_err(invalid)? {
             Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
+            Payload::Wait(wait) => {
+                let connection = self.connection(spec, &wait.connection, "/payload/wait/connection")?;
+                return WaitSpec::check_connection(&connection).map_err(invalid);
+            }
             Payload::Scan(scan) => {
                 let connection = self.connection(spec, &scan.connection, "/payload/scan/connection")?;
                 return ScanSpec::check_connection(&connection).map_err(invalid);
@@ -160,6 +188,11 @@ impl Access<'_> {
     /// Like [`Access::find`], and adds the labels of the definition to those that the job requires.
     fn require(&self, spec: &mut JobSpec, id: &DocumentId, pointer: &str) -> Result<Document, SpecError> {
         let definition = self.find(&spec.queue, id, pointer)?;
+        Self::add_labels(spec, id, &definition, pointer)?;
+        Ok(definition)
+    }
+
+    fn add_labels(spec: &mut JobSpec, id: &DocumentId, definition: &Document, pointer: &str) -> Result<(), SpecError> {
         for (key, value) in &definition.nodes {
             let labels = &mut spec.options.get_or_insert_default().requires.labels;
             if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| other != value) {
@@ -168,7 +201,32 @@ impl Access<'_> {
                 return Err(SpecError::field(Cause::Forbidden, pointer, why));
             }
         }
-        Ok(definition)
+        Ok(())
+    }
+
+    fn check_message(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        const POINTER: &str = "/payload/to";
+        let message = MessagePayload::parse_text(&spec.payload)
+            .map_err(|wrong| SpecError::field(Cause::Invalid, wrong.pointer, wrong.message))?;
+
+        let mut has_mail = false;
+        for name in &message.to {
+            let channel = self.find(&spec.queue, &DocumentKind::Channel.named(name), POINTER)?;
+            let settings: Map<String, Value> = serde_json::from_str(&channel.text).unwrap_or_default();
+            has_mail |= settings.get("type").is_some_and(|kind| kind == "email");
+
+            for id in secrets_in(&settings).iter().map(|name| DocumentKind::Secret.named(name)) {
+                if let Some(secret) = document(self.ledger, self.planned, &id) {
+                    Self::add_labels(spec, &id, secret, POINTER)?;
+                }
+            }
+        }
+
+        if !has_mail && !message.attach.is_empty() {
+            let why = "only mail can carry files; add a channel of the type `email` to `to`, or remove `attach`";
+            return Err(SpecError::field(Cause::Invalid, "/payload/attach", why));
+        }
+        Ok(())
     }
 }
 
@@ -215,4 +273,17 @@ fn missing_among(ledger: &Ledger, planned: &Planned, id: &DocumentId) -> String 
             None => format!("there is no {id}; `relais {kind}s ls` lists all, and `relais {kind}s set` creates one"),
         },
     }
+}
+
+/// Checks that a connection can take kept files.
+///
+/// # Errors
+/// If it is a database or a web server.
+pub fn check_store(stored: &Document) -> Result<(), SpecError> {
+    let connection = Connection::parse(&serde_json::from_str(&stored.text).unwrap_or_default()).map_err(invalid)?;
+    if matches!(connection.service, Service::Database(_) | Service::Http(_)) {
+        let why = "this connection can't store files; use one of the type file, s3, azure, gcs or sftp";
+        return Err(SpecError::field(Cause::Invalid, "/keep_in", why));
+    }
+    Ok(())
 }

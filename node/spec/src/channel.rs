@@ -212,6 +212,12 @@ impl Channel {
     }
 }
 
+/// Returns the names of the secrets in the settings of a channel.
+#[must_use]
+pub fn secrets_in(settings: &Map<String, Value>) -> Vec<String> {
+    settings.values().filter_map(|value| value["secret"].as_str().map(str::to_owned)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,8 @@
 //!
 //! Only the text is checked. Whether a program or folder exists is known only on the node that runs the job.
 
+pub mod sql;
+
 mod advice;
 mod files;
 mod group;

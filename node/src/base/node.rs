@@ -428,7 +428,7 @@ impl Node {
         if purpose == Purpose::Api
             && matches!(
                 codec::decode(codec::FORMAT, &relayed, CALL_BYTES_MAX),
-                Ok(Call::ExchangeKeys(_) | Call::AttemptInput(..) | Call::SecretsOf(..))
+                Ok(Call::ExchangeKeys(_) | Call::AttemptInput(..) | Call::SecretsOf(..) | Call::KeptStore(_))
             )
         {
             return Err("calls for secrets are not relayed".to_owned());

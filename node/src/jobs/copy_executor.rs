@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use relais_copy_spec::{CopyTask, SEEN_VARIABLE, ScanTask, Task as EngineTask};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::message::{Call, Reply};
+use relais_protocol::role::JobRole;
 use relais_worker::executor::{AttemptResult, Exec, Executor, Outcome, StopReason, StopSignal, Task};
 use serde_json::{Map, Value};
 use std::convert::Infallible;
@@ -46,9 +47,15 @@ impl CopyExecutor {
     async fn attempt(&self, mut task: Task, stop: StopSignal) -> AttemptResult {
         task.extra_env.extend(copy_tasks::engine_env(&self.node));
         let shares = self.write_shares(shares_file(&mut task));
-        let (copy, scan) = match serde_json::from_str(&task.payload) {
-            Ok(EngineTask::Copy(copy)) => (Some(copy), None),
-            Ok(EngineTask::Scan(scan)) => (None, Some((scan, SeenFile::new(&mut task)))),
+        let parsed = serde_json::from_str(&task.payload).ok();
+        let is_sql = matches!(parsed, Some(EngineTask::Sql(_)));
+        let step = JobRole::of_order(&task.fields).step();
+        let is_step = step.is_some();
+        let delivers = step.is_some_and(|step| !step.keep.is_empty());
+
+        let (copy, scan) = match parsed {
+            Some(EngineTask::Copy(copy)) => (Some(copy), None),
+            Some(EngineTask::Scan(scan)) => (None, Some((scan, SeenFile::new(&mut task)))),
             _ => (None, None),
         };
         let seen = copy.as_ref().filter(|copy| copy.seen.is_some()).map(|copy| (copy, SeenFile::new(&mut task)));
@@ -65,6 +72,8 @@ impl CopyExecutor {
         };
         let engine = copy_tasks::engine(std::mem::take(&mut task.payload));
         let (to_engine, engine_stop) = watch::channel(None);
+        // SQL has nothing to continue, and must end its statement on the server.
+        let engine_stop = if is_sql { stop.clone() } else { engine_stop };
         let mut ended = tokio::select! {
             biased;
             never = pass_on(stop.clone(), to_engine) => match never {},
@@ -73,7 +82,10 @@ impl CopyExecutor {
             never = tunnel => match never {},
         };
         take_engine_error(&mut ended);
+        // The files for later steps are gone with an attempt that has failed.
+        let has_lost_files = delivers && ended.outcome != Outcome::Succeeded;
         if let Some((copy, file)) = seen
+            && !has_lost_files
             && let Err(why) = self.store_seen(copy, file).await
             && ended.outcome == Outcome::Succeeded
         {
@@ -93,7 +105,13 @@ impl CopyExecutor {
                 if let Some(record) = copy.and_then(|copy| copy_increments::remember(&copy, ended.result.as_deref()))
                     && self.client.clone().propose(vec![record]).await.is_err()
                 {
-                    tracing::warn!(job = %attempt.0, "only this job tells its schedule how far the copy has come");
+                    if is_step {
+                        let message = "the data was copied, but the workflow can't remember that; continue the run";
+                        ended.outcome = Outcome::Failed;
+                        ended.error = Some((ErrorKind::Worker, message.to_owned()));
+                    } else {
+                        tracing::warn!(job = %attempt.0, "only this job tells its schedule how far the copy has come");
+                    }
                 }
             }
             (Outcome::Cancelled, _) if *stop.borrow() == Some(StopReason::Shutdown) => {

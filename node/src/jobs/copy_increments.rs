@@ -62,6 +62,15 @@ pub(crate) fn recall(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
     task.increments_key = key;
 }
 
+/// The same for a step of a workflow. Its job succeeds only after the document is stored.
+pub(crate) fn recall_step(ledger: &Ledger, key: &str, task: &mut CopyTask) {
+    let stored = ledger.own_document(&DocumentKind::CopyMark.named(key));
+    if let Some(last) = stored.and_then(|text| serde_json::from_str::<Success>(text).ok()) {
+        task.last_success = Some(last.submitted_at);
+        task.last_result = Some(last.result);
+    }
+}
+
 /// Returns the record that stores the success of a task, if it belongs to a schedule and is incremental.
 pub(crate) fn remember(task: &CopyTask, result: Option<&str>) -> Option<Record> {
     // The retry of an old job follows the runs after it.
@@ -85,6 +94,9 @@ pub(crate) fn seen(ledger: &Ledger, task: &CopyTask) -> Option<String> {
 
 /// Returns the record that stores what an engine has written, if that is whole.
 pub(crate) fn remember_seen(task: &CopyTask, text: String) -> Option<Record> {
-    let id = seen_id(task).filter(|_| text.ends_with('\n'))?;
+    if task.schedule.is_none() || !text.ends_with('\n') {
+        return None;
+    }
+    let id = seen_id(task)?;
     Some(Record::DocumentChanged(Box::new(DocumentChange::put(id, text, task.schedule.clone().map(Owner::Schedule)))))
 }

@@ -4,12 +4,11 @@ use crate::base::node::Node;
 use crate::jobs::copy_increments;
 use crate::jobs::scans;
 use crate::jobs::secrets::Access;
-use relais_copy_spec::{
-    Connection, CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask,
-};
+use crate::jobs::step_copies;
+use relais_copy_spec::{CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::fields::{Fields, field};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
 use relais_protocol::message::AttemptInput;
@@ -19,6 +18,7 @@ use relais_protocol::time::UnixMs;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
 use relais_worker::executor::payload::{Background, ExecPayload};
+use relais_workflow::Versions;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -82,6 +82,7 @@ fn refused(error: impl ToString) -> InputError {
 /// Returns the input of an attempt. Its payload is the task of the engine.
 pub(crate) async fn input(
     node: &Node,
+    versions: &Versions,
     access: &mut Access<'_>,
     fence: Fence,
     runs_on: NodeId,
@@ -89,6 +90,19 @@ pub(crate) async fn input(
 ) -> Result<AttemptInput, InputError> {
     let job = access.job;
     let payload = Payload::parse(&job.spec.payload).map_err(refused)?;
+    if let Payload::Copy(copy) = &payload {
+        if (copy.reads_kept_files() || copy.delivers()) && job.role().step().is_none() {
+            return Err(refused("only a step of a workflow has kept files; name a connection or an absolute path"));
+        }
+        if side == Side::Near
+            && copy.is_incremental()
+            && let Some(other) = step_copies::job_before(node, versions, job)
+        {
+            return Ok(AttemptInput { fields: Fields::of(field::WaitsFor(other)), ..AttemptInput::default() });
+        }
+    }
+
+    let mut files = None;
     let (mut connections, mut secrets) = (BTreeMap::new(), Secrets::new());
     let far = far_end(&node.ledger.read(), &payload, runs_on);
     if side == Side::Far && far.is_none() {
@@ -102,12 +116,9 @@ pub(crate) async fn input(
             connections.extend(stored.map(|connection| (name.to_owned(), connection)));
             continue;
         }
-        let (stored, _) = access.document(DocumentKind::Connection.named(name))?;
-        let connection: Value = serde_json::from_str(&stored.text).map_err(refused)?;
-        for secret in Connection::parse(&connection).map_err(refused)?.secrets() {
-            secrets.insert(secret.to_owned(), access.secret(secret).await?.0);
-        }
-        connections.insert(name.to_owned(), connection);
+        let opened = access.connection(name).await?;
+        secrets.extend(opened.secrets);
+        connections.insert(name.to_owned(), opened.connection);
     }
     let input = AttemptInput { secrets: secrets.values().cloned().map(Plaintext).collect(), ..AttemptInput::default() };
     let mut limits = job.spec.options().requires.limits().unwrap_or_default();
@@ -115,23 +126,27 @@ pub(crate) async fn input(
         Payload::Test(name) => {
             Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })
         }
+        Payload::Wait(wait) => {
+            let store = TestTask { connection: connections.remove(&wait.connection).unwrap_or_default(), secrets };
+            Task::Wait(WaitTask { payload: job.spec.payload.clone(), store, began_at: job.created_at })
+        }
         Payload::Scan(scan) => {
             let watch = job.role().watch().cloned();
             let seen = watch.as_ref().map(|watch| scans::seen(&node.ledger.read(), watch, &scan)).unwrap_or_default();
             let store = TestTask { connection: connections.remove(&scan.connection).unwrap_or_default(), secrets };
             Task::Scan(ScanTask { payload: job.spec.payload.clone(), store, seen, watch })
         }
-        Payload::Copy(copy) => {
+        Payload::Copy(spec) => {
             if limits.memory_bytes == 0 {
-                limits.memory_bytes = copy.limits.memory.saturating_add(HEADROOM_BYTES);
+                limits.memory_bytes = spec.limits.memory.saturating_add(HEADROOM_BYTES);
             }
             let (shard_index, submitted_at) = match job.spec.options().origin {
                 Some(Origin::Member { index, .. }) => {
-                    (index % copy.shards(), UnixMs(GroupId::of(job.id).as_job().unix_ms()))
+                    (index % spec.shards(), UnixMs(GroupId::of(job.id).as_job().unix_ms()))
                 }
                 _ => (0, job.created_at),
             };
-            let (is_incremental, remembers_files) = (copy.is_incremental(), copy.remembers_files());
+
             let mut copy = CopyTask {
                 payload: serde_json::from_str(&job.spec.payload).map_err(refused)?,
                 connections,
@@ -140,7 +155,7 @@ pub(crate) async fn input(
                 job_id: job.id.to_string(),
                 fence: fence.0,
                 shard_index,
-                shard_count: copy.shards(),
+                shard_count: spec.shards(),
                 submitted_at,
                 last_success: None,
                 last_result: None,
@@ -150,17 +165,24 @@ pub(crate) async fn input(
                 schedule: None,
                 run: job.spec.run().cloned(),
             };
-            if is_incremental {
+
+            step_copies::set_window(&node.ledger.read(), job, &mut copy);
+            files = step_copies::files(&node.ledger.read(), job, &spec, &copy);
+            if spec.is_incremental() && job.role().step().is_some() {
+                step_copies::recall(node, versions, job, &spec, &mut copy).map_err(refused)?;
+            } else if spec.is_incremental() {
                 copy_increments::recall(&node.ledger.read(), job, &mut copy);
             }
-            if remembers_files && side == Side::Near {
+            if spec.remembers_files() && side == Side::Near {
                 copy.seen = copy_increments::seen(&node.ledger.read(), &copy);
             }
             if side == Side::Far { Task::Serve { copy, node: runs_on } } else { Task::Copy(copy) }
         }
     };
     let payload = Some(Plaintext(serde_json::to_string(&task).map_err(refused)?));
-    Ok(AttemptInput { payload, fields: Fields::of(field::Limits(limits)), ..input })
+    let mut fields = Fields::<of::AttemptInput>::of(field::Limits(limits));
+    fields.inherit(&Fields::<of::StartOrder>::default().with_optional(files.map(field::Files)));
+    Ok(AttemptInput { payload, fields, ..input })
 }
 
 /// Returns how many running jobs use each connection.

@@ -3,14 +3,19 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
+use crate::jobs::inputs::JobInputs;
+use crate::jobs::kept_transfers;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_protocol::file::{FileHash, PIECE_BYTES, cut};
+use relais_copy_spec::LargeFile;
+use relais_protocol::feature::Feature;
+use relais_protocol::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_worker::executor::{FileStore, KeptFiles};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -27,6 +32,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct JobFiles {
     pub node: Arc<Node>,
     pub client: Arc<DispatcherClient>,
+    pub inputs: Arc<JobInputs>,
 }
 
 /// Returns a piece if the ledger of this node has it.
@@ -35,6 +41,10 @@ pub(crate) fn own_piece(node: &Node, file: FileHash, index: u32) -> Option<Bytes
 }
 
 impl JobFiles {
+    fn check_upgrade(&self) -> Result<(), String> {
+        self.node.ledger.read().check_feature(Feature::Pipelines, self.node.clock.unix())
+    }
+
     async fn find(&self, file: FileHash, index: u32) -> Result<Bytes, String> {
         let deadline = Instant::now() + SEARCH_LIMIT;
         loop {
@@ -70,7 +80,35 @@ impl FileStore for JobFiles {
         async move { files.find(file, index).await }.boxed()
     }
 
-    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
+    fn put(
+        &self,
+        attempt: (JobId, Fence),
+        files: Vec<LargeFile>,
+        folder: PathBuf,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let own = self.clone();
+        async move {
+            own.check_upgrade().map_err(|why| format!("the files have more than 16 MiB, and {why}"))?;
+            kept_transfers::put(&own.node, &own.inputs, attempt, files, folder).await
+        }
+        .boxed()
+    }
+
+    fn fetch(
+        &self,
+        attempt: (JobId, Fence),
+        files: Vec<JobFile>,
+        folder: PathBuf,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let own = self.clone();
+        async move { kept_transfers::fetch(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
+    }
+
+    fn keep(&self, job: JobId, fence: Fence, mut files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
+        if self.check_upgrade().is_err() {
+            files.retain(|(file, _)| !file.is_folder());
+        }
+
         let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
         let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
         records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));

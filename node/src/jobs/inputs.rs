@@ -9,7 +9,10 @@ use crate::base::node::Node;
 use crate::jobs::checkpoints::JobCheckpoints;
 use crate::jobs::copy_tasks::{self, Side};
 use crate::jobs::kept_secrets::KeptSecrets;
+use crate::jobs::kept_stores::KeptStores;
+use crate::jobs::message_tasks;
 use crate::jobs::secrets::Secrets;
+use crate::jobs::sql_tasks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -18,8 +21,9 @@ use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::{Plaintext, SealedFor, references};
-use relais_protocol::spec::COPY;
+use relais_protocol::spec::{COPY, MESSAGE};
 use relais_worker::executor::{InputError, InputSource, NewCheckpoint};
+use relais_workflow::Versions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +36,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The least time between two calls that seal the checkpoints of running attempts.
 const SEAL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a copy asks whether the one before it has ended.
+const TURN_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an attempt waits for its input. A failover ends well within this time.
 const INPUT_LIMIT: Duration = Duration::from_secs(60);
 
@@ -42,6 +48,8 @@ pub(crate) struct JobInputs {
     /// The secrets.
     pub(crate) secrets: Arc<Secrets>,
     kept_secrets: KeptSecrets,
+    kept_stores: KeptStores,
+    versions: Versions,
     /// The checkpoints.
     pub(crate) checkpoints: Arc<JobCheckpoints>,
     /// The latest checkpoints of this node's attempts that have a secret, until they are sealed.
@@ -56,7 +64,18 @@ impl JobInputs {
         let (checkpoints, unsealed, has_unsealed) =
             (JobCheckpoints::new(node.clone()), Mutex::default(), Notify::new());
         let kept_secrets = KeptSecrets::new(node.clone(), secrets.keys.clone());
-        Arc::new(Self { node, client, secrets, kept_secrets, checkpoints, unsealed, has_unsealed })
+        let kept_stores = KeptStores::new(node.clone(), secrets.clone());
+        Arc::new(Self {
+            node,
+            client,
+            secrets,
+            kept_secrets,
+            kept_stores,
+            versions: Versions::default(),
+            checkpoints,
+            unsealed,
+            has_unsealed,
+        })
     }
 
     /// Sends a call to the dispatcher, and to the next one if it dies.
@@ -88,6 +107,23 @@ impl JobInputs {
         }
     }
 
+    /// Like [`JobInputs::ask`] for a call that returns an input, but outlasts a failover.
+    pub(crate) async fn ask_for_input(&self, call: Call) -> Result<AttemptInput, InputError> {
+        let deadline = Instant::now() + INPUT_LIMIT;
+        loop {
+            match self.ask(call.clone()).await {
+                Ok(Reply::AttemptInput(input)) => return input.map(|input| *input).map_err(InputError::Refused),
+                _ if Instant::now() < deadline => sleep(PAUSE).await,
+                failed => {
+                    let why = failed.err().unwrap_or_default();
+                    return Err(InputError::Unavailable(format!(
+                        "the secrets and the checkpoint did not arrive: {why}"
+                    )));
+                }
+            }
+        }
+    }
+
     async fn ask_once(&self, call: &Call) -> Option<Reply> {
         let dispatcher = self.node.election.view().dispatcher?;
         if dispatcher != self.node.id {
@@ -108,11 +144,8 @@ impl JobInputs {
             _ if !is_dispatcher => Ok(Reply::NotDispatcher(None)),
             Call::Seal(place, values) => keys.seal(&place, &values).await.map(Reply::Sealed),
             Call::RotateKey => keys.rotate().await.map(Reply::KeyRotated),
-            Call::AttemptInput(job, fence) => match self.input_here(from, job, fence).await {
-                Ok(input) => Ok(Reply::AttemptInput(Ok(Box::new(input)))),
-                Err(InputError::Refused(why)) => Ok(Reply::AttemptInput(Err(why))),
-                Err(InputError::Unavailable(why)) => Err(why),
-            },
+            Call::AttemptInput(job, fence) => reply_with(self.input_here(from, job, fence).await),
+            Call::KeptStore(purpose) => reply_with(self.kept_stores.answer(from, purpose, &self.versions).await),
             Call::ConnectionUsers => Ok(Reply::ConnectionUsers(copy_tasks::connection_users(&self.node.ledger.read()))),
             Call::Workers => Ok(Reply::Workers(self.client.live_workers())),
             Call::SecretsOf(job, fence) => self.secrets_of(job, fence).await.map(Reply::AttemptInput),
@@ -145,18 +178,26 @@ impl JobInputs {
         let (job, node) = running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
         if job.spec.kind == COPY && from != node {
             let mut access = self.secrets.access(&job, Some(from));
-            let input = copy_tasks::input(&self.node, &mut access, fence, node, Side::Far).await?;
+            let input = copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Far).await?;
             self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
             return Ok(input);
         }
         let mut access = self.secrets.access(&job, Some(node));
         let mut input = if job.spec.kind == COPY {
-            copy_tasks::input(&self.node, &mut access, fence, node, Side::Near).await?
+            copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Near).await?
+        } else if job.spec.is_sql() {
+            sql_tasks::input(&mut access).await?
+        } else if job.spec.kind == MESSAGE {
+            message_tasks::input(&self.node, &mut access).await?
         } else if job.spec.fields.sealed().is_some() || !references(&job.spec.kind, &job.spec.payload).is_empty() {
             access.open().await?
         } else {
             AttemptInput::default()
         };
+        if input.fields.waits_for().is_some() {
+            return Ok(input);
+        }
+
         self.kept_secrets.add_to(&mut input.secrets, &mut access).await?;
 
         self.seal_checkpoints().await;
@@ -209,21 +250,23 @@ impl JobInputs {
     }
 }
 
+fn reply_with(input: Result<AttemptInput, InputError>) -> Result<Reply, String> {
+    match input {
+        Ok(input) => Ok(Reply::AttemptInput(Ok(Box::new(input)))),
+        Err(InputError::Refused(why)) => Ok(Reply::AttemptInput(Err(why))),
+        Err(InputError::Unavailable(why)) => Err(why),
+    }
+}
+
 impl InputSource for JobInputs {
     fn input(&self, job: JobId, fence: Fence) -> BoxFuture<'_, Result<AttemptInput, InputError>> {
         async move {
-            let deadline = Instant::now() + INPUT_LIMIT;
             loop {
-                match self.ask(Call::AttemptInput(job, fence)).await {
-                    Ok(Reply::AttemptInput(input)) => return input.map(|input| *input).map_err(InputError::Refused),
-                    _ if Instant::now() < deadline => sleep(PAUSE).await,
-                    failed => {
-                        let why = failed.err().unwrap_or_default();
-                        return Err(InputError::Unavailable(format!(
-                            "the secrets and the checkpoint did not arrive: {why}"
-                        )));
-                    }
+                let input = self.ask_for_input(Call::AttemptInput(job, fence)).await?;
+                if input.fields.waits_for().is_none() {
+                    return Ok(input);
                 }
+                sleep(TURN_INTERVAL).await;
             }
         }
         .boxed()

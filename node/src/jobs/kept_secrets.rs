@@ -8,7 +8,7 @@ use crate::cluster::secret_keys::SecretKeys;
 use crate::jobs::secrets::{Access, OPENED_BYTES_MAX};
 use parking_lot::Mutex;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::file::{JobFile, pieces_of};
+use relais_protocol::file::{FILES_BYTES_MAX, JobFile, pieces_of};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::secret::{Plaintext, SealedFor};
@@ -140,9 +140,18 @@ impl KeptSecrets {
 }
 
 fn find_in(node: &Node, files: &[JobFile], secrets: Vec<(String, Plaintext)>) -> Vec<Finding> {
-    let contents: Vec<Vec<u8>> = files.iter().map(|file| content_of(node, file)).collect();
-    // An archive can hold a secret without showing it.
-    let has_binary_file = contents.iter().any(|content| str::from_utf8(content).is_err());
+    let mut room = FILES_BYTES_MAX;
+    let fits = |file: &&JobFile| {
+        let fits = !file.is_outside() && file.size <= room;
+        if fits {
+            room -= file.size;
+        }
+        fits
+    };
+    let contents: Vec<Vec<u8>> = files.iter().filter(fits).map(|file| content_of(node, file)).collect();
+    // An archive can hold a secret without showing it, and so can a file that is too large to search.
+    let has_binary_file =
+        contents.len() < files.len() || contents.iter().any(|content| str::from_utf8(content).is_err());
 
     let mut findings = Vec::new();
     for (name, value) in secrets {

@@ -3,6 +3,7 @@
 use crate::base::node::Node;
 use crate::cluster::secret_keys::SecretKeys;
 use parking_lot::Mutex;
+use relais_copy_spec::{Connection, TestTask};
 use relais_host::entropy;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
@@ -12,6 +13,7 @@ use relais_protocol::message::AttemptInput;
 use relais_protocol::record::Record;
 use relais_protocol::redaction::replaced;
 use relais_protocol::secret::{Plaintext, SealedFor, references, with_opened};
+use relais_protocol::spec::QueueName;
 use relais_protocol::time::Mono;
 use relais_protocol::webhook::Webhook;
 use relais_worker::executor::InputError;
@@ -113,12 +115,20 @@ impl Secrets {
 impl Access<'_> {
     /// Returns a document and its version, if the job may use it.
     pub(crate) fn document(&mut self, id: DocumentId) -> Result<(Document, u64), InputError> {
+        let job = self.job;
+        self.document_for(id, Some(&job.spec.queue))
+    }
+
+    /// Without a queue, only the node must be allowed to have it.
+    fn document_for(&mut self, id: DocumentId, queue: Option<&QueueName>) -> Result<(Document, u64), InputError> {
         let ledger = self.secrets.node.ledger.read();
         let (row, document) = ledger.document(&id).ok_or_else(|| {
             let command = format!("relais {}s set {}", id.kind.as_str(), id.name);
             InputError::Refused(format!("the {id} was deleted; create it with `{command}`, and retry the job"))
         })?;
-        document.check_queue(&id, &self.job.spec.queue).map_err(InputError::Refused)?;
+        if let Some(queue) = queue {
+            document.check_queue(&id, queue).map_err(InputError::Refused)?;
+        }
         let has_label = |key: &str, value: &String| match self.node {
             None => true,
             Some(NodeId::EXTERNAL_WORKER) => self.job.spec.options().requires.labels.get(key) == Some(value),
@@ -136,6 +146,26 @@ impl Access<'_> {
     /// Returns the value of a secret, if the job may use it.
     pub(crate) async fn secret(&mut self, name: &str) -> Result<Plaintext, InputError> {
         let (secret, version) = self.document(DocumentKind::Secret.named(name))?;
+        self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
+    }
+
+    /// Returns a connection with its secrets, if the job may use them.
+    pub(crate) async fn connection(&mut self, name: &str) -> Result<TestTask, InputError> {
+        let (stored, _) = self.document(DocumentKind::Connection.named(name))?;
+        let connection = serde_json::from_str(&stored.text).unwrap_or_default();
+        let parsed = Connection::parse(&connection).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
+
+        let mut secrets = BTreeMap::new();
+        for secret in parsed.secrets() {
+            secrets.insert(secret.to_owned(), self.secret(secret).await?.0);
+        }
+        Ok(TestTask { connection, secrets })
+    }
+
+    /// Returns a secret of a channel that the job may use. As for alerts, the queues of the channel count, not those of the
+    /// secret: no code of the job gets the value.
+    pub(crate) async fn secret_of_channel(&mut self, name: &str) -> Result<Plaintext, InputError> {
+        let (secret, version) = self.document_for(DocumentKind::Secret.named(name), None)?;
         self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &secret.text).await
     }
 

@@ -235,6 +235,7 @@ impl Services {
             | Call::AttemptInput(..)
             | Call::Mask(..)
             | Call::SecretsOf(..)
+            | Call::KeptStore(_)
             | Call::Workers
             | Call::JobCheckpoints(_)
             | Call::ConnectionUsers) => self.inputs.answer(from, call).await,

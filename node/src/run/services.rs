@@ -27,6 +27,7 @@ use crate::cluster::voters::Voters;
 use crate::jobs::copy_tunnels::CopyTunnels;
 use crate::jobs::external_output::ExternalOutput;
 use crate::jobs::inputs::JobInputs;
+use crate::jobs::kept_transfers;
 use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
@@ -203,6 +204,7 @@ impl Services {
         runtime.spawn(self.external_output.clone().run());
         runtime.spawn(workflows::drive(self.node.clone()));
         runtime.spawn(scans::submit_when_due(self.node.clone()));
+        runtime.spawn(kept_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()));
         runtime.spawn(instances::report_health(self.node.clone(), self.client.clone()));
         runtime.spawn(upgrade::run(self.node.clone()));
         runtime.spawn(alerts::deliver(self.node.clone(), self.inputs.secrets.keys.clone()));

@@ -58,7 +58,11 @@ pub(super) fn start_worker(
     let executors = match &spawner {
         Some(spawner) => {
             let own = custom.iter().flat_map(|custom| custom.handlers.executors(&clock, custom.runtime));
-            let files = Arc::new(JobFiles { node: node.clone(), client: services.client.clone() });
+            let files = Arc::new(JobFiles {
+                node: node.clone(),
+                inputs: services.inputs.clone(),
+                client: services.client.clone(),
+            });
             let messages = Arc::new(MessageExecutor::new(clock.clone(), files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock))
                 .with_files(files)

@@ -4,6 +4,7 @@
 //! change of a later step wins. Two steps side by side must agree, but a file that one of them only passes on is no change.
 
 use crate::definition::Workflow;
+use relais_copy_spec::KeepPattern;
 use relais_protocol::file::{FILES_MAX, FileHash, JobFile};
 use relais_protocol::job::Job;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +13,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// check of the job would come too late.
 const PATHS_MAX: usize = 10 * FILES_MAX;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 struct Content {
     mode: u32,
     size: u64,
     sha256: FileHash,
+}
+
+impl PartialEq for Content {
+    /// Where it is stored makes no difference.
+    fn eq(&self, other: &Self) -> bool {
+        self.sha256 == other.sha256 && self.mode | JobFile::OUTSIDE == other.mode | JobFile::OUTSIDE
+    }
 }
 
 struct Change {
@@ -30,11 +38,13 @@ struct Change {
 pub(crate) struct KeptFiles<'a> {
     workflow: &'a Workflow,
     changes: BTreeMap<String, Vec<Change>>,
+    /// Each one is compiled once for all items.
+    patterns: BTreeMap<String, KeepPattern>,
 }
 
 impl<'a> KeptFiles<'a> {
     pub(crate) fn new(workflow: &'a Workflow) -> Self {
-        Self { workflow, changes: BTreeMap::new() }
+        Self { workflow, changes: BTreeMap::new(), patterns: BTreeMap::new() }
     }
 
     /// Adds a job of the step at this position. The steps before that one must be added first.
@@ -44,11 +54,18 @@ impl<'a> KeptFiles<'a> {
         }
 
         let keep = job.role().step().into_iter().flat_map(|step| &step.keep);
-        let roots: BTreeSet<&str> = keep.map(|path| path.trim_end_matches('/')).collect();
+        let (patterns, names): (Vec<_>, Vec<_>) = keep.partition(|path| path.contains(['*', '?', '[', '{']));
+        let roots: BTreeSet<&str> = names.into_iter().map(|path| path.trim_end_matches('/')).collect();
+        for pattern in &patterns {
+            self.patterns.entry((*pattern).clone()).or_insert_with(|| KeepPattern::new(pattern));
+        }
+
         let present: BTreeSet<&str> = job.kept_files().iter().map(|file| file.path.as_str()).collect();
         for JobFile { path, .. } in job.spec.files() {
             let mut with_folders = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path.as_str()]);
-            if !present.contains(path.as_str()) && with_folders.any(|above| roots.contains(above)) {
+            let is_covered = with_folders.any(|above| roots.contains(above))
+                || patterns.iter().any(|pattern| self.patterns[*pattern].takes(path));
+            if is_covered && !present.contains(path.as_str()) {
                 self.note(step, path, None)?;
             }
         }
@@ -105,4 +122,22 @@ impl<'a> KeptFiles<'a> {
 
 fn too_many() -> String {
     format!("the steps before it keep more than {FILES_MAX} files; move the data by `copy`")
+}
+
+/// Returns the files of a job: its own, and the kept ones, which replace those.
+pub(crate) fn joined(own: &[JobFile], kept: BTreeMap<String, JobFile>) -> Result<Vec<JobFile>, String> {
+    let own: Vec<JobFile> = own.iter().filter(|file| !kept.contains_key(&file.path)).cloned().collect();
+    let all: Vec<JobFile> = own.into_iter().chain(kept.into_values()).collect();
+    if all.len() > FILES_MAX {
+        return Err(too_many());
+    }
+
+    let files: BTreeSet<&str> = all.iter().filter(|file| !file.is_folder()).map(|file| file.path.as_str()).collect();
+    let mut folders = all.iter().flat_map(|file| file.path.match_indices('/').map(move |(at, _)| &file.path[..at]));
+    if let Some(path) = folders.find(|folder| files.contains(folder)) {
+        return Err(format!(
+            "among its files and the kept ones, `{path}` is both a file and a folder; rename one of them"
+        ));
+    }
+    Ok(all)
 }

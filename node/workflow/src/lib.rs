@@ -11,6 +11,7 @@
 //!
 //! [`relais_protocol::workflow`] says how the ledger stores all that.
 
+pub mod data_steps;
 pub mod earlier_secrets;
 pub mod marks;
 pub mod params;

@@ -49,7 +49,7 @@ pub fn missing_outputs(workflow: &Workflow, at: usize, has_result: bool) -> Vec<
             if step.has_items { "no results of the items that have not succeeded in" } else { "null as the result of" };
         missing.push(format!("`{}` gets {what} `{name}`", reader.name));
     }
-    if !step.keep().is_empty()
+    if step.keeps_files()
         && let Some(reader) = later().find(|other| other.has_folder())
     {
         missing.push(format!(

@@ -1,19 +1,20 @@
 //! Turns a step that may start into its job or its group. The job passes the same checks as a submit.
 
 use crate::definition::job::WrittenJob;
-use crate::definition::{Step, Workflow, summary};
+use crate::definition::{Step, Workflow, data, summary};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
-use crate::kept_files::KeptFiles;
+use crate::kept_files::{self, KeptFiles};
 use crate::state::{
     Progress, Source, StepState, each_job_of, each_success, groups_of, item_in_words, item_of, result_of, results_of,
 };
 use crate::template::{Template, render_all};
 use crate::{failure, masked};
+use relais_copy_spec::KeepPattern;
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::fields::field;
-use relais_protocol::file::{FILES_MAX, LIST_BYTES_MAX};
-use relais_protocol::group::{GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
+use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX, list_bytes};
+use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
 use relais_protocol::role::WorkflowRun;
@@ -144,6 +145,10 @@ impl<S: Source> Decision<'_, S> {
 
     /// Returns the paths that the step keeps, unless they are more than any job can keep.
     fn keep(&self) -> Result<Vec<String>, String> {
+        if data::delivers(&self.step.own) {
+            return Ok(vec![KeepPattern::ALL.to_owned()]);
+        }
+
         let written = self.step.own.get("keep");
         if written.count() > FILES_MAX || written.text().len() > LIST_BYTES_MAX {
             return Err(format!("keep: it has more than {FILES_MAX} paths or 256 KiB; keep their folder instead"));
@@ -242,7 +247,7 @@ impl<S: Source> Decision<'_, S> {
         }
 
         let mut job = template.render_without_payload(Some(scope))?;
-        self.add_kept_files(&mut job)?;
+
         let Some(for_each) = for_each else {
             job.payload = template.payload.render(Some(scope))?;
             return self.work(job, None);
@@ -269,8 +274,11 @@ impl<S: Source> Decision<'_, S> {
         let keep_bytes = codec::encoded_len(&self.keep()?);
         let job = job.into_json();
         let text = job.text();
-        let ValidSpec { mut spec, array, .. } =
-            check_single(text.as_bytes(), None).map_err(|error| self.describe(error))?;
+        let mut valid = check_single(text.as_bytes(), None).map_err(|error| self.describe(error))?;
+        data::complete(step.kind, step.has_list(), &mut valid).map_err(|error| self.describe(error))?;
+        let ValidSpec { mut spec, array, .. } = valid;
+        let of_kept_files = self.add_kept_files(&mut spec, array.is_some())?;
+        self.require_store(&mut spec)?;
         if access::names_any(&spec) {
             let ledger = self.source.ledger();
             access::authorize(&ledger, &mut spec, false).map_err(|error| self.describe(error))?;
@@ -278,7 +286,7 @@ impl<S: Source> Decision<'_, S> {
 
         let lines = items.as_ref().map_or("", |items| &items.lines);
         // Neither 0 nor the highest number, which have other meanings.
-        let body_hash = (xxh3_64(text.as_bytes()) ^ xxh3_64(lines.as_bytes())) >> 1 | 1;
+        let body_hash = (xxh3_64(text.as_bytes()) ^ xxh3_64(lines.as_bytes()) ^ of_kept_files) >> 1 | 1;
         let mut spec = self.as_step(spec, None);
         let Some(Array { mut size, first, max_failures }) = array else {
             return Ok(RunChange::Job(self.submit(spec, body_hash)));
@@ -345,27 +353,54 @@ impl<S: Source> Decision<'_, S> {
         Ok(items)
     }
 
-    /// Adds the files that the steps before this one have kept.
-    fn add_kept_files(&self, job: &mut WrittenJob) -> Result<(), String> {
-        if !self.step.has_folder() {
-            return Ok(());
-        }
-
+    /// Returns the files that the steps before this one have kept, by path.
+    fn kept_files(&self) -> Result<BTreeMap<String, JobFile>, String> {
         let mut kept = KeptFiles::new(self.workflow);
         for &at in &self.workflow.order {
             let earlier = &self.workflow.steps[at];
-            if self.step.before[at] && self.all[at] == Progress::Succeeded && earlier.own.get("keep").item(0).is_some()
-            {
+            if self.step.before[at] && self.all[at] == Progress::Succeeded && earlier.keeps_files() {
                 each_job_of(self.source, self.run, earlier, |job| kept.add(at, &job))?;
             }
         }
+        kept.into_files()
+    }
 
-        let files = kept.into_files()?;
-        if !files.is_empty() {
-            let own = job.files.take().unwrap_or_default();
-            let own = own.items().filter(|file| !files.contains_key(&*file.get("path").as_str().unwrap_or_default()));
-            job.files = Some(Json::list(own.chain(files.values().map(Json::of))));
+    /// Gives those files to a job that can use them. Returns a hash of them, which is 0 without any.
+    fn add_kept_files(&self, spec: &mut JobSpec, is_group: bool) -> Result<u64, String> {
+        let own = &self.step.own;
+        let takes_files =
+            self.step.has_folder() || data::reads_kept_files(own) || own.get("message").given("attach").is_some();
+        let kept = if takes_files { self.kept_files()? } else { BTreeMap::new() };
+        if kept.is_empty() {
+            return Ok(0);
         }
-        Ok(())
+
+        let files = kept_files::joined(spec.files(), kept)?;
+        let room = if is_group { ARRAY_PAYLOAD_BYTES_MAX.saturating_sub(spec.payload.len()) } else { LIST_BYTES_MAX };
+        if list_bytes(&files) > room {
+            return Err(format!(
+                "the list of its files has more than {} KiB; put the kept files into an archive",
+                room >> 10
+            ));
+        }
+
+        let hash = xxh3_64(&codec::encode(codec::FORMAT, &files));
+        spec.fields.set(field::Files(files));
+        Ok(hash)
+    }
+
+    /// Limits a job with large files to the nodes that see their store.
+    fn require_store(&self, spec: &mut JobSpec) -> Result<(), String> {
+        let reads = spec.files().iter().any(JobFile::is_outside);
+        if !reads && !self.step.keeps_files() {
+            return Ok(());
+        }
+
+        let ledger = self.source.ledger();
+        // Most steps keep little, so the store of the cluster must not narrow their nodes or queues.
+        let of_cluster = if reads { ledger.settings().keep_in.clone() } else { None };
+        let Some(store) = data::keep_in(&self.workflow.keep_in)?.or(of_cluster) else { return Ok(()) };
+        let access = access::Access { ledger: &ledger, suggests: false, planned: &access::Planned::new() };
+        access.require_store(spec, &store).map_err(|error| summary(error.errors_under("")))
     }
 }

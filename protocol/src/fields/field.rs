@@ -210,4 +210,8 @@ fields! {
     pub Marks(step::Marks) as marks, since History, of [NextRound], hidden in [JobSpec];
     /// Of such a step: its mark.
     pub Mark(Box<step::Mark>) as mark, since History, of [JobSpec];
+    /// Of a job of kind `sql`: Relais runs it. Without this, the job is for a handler with that name.
+    pub Sql(()) as sql, since Pipelines, of [JobSpec];
+    /// Of the input of an attempt: this job runs the same incremental copy, so the node must ask again later.
+    pub WaitsFor(JobId) as waits_for, since Pipelines, of [AttemptInput];
 }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("Attempt", "units output_at"),
-    ("AttemptInput", "limits"),
+    ("AttemptInput", "limits waits_for"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project"),
     ("DueSchedule", "time"),
@@ -23,7 +23,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "JobSpec",
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
-         instance healthy_at basis healthy_for proven marks mark",
+         instance healthy_at basis healthy_for proven marks mark sql",
     ),
     ("NodeFacts", "units images unhealthy"),
     ("NodeRow", "deadline worker_only"),

@@ -1,16 +1,19 @@
 //! Workflows on real nodes.
 
 mod apply;
+mod copies;
 mod crontab;
 mod environments;
 mod failover;
 mod file_waits;
 mod files;
+mod kept_files;
 mod kept_secrets;
 mod memory;
 mod messages;
 mod runs;
 mod scripts;
+mod sql;
 mod starts;
 
 use relais_tests::cluster::{Cluster, Options};

@@ -7,16 +7,44 @@ use crate::host;
 use crate::job::Job;
 use crate::report::Report;
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_spec::{CopySpec, CopyTask, Mode};
+use relais_copy_spec::{CopySpec, CopyTask, End, Existing, Mode};
 use std::cell::RefCell;
+use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(task: CopyTask) -> Result<()> {
+    let mut spec = CopySpec::parse(&task.payload)?;
+    if let End::Kept(path) = &spec.from {
+        let path = task.expand(path);
+        if !Path::new(".").join(&path).exists() {
+            return Err(Kind::Fatal.because(format!(
+                "no step before this one has kept `{path}`; add it to `keep` there, and that step to `needs`"
+            )));
+        }
+        // A kept file has the time at which it was placed, which tells no versions apart.
+        if spec.existing == Existing::Update {
+            spec.existing = Existing::Overwrite;
+        }
+    }
+
+    let delivered = if let End::Kept(path) = &spec.to { Some(task.expand(path)) } else { None };
+    Box::pin(copy(task, spec)).await?;
+
+    // Without new files, later steps get an empty folder.
+    if let Some(path) = delivered
+        && !Path::new(&path).exists()
+        && (path.ends_with('/') || Path::new(&path).extension().is_none())
+    {
+        std::fs::create_dir_all(path)?;
+    }
+    Ok(())
+}
+
+async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
     let mut cancel = signal(SignalKind::terminate())?;
-    let spec = CopySpec::parse(&task.payload)?;
     if task.shard_index >= task.shard_count {
         return Err(Kind::Fatal.because("the shard's index is not below the number of shards; submit the copy again"));
     }

@@ -64,6 +64,11 @@ impl Place {
                 let path = without_links(&task.expand(path)).trim_start_matches('/').to_owned();
                 Self { connection: None, service: Service::File("/".to_owned()), path, is_far }
             }
+            spec::End::Kept(path) => {
+                let folder = std::env::current_dir()?;
+                let path = as_folder(folder.to_string_lossy().trim_start_matches('/')) + &task.expand(path);
+                Self { connection: None, service: Service::File("/".to_owned()), path, is_far }
+            }
             spec::End::Url(url) => {
                 let http = Http { endpoint: task.expand(url), login: None, token: None };
                 Self { connection: None, service: Service::Http(http), path: String::new(), is_far }
@@ -164,7 +169,7 @@ impl Ends {
     }
 }
 
-async fn open(service: &Service, settings: Settings, throttle: &Arc<Throttle>) -> Result<Opened> {
+pub(crate) async fn open(service: &Service, settings: Settings, throttle: &Arc<Throttle>) -> Result<Opened> {
     let store: Arc<dyn Store> = match service {
         Service::File(path) => Arc::new(Folders::new(Local::open(path)?, settings)),
         Service::Sftp(server) => Arc::new(Folders::new(Remote::new(server, settings.clone()), settings)),
@@ -193,7 +198,7 @@ pub(crate) async fn serve(task: CopyTask) -> Result<()> {
     server::run(grant, async |resumes| open(&place.service, settings(resumes), &Arc::default()).await).await
 }
 
-fn settings_to_list(secrets: Secrets, timeout: Duration) -> Settings {
+pub(crate) fn settings_to_list(secrets: Secrets, timeout: Duration) -> Settings {
     Settings { secrets, timeout, verify: Verify::Size, owner: String::new(), fence: 0, resumes: None }
 }
 
@@ -255,7 +260,7 @@ pub(crate) fn path_of(end: &spec::End, task: &CopyTask) -> Result<String> {
     Ok(Place::of(end, task)?.path)
 }
 
-fn login(database: spec::Database, settings: &Settings) -> Result<Login> {
+pub(crate) fn login(database: spec::Database, settings: &Settings) -> Result<Login> {
     let password = database.password().map(|secret| settings.secret(secret).map(str::to_owned)).transpose()?;
     Ok(Login { database, password, timeout: settings.timeout })
 }

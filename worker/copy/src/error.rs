@@ -27,6 +27,8 @@ pub(crate) enum Kind {
     /// No attempt can succeed.
     Fatal,
     Cancelled,
+    /// The file that a job waits for has not come yet.
+    Awaited,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

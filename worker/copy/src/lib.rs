@@ -10,6 +10,7 @@ mod error;
 mod far;
 mod host;
 mod job;
+mod kept;
 mod listing;
 mod merge;
 mod overlap;
@@ -17,11 +18,13 @@ mod plan;
 mod report;
 mod scan;
 mod seen;
+mod sql;
 mod store;
 mod survey;
 mod tables;
 mod throttle;
 mod transfer;
+mod wait;
 
 use error::{Error, Kind, Result};
 use relais_copy_spec::Task;
@@ -41,7 +44,10 @@ const NICE: i32 = 10;
 pub fn main() -> ExitCode {
     let Err(error) = run() else { return ExitCode::SUCCESS };
     let message = report::printable(&error.message);
-    eprintln!("{message}");
+    // Thousands of looks must leave no output behind.
+    if error.kind != Kind::Awaited {
+        eprintln!("{message}");
+    }
     let mut result: Map<String, Value> = host::read(host::RESULT).unwrap_or_default();
     result.insert(RESULT_ERROR.to_owned(), message[..message.floor_char_boundary(ERROR_BYTES_MAX)].into());
     // If this fails, the job's error has the exit code, and its output has the message.
@@ -63,7 +69,10 @@ fn run() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = match task {
         Task::Copy(task) => runtime.block_on(Box::pin(attempt::run(task))),
+        Task::Sql(task) => runtime.block_on(Box::pin(sql::run(task))),
+        Task::Kept(task) => runtime.block_on(Box::pin(kept::run(task))),
         Task::Serve { copy, .. } => runtime.block_on(Box::pin(ends::serve(copy))),
+        Task::Wait(task) => runtime.block_on(Box::pin(wait::run(task))),
         Task::Scan(task) => runtime.block_on(Box::pin(scan::run(task))),
         Task::Test(task) => runtime
             .block_on(ends::test(task))

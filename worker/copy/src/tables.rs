@@ -7,7 +7,7 @@ mod between;
 mod export;
 mod load;
 mod load_files;
-mod scratch;
+pub(crate) mod scratch;
 
 use crate::checkpoint::Checkpoint;
 use crate::ends::{self, FileEnd};

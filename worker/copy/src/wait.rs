@@ -55,7 +55,9 @@ impl Visitor for Matches<'_> {
     }
 }
 
-fn versions_of(files: &[Entry]) -> u64 { files.iter().map(hash).fold(0, u64::wrapping_add) }
+fn versions_of(files: &[Entry]) -> u64 {
+    files.iter().map(hash).fold(0, u64::wrapping_add)
+}
 
 async fn find(spec: &WaitSpec, connection: &Connection, secrets: Secrets) -> Result<Vec<Entry>> {
     let source = ends::open_to_list(connection, secrets).await?;
@@ -109,12 +111,12 @@ pub(crate) async fn run(task: WaitTask) -> Result<()> {
     // An object appears only when it is whole.
     let is_bucket = matches!(connection.service, Service::S3(_) | Service::Azure(_));
     let mut is_complete = is_bucket || now.since(sighting.since) >= spec.quiet_ms || files.iter().all(is_old);
-if !is_complete && spec.quiet_ms <= SHORT_QUIET_MS {
-    tokio::time::sleep(Duration::from_millis(spec.quiet_ms)).await;
-    let later = find(&spec, &connection, task.store.secrets).await;
-    is_complete = later.is_ok_and(|later| versions_of(&later) == versions);
-}
-if !is_complete {
+    if !is_complete && spec.quiet_ms <= SHORT_QUIET_MS {
+        tokio::time::sleep(Duration::from_millis(spec.quiet_ms)).await;
+        let later = find(&spec, &connection, task.store.secrets).await;
+        is_complete = later.is_ok_and(|later| versions_of(&later) == versions);
+    }
+    if !is_complete {
         host::write(host::CHECKPOINT, &sighting).map_err(Error::scratch)?;
         // A file that the last look finds may still show that it is complete.
         let is_over = earlier.is_some_and(|earlier| earlier.since >= deadline && earlier.versions != versions);

@@ -14,6 +14,7 @@ mod files;
 mod health;
 mod job_files;
 mod kept;
+mod passing;
 mod prepare;
 mod program;
 mod status;
@@ -23,7 +24,7 @@ pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
 pub use health::{HealthyInstance, HealthyInstances};
 pub use job_files::FileStore;
-pub use kept::KeptFiles;
+pub use kept::{KeptFiles, hash_of};
 pub use users::{JobUsers, UserError};
 
 use super::payload::{Background, ExecPayload};
@@ -174,7 +175,10 @@ impl Exec {
         let folder = files.folder.clone().unwrap_or_default();
         let failed = tokio::select! {
             placed = job_files::place(list, self.store.as_deref(), &folder) => match placed {
-                Ok(()) => return Ok(files),
+                Ok(()) => match passing::fetch_large(self.store.as_deref(), task, &folder, stop).await {
+                    Ok(()) => return Ok(files),
+                    Err(status) => status,
+                },
                 Err(error) => AttemptStatus::node_fault(format!("files of the job on node `{}`: {error}", task.node_name)),
             },
             reason = wait_for_stop(&mut stop, None) => AttemptStatus::stopped(reason),
@@ -261,7 +265,7 @@ impl Exec {
         let mut process = self.spawner.run(start);
         let (mut exit, cause) = {
             let mut pump = pin!(task.output.pump(stdout, stderr));
-            let mut end = pin!(self.watch(&mut process, task, stop, &files, health, report.as_ref()));
+            let mut end = pin!(self.watch(&mut process, task, stop.clone(), &files, health, report.as_ref()));
             tokio::select! {
                 end = &mut end => {
                     tokio::time::timeout(DRAIN_TIMEOUT, pump).await.ok();
@@ -306,7 +310,7 @@ impl Exec {
             status_of(exit, cause, &command, &task.node_name)
         };
         if status.outcome == Outcome::Succeeded
-            && let Err(failed) = self.keep_files(task, &files).await
+            && let Err(failed) = passing::keep(self.store.as_deref(), task, &files, stop).await
         {
             status = AttemptStatus { exit_code: status.exit_code, ..failed };
         }
@@ -331,24 +335,6 @@ impl Exec {
             spawner: &self.spawner,
             healthy: &self.healthy,
         })
-    }
-
-    /// Stores the files that a step keeps. Only then has it succeeded.
-    async fn keep_files(&self, task: &Task, files: &Arc<AttemptFiles>) -> Result<(), AttemptStatus> {
-        let Some(paths) =
-            JobRole::of_order(&task.fields).step().map(|step| step.keep.clone()).filter(|paths| !paths.is_empty())
-        else {
-            return Ok(());
-        };
-        let files = Arc::clone(files);
-        let read = tokio::task::spawn_blocking(move || kept::read(&files, &paths)).await;
-        let kept = read.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown))?;
-        let kept = kept.map_err(|why| AttemptStatus::failed(ErrorKind::Worker, why))?;
-        let stored = match &self.store {
-            Some(store) => store.keep(task.job, task.fence, kept).await,
-            None => Err("this node has no access to files of jobs".to_owned()),
-        };
-        stored.map_err(|why| AttemptStatus::node_fault(format!("its kept files were not stored: {why}")))
     }
 
     /// Returns whether the process ended because the whole node is being stopped, and both got a signal.

@@ -12,7 +12,7 @@ use relais_protocol::lease::PROGRESS_BYTES_MAX;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::role::JobRole;
 use relais_protocol::secret::{Plaintext, references};
-use relais_protocol::spec::COPY;
+use relais_protocol::spec::{COPY, MESSAGE};
 use std::sync::Arc;
 
 /// The parts of a task that are not in its order.
@@ -66,8 +66,10 @@ pub trait InputSource: Send + Sync {
 }
 
 async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> Result<AttemptInput, AttemptStatus> {
-    let is_sealed =
-        task.kind == COPY || task.fields.sealed().is_some() || !references(&task.kind, &task.payload).is_empty();
+    let is_sealed = task.kind == COPY
+        || task.kind == MESSAGE
+        || task.fields.sealed().is_some()
+        || !references(&task.kind, &task.payload).is_empty();
     let may_resume =
         task.attempt > 1 && JobRole::of_order(&task.fields).resumes() && !matches!(task.kind.as_str(), "noop" | "http");
     // An earlier step may have written a secret into them.

@@ -1,15 +1,16 @@
 //! The kinds of jobs that every worker runs. The payloads of other kinds mean something only to their own workers.
 
+use super::message::MessagePayload;
 use super::payload::{ExecPayload, HttpPayload, NoopPayload, PayloadError};
 use super::{Clock, Exec, Executor, Http, Noop};
 use relais_protocol::redaction::without_passwords;
-use relais_protocol::spec::COPY;
+use relais_protocol::spec::{COPY, MESSAGE};
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
 
 /// All built-in kinds.
-pub const BUILT_IN: [&dyn Kind; 4] = [&ExecKind, &HttpKind, &NoopKind, &CopyKind];
+pub const BUILT_IN: [&dyn Kind; 5] = [&ExecKind, &HttpKind, &NoopKind, &CopyKind, &MessageKind];
 
 /// A kind of job.
 pub trait Kind: Sync {
@@ -59,6 +60,16 @@ pub fn is_process(name: &str) -> bool {
 /// Returns [`Kind::describe`] for a built-in kind, and an empty text for any other.
 #[must_use]
 pub fn describe(name: &str, payload: &str) -> String {
+    if name == relais_protocol::spec::SQL {
+        #[derive(Deserialize)]
+        struct Described {
+            connection: String,
+            query: String,
+        }
+        return serde_json::from_str(payload)
+            .map(|Described { connection, query }| format!("{connection} {query}"))
+            .unwrap_or_default();
+    }
     named(name).map(|kind| kind.describe(payload)).unwrap_or_default()
 }
 
@@ -180,6 +191,27 @@ impl Kind for CopyKind {
 
     fn is_process(&self) -> bool {
         true
+    }
+}
+
+struct MessageKind;
+
+impl Kind for MessageKind {
+    fn name(&self) -> &'static str {
+        MESSAGE
+    }
+
+    fn check(&self, value: Value, _: &str) -> Result<(), PayloadError> {
+        MessagePayload::parse(&value).map(drop)
+    }
+
+    fn describe(&self, payload: &str) -> String {
+        MessagePayload::parse_text(payload).map(|message| message.to.join(" ")).unwrap_or_default()
+    }
+
+    /// The node adds it, because it knows the channels.
+    fn executor(&self, _: &Tools) -> Option<Arc<dyn Executor>> {
+        None
     }
 }
 

@@ -24,7 +24,10 @@ pub struct MessagePayload {
 }
 
 fn wrong(field: &str, message: impl Into<String>) -> PayloadError {
-    PayloadError { pointer: format!("/payload/{}", field.replace('~', "~0").replace('/', "~1")), message: message.into() }
+    PayloadError {
+        pointer: format!("/payload/{}", field.replace('~', "~0").replace('/', "~1")),
+        message: message.into(),
+    }
 }
 
 /// Reads a list of names, or a single one.
@@ -54,7 +57,8 @@ impl MessagePayload {
         let to = names(&payload["to"]).filter(|to| (1..=CHANNELS_MAX).contains(&to.len()));
         let to = to.ok_or_else(|| wrong("to", format!("must name 1 to {CHANNELS_MAX} channels, like [finance]")))?;
         let attach = names(&payload["attach"]).filter(|patterns| patterns.len() <= PATTERNS_MAX);
-        let attach = attach.ok_or_else(|| wrong("attach", format!("must be a list of up to {PATTERNS_MAX} kept files")))?;
+        let attach =
+            attach.ok_or_else(|| wrong("attach", format!("must be a list of up to {PATTERNS_MAX} kept files")))?;
 
         let text = payload["text"].as_str().filter(|text| !text.trim().is_empty());
         let text = text.ok_or_else(|| wrong("text", "must be the text of the message, and can't be empty"))?;

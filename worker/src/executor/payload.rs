@@ -71,6 +71,19 @@ pub struct HttpPayload {
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// The body. A JSON text is sent without quotes, any other JSON value as JSON.
     pub body: Option<Body>,
+    /// How the answer becomes the result of the job, if it does.
+    pub result: Option<ResultForm>,
+}
+
+/// How the body of an answer is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResultForm {
+    /// It must be JSON.
+    Json,
+    /// As one string.
+    Text,
+    /// As JSON if it is meant as such, and otherwise as a string.
+    Detected,
 }
 
 /// The body of a request.
@@ -345,7 +358,7 @@ impl HttpPayload {
     /// # Errors
     /// Returns the first error.
     pub fn parse(payload: &Value) -> Result<Self, PayloadError> {
-        let fields = fields(payload, &["method", "url", "headers", "body"])?;
+        let fields = fields(payload, &["method", "url", "headers", "body", "result"])?;
         let method = match optional(fields, "method") {
             Some(value) => Self::method(text(value, "/payload/method")?)?,
             None => reqwest::Method::GET,
@@ -362,7 +375,14 @@ impl HttpPayload {
             Value::String(text) => Body::Text(text.clone()),
             other => Body::Json(other.to_string()),
         });
-        Ok(Self { method, url, headers, body })
+        let result = match optional(fields, "result") {
+            None | Some(Value::Bool(false)) => None,
+            Some(Value::Bool(true)) => Some(ResultForm::Detected),
+            Some(form) if form == "json" => Some(ResultForm::Json),
+            Some(form) if form == "text" => Some(ResultForm::Text),
+            Some(_) => return invalid("/payload/result", "must be `json`, `text`, true or false"),
+        };
+        Ok(Self { method, url, headers, body, result })
     }
 
     fn method(name: &str) -> Result<reqwest::Method, PayloadError> {

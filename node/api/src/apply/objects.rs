@@ -235,10 +235,11 @@ impl<'a> Planner<'a> {
             self.access(&ledger).check(&mut schedule.job).map_err(|error| of_job(error.into()))?;
             let rule = schedule.fields.alert().map(|rule| self.access(&ledger).check_alert(rule, &schedule.job.queue));
             rule.transpose().map_err(Problem::from)?;
-            if !ledger.is_known_kind(&schedule.job.kind) {
+            if !ledger.knows_kind_of(&schedule.job) {
                 return Err(of_job(Refusal::UnknownKind(schedule.job.kind).into()).into());
             }
         }
+        queue_access::check_sql(api, caller, &schedule.job).map_err(of_job)?;
         schedule.fields.extend(self.project_for(Kind::Schedule, before.as_ref().map(|before| &before.fields))?);
         let mut warnings = edit::review(api, self.request, &schedule, warnings);
         warnings.extend(warnings_of(&schedule));

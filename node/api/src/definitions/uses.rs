@@ -74,6 +74,9 @@ impl Needs {
         }
         needs.add(&schedule.job.queue, workflow.hook.as_ref().map(|hook| DocumentKind::Secret.named(&hook.secret)));
 
+        for (queue, keep_in) in relais_workflow::data_steps::store_uses(workflow) {
+            needs.add(&queue, [DocumentKind::Connection.named(&keep_in.connection)]);
+        }
         if let Some(watch) = schedule.definition().watch() {
             // A scan that can't be read never runs, so it uses nothing.
             let _ = check_scan(watch, |scan| {
@@ -103,6 +106,8 @@ impl Needs {
                 let names = webhook.fields.secret_name().into_iter().chain(webhook.fields.url_secret());
                 self.add(&job.queue, names.map(|name| DocumentKind::Secret.named(name)));
             }
+            let of_sql = relais_spec::job::sql::of(job).map(|sql| DocumentKind::Connection.named(&sql.connection));
+            self.add(&job.queue, of_sql);
             if job.kind == COPY
                 && let Ok(payload) = Payload::parse(&job.payload)
             {
@@ -216,6 +221,8 @@ impl Uses {
         for row in ledger.queue_rows() {
             users.add("queue", row.name.as_str(), channels_of(row.config.fields.alert()));
         }
+        let keep_in = ledger.settings().keep_in.as_ref();
+        users.add("setting", "keep_in", keep_in.map(|store| DocumentKind::Connection.named(&store.connection)));
         users.add(
             "setting",
             "alert_to",

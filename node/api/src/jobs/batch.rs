@@ -115,7 +115,9 @@ async fn parse(api: &Api, request: &Request, jobs_max: usize) -> Result<Option<B
         let valid = spec::check(item, item_key(request, batch.items.len())).map_err(Problem::from);
         let valid = valid.and_then(|valid| queue_access::check_spec(api, &request.caller, &valid.spec).map(|()| valid));
         let valid = match valid {
-            Ok(mut valid) if has_ledger => authorizer.check(api, &mut valid.spec).await.map(|()| valid),
+            Ok(mut valid) if has_ledger => {
+                authorizer.check(api, &request.caller, &mut valid.spec).await.map(|()| valid)
+            }
             Ok(valid) if access::names_any(&valid.spec) => return Ok(None),
             other => other,
         };

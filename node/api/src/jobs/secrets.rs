@@ -2,9 +2,12 @@
 //! journal gets them.
 
 use crate::Api;
-use crate::commit::unexpected_reply;
+use crate::commit::{check_feature, unexpected_reply};
 use crate::http::problem::Problem;
+use crate::http::request::Caller;
+use crate::queue_access::check_sql;
 use crate::read::{self, Freshness};
+use relais_protocol::feature::Feature;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::SealedFor;
@@ -23,7 +26,7 @@ pub(crate) struct Authorizer {
 
 impl Authorizer {
     /// Refuses a job that may not use what it names. The first job that names anything waits until the ledger is current.
-    pub(crate) async fn check(&mut self, api: &Api, spec: &mut JobSpec) -> Result<(), Problem> {
+    pub(crate) async fn check(&mut self, api: &Api, caller: &Caller, spec: &mut JobSpec) -> Result<(), Problem> {
         if !access::names_any(spec) {
             return Ok(());
         }
@@ -32,12 +35,19 @@ impl Authorizer {
             None => *self.freshness.insert(read::refresh(api, false).await),
         };
         let suggests = self.unknown_names < UNKNOWN_NAMES_MAX;
-        match access::authorize(&api.backend.ledger(), spec, suggests) {
+        let authorized = access::authorize(&api.backend.ledger(), spec, suggests);
+        match authorized {
             Err(error @ SpecError::Fields(Cause::Missing, _)) => {
                 self.unknown_names += 1;
                 Err(freshness.not_found(error.into()))
             }
-            result => Ok(result?),
+            Err(error) => Err(error.into()),
+            Ok(()) => {
+                if spec.with_follow_up().any(JobSpec::is_sql) {
+                    check_feature(api, Feature::Pipelines, "/kind")?;
+                }
+                check_sql(api, caller, spec)
+            }
         }
     }
 }

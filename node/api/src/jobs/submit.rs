@@ -68,7 +68,7 @@ pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8]) -> Ha
     let wait = request.query.wait()?;
     let mut valid = spec::check_single(body, request.key.clone())?;
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
-    Authorizer::default().check(api, &mut valid.spec).await?;
+    Authorizer::default().check(api, &request.caller, &mut valid.spec).await?;
     trace::store(&mut valid.spec, request.trace.as_ref());
     let mut warnings = std::mem::take(&mut valid.warnings);
     Reviewer::new(api, &request.caller).review(&valid.spec, &mut warnings);

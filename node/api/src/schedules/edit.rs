@@ -94,7 +94,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     };
     let ValidSchedule { mut set, files, warnings } = spec::check(whole.as_bytes(), name, api.backend.now())?;
     queue_access::check_spec(api, &request.caller, &set.schedule.job).map_err(of_job)?;
-    Authorizer::default().check(api, &mut set.schedule.job).await.map_err(of_job)?;
+    Authorizer::default().check(api, &request.caller, &mut set.schedule.job).await.map_err(of_job)?;
     check_fields(api, &set.schedule)?;
     let mut warnings = review(api, request, &set.schedule, warnings);
     if let Some(before) = &before {

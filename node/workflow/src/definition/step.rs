@@ -95,6 +95,11 @@ impl Step {
         self.own.get("keep").items().map(|path| path.as_str().unwrap_or_default().into_owned()).collect()
     }
 
+    /// Returns whether later steps get files from it.
+    pub(crate) fn keeps_files(&self) -> bool {
+        self.own.get("keep").item(0).is_some() || super::data::delivers(&self.own)
+    }
+
     /// Returns whether it still runs after the first cancel.
     pub(crate) fn cleans_up(&self) -> bool {
         self.needs.iter().any(|(_, need)| *need == Need::Finished)

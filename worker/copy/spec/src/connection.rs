@@ -19,6 +19,8 @@ pub struct Connection {
     pub bandwidth: Timetable,
     /// How long a server may be silent before a request is repeated.
     pub timeout: Duration,
+    /// Whether jobs may send any SQL. Without it, only those of an administrator may.
+    pub sql: Option<bool>,
     nodes: BTreeMap<String, String>,
 }
 
@@ -158,6 +160,7 @@ impl Connection {
             service: root.required("type", |f| f.choice(&types))?(&root)?,
             bandwidth: Timetable::parse(&root)?,
             timeout: root.optional("timeout", |f| f.parsed(timeout))?.unwrap_or(Self::TIMEOUT),
+            sql: root.optional("sql", Field::flag)?,
             nodes: root.optional("nodes", labels)?.unwrap_or_default(),
         })
     }

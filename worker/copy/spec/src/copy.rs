@@ -53,6 +53,8 @@ pub enum End {
     },
     /// An absolute path on the node.
     Local(String),
+    /// A path among the files that the steps of a workflow pass on. They are in the private folder of the job.
+    Kept(String),
     /// A file or a folder on a web server.
     Url(String),
 }
@@ -174,17 +176,21 @@ impl End {
     pub fn connection(&self) -> Option<&str> {
         match self {
             Self::Connection { name, .. } => Some(name),
-            Self::Local(_) | Self::Url(_) => None,
+            Self::Kept(_) | Self::Local(_) | Self::Url(_) => None,
         }
     }
 
     fn parse(field: &Field, known: &[&str]) -> Parsed<Self> {
-        field.only(&[known, &table::FIELDS].concat())?;
+        field.only(&[known, &table::FIELDS, &["kept"]].concat())?;
         if let Some(url) = field.optional("url", |f| f.parsed(path::url))? {
             if field.has("connection") || field.has("path") {
                 return Err(field.get("url").invalid("`url` excludes `connection` and `path`; remove it or them"));
             }
             return Ok(Self::Url(url));
+        }
+        if field.optional("kept", Field::flag)? == Some(true) && !field.has("connection") {
+            let inside = |text: &str| path::relative(if text == "." { "" } else { text.trim_start_matches("./") });
+            return field.required("path", |f| f.parsed(inside)).map(Self::Kept);
         }
         let Some(name) = field.optional("connection", connection::name)? else {
             return field.required("path", |f| f.parsed(path::absolute)).map(Self::Local);
@@ -257,8 +263,40 @@ impl CopySpec {
                 "the mode sync keeps the folders; remove `layout` or use the mode copy",
             ));
         }
+        spec.check_kept_ends()?;
         spec.check_connections(None, None)?;
         Ok(spec)
+    }
+
+    fn check_kept_ends(&self) -> Parsed<()> {
+        if !self.reads_kept_files() && !self.delivers() {
+            return Ok(());
+        }
+
+        let (pointer, why) = if self.reads_kept_files() && self.delivers() {
+            ("/to", "both ends are files of the run; name a `connection` or an absolute path for one of them")
+        } else if self.mode == Mode::Move {
+            ("/mode", "the files of a run are deleted with it, so they can't be moved; use the mode copy")
+        } else if self.reads_kept_files() && self.filter.since.or(self.filter.until).is_some() {
+            ("/from/modified", "kept files have no times; remove this")
+        } else if self.delivers() && self.is_incremental() && self.layout == Layout::Merge {
+            ("/layout", "a repeated step would replace the merged file; remove `layout`, or merge into a connection")
+        } else {
+            return Ok(());
+        };
+        Err(Invalid::new(pointer, why))
+    }
+
+    /// Returns whether its source is what earlier steps have kept.
+    #[must_use]
+    pub fn reads_kept_files(&self) -> bool {
+        matches!(self.from, End::Kept(_))
+    }
+
+    /// Returns whether later steps get its files.
+    #[must_use]
+    pub fn delivers(&self) -> bool {
+        matches!(self.to, End::Kept(_))
     }
 
     /// Checks that the connections of the two ends can do what the copy asks for.

@@ -6,6 +6,7 @@ use crate::json::{Field, Parsed};
 use crate::task::CopyTask;
 use patterns::Patterns;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
+use serde_json::Value;
 use std::ops::Range;
 
 /// `last_success` reaches back by this much more, because file times are rounded and come from other clocks.
@@ -88,6 +89,37 @@ fn moment(text: &str) -> Result<Moment, String> {
     if text == "last_success" {
         return Ok(Moment::LastSuccess);
     }
+    if let Some(start) = start_of_date(text, "UTC") {
+        return Ok(Moment::At(start));
+    }
     let moment = parse_duration_ms(text).map(Moment::Ago).or_else(|_| UnixMs::parse_rfc3339(text).map(Moment::At));
     moment.map_err(|problem| format!("{problem}; an age such as 24h and last_success work, too"))
+}
+
+fn start_of_date(text: &str, zone: &str) -> Option<UnixMs> {
+    if text.len() != "2026-12-31".len() {
+        return None;
+    }
+    UnixMs::bounds_of_date(text, zone).map(|(start, _)| start)
+}
+
+/// Replaces the dates in the window of a payload by times in `zone`. With `origin`, it does the same for ages, which count from
+/// there. With `is_past`, a window that begins with an age ends at `origin`, so that a run for an old day gets no newer files.
+pub fn pin_window(payload: &mut Value, zone: &str, origin: Option<UnixMs>, is_past: bool) {
+    let Ok(filter) = Filter::parse(&Field::root(payload).get("from")) else { return };
+    let Some(window) = payload.pointer_mut("/from/modified") else { return };
+    // Beside `last_success`, an age gives a file the time to be written. That has nothing to do with the run.
+    let origin = if filter.since == Some(Moment::LastSuccess) { None } else { origin };
+
+    let is_cut = is_past && matches!(filter.since, Some(Moment::Ago(1..)));
+    let until = filter.until.or(is_cut.then_some(Moment::Ago(0)));
+    for (name, moment) in [("since", filter.since), ("until", until)] {
+        let time = match (moment, origin) {
+            (Some(Moment::Ago(ms)), Some(origin)) => Some(UnixMs(origin.0.saturating_sub(ms))),
+            _ => window[name].as_str().and_then(|text| start_of_date(text, zone)),
+        };
+        if let Some(time) = time {
+            window[name] = time.rfc3339().into();
+        }
+    }
 }

@@ -26,12 +26,24 @@ const OF_MERGES: [&str; 4] = ["/from/include", "/from/exclude", "/from/modified"
 /// `None` unless the JSON text is an incremental copy.
 #[must_use]
 pub fn increments_identity(payload: &str) -> Option<String> {
-    let payload: Value = serde_json::from_str(payload).ok()?;
+    increments_identity_with(payload, [])
+}
+
+/// The same, with these texts in place of the values at their pointers.
+pub fn increments_identity_with(payload: &str, texts: impl IntoIterator<Item = (String, String)>) -> Option<String> {
+    let mut payload: Value = serde_json::from_str(payload).ok()?;
     let spec = CopySpec::read(&payload).ok().filter(CopySpec::is_incremental)?;
+    for (pointer, text) in texts {
+        *payload.pointer_mut(&pointer)? = text.into();
+    }
+
     let fields = ENDS.iter().chain(OF_MERGES.iter().filter(|_| spec.layout == Layout::Merge));
     // The command line and the page differ in whether they send a default.
     let is_set = |value: &&Value| **value != false && **value != "" && **value != Value::Array(Vec::new());
     let values = fields.map(|field| payload.pointer(field).filter(is_set).cloned().unwrap_or_default());
     // A check copies nothing, so no copy may continue after it.
-    Some(Value::from_iter(values.chain([(spec.mode == Mode::Check).into()])).to_string())
+    let is_check = Value::from(spec.mode == Mode::Check);
+    // It is left out if there are none, so that the identities of earlier versions stay the same.
+    let params = payload.pointer("/from/params").cloned();
+    Some(Value::from_iter(values.chain([is_check]).chain(params)).to_string())
 }

@@ -3,6 +3,7 @@
 use crate::copy::CopySpec;
 use crate::json::{Field, Invalid};
 use crate::scan::ScanSpec;
+use crate::wait::WaitSpec;
 use serde_json::Value;
 
 /// The payload of a job of kind `copy`.
@@ -14,6 +15,8 @@ pub enum Payload {
     Test(String),
     /// `{"scan": {…}}` lists the files of a folder that have stopped changing.
     Scan(ScanSpec),
+    /// `{"wait": {…}}` looks for a file.
+    Wait(WaitSpec),
 }
 
 impl Payload {
@@ -24,6 +27,10 @@ impl Payload {
     pub fn parse(json: &str) -> Result<Self, Invalid> {
         let value: Value = serde_json::from_str(json).unwrap_or_default();
         let root = Field::root(&value);
+        if value.get("wait").is_some() {
+            root.only(&["wait"])?;
+            return WaitSpec::parse(&root.get("wait")).map(Self::Wait);
+        }
         if value.get("scan").is_some() {
             root.only(&["scan"])?;
             return ScanSpec::parse(&root.get("scan")).map(Self::Scan);
@@ -42,6 +49,7 @@ impl Payload {
             Self::Copy(spec) => spec.connections(),
             Self::Test(name) => vec![name],
             Self::Scan(scan) => vec![&scan.connection],
+            Self::Wait(wait) => vec![&wait.connection],
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The input of the engine. It holds the values of secrets, so its types don't implement `Debug`.
 
+use crate::kept::KeptTask;
+use crate::sql::SqlTask;
 use relais_protocol::ids::NodeId;
 use relais_protocol::run::Run;
 use relais_protocol::time::UnixMs;
@@ -27,6 +29,11 @@ pub type Secrets = BTreeMap<String, String>;
 pub enum Task {
     /// Runs one attempt of a copy.
     Copy(CopyTask),
+    /// Runs one attempt of a job with SQL.
+    Sql(SqlTask),
+    /// Moves or deletes large kept files.
+    Kept(KeptTask),
+
     /// Tests whether this node can read a connection.
     Test(TestTask),
     /// Serves the far end of an attempt.
@@ -38,6 +45,8 @@ pub enum Task {
     },
     /// Lists the new files of a folder.
     Scan(ScanTask),
+    /// Looks for a file.
+    Wait(WaitTask),
 }
 
 /// The end of a copy that the node of the attempt does not see.
@@ -116,4 +125,15 @@ pub struct ScanTask {
     pub seen: String,
     /// The workflow that gets the files.
     pub watch: Option<Watch>,
+}
+
+/// One look for a file.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct WaitTask {
+    /// The payload of the job.
+    pub payload: String,
+    /// Its connection.
+    pub store: TestTask,
+    /// When the wait began.
+    pub began_at: UnixMs,
 }

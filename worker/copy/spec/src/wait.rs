@@ -90,7 +90,8 @@ impl WaitPattern {
     /// Returns whether it matches the file with this path below the root.
     #[must_use]
     pub fn takes(&self, path: &str) -> bool {
-        path.strip_prefix(&self.folder).is_some_and(|name| name.matches('/').count() <= self.depth && self.filter.takes(name))
+        path.strip_prefix(&self.folder)
+            .is_some_and(|name| name.matches('/').count() <= self.depth && self.filter.takes(name))
     }
 }
 

@@ -17,7 +17,8 @@ pub(super) async fn run(
 ) -> Result<Option<String>> {
     let of_target = |error: tables::Error| Error::from(error).of_target();
     let (spec, job, tally) = (attempt.table.clone(), attempt.load_job(false), attempt.tally.clone());
-    let (export, schedule) = (export::expanded(attempt, export), attempt.task.increments_key.clone());
+    let export = export::expanded(attempt, export, &source)?;
+    let schedule = attempt.task.increments_key.clone();
     let begun = host::blocking(move || Between::begin(target, spec, job, schedule.as_deref(), tally));
     let mut copy = attempt.timed(Stage::Write, begun).await.map_err(of_target)?;
     let now = (host::now().0 / 1_000) as i64;

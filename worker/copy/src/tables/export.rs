@@ -9,6 +9,7 @@ use crate::host;
 use crate::report::{Action, Outcome, Stage};
 use crate::store::{Entry, Type, Visitor, as_folder, short_hash, split};
 use futures::{StreamExt, TryStreamExt, stream};
+use relais_copy_spec::statement::Dialect;
 use relais_copy_spec::{Export, Relation};
 use relais_copy_tables::{self as tables, Exporter, Login, PartFile};
 use std::cell::RefCell;
@@ -70,7 +71,7 @@ impl Visitor for Earlier {
 pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) -> Result<Option<String>> {
     let last_mark = export.since.as_ref().and_then(|_| attempt.task.last_result.as_ref()?[MARK].as_str());
     let after = last_mark.or(export.after.as_deref()).map(str::to_owned);
-    let export = Export { after, ..expanded(attempt, export) };
+    let export = Export { after, ..expanded(attempt, export, &login)? };
     let extension = attempt.table.format.extension();
     let Earlier { folder, batch, own, is_incomplete, .. } =
         attempt.timed(Stage::List, survey(attempt, &export)).await.map_err(Error::of_target)?;
@@ -115,13 +116,14 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     Ok(mark)
 }
 
-/// Replaces the placeholders in the query of an export.
-pub(super) fn expanded(attempt: &Attempt<'_>, export: &Export) -> Export {
+/// Replaces the placeholders and the parameters in the query of an export.
+pub(super) fn expanded(attempt: &Attempt<'_>, export: &Export, source: &Login) -> Result<Export> {
     let mut export = export.clone();
     if let Relation::Query(query) = &mut export.relation {
         *query = attempt.task.expand(query);
     }
-    export
+    export.relation = export.relation_in(Dialect::of(&source.database))?;
+    Ok(export)
 }
 
 pub(super) fn scratch_file() -> tables::Result<File> {

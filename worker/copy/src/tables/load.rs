@@ -119,7 +119,7 @@ async fn create(attempt: &Attempt<'_>, table: NewTable, downloaded: &mut Option<
             return Ok(attempt.note_new_table(statement));
         }
     }
-    if attempt.spec.filter.since.is_none() {
+    if !load_files::may_be_empty(attempt) {
         return Err(
             Kind::Fatal.because("the files have no columns to create the table from; check that they are whole")
         );

@@ -86,10 +86,17 @@ pub(super) async fn list(attempt: &Attempt<'_>, window: &Window) -> Result<Listi
         }
     }
     attempt.files.source.list(&as_folder(path), &mut found).await?;
-    if !found.any && filter.since.is_none() {
+    if !found.any && !may_be_empty(attempt) {
         return Err(Kind::Missing.because("there is no file to load; check the path and the patterns"));
     }
     Ok(found.listing)
+}
+
+/// Returns whether it is no mistake if there is nothing to load: no file is new, or an earlier step has kept an empty folder.
+pub(super) fn may_be_empty(attempt: &Attempt<'_>) -> bool {
+    let is_empty_folder =
+        || std::fs::read_dir(format!("/{}", attempt.files.path)).is_ok_and(|mut all| all.next().is_none());
+    attempt.spec.filter.since.is_some() || attempt.spec.reads_kept_files() && is_empty_folder()
 }
 
 struct Found<'a> {

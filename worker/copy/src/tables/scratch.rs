@@ -12,9 +12,9 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-pub(super) struct Scratch {
-    file: Arc<File>,
-    pub(super) entry: Entry,
+pub(crate) struct Scratch {
+    pub(crate) file: Arc<File>,
+    pub(crate) entry: Entry,
 }
 
 impl Scratch {

@@ -11,9 +11,11 @@ mod sqlite;
 #[cfg(feature = "postgres")]
 mod tls;
 
+use crate::answer::Answer;
 use crate::error::Result;
 use crate::row::{Column, Row, Type};
 use relais_copy_spec::Database;
+use relais_copy_spec::statement::Statement;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -90,8 +92,25 @@ impl Target {
     }
 }
 
+/// Ends the running statement of a session from another thread.
+pub(crate) type Interrupt = Box<dyn Fn() -> Result<()> + Send>;
+
+/// What a job with SQL needs from a connection.
+pub(crate) trait Statements {
+    fn interrupter(&self, login: &Login) -> Interrupt;
+
+    /// Prepares the session. `may_write` is what the text of the statements suggests.
+    fn begin_script(&mut self, is_transaction: bool, may_write: bool) -> Result<()>;
+
+    /// Runs a statement of the user, and returns how many rows it has changed.
+    fn run(&mut self, statement: &Statement, is_transaction: bool, answer: &mut Answer) -> Result<u64>;
+
+    /// Commits, if a transaction is open.
+    fn end_script(&mut self) -> Result<()>;
+}
+
 /// One connection. Its time zone is UTC.
-pub(crate) trait Session: Send {
+pub(crate) trait Session: Statements + Send {
     /// Runs a statement that holds no query of the user.
     fn execute(&mut self, sql: &str) -> Result<()>;
     /// Returns the columns of a query.

@@ -9,6 +9,7 @@
     allow(dead_code, reason = "the databases and formats share code, and each one uses a part of it")
 )]
 
+mod answer;
 mod between;
 mod database;
 mod error;
@@ -17,6 +18,7 @@ mod format;
 mod load;
 mod number;
 mod row;
+mod script;
 mod tally;
 mod time;
 
@@ -25,4 +27,5 @@ pub use database::Login;
 pub use error::{Error, Result};
 pub use export::{Exporter, PartFile};
 pub use load::{LoadJob, Loader, NewTable};
+pub use script::{Script, Stopper};
 pub use tally::Tally;

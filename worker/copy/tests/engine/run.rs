@@ -257,7 +257,7 @@ pub(crate) struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    fn start(task: &Task, files: &'a Folder) -> Self {
+    pub(crate) fn start(task: &Task, files: &'a Folder) -> Self {
         files.write("task", &serde_json::to_string(task).unwrap(), THEN);
         let mut command =
             Command::new(std::env::var("RELAIS_BIN").as_deref().unwrap_or(env!("CARGO_BIN_EXE_relais-copy-engine")));

@@ -217,6 +217,14 @@ impl AttemptFiles {
 
     /// Reads the first bytes of a regular file. Returns `None` if it is missing or something else.
     pub(super) fn read_plain(&self, path: &Path, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+        let Some(file) = self.open_plain(path)? else { return Ok(None) };
+        let mut content = Vec::new();
+        file.take(bytes_max as u64).read_to_end(&mut content)?;
+        Ok(Some(content))
+    }
+
+    /// Opens a regular file. Returns `None` if it is missing or something else.
+    pub(super) fn open_plain(&self, path: &Path) -> io::Result<Option<File>> {
         // A link could lead out of the folder, and opening a pipe could block.
         let flags = nix::fcntl::OFlag::O_NOFOLLOW | nix::fcntl::OFlag::O_NONBLOCK;
         let file = match OpenOptions::new().read(true).custom_flags(flags.bits()).open(path) {
@@ -232,9 +240,7 @@ impl AttemptFiles {
         if self.user().is_some_and(|user| user.run_as.uid != metadata.uid()) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it does not belong to the user of the job"));
         }
-        let mut bytes = Vec::new();
-        file.take(bytes_max as u64).read_to_end(&mut bytes)?;
-        Ok(Some(bytes))
+        Ok(Some(file))
     }
 
     /// Hands the private folder on to a later attempt, if it is like a new one. No process may be left in it.

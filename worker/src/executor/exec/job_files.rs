@@ -2,13 +2,14 @@
 
 use super::kept::KeptFiles;
 use futures::future::BoxFuture;
+use relais_copy_spec::LargeFile;
 use relais_protocol::file::{FileHash, JobFile, pieces_of};
 use relais_protocol::ids::{Fence, JobId};
 use ring::digest::{Context, SHA256};
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
 
@@ -25,6 +26,32 @@ pub trait FileStore: Send + Sync {
     /// # Errors
     /// Says why they are not stored.
     fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Puts large files of an attempt's folder into the store of its run.
+    ///
+    /// # Errors
+    /// Says why they are not stored.
+    fn put(
+        &self,
+        _attempt: (JobId, Fence),
+        _files: Vec<LargeFile>,
+        _folder: PathBuf,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Err("this node has no store".to_owned()) })
+    }
+
+    /// Fetches such files into a folder, and verifies them.
+    ///
+    /// # Errors
+    /// Says why they are not there.
+    fn fetch(
+        &self,
+        _attempt: (JobId, Fence),
+        _files: Vec<JobFile>,
+        _folder: PathBuf,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Err("this node has no store".to_owned()) })
+    }
 }
 
 /// Why the files of a job could not be placed. The job is not at fault.
@@ -36,13 +63,17 @@ pub(super) enum PlaceError {
     Write { path: String, source: io::Error },
 }
 
-/// Writes all files into `folder`.
+/// Writes the files that are in the ledger into `folder`.
 pub(super) async fn place(files: &[JobFile], store: Option<&dyn FileStore>, folder: &Path) -> Result<(), PlaceError> {
-    for file in files {
+    for file in files.iter().filter(|file| !file.is_outside()) {
         let fetch = |reason: String| PlaceError::Fetch { path: file.path.clone(), reason };
         let write = |source| PlaceError::Write { path: file.path.clone(), source };
         let store = store.ok_or_else(|| fetch("this node has no access to files of jobs".to_owned()))?;
         let path = folder.join(&file.path);
+        if file.is_folder() {
+            fs::create_dir_all(&path).await.map_err(write)?;
+            continue;
+        }
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).await.map_err(write)?;
         }

@@ -2,57 +2,178 @@
 
 use super::files::AttemptFiles;
 use bytes::Bytes;
+use relais_copy_spec::{KeepPattern, LargeFile};
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, FileHash, JobFile};
-use ring::digest::{SHA256, digest};
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use ring::digest::{Context, SHA256};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::{self, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
-/// The files with their contents.
+/// The files with the contents that go into the ledger.
 pub type KeptFiles = Vec<(JobFile, Bytes)>;
 
-/// Reads these files and folders.
+/// The file in which a step with `run` may have its script.
+const SCRIPT: &str = ".relais-script";
+
+/// All that a step keeps.
+#[derive(Default)]
+pub(super) struct Kept {
+    pub(super) all: KeptFiles,
+    /// The contents that a store has to get first.
+    pub(super) large: Vec<LargeFile>,
+}
+
+/// Returns the hash of all that a reader has.
+///
+/// # Errors
+/// Those of the reader.
+pub fn hash_of(mut content: impl Read) -> io::Result<FileHash> {
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; 256 << 10];
+    loop {
+        match content.read(&mut buffer)? {
+            0 => return Ok(FileHash(hash.finish().as_ref().try_into().unwrap_or_default())),
+            length => hash.update(&buffer[..length]),
+        }
+    }
+}
+
+fn refusal(path: &str, why: impl Display) -> String {
+    format!("can't keep `{path}`: {why}")
+}
+
+/// Reads these files, folders and patterns. `received` are the files with which the attempt has begun.
 ///
 /// # Errors
 /// Says which one can't be kept, and why.
-pub(super) fn read(files: &AttemptFiles, paths: &[String]) -> Result<KeptFiles, String> {
+pub(super) fn read(files: &AttemptFiles, paths: &[String], received: &[JobFile]) -> Result<Kept, String> {
     let folder = files.folder.as_deref().ok_or("a job with `cwd` can't keep files")?;
-    let mut kept = Vec::new();
-    for path in paths.iter().map(|path| path.trim_end_matches('/')) {
-        let mut folders = Path::new(path).ancestors().skip(1).map(|above| folder.join(above));
-        if folders.any(|above| above.components().collect::<std::path::PathBuf>().is_symlink()) {
-            return Err(format!("can't keep `{path}`: it is behind a link"));
+    let mut found = Found { folder, entries: BTreeMap::new(), keeps_inner_folders: paths == [KeepPattern::ALL] };
+    paths.iter().try_for_each(|path| found.add_entry(path.trim_end_matches('/')))?;
+
+    let sizes = found.entries.values().filter(|entry| entry.is_file()).map(Metadata::len);
+    let is_large = sizes.fold(0, u64::saturating_add) > FILES_BYTES_MAX;
+    let mut kept = Kept::default();
+    for (path, metadata) in &found.entries {
+        let (file, content) =
+            read_one(files, folder, path, metadata, is_large).map_err(|error| refusal(path, error))?;
+
+        let mut stored = received.iter().chain(kept.large.iter().map(|large| &large.file));
+        if file.is_outside() && !stored.any(|other| other.is_outside() && other.sha256 == file.sha256) {
+            kept.large.push(LargeFile { file: file.clone(), inode: (metadata.dev(), metadata.ino()) });
         }
-        add(files, folder, path, &mut kept).map_err(|(path, why)| format!("can't keep `{path}`: {why}"))?;
+        kept.all.push((file, content));
     }
-    kept.sort_by(|one, other| one.0.cmp(&other.0));
-    kept.dedup_by(|one, other| one.0 == other.0);
     Ok(kept)
 }
 
-fn add(files: &AttemptFiles, folder: &Path, path: &str, kept: &mut KeptFiles) -> Result<(), (String, String)> {
-    let failed = |why: &dyn ToString| (path.to_owned(), why.to_string());
-    let whole = folder.join(path);
-    let metadata = fs::symlink_metadata(&whole).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => failed(&"the command has not written it"),
-        _ => failed(&error),
-    })?;
-    if metadata.is_dir() {
-        for entry in fs::read_dir(&whole).map_err(|error| failed(&error))? {
-            let name = entry.map_err(|error| failed(&error))?.file_name();
-            let name = name.to_str().filter(|name| !name.contains(char::is_control));
-            add(files, folder, &format!("{path}/{}", name.ok_or_else(|| failed(&"a name in it is not text"))?), kept)?;
+fn read_one(
+    files: &AttemptFiles,
+    folder: &Path,
+    path: &str,
+    listed: &Metadata,
+    is_large: bool,
+) -> io::Result<(JobFile, Bytes)> {
+    let file = |mode, size, sha256| JobFile { path: path.to_owned(), mode, size, sha256 };
+    if listed.is_dir() {
+        return Ok((file(JobFile::FOLDER, 0, hash_of(io::empty())?), Bytes::new()));
+    }
+
+    let opened = if listed.is_file() { files.open_plain(&folder.join(path))? } else { None };
+    let opened = opened.ok_or_else(|| io::Error::other("it is not a regular file"))?;
+    let version = |metadata: &Metadata| (metadata.dev(), metadata.ino(), metadata.len());
+    if version(&opened.metadata()?) != version(listed) {
+        return Err(io::Error::other("it is still being written"));
+    }
+
+    let mode = listed.mode() & 0o777;
+    let mut opened = opened.take(listed.len());
+    if is_large && listed.len() > 0 {
+        return Ok((file(mode | JobFile::OUTSIDE, listed.len(), hash_of(opened)?), Bytes::new()));
+    }
+
+    let mut content = Vec::new();
+    opened.read_to_end(&mut content)?;
+    Ok((file(mode, content.len() as u64, hash_of(&content[..])?), content.into()))
+}
+
+/// The files and empty folders to keep, by path.
+struct Found<'a> {
+    folder: &'a Path,
+    entries: BTreeMap<String, Metadata>,
+    /// Otherwise, an empty folder is kept only if `keep` names it.
+    keeps_inner_folders: bool,
+}
+
+impl Found<'_> {
+    fn add_entry(&mut self, path: &str) -> Result<(), String> {
+        if path == KeepPattern::ALL {
+            return self.paths_in("")?.iter().try_for_each(|path| self.add(path, true));
         }
-        return Ok(());
+
+        let mut folders = Path::new(path).ancestors().skip(1).map(|above| self.folder.join(above));
+        if folders.any(|above| above.components().collect::<PathBuf>().is_symlink()) {
+            return Err(refusal(path, "it is behind a link"));
+        }
+
+        let pattern = KeepPattern::new(path);
+        if !pattern.is_pattern() || !path.contains('*') && self.folder.join(path).exists() {
+            return self.add(path, true);
+        }
+
+        let fixed = path.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
+        let top = fixed.rsplit_once('/').unwrap_or_default().0;
+        let depth_max = if path.contains("**") { usize::MAX } else { path.matches('/').count() };
+        let mut open = if self.folder.join(top).is_dir() { self.paths_in(top)? } else { Vec::new() };
+        let mut has_match = false;
+        while let Some(next) = open.pop() {
+            if next != SCRIPT && pattern.takes(&next) {
+                has_match = true;
+                self.add(&next, true)?;
+            } else if next.matches('/').count() < depth_max && self.metadata(&next)?.is_dir() {
+                open.extend(self.paths_in(&next)?);
+            }
+        }
+        if has_match {
+            Ok(())
+        } else {
+            Err(refusal(path, "no file matches it; if there may be none, keep their folder"))
+        }
     }
-    let room = FILES_BYTES_MAX - kept.iter().map(|(file, _)| file.size).sum::<u64>();
-    let content = if metadata.is_file() { files.read_plain(&whole, room as usize + 1) } else { Ok(None) };
-    let content = content.map_err(|error| failed(&error))?.ok_or_else(|| failed(&"it is not a regular file"))?;
-    if content.len() as u64 > room || kept.len() == FILES_MAX {
-        return Err(failed(&"a step can keep 1000 files and 16 MiB; pass large data on with a `copy` step"));
+
+    fn add(&mut self, path: &str, is_named: bool) -> Result<(), String> {
+        let metadata = self.metadata(path)?;
+        if metadata.is_dir() {
+            let inner = self.paths_in(path)?;
+            if !inner.is_empty() || !(is_named || self.keeps_inner_folders) {
+                return inner.iter().try_for_each(|path| self.add(path, false));
+            }
+        }
+
+        self.entries.insert(path.to_owned(), metadata);
+        if self.entries.len() > FILES_MAX {
+            return Err(refusal(path, "a step can keep 1000 files; put them into an archive, or into a connection"));
+        }
+        Ok(())
     }
-    let sha256 = FileHash(digest(&SHA256, &content).as_ref().try_into().unwrap_or_default());
-    let (mode, size) = (metadata.permissions().mode() & 0o777, content.len() as u64);
-    kept.push((JobFile { path: path.to_owned(), mode, size, sha256 }, content.into()));
-    Ok(())
+
+    fn metadata(&self, path: &str) -> Result<Metadata, String> {
+        fs::symlink_metadata(self.folder.join(path)).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => refusal(path, "the command has not written it"),
+            _ => refusal(path, error),
+        })
+    }
+
+    fn paths_in(&self, path: &str) -> Result<Vec<String>, String> {
+        let mut paths = Vec::new();
+        for entry in fs::read_dir(self.folder.join(path)).map_err(|error| refusal(path, error))? {
+            let inner = Path::new(path).join(entry.map_err(|error| refusal(path, error))?.file_name());
+            let inner = inner.to_str().filter(|name| !name.contains(char::is_control));
+            paths.push(inner.ok_or_else(|| refusal(path, "a name in it is not text"))?.to_owned());
+        }
+        Ok(paths)
+    }
 }

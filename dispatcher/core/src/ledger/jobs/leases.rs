@@ -11,7 +11,7 @@ use relais_protocol::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobEr
 use relais_protocol::lease::{EXTERNAL, EndDetails, LeaseEnd, LeaseOutcome};
 use relais_protocol::record::{Finish, Outcome, Refusal};
 use relais_protocol::role::JobRole;
-use relais_protocol::spec::BUILT_IN_KINDS;
+use relais_protocol::spec::{BUILT_IN_KINDS, JobSpec};
 use relais_protocol::state::JobState;
 use relais_protocol::time::{UnixMs, duration_text};
 use std::collections::BTreeSet;
@@ -143,6 +143,12 @@ impl Ledger {
     pub fn is_known_kind(&self, kind: &str) -> bool {
         let is_offered = || self.nodes.rows().any(|row| row.facts.kinds.iter().any(|offered| offered == kind));
         BUILT_IN_KINDS.contains(&kind) || kind == EXTERNAL || is_offered()
+    }
+
+    /// Like [`Ledger::is_known_kind`], but also knows the jobs with SQL.
+    #[must_use]
+    pub fn knows_kind_of(&self, spec: &JobSpec) -> bool {
+        spec.is_sql() || self.is_known_kind(&spec.kind)
     }
 
     /// Returns the lease of a running external attempt, and whether its cancellation was requested.

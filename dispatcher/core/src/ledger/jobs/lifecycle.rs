@@ -63,7 +63,7 @@ impl Ledger {
         if let Some(known) = self.find_by_idempotency_key(&submit.spec, submit.body_hash) {
             return known;
         }
-        if submit.spec.role().takes_slot() && !self.is_known_kind(&submit.spec.kind) {
+        if submit.spec.role().takes_slot() && !self.knows_kind_of(&submit.spec) {
             return Outcome::Refused(Refusal::UnknownKind(submit.spec.kind));
         }
         if let Some(refusal) = self.unknown_parent(&submit.spec.options().depends_on) {
@@ -104,7 +104,7 @@ impl Ledger {
     pub fn would_refuse(&self, submit: &Submit, coming: impl Fn(JobId) -> bool) -> Option<Refusal> {
         let mut parents = submit.spec.options().depends_on.iter().map(|parent| parent.job);
         let answer = self.find_by_idempotency_key(&submit.spec, submit.body_hash).or_else(|| {
-            if !self.is_known_kind(&submit.spec.kind) {
+            if !self.knows_kind_of(&submit.spec) {
                 return Some(Outcome::Refused(Refusal::UnknownKind(submit.spec.kind.clone())));
             }
             let unknown = parents.find(|id| !coming(*id) && self.state_of_work(*id).is_none());

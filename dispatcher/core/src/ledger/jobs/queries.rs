@@ -7,6 +7,7 @@ use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::StartOrder;
+use relais_protocol::spec::COPY;
 use relais_protocol::state::JobState;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -166,7 +167,8 @@ impl Ledger {
             timeout_ms: options.timeout_ms,
             on_disconnect: options.on_disconnect,
             slots: options.requires.slots,
-            kind: job.spec.kind.clone(),
+            // The engine of copies also runs SQL.
+            kind: if job.spec.is_sql() { COPY.to_owned() } else { job.spec.kind.clone() },
             payload: job.spec.payload.clone(),
             origin: options.origin.clone(),
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),

@@ -200,7 +200,7 @@ impl Ledger {
         let (now, stamp) = (self.now(), self.stamp());
         let ScheduleSet { mut schedule, paused } = set;
         self.set_service_version(&mut schedule);
-        if schedule.job.role().takes_slot() && !self.is_known_kind(&schedule.job.kind) {
+        if schedule.job.role().takes_slot() && !self.knows_kind_of(&schedule.job) {
             return Outcome::Refused(Refusal::UnknownKind(schedule.job.kind));
         }
         if self.lacks_file(&schedule.job) {

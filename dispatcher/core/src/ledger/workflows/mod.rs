@@ -370,7 +370,7 @@ impl Ledger {
         let Some(before) = self.running_job(id, fence).map(|(job, _)| job.spec.clone()) else {
             return Outcome::Refused(Refusal::StaleFence);
         };
-        if !files.iter().all(|file| self.has_file(file.sha256, file.size)) {
+        if !files.iter().all(|file| file.is_outside() || self.has_file(file.sha256, file.size)) {
             return Outcome::Refused(Refusal::FileMissing);
         }
 

@@ -52,7 +52,7 @@ impl<'a> SpecView<'a> {
             queue: spec.queue.as_str(),
             priority: spec.priority,
             payload: redacted(&spec.payload),
-            files: spec.files().iter().map(FileView::of).collect(),
+            files: spec.files().iter().filter(|file| !file.is_folder()).map(FileView::of).collect(),
             delay: match options.start {
                 StartTime::After(ms) => Some(Duration(ms)),
                 StartTime::Now | StartTime::At(_) => None,
@@ -91,7 +91,8 @@ pub(super) struct FileView {
 
 impl FileView {
     fn of(file: &JobFile) -> Self {
-        let JobFile { path, mode, size, sha256 } = file;
+        let JobFile { path, size, sha256, .. } = file;
+        let mode = file.permissions();
         Self { path: path.clone(), mode: format!("{mode:04o}"), size: *size, sha256: sha256.to_string() }
     }
 }

@@ -65,12 +65,12 @@ pub(super) fn mysql(root: &Field) -> Parsed<Service> {
 }
 
 pub(super) fn sqlite(root: &Field) -> Parsed<Service> {
-    root.only(&["path", "timeout", "type", "nodes"])?;
+    root.only(&["path", "sql", "timeout", "type", "nodes"])?;
     root.required("path", |f| f.parsed(path::absolute)).map(Database::Sqlite).map(Service::Database)
 }
 
 fn server(root: &Field, port: u32) -> Parsed<DatabaseServer> {
-    root.only(&["host", "port", "database", "user", "password", "tls", "ca", "timeout", "type", "nodes"])?;
+    root.only(&["host", "port", "database", "user", "password", "tls", "ca", "sql", "timeout", "type", "nodes"])?;
     let modes = [("verify", Tls::Verify), ("unverified", Tls::Unverified), ("off", Tls::Off)];
     let tls = root.get("tls").choice_or_first(&modes)?;
     let ca = |text: &str| {

@@ -5,11 +5,13 @@ use crate::connection::{Connection, Service};
 use crate::format::{self, Format};
 use crate::json::{Field, Invalid, Parsed};
 use crate::path;
+use crate::statement::{self, Dialect};
 use std::collections::BTreeMap;
 
 /// The fields that the ends have only in such a copy.
-pub(super) const FIELDS: [&str; 12] = [
+pub(super) const FIELDS: [&str; 13] = [
     "query",
+    "params",
     "table",
     "split",
     "since",
@@ -54,6 +56,8 @@ pub enum Direction {
 pub struct Export {
     /// The rows.
     pub relation: Relation,
+    /// The values for the names like `:day` in the query.
+    pub params: Option<serde_json::Map<String, serde_json::Value>>,
     /// The column whose ranges are read in parallel, and the number of ranges.
     pub split: Option<(String, u32)>,
     /// The column that tells new rows from those of earlier runs.
@@ -62,6 +66,24 @@ pub struct Export {
     pub after: Option<String>,
     /// Whether each part is one file, whatever its size. For a target of files, this means that it is not a folder.
     pub is_one_file: bool,
+}
+
+impl Export {
+    /// Returns the rows, with the values of `params` in the query.
+    ///
+    /// # Errors
+    /// If a value is missing.
+    pub fn relation_in(&self, dialect: Dialect) -> Result<Relation, Invalid> {
+        let (Relation::Query(query), Some(params)) = (&self.relation, &self.params) else {
+            return Ok(self.relation.clone());
+        };
+
+        let wrong = |why: String| Invalid::new("/from/query", why);
+        match &statement::parse(query, dialect, params).map_err(wrong)?[..] {
+            [only] => Ok(Relation::Query(only.text(|value| dialect.literal(value)))),
+            _ => Err(wrong("give exactly one SELECT statement".to_owned())),
+        }
+    }
 }
 
 /// The field `table` or `query` of a source.
@@ -124,7 +146,7 @@ impl TableCopy {
         } else if exports {
             Direction::Export(export_to_files(&from, &to, path)?)
         } else {
-            from.only(&["connection", "path", "url", "format", "include", "exclude", "modified"])?;
+            from.only(&["connection", "path", "kept", "url", "format", "include", "exclude", "modified"])?;
             Direction::Load(load(&to)?)
         };
         let format = if is_between { Format::lossless() } else { Format::parse(&files.get("format"), path, exports)? };
@@ -176,7 +198,15 @@ pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: 
             service,
             table.is_some_and(|table| if is_source { table.exports() } else { table.load().is_some() }),
         ) {
-            (Service::Database(_), true) => continue,
+            (Service::Database(database), true) => {
+                if is_source
+                    && let Some(Direction::Export(export) | Direction::Between(export, _)) =
+                        table.map(|table| &table.direction)
+                {
+                    export.relation_in(Dialect::of(database))?;
+                }
+                continue;
+            }
             (Service::Database(_), false) if is_source => "this connection is a database; name a `table` or a `query`",
             (Service::Database(_), false) => "this connection is a database; name its `table` (--into)",
             (_, true) => "this connection has no tables; use one of the type postgres, mysql or sqlite",
@@ -191,7 +221,7 @@ pub(super) fn check_connections(spec: &CopySpec, from: Option<&Connection>, to: 
 }
 
 fn export_to_files(from: &Field, to: &Field, path: &str) -> Parsed<Export> {
-    to.only(&["connection", "path", "format", "bad_rows", "max_bad_rows", "allow_inexact"])?;
+    to.only(&["connection", "path", "kept", "format", "bad_rows", "max_bad_rows", "allow_inexact"])?;
     let is_one_file = format::names_file(path).map_err(|detail| to.get("path").invalid(detail))?;
     let of_folders = [from.get("split"), from.get("since"), to.get("format").get("rows_per_file")];
     if is_one_file && let Some(field) = of_folders.iter().find(|field| !field.value.is_null()) {
@@ -209,7 +239,10 @@ fn between(from: &Field, to: &Field) -> Parsed<Direction> {
 }
 
 fn export(from: &Field, is_one_file: bool) -> Parsed<Export> {
-    from.only(&["connection", "path", "table", "query", "split", "since"])?;
+    from.only(&["connection", "path", "table", "query", "params", "split", "since"])?;
+    if from.has("params") && !from.has("query") {
+        return Err(from.get("params").invalid("`params` are values for a `query`; add one, or remove them"));
+    }
     if from.has("table") && from.has("query") {
         return Err(from.get("query").invalid("`table` and `query` exclude each other; remove one"));
     }
@@ -222,6 +255,7 @@ fn export(from: &Field, is_one_file: bool) -> Parsed<Export> {
             Some(query) => Relation::Query(query),
             None => Relation::Table(from.required("table", table)?),
         },
+        params: from.optional("params", |f| f.object().cloned())?,
         split: from.optional("split", split)?,
         since: from.optional("since", column)?,
         after: from.get("since").optional("after", |f| f.parsed(|text| Ok(text.to_owned())))?,

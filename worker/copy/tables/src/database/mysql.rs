@@ -1,5 +1,6 @@
 //! MySQL and MariaDB. Rows are read in the binary protocol, because the text protocol rounds a `FLOAT`.
 
+mod statements;
 mod update;
 
 use super::network::{Driver, authorities};

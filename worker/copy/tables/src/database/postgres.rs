@@ -3,6 +3,7 @@
 //! Behind a connection pool, each transaction may get another connection to the server. So no prepared statement may outlive
 //! one. The driver keeps some to look up the types of a query, which is why a load reads its types from the catalog.
 
+mod statements;
 mod upsert;
 
 use super::network::Driver;

@@ -1,5 +1,7 @@
 //! SQLite. Any column can hold any value, so the values decide where the declared type says too little.
 
+mod statements;
+
 use super::{Session, Target};
 use crate::error::{Error, Result};
 use crate::row::{self, Column, Guard, Row, Type};

@@ -1,0 +1,32 @@
+//! Who may send SQL through a connection. A copy can only read and load, so the right to copy is not enough.
+
+use crate::Api;
+use crate::http::problem::{Problem, ProblemKind};
+use crate::http::request::Caller;
+use relais_copy_spec::Connection;
+use relais_protocol::document::DocumentKind;
+use relais_protocol::spec::JobSpec;
+use relais_protocol::token::TokenRole;
+use relais_spec::job::sql;
+
+/// Checks an authorized job. An administrator may send SQL, who could change the connection anyway.
+pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
+    if caller.role == TokenRole::Admin && !caller.is_limited() {
+        return Ok(());
+    }
+
+    for name in spec.with_follow_up().filter_map(sql::of).map(|sql| sql.connection) {
+        let ledger = api.backend.ledger();
+        let stored = ledger.document(&DocumentKind::Connection.named(&name));
+        let connection =
+            stored.and_then(|(_, stored)| Connection::parse(&serde_json::from_str(&stored.text).ok()?).ok());
+        if connection.is_none_or(|connection| connection.sql != Some(true)) {
+            let detail = format!(
+                "only an admin may send SQL through the connection `{name}`; to allow it for all who may use the \
+                 connection, an admin adds `sql=true` to its settings"
+            );
+            return Err(Problem::of_field(ProblemKind::Forbidden, String::new(), detail));
+        }
+    }
+    Ok(())
+}

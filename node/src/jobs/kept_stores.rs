@@ -1,0 +1,183 @@
+//! Knows on the dispatcher which stores have large files of which run, and hands out their connections.
+//!
+//! A document names the store before the first byte is written. It is deleted after the files, so any later dispatcher finds
+//! what is left of a deleted run.
+
+use crate::base::node::Node;
+use crate::jobs::secrets::Secrets;
+use parking_lot::Mutex;
+use relais_copy_spec::{Connection, KeptStore, TestTask};
+use relais_core::ledger::Ledger;
+use relais_protocol::document::{DocumentChange, DocumentKind};
+use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::kept::{KeepIn, StoreUse};
+use relais_protocol::message::AttemptInput;
+use relais_protocol::record::Record;
+use relais_protocol::secret::{Plaintext, SealedFor};
+use relais_protocol::time::Mono;
+use relais_spec::access::labels_for;
+use relais_worker::executor::InputError;
+use relais_workflow::{Versions, data_steps};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// After so many ms, a deletion is tried again.
+const RETRY_MS: u64 = 600_000;
+
+const NO_STORE: &str = "the files have more than 16 MiB, so they need a store; add `keep_in: CONNECTION` to the workflow, or set \
+                        the cluster's setting `keep_in`";
+
+/// A store with files of a run. The name of its document has both.
+struct Used {
+    run: JobId,
+    store: KeepIn,
+}
+
+impl Used {
+    fn all(ledger: &Ledger) -> impl Iterator<Item = Self> {
+        ledger.documents(DocumentKind::KeptStore).filter_map(|(row, _)| {
+            let (run, store) = row.id.name.split_once(' ')?;
+            Some(Self { run: run.parse().ok()?, store: KeepIn::parse(store).ok()? })
+        })
+    }
+
+    fn name(&self) -> String {
+        format!("{} {}", self.run, self.store)
+    }
+
+    fn opened(self, TestTask { connection, secrets }: TestTask) -> KeptStore {
+        let folder = format!("{}/relais-kept/{}/", self.store.path, self.run).trim_start_matches('/').to_owned();
+        KeptStore { document: self.name(), name: self.store.connection, connection, secrets, folder }
+    }
+}
+
+/// Answers the calls about those stores.
+pub(crate) struct KeptStores {
+    node: Arc<Node>,
+    secrets: Arc<Secrets>,
+    /// Since when the deletion of a run's files waits, by document.
+    waiting: Mutex<BTreeMap<String, Mono>>,
+}
+
+impl KeptStores {
+    pub(crate) fn new(node: Arc<Node>, secrets: Arc<Secrets>) -> Self {
+        Self { node, secrets, waiting: Mutex::default() }
+    }
+
+    /// The payload of the answer is a list of [`KeptStore`].
+    pub(crate) async fn answer(
+        &self,
+        from: NodeId,
+        purpose: StoreUse,
+        versions: &Versions,
+    ) -> Result<AttemptInput, InputError> {
+        let stores = match purpose {
+            StoreUse::Write(job, fence) => {
+                self.of_attempt(from, (job, fence), |run| self.to_write(run, versions)).await?
+            }
+            StoreUse::Read(job, fence) => {
+                let of_run = |run| Ok(Used::all(&self.node.ledger.read()).filter(|used| used.run == run).collect());
+                self.of_attempt(from, (job, fence), of_run).await?
+            }
+            StoreUse::CleanUp => match self.next_to_delete(from) {
+                Some(used) => vec![self.open_to_delete(used).await?],
+                None => Vec::new(),
+            },
+        };
+        Ok(AttemptInput { payload: serde_json::to_string(&stores).ok().map(Plaintext), ..AttemptInput::default() })
+    }
+
+    fn to_write(&self, id: JobId, versions: &Versions) -> Result<Vec<Used>, String> {
+        let run = self.node.ledger.read().job(id).ok_or("its run was deleted")?;
+        let workflow = versions.of(&|| self.node.ledger.read(), &run.spec)?;
+        let store = data_steps::store_of(&workflow).or_else(|| self.node.ledger.read().settings().keep_in.clone());
+        Ok(vec![Used { run: id, store: store.ok_or(NO_STORE)? }])
+    }
+
+    /// The step needs the same rights as a copy through the connection.
+    async fn of_attempt(
+        &self,
+        from: NodeId,
+        (id, fence): (JobId, Fence),
+        find: impl FnOnce(JobId) -> Result<Vec<Used>, String>,
+    ) -> Result<Vec<KeptStore>, InputError> {
+        let given_up = || InputError::Unavailable("the attempt has been given up".to_owned());
+        let running = self.node.ledger.read().running_job(id, fence).map(|(job, node)| (job.clone(), node));
+        let (job, _) = running.filter(|(_, node)| *node == from).ok_or_else(given_up)?;
+        let run = job.workflow_run_id().ok_or_else(given_up)?;
+
+        let mut access = self.secrets.access(&job, Some(from));
+        let mut stores = Vec::new();
+        let mut records = Vec::new();
+        for used in find(run).map_err(InputError::Refused)? {
+            let name = &used.store.connection;
+            if !sees(&self.node.ledger.read(), from, name) {
+                return Err(InputError::Refused(format!(
+                    "this node does not see the connection `{name}`; add `keep_in: {name}` to the workflow, so that its \
+                     steps run on nodes that do"
+                )));
+            }
+
+            let opened = access.connection(name).await?;
+            let change = DocumentChange::put(DocumentKind::KeptStore.named(&used.name()), String::new(), None);
+            records.push(Record::DocumentChanged(Box::new(change)));
+            stores.push(used.opened(opened));
+        }
+
+        records.extend(access.records());
+        self.node.commit_here(records).await.map_err(InputError::Unavailable)?;
+        Ok(stores)
+    }
+
+    /// Returns a store that this node sees and whose run is gone.
+    fn next_to_delete(&self, from: NodeId) -> Option<Used> {
+        let is_pair = self.node.election.view().voters.len() == 2;
+        let ledger = self.node.ledger.read();
+        // A paused cluster may be the restored copy of one that still needs the files.
+        if ledger.settings().paused || ledger.is_merge_pending() {
+            return None;
+        }
+
+        let now = self.node.clock.mono();
+        let mut waiting = self.waiting.lock();
+        waiting.retain(|name, _| ledger.document(&DocumentKind::KeptStore.named(name)).is_some());
+        for used in Used::all(&ledger).filter(|used| ledger.state_of_work(used.run).is_none()) {
+            let name = &used.store.connection;
+            // The secrets stay on the dispatcher if it can do the work.
+            let is_for_node = sees(&ledger, from, name) && (from == self.node.id || !sees(&ledger, self.node.id, name));
+            if !is_for_node || waiting.get(&used.name()).is_some_and(|since| now.since(*since) < RETRY_MS) {
+                continue;
+            }
+
+            // A pair waits first, because a merge brings a document before its run.
+            let has_waited = waiting.insert(used.name(), now).is_some();
+            if has_waited || !is_pair {
+                return Some(used);
+            }
+        }
+        None
+    }
+
+    async fn open_to_delete(&self, used: Used) -> Result<KeptStore, InputError> {
+        let read = |kind: DocumentKind, name: &str| {
+            let id = kind.named(name);
+            let found = self.node.ledger.read().document(&id).map(|(row, stored)| (row.version, stored.text.clone()));
+            found.ok_or_else(|| InputError::Refused(format!("the {id} was deleted; create it again")))
+        };
+        let (_, text) = read(DocumentKind::Connection, &used.store.connection)?;
+        let connection = serde_json::from_str(&text).unwrap_or_default();
+        let parsed = Connection::parse(&connection).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
+
+        let mut secrets = BTreeMap::new();
+        for name in parsed.secrets() {
+            let (version, sealed) = read(DocumentKind::Secret, name)?;
+            let value = self.secrets.keys.open(&SealedFor::Secret(name.to_owned(), version), &sealed).await?;
+            secrets.insert(name.to_owned(), value.0);
+        }
+        Ok(used.opened(TestTask { connection, secrets }))
+    }
+}
+
+fn sees(ledger: &Ledger, node: NodeId, connection: &str) -> bool {
+    ledger.node(node).is_some_and(|row| !row.facts.witness && row.has_labels(&labels_for(ledger, connection)))
+}

@@ -1,0 +1,197 @@
+//! The payload of a job of kind `sql`, its task and its result.
+
+mod expect;
+
+pub use expect::Expect;
+
+use crate::connection::{self, Connection, Service};
+use crate::json::{Field, Invalid};
+use crate::statement::{self, Dialect, Statement};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+const STATEMENTS_MAX: usize = 10_000;
+/// The statements of SQLite that stay within its file.
+const OF_SQLITE: [&str; 20] = [
+    "select",
+    "values",
+    "with",
+    "insert",
+    "replace",
+    "update",
+    "delete",
+    "create",
+    "alter",
+    "drop",
+    "analyze",
+    "reindex",
+    "vacuum",
+    "pragma",
+    "savepoint",
+    "release",
+    "rollback",
+    "begin",
+    "commit",
+    "end",
+];
+
+/// What a job of kind `sql` does.
+#[derive(Clone, Debug)]
+pub struct SqlSpec {
+    /// The name of the database's connection.
+    pub connection: String,
+    /// What the result must be like.
+    pub expect: Expect,
+    /// More rows than these are an error.
+    pub max_rows: usize,
+    /// Whether all statements are one transaction.
+    pub transaction: bool,
+    query: String,
+    params: Map<String, Value>,
+}
+
+/// The result of such a job.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SqlResult {
+    /// The rows of the last statement that has columns.
+    pub rows: Vec<Map<String, Value>>,
+    /// How many rows all statements have inserted, updated or deleted.
+    pub changed: u64,
+}
+
+/// One attempt of it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SqlTask {
+    /// The payload of the job.
+    pub payload: String,
+    /// The connection.
+    pub connection: Value,
+    /// The secrets that it names.
+    pub secrets: BTreeMap<String, String>,
+    /// The same for all attempts of which only one may commit. It begins with the time of the submit in ms, in 13 digits.
+    pub receipt: String,
+    /// Whether there was an attempt before this one.
+    pub is_repeated: bool,
+    /// Whether such an attempt has ended without saying how far it had come.
+    pub follows_loss: bool,
+}
+
+impl SqlSpec {
+    /// Reads the JSON text of a payload.
+    ///
+    /// # Errors
+    /// If a field is unknown, missing or wrong.
+    pub fn parse(json: &str) -> Result<Self, Invalid> {
+        // The tree of such a text would take a hundred times its memory.
+        if json.matches(['{', '[']).count() > 20_000 {
+            return Err(Invalid::new("", "has too many lists and maps; load large data with a copy"));
+        }
+
+        let value: Value = serde_json::from_str(json).unwrap_or_default();
+        let root = Field::root(&value);
+        root.only(&["connection", "query", "file", "params", "expect", "max_rows", "transaction"])?;
+        if root.has("file") {
+            return Err(root.get("file").invalid("only the command line reads a `file`; send its text as `query`"));
+        }
+
+        Ok(Self {
+            connection: root.required("connection", connection::name)?,
+            query: root.required("query", Field::text)?,
+            params: root.optional("params", |f| f.object().cloned())?.unwrap_or_default(),
+            expect: root.optional("expect", Expect::parse)?.unwrap_or_default(),
+            max_rows: root.optional("max_rows", |f| f.number(0..=10_000))?.unwrap_or(1_000) as usize,
+            transaction: root.optional("transaction", Field::flag)?.unwrap_or(true),
+        })
+    }
+
+    /// Finds the mistakes that the query has in any database.
+    ///
+    /// # Errors
+    /// If a quote is not closed, or a value is missing.
+    pub fn check_query(&self) -> Result<(), Invalid> {
+        let parse = |dialect| statement::parse(&self.query, dialect, &self.params).map(drop);
+        let parsed = parse(Dialect::Sqlite).or_else(|_| parse(Dialect::Mysql)).or_else(|_| parse(Dialect::Postgres));
+        parsed.map_err(|why| Invalid::new("/query", why))
+    }
+
+    /// Returns the statements to run.
+    ///
+    /// # Errors
+    /// If the connection takes no SQL, or not this.
+    pub fn statements(&self, connection: &Connection) -> Result<Vec<Statement>, Invalid> {
+        let Service::Database(database) = &connection.service else {
+            return Err(Invalid::new(
+                "/connection",
+                "this is no database; use a connection of the type postgres, mysql or sqlite",
+            ));
+        };
+        if connection.sql == Some(false) {
+            return Err(Invalid::new(
+                "/connection",
+                "this connection has `sql=false`; use another one, or let an admin change that",
+            ));
+        }
+
+        let wrong = |why: String| Invalid::new("/query", why);
+        let dialect = Dialect::of(database);
+        let mut statements = statement::parse(&self.query, dialect, &self.params).map_err(wrong)?;
+        if self.transaction {
+            // A file for another client often has these around it.
+            statements
+                .pop_if(|last| last.is(&["commit", "commit transaction", "commit work", "end", "end transaction"]));
+            let openers = ["begin", "begin transaction", "begin work", "begin immediate", "start transaction"];
+            if statements.first().is_some_and(|first| first.is(&openers)) {
+                statements.remove(0);
+            }
+        }
+
+        if !(1..=STATEMENTS_MAX).contains(&statements.len()) || self.query.contains('\0') {
+            return Err(wrong(format!("must have 1 to {STATEMENTS_MAX} statements, and no NUL character")));
+        }
+        for statement in &statements {
+            self.check(statement, dialect)
+                .map_err(|why| wrong(format!("the statement in line {} {why}", statement.line)))?;
+        }
+        Ok(statements)
+    }
+
+    fn check(&self, statement: &Statement, dialect: Dialect) -> Result<(), &'static str> {
+        let controls = statement.begins_with(&[
+            "begin",
+            "start transaction",
+            "commit",
+            "end",
+            "abort",
+            "prepare transaction",
+            "xa",
+        ]) || statement.begins_with(&["rollback"]) && !statement.has(&["to"])
+            || statement.begins_with(&["set"]) && statement.has(&["autocommit"]);
+        if controls && self.transaction {
+            return Err("begins or ends a transaction; remove it, or set `transaction: false`");
+        }
+        if statement.begins_with(&["delimiter"]) {
+            return Err("is only for the program mysql; remove it, and end each statement with a semicolon");
+        }
+        if statement.begins_with(&["copy"]) && statement.has(&["stdin", "stdout"]) {
+            return Err("needs a file of the client; use a copy");
+        }
+        if dialect != Dialect::Sqlite {
+            return Ok(());
+        }
+
+        let names_file = statement.begins_with(&["vacuum"]) && statement.has(&["into"])
+            || statement.begins_with(&["pragma"])
+                && statement.text(|_| String::new()).to_lowercase().contains("_directory");
+        if names_file || statement.begins_with(&["attach"]) {
+            return Err("would reach another file than that of the connection; use a copy between two connections");
+        }
+        if !statement.begins_with(&OF_SQLITE) {
+            return Err("is none that a job can run in SQLite; check its first word");
+        }
+        if self.transaction && statement.begins_with(&["pragma foreign_keys"]) && !statement.has(&["on"]) {
+            return Err("has no effect in a transaction; set `transaction: false`");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! The field `expect`, which makes a job with SQL a check of the data.
+
+use super::SqlResult;
+use crate::json::{Field, Parsed};
+use serde_json::Value;
+use std::cmp::Ordering;
+
+const FORMS: &str = "write it like {rows: 0}, {changed: {min: 1}}, {COLUMN: {min: 1, max: 9}} or true";
+
+/// What a result must be like.
+#[derive(Clone, Debug, Default)]
+pub struct Expect(Vec<Check>);
+
+#[derive(Clone, Debug)]
+enum Check {
+    Rows(Bound),
+    Changed(Bound),
+    /// There is a row, and each row has such a value in this column.
+    Column(String, Bound),
+    /// There is a row, and no value is false, 0, empty or null.
+    AllTrue,
+}
+
+#[derive(Clone, Debug)]
+enum Bound {
+    Exactly(Value),
+    Min(Value),
+    Max(Value),
+}
+
+impl Bound {
+    fn parse(field: &Field) -> Parsed<Vec<Self>> {
+        if !field.value.is_object() {
+            return Ok(vec![Self::Exactly(field.value.clone())]);
+        }
+
+        field.only(&["min", "max"])?;
+        let limits = field.object()?;
+        if limits.is_empty() || limits.values().any(|limit| !limit.is_number() && !limit.is_string()) {
+            return Err(field.invalid("needs `min` or `max`, each a number or a text"));
+        }
+        Ok(limits
+            .get("min")
+            .cloned()
+            .map(Self::Min)
+            .into_iter()
+            .chain(limits.get("max").cloned().map(Self::Max))
+            .collect())
+    }
+
+    fn check(&self, subject: &str, found: &Value) -> Result<(), String> {
+        let (wanted, words, holds): (_, _, fn(Ordering) -> bool) = match self {
+            Self::Exactly(wanted) => (wanted, "", Ordering::is_eq),
+            Self::Min(wanted) => (wanted, "at least ", Ordering::is_ge),
+            Self::Max(wanted) => (wanted, "at most ", Ordering::is_le),
+        };
+        let holds = match self {
+            // The codes `007` and `7` differ.
+            Self::Exactly(Value::String(_)) if found.is_string() => found == wanted,
+            _ => compare(found, wanted).is_some_and(holds),
+        };
+        if holds {
+            return Ok(());
+        }
+        Err(format!("{subject} is {:.200}, but must be {words}{:.200}", found.to_string(), wanted.to_string()))
+    }
+}
+
+/// MySQL and SQLite have 0 and 1 for booleans, and a number with many digits is a string.
+fn number(value: &Value) -> Option<f64> {
+    value.as_f64().or_else(|| value.as_bool().map(f64::from)).or_else(|| value.as_str()?.parse().ok())
+}
+
+fn compare(one: &Value, other: &Value) -> Option<Ordering> {
+    let whole = |value: &Value| crate::statement::text_of(value).parse::<i128>().ok();
+    if let Some((one, other)) = whole(one).zip(whole(other)) {
+        return Some(one.cmp(&other));
+    }
+    if let Some((one, other)) = number(one).zip(number(other)) {
+        return one.partial_cmp(&other);
+    }
+    one.as_str().zip(other.as_str()).map(|(one, other)| one.cmp(other)).or((one == other).then_some(Ordering::Equal))
+}
+
+impl Expect {
+    pub(super) fn parse(field: &Field) -> Parsed<Self> {
+        let names = match field.value {
+            Value::Bool(true) => return Ok(Self(vec![Check::AllTrue])),
+            Value::String(word) if word == "empty" => return Ok(Self(vec![Check::Rows(Bound::Exactly(0.into()))])),
+            Value::Object(members) if !members.is_empty() => members.keys(),
+            _ => return Err(field.invalid(format!("this is no check; {FORMS}"))),
+        };
+
+        let mut checks = Vec::new();
+        for name in names {
+            checks.extend(Bound::parse(&field.get(name))?.into_iter().map(|bound| match name.as_str() {
+                "rows" => Check::Rows(bound),
+                "changed" => Check::Changed(bound),
+                _ => Check::Column(name.clone(), bound),
+            }));
+        }
+        Ok(Self(checks))
+    }
+
+    /// Checks a result.
+    ///
+    /// # Errors
+    /// Says what was found, and what was expected.
+    pub fn check(&self, result: &SqlResult) -> Result<(), String> {
+        self.0.iter().try_for_each(|check| match check {
+            Check::Rows(bound) => bound.check("the number of rows", &result.rows.len().into()),
+            Check::Changed(bound) => bound.check("the number of changed rows", &result.changed.into()),
+            _ if result.rows.is_empty() => Err("there is no row".to_owned()),
+            Check::Column(name, bound) => result.rows.iter().try_for_each(|row| {
+                let value = row.get(name).ok_or_else(|| format!("there is no column `{name:.80}`"))?;
+                bound.check(&format!("`{name:.80}`"), value)
+            }),
+            Check::AllTrue => {
+                let is_false =
+                    |value: &Value| value.is_null() || value == "" || value == "false" || number(value) == Some(0.0);
+                let wrong = result.rows.iter().flatten().find(|(_, value)| is_false(value));
+                wrong.map_or(Ok(()), |(name, value)| Err(format!("`{name:.80}` is {value}")))
+            }
+        })
+    }
+}

@@ -1,0 +1,295 @@
+//! Cuts SQL into its statements, and finds the places of values like `:day` in them.
+
+mod tokens;
+
+use crate::connection::database::Database;
+use serde_json::{Map, Value};
+use tokens::{Kind, Token};
+
+/// A value counts each time that its name stands in the SQL.
+const VALUES_BYTES_MAX: usize = 4 << 20;
+
+/// The rules by which a database reads SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// PostgreSQL.
+    Postgres,
+    /// MySQL or MariaDB.
+    Mysql,
+    /// SQLite.
+    Sqlite,
+}
+
+impl Dialect {
+    /// Returns that of a database.
+    #[must_use]
+    pub fn of(database: &Database) -> Self {
+        match database {
+            Database::Postgres(_) => Self::Postgres,
+            Database::Mysql(_) => Self::Mysql,
+            Database::Sqlite(_) => Self::Sqlite,
+        }
+    }
+
+    /// Returns a value as a constant, for a statement that takes no parameters, like `COPY`. A text is written as hex digits,
+    /// so no setting of the server can make code of it.
+    #[must_use]
+    pub fn literal(self, value: &Value) -> String {
+        let hex = |prefix: &str| text_of(value).bytes().map(|byte| format!("{prefix}{byte:02x}")).collect::<String>();
+        match (value, self) {
+            // The space keeps two minus signs from becoming a comment.
+            (Value::Null | Value::Bool(_) | Value::Number(_), _) => format!(" {value} "),
+            (_, Self::Postgres) => format!("E'{}'", hex("\\x")),
+            (_, Self::Mysql) => format!("_utf8mb4 X'{}'", hex("")),
+            (_, Self::Sqlite) => format!("(X'{}' || '')", hex("")),
+        }
+    }
+}
+
+/// Returns a string without its quotes, and any other value as JSON.
+#[must_use]
+pub fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// One statement, without its semicolon.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    /// The line in which it begins, from 1.
+    pub line: usize,
+    /// Its values, in the order of their places.
+    pub values: Vec<Value>,
+    /// Whether it has `RETURNING` outside of all brackets, so that the rows which it returns are changed ones.
+    pub changes_at_top: bool,
+    /// Where each value goes in `sql`.
+    places: Vec<usize>,
+    sql: String,
+    /// Its words outside of strings and comments, in lower case, each with a space on both sides.
+    words: String,
+}
+
+impl Statement {
+    /// Returns its text, with what `place` returns for each value.
+    pub fn text(&self, mut place: impl FnMut(&Value) -> String) -> String {
+        let mut text = String::new();
+        let mut done = 0;
+        for (at, value) in self.places.iter().zip(&self.values) {
+            text += &self.sql[done..*at];
+            text += &place(value);
+            done = *at;
+        }
+        text + &self.sql[done..]
+    }
+
+    /// Returns whether it begins with one of these keywords, or sequences of them.
+    #[must_use]
+    pub fn begins_with(&self, choices: &[&str]) -> bool {
+        choices.iter().any(|words| self.words.starts_with(&format!(" {words} ")))
+    }
+
+    /// Returns whether it has one of them.
+    #[must_use]
+    pub fn has(&self, choices: &[&str]) -> bool {
+        choices.iter().any(|words| self.words.contains(&format!(" {words} ")))
+    }
+
+    /// Returns whether it has no other words than one of them.
+    #[must_use]
+    pub fn is(&self, choices: &[&str]) -> bool {
+        choices.contains(&self.words.trim())
+    }
+
+    fn push_value(&mut self, value: &Value) {
+        self.places.push(self.sql.len());
+        self.values.push(value.clone());
+    }
+
+    fn push_list(&mut self, is_negated: bool, items: &[Value], dialect: Dialect) {
+        if items.is_empty() && dialect == Dialect::Postgres {
+            self.sql += if is_negated { " <> ALL('{}')" } else { " = ANY('{}')" };
+            return;
+        }
+
+        self.sql += if is_negated { "NOT IN (" } else { "IN (" };
+        if items.is_empty() && dialect == Dialect::Mysql {
+            self.sql += "SELECT NULL FROM DUAL WHERE FALSE";
+        }
+        for (index, item) in items.iter().enumerate() {
+            self.sql += if index == 0 { "" } else { ", " };
+            self.push_value(item);
+        }
+        self.sql.push(')');
+    }
+
+    /// Returns `None` if there are only comments.
+    fn of(mut tokens: &[Token<'_>], dialect: Dialect, params: &Map<String, Value>) -> Option<Self> {
+        let line = tokens.iter().find(|token| token.kind != Kind::Space)?.line;
+        let words = tokens.iter().filter(|token| token.kind == Kind::Word);
+        let words = words.fold(" ".to_owned(), |all, word| all + &word.text.to_ascii_lowercase() + " ");
+
+        let mut depth = 0;
+        let changes_at_top = tokens.iter().any(|token| {
+            depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+            depth == 0 && token.is("returning")
+        });
+        let mut statement =
+            Self { line, changes_at_top, values: Vec::new(), places: Vec::new(), sql: String::new(), words };
+
+        while let Some(token) = tokens.first() {
+            let mut length = 1;
+            if let Some((items, taken)) = list_at(tokens, params) {
+                statement.push_list(token.is("not"), items, dialect);
+                length = taken;
+            } else if token.kind == Kind::Param {
+                statement.push_value(&params[&token.text[1..]]);
+            } else {
+                statement.sql += token.text;
+            }
+            tokens = &tokens[length..];
+        }
+        Some(statement)
+    }
+}
+
+/// Reads `[NOT] IN (:list)` or `[NOT] IN :list`. Returns the items, and the number of tokens.
+fn list_at<'a>(tokens: &[Token<'_>], params: &'a Map<String, Value>) -> Option<(&'a [Value], usize)> {
+    if tokens[0].kind != Kind::Word {
+        return None;
+    }
+
+    let mut code = tokens.iter().zip(1..).filter(|(token, _)| token.kind != Kind::Space).peekable();
+    code.next_if(|(token, _)| token.is("not"));
+    code.next_if(|(token, _)| token.is("in"))?;
+    let has_brackets = code.next_if(|(token, _)| token.is("(")).is_some();
+    let (name, mut length) = code.next_if(|(token, _)| token.kind == Kind::Param)?;
+    if has_brackets {
+        length = code.next_if(|(token, _)| token.is(")"))?.1;
+    }
+    Some((params.get(&name.text[1..])?.as_array()?.as_slice(), length))
+}
+
+/// Returns the number of tokens in the first statement. The body of a trigger or a routine has semicolons of its own.
+fn length_of_first(tokens: &[Token<'_>]) -> usize {
+    let is_any = |token: &Token<'_>, words: &[&str]| words.iter().any(|word| token.is(word));
+    let mut code = tokens.iter().enumerate().filter(|(_, token)| token.kind != Kind::Space).peekable();
+
+    let creates = code.peek().is_some_and(|(_, token)| token.is("create"));
+    let mut head = code.clone().take_while(|(_, token)| !is_any(token, &[";", "(", "table", "view", "index"]));
+    let has_body = creates && head.any(|(_, token)| is_any(token, &["trigger", "procedure", "function", "event"]));
+
+    let mut depth = 0_usize;
+    while let Some((at, token)) = code.next() {
+        if token.is(";") && depth == 0 {
+            return at;
+        }
+
+        if token.is(".") {
+            // A column may have the name `end`.
+            code.next_if(|(_, next)| next.kind == Kind::Word);
+        } else if token.is("(") || has_body && is_any(token, &["begin", "case"]) {
+            depth += 1;
+        } else if token.is(")") {
+            depth = depth.saturating_sub(1);
+        } else if has_body && token.is("end") {
+            let closed = code.next_if(|(_, next)| is_any(next, &["if", "loop", "while", "repeat", "for", "case"]));
+            if closed.is_none_or(|(_, block)| block.is("case")) {
+                depth = depth.saturating_sub(1);
+            }
+        }
+    }
+    tokens.len()
+}
+
+fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dialect) -> Result<(), String> {
+    let mut used = std::collections::BTreeSet::new();
+    let mut bytes = 0;
+    for Token { kind, text, line } in tokens {
+        if *text == "$" && dialect == Dialect::Postgres && !params.is_empty() {
+            return Err(format!("line {line} has a numbered parameter; write it like :name"));
+        }
+        if *kind != Kind::Param {
+            continue;
+        }
+
+        let value = params
+            .get(&text[1..])
+            .ok_or_else(|| format!("`{text:.80}` in line {line} has no value; add it to `params`"))?;
+        used.insert(&text[1..]);
+        bytes += value.to_string().len() + size_of::<Value>() * value.as_array().map_or(1, Vec::len);
+        if bytes > VALUES_BYTES_MAX {
+            return Err("its values are too large together; load them into a table with a copy".to_owned());
+        }
+    }
+
+    // `day = ':day'` would match no row, and succeed.
+    for Token { text, line, .. } in tokens.iter().filter(|token| token.kind == Kind::Quoted) {
+        let mut names =
+            text.split(':').skip(1).filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
+        if let Some(name) = names.find(|name| params.contains_key(*name) && !used.contains(name)) {
+            return Err(format!(
+                "`:{name:.80}` in line {line} is inside quotes, so it gets no value; move it out of them"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the statements of a text.
+///
+/// # Errors
+/// If a quote is not closed, or a value is missing.
+pub fn parse(sql: &str, dialect: Dialect, params: &Map<String, Value>) -> Result<Vec<Statement>, String> {
+    let tokens = tokens::all(sql.trim_start_matches('\u{feff}'), dialect)?;
+    check_params(&tokens, params, dialect)?;
+
+    let mut statements = Vec::new();
+    let mut rest = &tokens[..];
+    while !rest.is_empty() {
+        let (first, after) = rest.split_at(length_of_first(rest));
+        statements.extend(Statement::of(first, dialect, params));
+        rest = after.get(1..).unwrap_or_default();
+    }
+    Ok(statements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn texts(sql: &str, dialect: Dialect) -> Result<Vec<String>, String> {
+        let params = json!({"a": 1, "list": [2, 3]});
+        let statements = parse(sql, dialect, params.as_object().unwrap())?;
+        Ok(statements.iter().map(|one| one.text(|value| format!("<{value}>")).trim().to_owned()).collect())
+    }
+
+    #[test]
+    fn only_code_has_parameters_and_ends_statements() {
+        let cases = [
+            (Dialect::Postgres, r"'\', E'a''\';:b', $x$ $$;:b $x$, /* /* */ ;:b */ c::date, d[1:n], a$b$"),
+            (Dialect::Mysql, "'\\';:b', \";:b\", `;:b`, @c:=1 # ;:b\n, 1--"),
+            (Dialect::Sqlite, "[;:b], '\\', /* /* */ -- ;:b\r\n"),
+        ];
+        for (dialect, middle) in cases {
+            let found = texts(&format!("\u{feff}select {middle}(:a);; -- end"), dialect);
+            assert_eq!(found.unwrap(), [format!("select {middle}(<1>)")]);
+        }
+        assert_eq!(
+            texts("x not in ( :list ) or y in :list", Dialect::Mysql).unwrap(),
+            ["x NOT IN (<2>, <3>) or y IN (<2>, <3>)"]
+        );
+    }
+
+    #[test]
+    fn a_body_is_part_of_its_statement() {
+        let routine = "create procedure p() begin if x then select case when t.end then 1 end; end if; end";
+        assert_eq!(texts(&format!("{routine}; call p()"), Dialect::Mysql).unwrap(), [routine, "call p()"]);
+    }
+
+    #[test]
+    fn mistakes_name_their_line() {
+        for sql in ["\nselect :b", "\nselect '%:a%'", "\nselect 'open", "\nselect $1, :a"] {
+            assert!(texts(sql, Dialect::Postgres).unwrap_err().contains("line 2"), "{sql}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! A real node, for the tests of workflows that need these servers.
+
+use crate::run::{End, Folder, Process, THEN, wait_until};
+use crate::servers::databases::output;
+use crate::servers::free_port;
+use serde_json::Value;
+use std::process::{Command, Stdio};
+
+pub(crate) struct Node {
+    process: Option<Process>,
+    pub(crate) home: Folder,
+    address: String,
+    pub(crate) listen: String,
+    options: String,
+}
+
+impl Node {
+    pub(crate) fn start(options: &str) -> Self {
+        let address = || format!("127.0.0.1:{}", free_port());
+        let mut node = Self {
+            process: None,
+            home: Folder::new(),
+            address: address(),
+            listen: address(),
+            options: options.to_owned(),
+        };
+        node.restart();
+        node
+    }
+
+    /// Kills it if it runs, and starts it.
+    pub(crate) fn restart(&mut self) {
+        self.process = None;
+        let line = format!("start --data-dir data --http {} --listen {} {}", self.address, self.listen, self.options);
+        let log = std::fs::File::create(self.home.join("log")).unwrap();
+        let mut process = Process::spawn(self.command(&line).stdout(Stdio::null()).stderr(log));
+        wait_until("the node is ready", || {
+            assert!(process.runs(), "the node has ended: {}", self.home.read("log"));
+            self.command("status").output().unwrap().status.success()
+        });
+        self.process = Some(process);
+    }
+
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("relais");
+        assert!(program.is_file(), "`cargo test --workspace` builds {}", program.display());
+        let mut command = Command::new(program);
+        command
+            .args(line.split(' '))
+            .current_dir(&*self.home)
+            .env("HOME", &*self.home)
+            .env("RELAIS_ADDR", &self.address);
+        command
+    }
+
+    pub(crate) fn run(&self, line: &str) -> String {
+        output(&mut self.command(line))
+    }
+
+    pub(crate) fn set_secret(&self, name: &str, value: &str) {
+        self.home.write("value", value, THEN);
+        output(
+            self.command(&format!("secrets set {name}")).stdin(std::fs::File::open(self.home.join("value")).unwrap()),
+        );
+    }
+
+    /// Stores the secrets of a connection, and adds it to the project.
+    pub(crate) fn add_connection(&self, name: &str, end: &End) {
+        end.secrets.iter().for_each(|(name, value)| self.set_secret(name, value));
+        let text = format!(r#"{{"connection": "{name}", {}"#, &end.connection.to_string()[1..]);
+        self.home.write(&format!("project/{name}.yaml"), &text, THEN);
+    }
+
+    pub(crate) fn show(&self, run: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("runs show {run} -o json"))).unwrap()
+    }
+}

@@ -1,0 +1,75 @@
+//! Passes files from step to step: fetches the large ones before a command, and stores all that it keeps after it.
+
+use super::files::AttemptFiles;
+use super::job_files::FileStore;
+use super::kept;
+use crate::executor::{AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits};
+use relais_protocol::job::ErrorKind;
+use relais_protocol::role::JobRole;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Fetches the files of an attempt that are in a store.
+pub(super) async fn fetch_large(
+    store: Option<&dyn FileStore>,
+    task: &Task,
+    folder: &Path,
+    stop: StopSignal,
+) -> Result<(), AttemptStatus> {
+    let large: Vec<_> = task.fields.files().into_iter().flatten().filter(|file| file.is_outside()).cloned().collect();
+    if large.is_empty() {
+        return Ok(());
+    }
+
+    let fetching = required(store)?.fetch((task.job, task.fence), large, folder.to_owned());
+    transfer(fetching, "can't get the large files of earlier steps", task, stop).await
+}
+
+/// Stores the files that a step keeps. Only then has it succeeded.
+pub(super) async fn keep(
+    store: Option<&dyn FileStore>,
+    task: &Task,
+    files: &Arc<AttemptFiles>,
+    stop: StopSignal,
+) -> Result<(), AttemptStatus> {
+    let paths = JobRole::of_order(&task.fields).step().map(|step| step.keep.clone()).unwrap_or_default();
+    if paths.is_empty() {
+        return Ok(());
+    }
+
+    let folder = files.folder.clone().unwrap_or_default();
+    let files = Arc::clone(files);
+    let received = task.fields.files().cloned().unwrap_or_default();
+    let read = tokio::task::spawn_blocking(move || kept::read(&files, &paths, &received)).await;
+    let kept = read.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown))?;
+    let kept = kept.map_err(|why| AttemptStatus::failed(ErrorKind::Worker, why))?;
+
+    let store = required(store)?;
+    if let Some(largest) = kept.large.iter().max_by_key(|large| large.file.size) {
+        let failure = format!("can't keep `{}`", largest.file.path);
+        transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop).await?;
+    }
+    let stored = store.keep(task.job, task.fence, kept.all).await;
+    stored.map_err(|why| AttemptStatus::node_fault(format!("its kept files were not stored: {why}")))
+}
+
+#[allow(clippy::result_large_err, reason = "it is the end of an attempt")]
+fn required(store: Option<&dyn FileStore>) -> Result<&dyn FileStore, AttemptStatus> {
+    store.ok_or_else(|| AttemptStatus::node_fault("this node has no access to files of jobs"))
+}
+
+async fn transfer(
+    work: impl Future<Output = Result<(), String>>,
+    failure: &str,
+    task: &Task,
+    stop: StopSignal,
+) -> Result<(), AttemptStatus> {
+    let work = async {
+        match work.await {
+            Ok(()) => AttemptStatus::succeeded(),
+            Err(why) => AttemptStatus::failed(ErrorKind::Worker, format!("{failure}: {why}")),
+        }
+    };
+    let status = run_with_limits(work, task.timeout_ms, stop).await;
+    if status.outcome == Outcome::Succeeded { Ok(()) } else { Err(status) }
+}
