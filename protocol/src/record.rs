@@ -19,7 +19,7 @@ use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
 use crate::queue::{Purged, QueueChange};
 use crate::schedule::{DueSchedule, Overlap, ScheduleName, ScheduleSet};
-use crate::spec::JobSpec;
+use crate::spec::{JobSpec, MESSAGE};
 use crate::state::StateName;
 use crate::time::UnixMs;
 use crate::token::{LimitedToken, Token, TokenRole};
@@ -393,7 +393,11 @@ impl Record {
                 Some(Feature::JobCheckpoints)
             }
         };
-        Feature::newer(of_variant, codec::feature_of(self))
+
+        // An earlier version would refuse this kind while it applies the record.
+        let has_message = self.new_job().is_some_and(|job| job.with_follow_up().any(|job| job.kind == MESSAGE));
+        let of_kind = has_message.then_some(Feature::Pipelines);
+        Feature::newer(Feature::newer(of_variant, of_kind), codec::feature_of(self))
     }
 
     /// Returns the spec of the jobs that this record submits, now or at the times of a schedule.

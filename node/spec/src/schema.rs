@@ -176,6 +176,8 @@ schemas! {
                 "allOf": [{"$ref": "#/components/schemas/TextOrSecret"}]},
             "headers": {"type": ["object", "null"],
                 "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"}},
+            "result": {"type": ["string", "boolean", "null"], "enum": ["json", "text", true, false, null],
+                "description": "Makes the body of the answer the result: as `json`, as `text`, or with true by its content."},
             "body": {"type": ["string", "object", "array", "number", "boolean", "null"],
                 "description": "A string is sent unchanged, any other value as JSON."}}});
     NoopPayload = json!({"type": "object", "additionalProperties": false,

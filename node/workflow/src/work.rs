@@ -180,7 +180,7 @@ impl<S: Source> Decision<'_, S> {
             "id": id.to_string(),
             "workflow": schedule,
             "time": time.rfc3339(),
-        "time_zone": time_zone,
+            "time_zone": time_zone,
             "date": time.in_zone(&time_zone).date().to_string(),
             "previous_time": previous_time.map(|time| time.rfc3339()),
         }))

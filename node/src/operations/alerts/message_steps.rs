@@ -25,6 +25,8 @@ use std::time::Duration;
 /// Time for a receiver to take a message, and one with attachments.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const UPLOAD_LIMIT: Duration = Duration::from_secs(300);
+/// A mail is put together in memory, and few servers take a larger one.
+const ATTACHED_BYTES_MAX: u64 = 32 << 20;
 /// The longest pause that a receiver can ask for, in ms.
 const ASKED_PAUSE_MS_MAX: u64 = 60_000;
 
@@ -64,7 +66,7 @@ impl MessageExecutor {
         })?;
         let kept = task.fields.files().map_or(&[][..], Vec::as_slice);
         let selected = select(kept, &input.message.attach).map_err(|why| (ErrorKind::WorkerFinal, why))?;
-        let files = self.read(selected).await?;
+        let files = self.read(task, selected).await?;
         let checkpoint = task.input.checkpoint.as_deref().unwrap_or_default();
         let mut progress: Progress = serde_json::from_str(checkpoint).unwrap_or_default();
 
@@ -102,20 +104,35 @@ impl MessageExecutor {
         Err((kind, describe(&failures, &progress)))
     }
 
-    async fn read(&self, selected: Vec<&JobFile>) -> Result<Vec<(String, Vec<u8>)>, Failure> {
+    async fn read(&self, task: &Task, selected: Vec<&JobFile>) -> Result<Vec<(String, Vec<u8>)>, Failure> {
         let mut files = Vec::new();
         for file in selected {
-            let failed = |why: String| (ErrorKind::Worker, format!("can't get `{}`: {why}", file.path));
-            let mut content = Vec::new();
-            for index in 0..pieces_of(file.size) {
-                content.extend_from_slice(&self.files.piece(file.sha256, index).await.map_err(failed)?);
-            }
-            if file.size > 0 && relais_spec::job::hash(&content) != file.sha256 {
-                return Err(failed("its content does not have the expected hash".to_owned()));
-            }
+            let content = if file.is_outside() {
+                self.read_from_store(task, file).await
+            } else {
+                self.read_from_ledger(file).await
+            };
+            let content = content.map_err(|why| (ErrorKind::Worker, format!("can't get `{}`: {why}", file.path)))?;
             files.push((file.path.clone(), content));
         }
         Ok(files)
+    }
+
+    async fn read_from_ledger(&self, file: &JobFile) -> Result<Vec<u8>, String> {
+        let mut content = Vec::new();
+        for index in 0..pieces_of(file.size) {
+            content.extend_from_slice(&self.files.piece(file.sha256, index).await?);
+        }
+        if file.size > 0 && relais_spec::job::hash(&content) != file.sha256 {
+            return Err("its content does not have the expected hash".to_owned());
+        }
+        Ok(content)
+    }
+
+    async fn read_from_store(&self, task: &Task, file: &JobFile) -> Result<Vec<u8>, String> {
+        let folder = tempfile::tempdir_in(&task.work_dir).map_err(|error| error.to_string())?;
+        self.files.fetch((task.job, task.fence), vec![file.clone()], folder.path().to_owned()).await?;
+        tokio::fs::read(folder.path().join(&file.path)).await.map_err(|error| error.to_string())
     }
 
     async fn send(
@@ -169,12 +186,12 @@ fn select<'a>(kept: &'a [JobFile], patterns: &[String]) -> Result<Vec<&'a JobFil
         selected.extend(found.into_iter().map(|file| (&file.path, file)));
     }
 
-    match selected.values().find(|file| file.is_outside()) {
-        Some(file) => {
-            Err(format!("`{}` is too large to attach; `copy` it to a store, and send its address", file.path))
-        }
-        None => Ok(selected.into_values().collect()),
+    if selected.values().map(|file| file.size).sum::<u64>() > ATTACHED_BYTES_MAX {
+        return Err(
+            "the files to attach have more than 32 MiB; `copy` them to a store, and send their address".to_owned()
+        );
     }
+    Ok(selected.into_values().collect())
 }
 
 /// Returns `None` if no further try can help.

@@ -11,7 +11,6 @@ use crate::expression::Type;
 use crate::names::unknown;
 use crate::template::Place;
 use relais_protocol::group::MEMBERS_MAX;
-use relais_protocol::spec::COPY;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{ValidSpec, check_single, path_error};
@@ -146,8 +145,8 @@ fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
 
 fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
-    let may_keep = |other: &Step| other.kind == COPY || other.own.given("keep").is_some();
-    if step.own.get("message").given("attach").is_some() && !earlier.any(|(other, _)| may_keep(other)) {
+
+    if step.own.get("message").given("attach").is_some() && !earlier.any(|(other, _)| other.keeps_files()) {
         let why =
             "no step before this one keeps files; add `keep` to the step that writes them, and put it into `needs`";
         push(errors, &format!("{pointer}/message/attach"), why);
