@@ -97,7 +97,7 @@ schemas! {
     Placement = one_of("The choice among the suitable nodes: `spread` over all, `pack` on few, or `every` node one \
                         job.",
         &["spread", "pack", "every"]);
-    Kind = text("`exec`, `http`, `noop`, `external`, or a kind that one of your nodes offers.",
+    Kind = text("`exec`, `http`, `noop`, `copy`, `sql`, `external`, or a kind that one of your nodes offers.",
         "^(?!copy$)[a-z][a-z0-9._-]{0,63}$", "exec");
     QueueName = text("The name of a queue.", "^[a-z0-9][a-z0-9._-]{0,63}$", "default");
     Size = json!({"type": "string", "format": "relais-size", "pattern": "^\\s*[0-9]+(\\.[0-9]{1,3})?\\s*([KkMmGgTt][Ii]?)?[Bb]?\\s*$",
