@@ -1,15 +1,17 @@
 #!/usr/bin/env python3
 """Compares large workflows with those of a tenth of the size, and times submits beside them.
 
-Usage: RELAIS_BIN=target/release/relais benches/workflow_sizes.py
+Usage: RELAIS_BIN=target/release/relais benches/workflow_sizes.py [ROW...]
 
 The steps are tasks, and one worker completes them in batches, so the costs are those of Relais itself.
+Only the row `children` starts processes, on three nodes with one slot each.
 """
 
 from __future__ import annotations
 
 import os
 import statistics
+import sys
 import tempfile
 import threading
 import time
@@ -62,6 +64,16 @@ def long_chain(node: Node, count: int) -> None:
     expect(node, run["id"], f"s{count - 1}", count)
 
 
+def children(node: Node, count: int) -> None:
+    step = {"env": {"N": "${{ params.n }}"}, "run": 'echo "$N" > "$RELAIS_RESULT_FILE"'}
+    node.ask("PUT", "workflows/child", {"params": {"n": {"type": "integer"}}, "steps": {"echo": step}})
+
+    each = {"for_each": f"${{{{ range({count}) }}}}", "workflow": {"name": "child", "params": {"n": "${{ item }}"}}}
+    total = {"needs": ["each"], "workflow": {"name": "child", "params": {"n": "${{ steps.each.results | sum }}"}}}
+    run = node.ask("POST", "runs", {"definition": {"workflow": "parent", "steps": {"each": each, "total": total}}})
+    expect(node, run["id"], "total", count * (count - 1) // 2)
+
+
 def submit_until(port: int, done: threading.Event) -> list[float]:
     """Submits up to 100 jobs a second. Returns the time of each in ms."""
     node, times = Node(port), []
@@ -94,10 +106,12 @@ def main() -> None:
     binary = program(os.environ.get("RELAIS_BIN", "relais"))
     with ExitStack() as stack:
         os.chdir(stack.enter_context(tempfile.TemporaryDirectory()))
-        port = start_relais(stack, binary)
+        port = start_relais(stack, binary, slots=1)
         alone = measure(port, lambda _, seconds: time.sleep(seconds), 3)[2]
         print(f"a submit alone takes {alone:.2f} ms; the small sizes are medians of {ROUNDS} rounds")
-        for work, size in [(fan_out, 20_000), (open_runs, 10_000), (long_chain, 500)]:
+        for work, size in [(fan_out, 20_000), (open_runs, 10_000), (long_chain, 500), (children, 1_000)]:
+            if sys.argv[1:] and work.__name__ not in sys.argv[1:]:
+                continue
             small = [statistics.median(of) for of in zip(*(measure(port, work, size // 10) for _ in range(ROUNDS)))]
             seconds, cpu, submit = measure(port, work, size)
             costs = f"{seconds:6.2f} s ({seconds / small[0]:.1f} x), {cpu:6.2f} s of CPU ({cpu / small[1]:.1f} x)"

@@ -78,6 +78,28 @@ impl Job {
         self.spec_mut().fields.set_hidden(field::Aborted(()));
     }
 
+    /// Returns whether the timeout of a run or a wait has passed in its current round.
+    #[must_use]
+    pub fn has_timed_out(&self) -> bool {
+        self.spec.fields.hidden::<field::TimedOut>().is_some()
+    }
+
+    /// Notes that its timeout has passed.
+    pub fn set_timed_out(&mut self) {
+        self.spec_mut().fields.set_hidden(field::TimedOut(()));
+    }
+
+    /// Returns how many children the current round of a run has asked for, with their own children.
+    #[must_use]
+    pub fn descendants(&self) -> u32 {
+        self.spec.fields.hidden::<field::Descendants>().copied().unwrap_or(0)
+    }
+
+    /// Notes that number.
+    pub fn set_descendants(&mut self, count: u32) {
+        self.spec_mut().fields.set_hidden(field::Descendants(count));
+    }
+
     /// Returns the rounds of the steps that stayed when this run was last continued.
     #[must_use]
     pub fn rounds(&self) -> Option<&Rounds> {
@@ -114,6 +136,15 @@ impl Job {
         let mut spec = (*self.spec).clone();
         spec.fields.remove_hidden::<field::Aborted>();
         spec.fields.remove_hidden::<field::Marks>();
+        spec.fields.remove_hidden::<field::TimedOut>();
+        spec.fields.remove_hidden::<field::Descendants>();
+        spec.fields.remove::<field::Latest>();
+
+        let has_other_version = next_round.hidden::<field::Workflow>().is_some();
+        if has_other_version {
+            spec.fields.remove::<field::Links>();
+            spec.fields.remove::<field::Timeout>();
+        }
         spec.fields.inherit(next_round);
         spec
     }

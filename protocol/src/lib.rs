@@ -29,6 +29,7 @@ pub mod json_text;
 pub mod kept;
 pub mod lease;
 pub mod limits;
+pub mod link;
 pub mod merge;
 pub mod message;
 pub mod mount;

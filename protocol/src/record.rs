@@ -289,6 +289,17 @@ pub enum Record {
     AlertCondition(Box<crate::alert::Subject>, crate::alert_state::WorkKind, Option<String>),
     /// Deletes ended jobs and summaries of runs. It replaces `Forget`.
     Cleanup(Box<crate::retention::Cleanup>),
+    /// Changes the wait with this id.
+    Wait(JobId, Box<crate::workflow::WaitChange>),
+    /// Starts the runs that follow from the end of a run. There may be none.
+    RunFollowed {
+        /// The run that has ended.
+        run: JobId,
+        /// The round in which it has ended.
+        round: u16,
+        /// The runs of its followers.
+        starts: Vec<crate::link::LinkedRun>,
+    },
 }
 
 /// The value of a secret under two keys.
@@ -376,6 +387,7 @@ impl Record {
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
             Self::Cleanup(_) => Some(Feature::History),
+            Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
             Self::CorrectClock { .. } => Some(Feature::ClockCorrection),
             Self::FilePiece(_) => Some(Feature::Files),

@@ -1,4 +1,4 @@
-//! What a job is. Runs, steps, approvals, instances and scans are all stored as jobs, and optional fields tell them apart.
+//! What a job is. Runs, steps, approvals, waits, instances and scans are all stored as jobs, and optional fields tell them apart.
 //!
 //! Only this module reads and writes those fields. Other code matches on the [`JobRole`], or asks one of its [`rules`].
 //!
@@ -19,10 +19,11 @@ pub mod rules;
 use crate::fields::{Fields, Holder, field, of};
 use crate::ids::JobId;
 use crate::job::Job;
+use crate::link::{Parent, WaitFor};
 use crate::queue_name::QueuePattern;
 use crate::run::Run;
 use crate::service::Instance;
-use crate::spec::JobSpec;
+use crate::spec::{JobSpec, Origin};
 use crate::step::{Step, Version};
 use crate::time::UnixMs;
 use crate::watch::Watch;
@@ -38,6 +39,8 @@ pub enum JobRole<'a> {
     Step(&'a Step),
     /// A step that a person answers.
     Approval(&'a Step),
+    /// A step or an item that [waits](crate::link) without a slot.
+    Wait(&'a Step, WaitFor),
     /// An instance of a service.
     Instance(&'a Instance),
     /// A search for new files in the folder that a workflow watches.
@@ -92,6 +95,9 @@ impl<'a> JobRole<'a> {
     #[inline]
     fn other_than_run(fields: &'a Fields<impl Holder>) -> Self {
         if let Some(step) = fields.hidden::<field::Step>() {
+            if let Some(wait) = fields.hidden::<field::WaitFor>() {
+                return Self::Wait(step, *wait);
+            }
             return if step.is_approval { Self::Approval(step) } else { Self::Step(step) };
         }
         if let Some(instance) = fields.hidden::<field::Instance>() {
@@ -111,6 +117,7 @@ impl<'a> JobRole<'a> {
             Self::Run(_) => "run",
             Self::Step(_) => "step",
             Self::Approval(_) => "approval",
+            Self::Wait(..) => "wait",
             Self::Instance(_) => "instance",
             Self::Scan(_) => "scan",
         }
@@ -164,6 +171,20 @@ impl JobSpec {
         self.fields.set_hidden(field::Step(Box::new(step)));
     }
 
+    /// Makes a step a wait.
+    pub fn make_wait(&mut self, wait: WaitFor) {
+        self.fields.set_hidden(field::WaitFor(wait));
+    }
+
+    /// Adds queues to those of a run's steps, so that only tokens that have them reach the run.
+    pub fn add_queues(&mut self, further: impl IntoIterator<Item = QueuePattern>) {
+        let mut queues = self.fields.hidden::<field::Queues>().cloned().unwrap_or_default();
+        queues.extend(further);
+        queues.sort_unstable();
+        queues.dedup();
+        self.fields.set_hidden(field::Queues(queues));
+    }
+
     /// Makes it an instance of a service.
     pub fn make_instance(&mut self, instance: Instance) {
         self.fields.set_hidden(field::Instance(Box::new(instance)));
@@ -202,6 +223,31 @@ impl Job {
     #[inline]
     pub fn role(&self) -> JobRole<'_> {
         self.spec.role()
+    }
+
+    /// Returns whether its attempts count as time of execution. Those of an approval only wait, but a child does work.
+    #[must_use]
+    pub fn executes(&self) -> bool {
+        self.role().takes_slot() || matches!(self.role(), JobRole::Wait(_, WaitFor::Child { .. }))
+    }
+
+    /// Returns the step that has started this run, if it is a child.
+    #[must_use]
+    pub fn parent(&self) -> Option<&Parent> {
+        self.spec.fields.started_by()?.parent.as_ref()
+    }
+
+    /// Returns the id of the child that this wait starts. Stored children have these ids, so the recipe must not change.
+    ///
+    /// The id is a millisecond older than that of the parent. So a list shows the parent first, and then its children.
+    #[must_use]
+    pub fn child_id(&self) -> Option<JobId> {
+        let JobRole::Wait(step, WaitFor::Child { first_round }) = self.role() else { return None };
+        let index = if let Some(Origin::Member { index, .. }) = self.spec.options().origin { index } else { 0 };
+
+        let parent = step.run.id;
+        let identity = format!("{parent} {} {first_round} {index} {}", step.name, self.spec.payload);
+        Some(JobId::v7(parent.unix_ms().saturating_sub(1), xxhash_rust::xxh3::xxh3_128(identity.as_bytes())))
     }
 
     /// Returns the id of the workflow's run that this job is, or whose step it is.

@@ -12,6 +12,7 @@ use crate::fields::{Fields, of};
 use crate::group::{GroupId, GroupSubmit};
 use crate::ids::JobId;
 use crate::job::JobError;
+use crate::link::LinkedRun;
 use crate::state::StateName;
 use crate::submit::Submit;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,17 @@ pub enum RunChange {
     Continue(Fields<of::NextRound>),
     /// The step with this job or group becomes [`CONTESTED`], because a merge has replaced its [`Basis`].
     Contest(JobId),
+}
+
+/// A change of a [wait](crate::link). It has no effect if the wait has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WaitChange {
+    /// Its child begins.
+    StartChild(LinkedRun),
+    /// Its child, which has ended in this round, begins the next one with these fields.
+    ContinueChild(u16, Fields<of::NextRound>),
+    /// It ends, perhaps with a result as JSON text.
+    End(Verdict, Option<String>),
 }
 
 /// How a run or a step without work ends.

@@ -119,6 +119,7 @@ pub(crate) struct Simulation {
     runs: Vec<workload::runs::PlannedRun>,
     services: workload::services::PlannedServices,
     stored: Option<workload::stored::StoredWorkflows>,
+    pipeline: Option<workload::pipeline::Pipeline>,
     alerts: workload::alerts::Alerts,
     /// The attempts that wait for a commit, by its call.
     epilogues: BTreeMap<u64, node::epilogue::OpenEpilogue>,
@@ -175,6 +176,7 @@ impl Simulation {
             runs: planned_load.runs,
             services: planned_load.services,
             stored: planned_load.stored,
+            pipeline: planned_load.pipeline,
             alerts: workload::alerts::Alerts::of_seed(seed),
             epilogues: BTreeMap::new(),
             decisions: BTreeMap::new(),

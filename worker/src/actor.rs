@@ -397,9 +397,12 @@ impl WorkerActor {
         self.running.insert((order.job, order.fence), stop);
         let capture = match JobRole::of_order(&order.fields) {
             JobRole::Instance(_) => Output::capture_tail,
-            JobRole::Plain(_) | JobRole::Run(_) | JobRole::Step(_) | JobRole::Approval(_) | JobRole::Scan(_) => {
-                Output::capture
-            }
+            JobRole::Plain(_)
+            | JobRole::Run(_)
+            | JobRole::Step(_)
+            | JobRole::Approval(_)
+            | JobRole::Wait(..)
+            | JobRole::Scan(_) => Output::capture,
         };
         let task = Task {
             job: order.job,

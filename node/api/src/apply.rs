@@ -15,6 +15,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{NotRestored, ask_dispatcher};
+use crate::workflows::links::{self, NewDefinition};
 use crate::{Api, audit, read, schema};
 use differences::Difference;
 use documents::Document;
@@ -25,6 +26,7 @@ use relais_protocol::document::check_name;
 use relais_protocol::feature::Feature;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record};
 use relais_spec::{Warning, json};
+use relais_workflow::Workflow;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeSet;
@@ -113,10 +115,12 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let mut planner = Planner::new(api, request, body.project.clone());
     let pruned = if prunes && problems.is_empty() { planner.prune(&named)? } else { Vec::new() };
     let (mut objects, mut warnings) = (Vec::new(), Vec::new());
+    let mut workflows = Vec::new();
     for Document { kind, pointer, name, fields } in documents {
         match planner.plan(kind, name, fields).await {
             Ok(mut object) => {
                 warnings.extend(object.warnings.drain(..).map(|warning| warning.under(&pointer)));
+                workflows.extend(object.workflow.take().map(|workflow| (workflow, pointer)));
                 objects.push(object);
             }
             Err(NotRestored::Refused(problem)) => problems.push(problem.at(&pointer)),
@@ -128,6 +132,7 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         }
     }
     Problem::first_or_all(problems)?;
+    warnings.extend(check_links(api, request, &workflows, &pruned)?);
     objects.extend(pruned);
     planner.check_totals(&objects)?;
 
@@ -152,6 +157,20 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let applied = Applied { objects: objects.iter().map(AppliedObject::of).collect(), warnings, dry_run };
     commit_objects(api, objects, of_environment, dry_run).await?;
     Response::json(&applied)
+}
+
+/// Each workflow comes with the pointer of its document.
+fn check_links(
+    api: &Api,
+    request: &Request,
+    workflows: &[(Workflow, String)],
+    pruned: &[Object],
+) -> Result<Vec<Warning>, Problem> {
+    let new: Vec<_> =
+        workflows.iter().map(|(definition, pointer)| NewDefinition { definition, pointer: pointer.clone() }).collect();
+    let pruned: Vec<_> =
+        pruned.iter().filter(|object| object.kind == Kind::Workflow).map(|object| object.name.as_str()).collect();
+    links::check(api, &request.caller, &new, &pruned)
 }
 
 fn may_use_project(api: &Api, request: &Request, project: &String) -> bool {

@@ -51,6 +51,8 @@ pub(crate) fn only_outcome(mut committed: Committed) -> Result<(Outcome, Index),
 
 /// Commits records and returns their outcomes.
 pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Committed, Problem> {
+    queue_access::check_reach(api, &records)?;
+
     let own: Vec<Option<JobId>> = records.iter().map(own_id).collect();
     let mut committed = audit::propose(api, records).await?;
     for (own, outcome) in own.into_iter().zip(&mut committed.outcomes.each) {

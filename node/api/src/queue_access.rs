@@ -12,7 +12,7 @@
 mod commits;
 mod sql;
 
-pub(crate) use commits::{hide_foreign_jobs, limited_caller, scope};
+pub(crate) use commits::{check_reach, hide_foreign_jobs, limited_caller, scope};
 pub(crate) use sql::check_sql;
 
 use crate::http::problem::{Problem, ProblemKind};

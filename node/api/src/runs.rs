@@ -2,6 +2,7 @@
 //!
 //! A run is a job. So the routes of jobs take its id, too.
 
+mod children;
 pub(crate) mod filter;
 pub(crate) mod history;
 pub(crate) mod mark;

@@ -29,6 +29,7 @@ mod marks;
 mod memory_limits;
 mod nodes;
 mod outdated;
+mod pipelines;
 mod queue_access;
 mod queues;
 mod repairs;

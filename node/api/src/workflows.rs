@@ -4,6 +4,7 @@
 
 pub(crate) mod backfill;
 pub(crate) mod hooks;
+pub(crate) mod links;
 pub(crate) mod reloads;
 pub(crate) mod start;
 pub(crate) mod view;
@@ -67,7 +68,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
             .map(|(_, log)| log.name.clone())
             .collect();
         let workflows =
-            names.iter().filter_map(|name| Some(WorkflowView::read(&*backend, &uses, name)?.without_steps()));
+            names.iter().filter_map(|name| Some(WorkflowView::read(&*backend, &uses, &caller, name)?.without_steps()));
         Response::json(&WorkflowPage { workflows: workflows.collect() })
     };
     Ok(read::large_response(api, page).await?.with_staleness(freshness.stale_ms))
@@ -76,7 +77,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `GET /v1/workflows/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     let name = find_current(api, request).await?.schedule.name;
-    result(api, &name, StatusCode::OK, None)
+    result(api, &request.caller, &name, StatusCode::OK, None)
 }
 
 /// Reads a definition, and checks its steps like submits. `planned` has the documents that are set with it.
@@ -89,6 +90,7 @@ pub(crate) fn check(
 ) -> Result<ValidWorkflow, Problem> {
     let mut workflow = relais_workflow::check(text, name)?;
     let mut warnings = check_upgrade(api, &workflow.newer)?;
+    links::authorize(&api.backend.ledger(), caller, &workflow.definition, &mut workflow.schedule.job)?;
     let mut problems = Vec::new();
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
     {
@@ -104,8 +106,8 @@ pub(crate) fn check(
         };
         let allowed = queue_access::check_spec(api, caller, &valid.spec);
         problems.extend(allowed.err().map(|problem| problem.with_pointer_prefix(&format!("/steps/{}", step.name))));
-        // No node offers the kind of an approval.
-        if step.kind != relais_protocol::workflow::APPROVAL {
+        // No node offers the kind of an approval or a wait.
+        if step.kind != relais_protocol::workflow::APPROVAL && step.wait().is_none() {
             Reviewer::new(api, caller).review(&valid.spec, &mut valid.warnings);
         }
         valid.warnings.iter_mut().for_each(|warning| warning.pointer = step.pointer(&warning.pointer));
@@ -151,7 +153,7 @@ fn check_upgrade(api: &Api, newer: &NewerParts) -> Result<Vec<Warning>, Problem>
 /// Returns the stored workflow that a new one replaces.
 pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Result<Option<Schedule>, Problem> {
     let Some(before) = api.backend.ledger().schedule(name).map(|(row, _)| row.schedule.clone()) else {
-        return Ok(None);
+        return links::check_new_name(&api.backend.ledger(), caller, name.as_str()).map(|()| None);
     };
     queue_access::check_run(caller, &before.job)?;
     if before.kind() != DefinitionKind::Workflow {
@@ -168,6 +170,9 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let mut workflow = check(api, &request.caller, &body, Some(&request.object), &Planned::new())?;
     let name = workflow.schedule.name.clone();
     let before = replaced(api, &request.caller, &name)?;
+    let new = links::NewDefinition { definition: &workflow.definition, pointer: String::new() };
+    workflow.warnings.extend(links::check(api, &request.caller, &[new], &[])?);
+
     workflow
         .schedule
         .fields
@@ -176,7 +181,8 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let (_, index) = commit_with_files(api, vec![record], &workflow.files).await.and_then(only_outcome)?;
     wait_until_applied(api, index).await;
     let status = if before.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-    Ok(result(api, &name, status, Some(workflow))?.with_header(LOCATION, &format!("/v1/workflows/{name}")))
+    Ok(result(api, &request.caller, &name, status, Some(workflow))?
+        .with_header(LOCATION, &format!("/v1/workflows/{name}")))
 }
 
 /// `DELETE /v1/workflows/{name}`. Its runs are kept. Those that have begun go on, and the others are cancelled.
@@ -191,12 +197,18 @@ pub(crate) async fn pause(api: &Api, request: &Request, on: bool) -> HandlerResu
     let _: EmptyBody = json::read_optional(&request.body)?;
     let name = find_current(api, request).await?.schedule.name;
     commit_and_wait(api, Record::SchedulePaused { name: name.clone(), on }).await?;
-    result(api, &name, StatusCode::OK, None)
+    result(api, &request.caller, &name, StatusCode::OK, None)
 }
 
 /// If this node has not applied a change yet, the response has only the name.
-fn result(api: &Api, name: &ScheduleName, status: StatusCode, checked: Option<ValidWorkflow>) -> HandlerResult {
-    match WorkflowView::read(&*api.backend, &api.uses, name) {
+fn result(
+    api: &Api,
+    caller: &Caller,
+    name: &ScheduleName,
+    status: StatusCode,
+    checked: Option<ValidWorkflow>,
+) -> HandlerResult {
+    match WorkflowView::read(&*api.backend, &api.uses, caller, name) {
         Some(view) => Response::json_with_status(status, &view.with_warnings(checked.map(|checked| checked.warnings))),
         None => Response::json_with_status(status, &serde_json::json!({ "workflow": name.as_str() })),
     }

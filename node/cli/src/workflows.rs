@@ -158,6 +158,10 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
     if let Some(scan) = &workflow.failed_scan {
         table.field("last scan", &format!("job {} has failed: {}", scan.job, scan.error));
     }
+    table.field("calls", &workflow.calls.join(", "));
+    table.field("called by", &workflow.callers.join(", "));
+    table.field("waits for", &workflow.waits_for.join(", "));
+    table.field("followed by", &workflow.followers.join(", "));
     table.field("alerts go to", &joined_or(&workflow.channels, "nobody"));
     for (name, param) in workflow.params.iter().flatten() {
         let mut text = format!("{name}: {}", param.r#type.as_deref().unwrap_or("string"));

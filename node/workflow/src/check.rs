@@ -9,6 +9,7 @@ mod choices;
 mod comparisons;
 mod expressions;
 mod fields;
+mod links;
 mod params;
 mod places;
 mod reachable;
@@ -46,8 +47,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most steps, and the most bytes in the stored text.
 const STEPS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 2 << 20;
-const FIELDS: [&str; 10] =
-    ["workflow", "description", "vars", "params", "on", "overlap", "alert", "keep_in", "defaults", "steps"];
+const FIELDS: [&str; 12] = [
+    "workflow",
+    "description",
+    "vars",
+    "params",
+    "on",
+    "overlap",
+    "alert",
+    "timeout",
+    "result",
+    "keep_in",
+    "defaults",
+    "steps",
+];
 
 /// A new definition that has passed the checks.
 #[derive(Debug)]
@@ -98,6 +111,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     written.params.iter().for_each(|params| params::check_all(params, &mut errors));
     let definition = Workflow::read(&written, &mut errors);
     steps::check_all(&definition, &written.defaults, &mut errors);
+    links::check_workflow(&definition, &written, &mut errors);
     if let Err(why) = data::keep_in(&written.keep_in) {
         push(&mut errors, "/keep_in", &why);
     }
@@ -113,6 +127,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let queues: BTreeSet<_> =
         definition.steps.iter().filter_map(|step| QueuePattern::parse(&step.queue()).ok()).collect();
     schedule.job.make_run(version, queues.into_iter().collect());
+    links::add_fields(&definition, &written, &mut schedule.job);
     schedule.job.fields.set(field::Files(files.iter().map(|new| new.file.clone()).collect()));
 
     let kind = WORKFLOW.to_owned();
@@ -154,7 +169,7 @@ fn check_starts(
     queue: &QueueName,
     errors: &mut FieldErrors,
 ) -> Option<Schedule> {
-    check_fields(&written.on, "/on", &["schedule", "webhook", "files"], errors);
+    check_fields(&written.on, "/on", &["schedule", "webhook", "files", "after"], errors);
     if let Some(hook) = written.on.given("webhook") {
         starts::check_hook(&hook, &workflow.params, errors);
     }

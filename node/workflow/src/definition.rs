@@ -11,6 +11,7 @@ mod expectation;
 pub(crate) mod file_wait;
 mod graph;
 pub(crate) mod job;
+pub(crate) mod links;
 pub(crate) mod script;
 mod starts;
 mod step;
@@ -47,6 +48,10 @@ pub(crate) struct Written {
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) alert: Json,
     #[serde(default, skip_serializing_if = "Json::is_null")]
+    pub(crate) timeout: Json,
+    #[serde(default, skip_serializing_if = "Json::is_null")]
+    pub(crate) result: Json,
+    #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) keep_in: Json,
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) defaults: Json,
@@ -73,6 +78,9 @@ pub struct Workflow {
     /// Where its large kept files are stored.
     pub(crate) keep_in: Json,
     pub(crate) times: Times,
+    pub(crate) after: links::After,
+    /// The value that its runs return to other workflows, with its expressions.
+    pub(crate) result: Json,
     /// Whether `on.files` says which folders below the watched one count.
     pub(crate) has_chosen_folders: bool,
 }
@@ -100,6 +108,8 @@ impl Workflow {
             order,
             hook: Hook::read(&written.on, &written.vars),
             expected_file: Expectation::read(&written.on.get("files").get("expect")),
+            after: links::After::read(&written.on.get("after")),
+            result: written.result.clone(),
             times: Times::read(written.on.get("schedule")),
             has_chosen_folders: ["recursive", "exclude"]
                 .iter()

@@ -8,8 +8,9 @@ use crate::definition::{Workflow, summary};
 use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{JOBS_PER_READ, Progress, Source, StepState};
 use crate::versions::Versions;
+use crate::waits::Waits;
 use crate::work::Decision;
-use crate::{failure, params};
+use crate::{failure, followers, params};
 use relais_core::ledger::{Event, JobFilter, RunEntry};
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
@@ -19,6 +20,7 @@ use relais_protocol::job::{ErrorKind, Job};
 use relais_protocol::record::{BATCH_BYTES_MAX, Record};
 use relais_protocol::role::JobRole;
 use relais_protocol::state::StateName;
+use relais_protocol::time::duration_text;
 use relais_protocol::workflow::{RunChange, RunRecord, Skip, Verdict, step_ids};
 use relais_spec::json::Json;
 use std::cell::Cell;
@@ -42,6 +44,9 @@ pub struct Driver {
     due: HashSet<JobId>,
     /// The run that is being decided.
     current: Option<JobId>,
+    waits: Waits,
+    /// Whether a run or a step has changed since it has last looked for followers to start.
+    may_start_followers: bool,
 }
 
 /// The records of one call. Its limits are the budget for all runs together, since the driver decides one step at a time.
@@ -91,7 +96,7 @@ impl Driver {
     /// Returns whether [`Driver::decide`] may return records.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.has_begun || !self.line.is_empty()
+        !self.has_begun || !self.line.is_empty() || self.waits.has_work() || self.may_start_followers
     }
 
     /// Notes the events of an entry.
@@ -106,6 +111,8 @@ impl Driver {
                         _ => drop(self.runs.remove(&run)),
                     }
                     self.add_due(run);
+                    self.waits.follow(run, step);
+                    self.may_start_followers = true;
                 }
                 _ => {}
             }
@@ -124,7 +131,14 @@ impl Driver {
         if !std::mem::replace(&mut self.has_begun, true) {
             decisions.records = cancel_stale_approvals(source);
             self.add_open_runs(source);
+            self.waits = Waits::read(&source.ledger());
+            self.may_start_followers = true;
         }
+
+        if std::mem::take(&mut self.may_start_followers) {
+            followers::decide(source, &self.versions).into_iter().for_each(|record| decisions.push(record));
+        }
+        self.decide_waits(source, &mut decisions);
 
         while !decisions.is_full()
             && let Some(id) = self.line.pop_front()
@@ -135,6 +149,19 @@ impl Driver {
         }
         self.current = None;
         decisions.records
+    }
+
+    /// Leaves room for the steps of runs, so that many children hold up no other run.
+    fn decide_waits(&mut self, source: &impl Source, decisions: &mut Decisions) {
+        while decisions.records.len() < RECORDS_MAX / 2
+            && !decisions.is_full()
+            && let Some(wait) = self.waits.pop_due(source)
+        {
+            self.current = source.ledger().open_wait(wait).and_then(Job::workflow_run_id);
+            if let Some(record) = self.waits.decide(source, &self.versions, wait) {
+                decisions.push(record);
+            }
+        }
     }
 
     /// After a panic in [`Driver::decide`]: returns the record that fails the run which has caused it.
@@ -216,9 +243,12 @@ impl OpenRun {
         for (at, step) in workflow.steps.iter().enumerate() {
             let state = StepState::read(&source.ledger(), &job, step);
             if state.progress == Progress::Open && job.cancels() > u8::from(step.cleans_up()) {
-                let reason = "its run was cancelled".to_owned();
+                let reason =
+                    if job.has_timed_out() { "its run has timed out" } else { "its run was cancelled" }.to_owned();
                 match (&state.group, &state.job) {
+                    (Some(group), _) if group.row.halt.is_some() && step.wait().is_some() => {}
                     (Some(group), _) => decisions.push(Record::CancelGroup { group: group.row.id, reason }),
+                    (None, Some(job)) if job.cancel.is_some() && step.wait().is_some() => {}
                     (None, Some(job)) => decisions.push(Record::Cancel { job: job.id, reason }),
                     (None, None) => {}
                 }
@@ -261,6 +291,7 @@ impl OpenRun {
     /// Adds the records that are due.
     fn advance(&mut self, source: &impl Source, workflow: &Workflow, params: &Json, decisions: &mut Decisions) -> Next {
         let notes_basis = basis::is_needed(&source.ledger());
+        self.changed.dedup();
         for at in self.changed.drain(..) {
             self.steps[at] = StepState::read(&source.ledger(), &self.job, &workflow.steps[at]).progress;
             if notes_basis && self.steps[at].has_ended() {
@@ -306,6 +337,19 @@ impl OpenRun {
                 && matches!(self.steps[**at], Progress::Cancelled | Progress::Skipped(Skip::Cancel))
         };
         let failed: Vec<&usize> = unfinished.iter().filter(|at| !is_by_cancel(at)).collect();
+
+        if self.job.has_timed_out()
+            && let Some(stopped) = unfinished.iter().find(is_by_cancel)
+        {
+            let timeout = duration_text(self.job.spec.fields.timeout().copied().unwrap_or_default());
+            let mut message = format!(
+                "not done within its timeout of {timeout}; the step `{}` had not ended",
+                workflow.steps[*stopped].name
+            );
+            message.extend(failed.first().map(|at| format!(", and `{}` has failed", workflow.steps[**at].name)));
+            let error = Some(failure::error(ErrorKind::Timeout, message));
+            return Verdict { state: StateName::Failed, error, output_tail: Vec::new() };
+        }
 
         // A rejection is an answer and makes no alert, so it must not hide another failure.
         let mut failed_steps = failed.iter().map(|at| &workflow.steps[**at]);

@@ -5,7 +5,7 @@ use relais_protocol::job::{ErrorKind, JobError};
 use relais_protocol::record::{Record, Submit};
 use relais_protocol::spec::JobSpec;
 use relais_protocol::state::StateName;
-use relais_protocol::workflow::{RunChange, RunRecord, Step, Verdict};
+use relais_protocol::workflow::{RunChange, RunRecord, Step, Verdict, WaitChange};
 
 /// The most bytes in the error of a step or a run. A message may quote values, which can be as long as all results.
 const MESSAGE_BYTES_MAX: usize = 20 << 10;
@@ -29,6 +29,11 @@ pub(crate) fn verdict(why: String) -> Verdict {
 /// `why` completes the sentence "it could not be stored, because".
 #[must_use]
 pub fn failure_in_place_of(refused: &Record, why: &str) -> Option<Record> {
+    if let Record::Wait(wait, change) = refused {
+        let failure = WaitChange::End(verdict(format!("its progress could not be stored, because {why}")), None);
+        return (**change != failure).then(|| Record::Wait(*wait, Box::new(failure)));
+    }
+
     let Record::Run(refused) = refused else { return None };
     let failed_step = |id: JobId, spec: &JobSpec, submitted_by: &str| {
         let submit = Submit { id, spec: without_work(spec), body_hash: 0, submitted_by: submitted_by.to_owned() };

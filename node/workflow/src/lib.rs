@@ -11,8 +11,10 @@
 //!
 //! [`relais_protocol::workflow`] says how the ledger stores all that.
 
+pub mod children;
 pub mod data_steps;
 pub mod earlier_secrets;
+pub mod links;
 pub mod marks;
 pub mod params;
 pub mod periods;
@@ -27,20 +29,28 @@ mod definition;
 mod driver;
 mod expression;
 mod failure;
+mod followers;
 mod kept_files;
 mod masked;
 mod names;
 mod rules;
+mod run_clock;
+mod run_result;
+mod run_times;
 mod template;
 mod value_type;
 mod versions;
+mod wait_job;
+mod waits;
 mod work;
 
 pub use check::{NewerParts, ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
+pub use definition::links::Wait;
 pub use definition::{Expectation, FileHistory, Hook, Need, Step, Workflow};
 pub use driver::Driver;
 pub use failure::failure_in_place_of;
 pub use versions::Versions;
+pub use waits::describe as describe_wait;
 
 #[cfg(test)]
 mod tests;

@@ -66,6 +66,17 @@ impl Period {
         })
     }
 
+    /// Returns the day of a time. Days with the same date are equal, whatever their zones.
+    pub(crate) fn day_of(time: UnixMs, zone: &str) -> Self {
+        let [_month, _week, day, ..] = Self::around(time, zone);
+        day
+    }
+
+    /// Returns whether it is a part of a day.
+    pub(crate) fn is_shorter_than_a_day(self) -> bool {
+        !matches!(self.unit, Unit::Month | Unit::Week | Unit::Hours(24))
+    }
+
     /// Returns the period of each of these times, which follow each other in the timetable.
     #[must_use]
     pub fn of_times(times: &[UnixMs], timetable: &Timetable, zone: &str) -> Vec<Self> {

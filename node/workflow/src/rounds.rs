@@ -1,5 +1,6 @@
 //! Continues a run: finds the steps and items that stay, and those that are decided again.
 
+use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
 use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{Progress, Source, StepState, groups_of};
@@ -51,7 +52,7 @@ impl fmt::Display for Reason {
 }
 
 /// A step that is decided again.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Repetition {
     /// Its name.
     pub step: String,
@@ -63,6 +64,8 @@ pub struct Repetition {
     pub kept_items: u64,
     /// Whether it has an `if`, or needs that do not hold when the steps before it succeed.
     pub is_conditional: bool,
+    /// Whether its children go on where they have stopped. Otherwise a step with `workflow` starts new ones.
+    pub continues_children: bool,
 }
 
 /// The next round of a run.
@@ -180,7 +183,10 @@ pub fn next(
         let can_keep_items =
             reason == Reason::Unfinished && step.has_list() || reason == Reason::Marked && step.has_items;
         let keeps_items = can_keep_items && progress != Progress::Broken;
-        if keeps_items {
+        // The id of a child follows from the first of these rounds.
+        let continues_children =
+            reason == Reason::Unfinished && progress != Progress::Broken && matches!(step.wait(), Some(Wait::Child(_)));
+        if keeps_items || continues_children {
             let mut rounds = run.rounds_of(&step.name);
             rounds.push(run.rerun.saturating_add(1) ^ side);
             plan.rounds.insert(step.name.clone(), rounds);
@@ -209,6 +215,7 @@ pub fn next(
             reason,
             repeats_success,
             kept_items: if keeps_items { succeeded_items } else { 0 },
+            continues_children,
             is_conditional: step.has_condition() || expected[at] != Progress::Succeeded,
         });
     }

@@ -8,7 +8,7 @@ use crate::state::{
     Progress, Source, StepState, each_job_of, each_success, groups_of, item_in_words, item_of, result_of, results_of,
 };
 use crate::template::{Template, render_all};
-use crate::{failure, masked};
+use crate::{failure, masked, run_clock, wait_job};
 use relais_copy_spec::KeepPattern;
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
@@ -17,7 +17,7 @@ use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX, list_bytes};
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Submit;
-use relais_protocol::role::WorkflowRun;
+
 use relais_protocol::run::Run;
 use relais_protocol::spec::{Concurrency, JobSpec, QueueName};
 use relais_protocol::state::StateName;
@@ -139,8 +139,13 @@ impl<S: Source> Decision<'_, S> {
 
     fn of_run(&self) -> Run {
         let run = self.run;
-        let time = run.role().workflow_run().and_then(WorkflowRun::time).unwrap_or(run.created_at);
-        Run { schedule: self.workflow.name.clone(), id: run.id, time, time_zone: self.workflow.times.time_zone() }
+        let time = run_clock::time(run);
+        Run {
+            schedule: self.workflow.name.clone(),
+            id: run.id,
+            time,
+            time_zone: run_clock::time_zone(run, self.workflow),
+        }
     }
 
     /// Returns the paths that the step keeps, unless they are more than any job can keep.
@@ -160,7 +165,7 @@ impl<S: Source> Decision<'_, S> {
         if spec.name.is_empty() {
             spec.name = format!("{}.{}", self.workflow.name, self.step.name);
         }
-        if self.run.role().workflow_run().is_some_and(WorkflowRun::is_backfill) {
+        if run_clock::is_backfill(self.run) {
             spec.priority = spec.priority.min(BACKFILL_PRIORITY);
         }
 
@@ -175,7 +180,7 @@ impl<S: Source> Decision<'_, S> {
     /// Returns the value of the name `run`.
     fn run_fields(&self, has_previous_time: bool) -> Json {
         let Run { schedule, id, time, time_zone } = self.of_run();
-        let previous_time = if has_previous_time { self.workflow.times.last_before(time) } else { None };
+        let previous_time = if has_previous_time { run_clock::previous_time(self.run, self.workflow) } else { None };
         Json::of(&json!({
             "id": id.to_string(),
             "workflow": schedule,
@@ -215,13 +220,31 @@ impl<S: Source> Decision<'_, S> {
         Ok(values)
     }
 
-    /// Returns whether the job of an earlier step names secrets or connections.
+    /// Returns whether the job of an earlier step names secrets or connections. The run whose result a wait has may do so.
     fn has_secrets(&self, step: &str) -> bool {
         let Ok(position) = self.workflow.position(step) else { return false };
         let earlier = &self.workflow.steps[position];
         let job = StepState::read(&self.source.ledger(), self.run, earlier).job;
-        job.is_some_and(|job| access::names_any(&job.spec))
+        earlier.wait().is_some()
+            || job.is_some_and(|job| access::names_any(&job.spec))
             || groups_of(self.source, self.run, earlier).iter().any(|group| access::names_any(&group.spec.spec))
+    }
+
+    fn names(&self, uses: &Uses) -> [(&'static str, Json); 3] {
+        [("params", self.params.clone()), ("run", self.run_fields(uses.run)), ("vars", self.workflow.vars.clone())]
+    }
+
+    /// Returns a value of the definition with its expressions filled in.
+    pub(crate) fn evaluate(&self, value: &Json) -> Result<Json, String> {
+        let template = Template::of_json(value.clone())?;
+        let uses = Uses::of(template.expressions());
+        let names = self.names(&uses);
+        template.render(Some(Scope {
+            names: &names,
+            steps: &self.step_fields(uses.steps)?,
+            item: None,
+            fuel: &Fuel::default(),
+        }))
     }
 
     fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {
@@ -232,8 +255,7 @@ impl<S: Source> Decision<'_, S> {
 
         let own_expressions = condition.iter().chain(&for_each).flat_map(Template::expressions);
         let uses = Uses::of(own_expressions.chain(template.expressions()));
-        let names =
-            [("params", self.params.clone()), ("run", self.run_fields(uses.run)), ("vars", self.workflow.vars.clone())];
+        let names = self.names(&uses);
         let scope = Scope { names: &names, steps: &self.step_fields(uses.steps)?, item: None, fuel };
 
         if let Some(condition) = condition {
@@ -288,6 +310,7 @@ impl<S: Source> Decision<'_, S> {
         // Neither 0 nor the highest number, which have other meanings.
         let body_hash = (xxh3_64(text.as_bytes()) ^ xxh3_64(lines.as_bytes()) ^ of_kept_files) >> 1 | 1;
         let mut spec = self.as_step(spec, None);
+        wait_job::shape(&mut spec, step, self.run, self.source.ledger().now())?;
         let Some(Array { mut size, first, max_failures }) = array else {
             return Ok(RunChange::Job(self.submit(spec, body_hash)));
         };
@@ -297,7 +320,9 @@ impl<S: Source> Decision<'_, S> {
             size = GroupSize::Inputs(lines);
             spec.fields.set(field::Pieces(pieces));
         }
-        if let Some(limit) = step.count("parallel") {
+        if let Some(limit) = step.count("parallel")
+            && spec.role().takes_slot()
+        {
             spec.options.get_or_insert_default().concurrency = Some(Concurrency { key: format!("step/{id}"), limit });
         }
         // A merge mixes the items of both sides, so a group is contested as soon as the sides have built on different executions.

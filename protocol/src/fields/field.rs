@@ -16,7 +16,7 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
-use crate::{deploy, limits, run, service, step, units, watch};
+use crate::{deploy, limits, link, run, service, step, units, watch};
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
@@ -214,4 +214,18 @@ fields! {
     pub Sql(()) as sql, since Pipelines, of [JobSpec];
     /// Of the input of an attempt: this job runs the same incremental copy, so the node must ask again later.
     pub WaitsFor(JobId) as waits_for, since Pipelines, of [AttemptInput];
+    /// Of a run, and of the job of a workflow's schedule: the other workflows that it names.
+    pub Links(Box<link::Links>) as links, since Pipelines, of [JobSpec NextRound];
+    /// Of a child, or of the run of a follower: its origin.
+    pub StartedBy(Box<link::StartedBy>) as started_by, since Pipelines, of [JobSpec NextRound];
+    /// Of a step: it is a wait.
+    pub(crate) WaitFor(link::WaitFor) as wait_for, since Pipelines, hidden in [JobSpec];
+    /// Of a run or a wait: for so many ms it may be running in one round.
+    pub Timeout(u64) as timeout, since Pipelines, of [JobSpec NextRound];
+    /// Of a run or a wait: that time has passed.
+    pub(crate) TimedOut(()) as timed_out, since Pipelines, hidden in [JobSpec];
+    /// Of a run: the children that its current round has asked for, with their own children.
+    pub(crate) Descendants(u32) as descendants, since Pipelines, hidden in [JobSpec];
+    /// Of a run that was continued: its children get their newest versions. If true, their steps that have succeeded stay.
+    pub Latest(bool) as latest, since Pipelines, of [JobSpec NextRound];
 }

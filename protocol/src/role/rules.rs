@@ -8,6 +8,7 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::JobRole;
+use crate::fields::field;
 use crate::ids::JobId;
 use crate::queue_name::{QueuePattern, selects};
 use crate::run::Run;
@@ -72,7 +73,7 @@ impl<'a> JobRole<'a> {
     #[must_use]
     pub fn step(self) -> Option<&'a Step> {
         match self {
-            Self::Step(step) | Self::Approval(step) => Some(step),
+            Self::Step(step) | Self::Approval(step) | Self::Wait(step, _) => Some(step),
             Self::Plain(_) | Self::Run(_) | Self::Instance(_) | Self::Scan(_) => None,
         }
     }
@@ -84,7 +85,7 @@ impl<'a> JobRole<'a> {
         match self {
             Self::Plain(run) => run,
             Self::Run(run) => run.scheduled(),
-            Self::Step(_) | Self::Approval(_) | Self::Instance(_) | Self::Scan(_) => None,
+            Self::Step(_) | Self::Approval(_) | Self::Wait(..) | Self::Instance(_) | Self::Scan(_) => None,
         }
     }
 
@@ -94,7 +95,7 @@ impl<'a> JobRole<'a> {
         match self {
             Self::Plain(_) | Self::Step(_) | Self::Scan(_) => Starter::Queue,
             Self::Instance(_) => Starter::Service,
-            Self::Run(_) | Self::Approval(_) => Starter::Itself,
+            Self::Run(_) | Self::Approval(_) | Self::Wait(..) => Starter::Itself,
         }
     }
 
@@ -113,7 +114,7 @@ impl<'a> JobRole<'a> {
         match self {
             Self::Plain(_) | Self::Instance(_) | Self::Scan(_) => true,
             Self::Step(step) => step.skip.is_none(),
-            Self::Run(_) | Self::Approval(_) => false,
+            Self::Run(_) | Self::Approval(_) | Self::Wait(..) => false,
         }
     }
 
@@ -123,7 +124,7 @@ impl<'a> JobRole<'a> {
         match self {
             Self::Plain(_) | Self::Scan(_) => Repeat::Retry,
             Self::Run(_) => Repeat::Continue,
-            Self::Step(step) | Self::Approval(step) => Repeat::WithRun(step.run.id),
+            Self::Step(step) | Self::Approval(step) | Self::Wait(step, _) => Repeat::WithRun(step.run.id),
             Self::Instance(instance) => Repeat::ByService(&instance.service),
         }
     }
@@ -133,7 +134,7 @@ impl<'a> JobRole<'a> {
     pub fn resumes(self) -> bool {
         match self {
             Self::Plain(_) | Self::Step(_) | Self::Scan(_) => true,
-            Self::Run(_) | Self::Approval(_) | Self::Instance(_) => false,
+            Self::Run(_) | Self::Approval(_) | Self::Wait(..) | Self::Instance(_) => false,
         }
     }
 
@@ -142,14 +143,16 @@ impl<'a> JobRole<'a> {
     pub fn left_out_of(self, action: BulkAction) -> Option<&'static str> {
         match action {
             BulkAction::Cancel => match self {
-                Self::Plain(_) | Self::Run(_) | Self::Step(_) | Self::Approval(_) => None,
+                Self::Plain(_) | Self::Run(_) | Self::Step(_) | Self::Approval(_) | Self::Wait(..) => None,
                 Self::Instance(_) => Some("to stop a service, use `relais services stop NAME`"),
                 Self::Scan(_) => Some("to stop watching a folder, use `relais workflows pause NAME`"),
             },
             BulkAction::Retry => match self {
                 Self::Plain(_) => None,
                 Self::Run(_) => Some("to continue the run of a workflow, use `relais retry RUN`"),
-                Self::Step(_) | Self::Approval(_) => Some("a step is repeated when its run is continued"),
+                Self::Step(_) | Self::Approval(_) | Self::Wait(..) => {
+                    Some("a step is repeated when its run is continued")
+                }
                 Self::Instance(_) => Some("a service restarts its instances itself"),
                 Self::Scan(_) => Some("a workflow scans its folder again by itself"),
             },
@@ -160,7 +163,7 @@ impl<'a> JobRole<'a> {
     #[must_use]
     pub fn deleted_with(self) -> Option<JobId> {
         match self {
-            Self::Step(step) | Self::Approval(step) => Some(step.run.id),
+            Self::Step(step) | Self::Approval(step) | Self::Wait(step, _) => Some(step.run.id),
             Self::Plain(_) | Self::Run(_) | Self::Instance(_) | Self::Scan(_) => None,
         }
     }
@@ -173,7 +176,9 @@ impl<'a> JobRole<'a> {
                 MergeRule { success_wins: false, can_be_contested: false }
             }
             Self::Run(_) => MergeRule { success_wins: true, can_be_contested: false },
-            Self::Step(_) | Self::Approval(_) => MergeRule { success_wins: true, can_be_contested: true },
+            Self::Step(_) | Self::Approval(_) | Self::Wait(..) => {
+                MergeRule { success_wins: true, can_be_contested: true }
+            }
         }
     }
 }
@@ -188,8 +193,10 @@ impl JobSpec {
                 Some(run) => Reporter::Definition(&run.schedule),
                 None => Reporter::Itself,
             },
-            JobRole::Step(_) | JobRole::Approval(_) if self.fields.alert().is_some() => Reporter::Itself,
-            JobRole::Step(_) | JobRole::Approval(_) => Reporter::Run,
+            JobRole::Step(_) | JobRole::Approval(_) | JobRole::Wait(..) if self.fields.alert().is_some() => {
+                Reporter::Itself
+            }
+            JobRole::Step(_) | JobRole::Approval(_) | JobRole::Wait(..) => Reporter::Run,
             JobRole::Instance(instance) => Reporter::Definition(&instance.service),
             JobRole::Scan(_) => Reporter::Itself,
         }
@@ -201,13 +208,14 @@ impl JobSpec {
         self.queues().all(|queue| selects(queues_of_token, queue))
     }
 
-    /// Returns its queue and, if it is a run, the queues of its steps.
+    /// Returns its queue and, if it is a run, the queues of its steps. A wait has those of its run, since it stands for other runs.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         let further_queues = match self.role() {
             JobRole::Run(run) => run.queues_of_steps(),
             JobRole::Plain(_) | JobRole::Step(_) | JobRole::Approval(_) | JobRole::Instance(_) | JobRole::Scan(_) => {
                 &[]
             }
+            JobRole::Wait(..) => self.fields.hidden::<field::Queues>().map_or(&[][..], Vec::as_slice),
         };
 
         further_queues.iter().map(QueuePattern::as_str).chain([self.queue.as_str()])

@@ -108,6 +108,9 @@ pub const FEATURES: [&str; 83] = [
 
 /// The features that even a short sweep of a profile with workflows must use.
 pub const WORKFLOW_FEATURES: &[&str] = &[
+    "pipeline: follower started",
+    "pipeline: wait succeeded",
+    "pipeline: child continued",
     "run: by schedule",
     "run: by backfill",
     "run: by webhook",

@@ -87,6 +87,7 @@ impl Simulation {
         unfinished.extend(self.notices_that_wait(&process.ledger));
         unfinished.extend(self.unfinished_groups(&process.ledger));
         unfinished.extend(self.unfinished_runs(&process.ledger));
+        unfinished.extend(self.pipeline.iter().flat_map(|pipeline| pipeline.unfinished(&process.ledger)));
         unfinished.extend(self.unfinished_services(&process.ledger));
         unfinished.extend(self.stored.iter().flat_map(StoredWorkflows::unfinished));
         unfinished.extend(process.ledger.message_names().map(|name| format!("the alert {name} waits")));
@@ -164,6 +165,7 @@ impl Simulation {
         };
         let mut jobs = process.ledger.list(&JobFilter::default(), None, usize::MAX, usize::MAX).0;
         self.violations.extend(self.check_runs(&process.ledger, &jobs));
+        self.violations.extend(self.check_pipeline(&process.ledger, &jobs));
         self.violations.extend(self.check_workload(&process.ledger, &jobs));
         let of_runs = jobs.iter().filter(|job| {
             matches!(job.spec.role(), JobRole::Instance(_))

@@ -9,6 +9,7 @@ pub(crate) mod external_workers;
 pub(crate) mod groups;
 mod observer;
 pub(crate) mod operator;
+pub(crate) mod pipeline;
 pub(crate) mod runs;
 pub(crate) mod schedules;
 pub(crate) mod services;
@@ -27,6 +28,7 @@ pub(crate) struct PlannedLoad {
     pub(crate) runs: Vec<runs::PlannedRun>,
     pub(crate) services: services::PlannedServices,
     pub(crate) stored: Option<stored::StoredWorkflows>,
+    pub(crate) pipeline: Option<pipeline::Pipeline>,
 }
 
 impl PlannedLoad {
@@ -58,6 +60,7 @@ impl PlannedLoad {
             operator,
             services,
             stored: has_stored.then(|| stored::StoredWorkflows::of_seed(seed)),
+            pipeline: (has_runs && seed.is_multiple_of(4)).then(|| pipeline::Pipeline::of_seed(seed)),
             runs: if has_runs { runs::of_seed(seed) } else { Vec::new() },
         }
     }

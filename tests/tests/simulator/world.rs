@@ -97,6 +97,8 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("open-runs-forgotten", "driver of runs", Profile::Workflows, 6),
     ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
     ("basis-ignored", "driver of runs", Profile::PairWorkflows, 62),
+    ("child-not-awaited", "driver of runs", Profile::Workflows, 4),
+    ("follows-too-early", "driver of runs", Profile::Workflows, 4),
     ("backfill-too-parallel", "model of the API", Profile::Workflows, 1),
     ("delivery-id-ignored", "model of the API", Profile::Workflows, 3),
     ("file-taken-before-its-run", "model of scans", Profile::Workflows, 3),

@@ -69,6 +69,8 @@ pub(crate) const DELETED_JOB: u8 = b'K';
 pub(crate) const RUN_SUMMARY: u8 = b'R';
 /// Deleted runs whose steps are not all deleted yet, by id.
 pub(crate) const DELETED_RUN: u8 = b'X';
+/// Runs that have ended, and whose followers the dispatcher has yet to look at, by id.
+pub(crate) const UNFOLLOWED_RUN: u8 = b'Y';
 
 /// The maximum size of a row, in bytes. A job with its payload, result and messages is always smaller.
 const ROW_BYTES_MAX: usize = 16 << 20;

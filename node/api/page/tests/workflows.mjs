@@ -30,6 +30,41 @@ function definition(repaired) {
   return { description: "Loads the orders of all shops.", params, steps };
 }
 
+/** From the list to a failed child and back. The child is mended, and continued with its parent. */
+async function children(given) {
+  const [node] = given.nodes;
+  const put = (name, body) => ask(node, `/v1/workflows/${name}`, { method: "PUT", body });
+  const shop = (run) => ({ params: { name: {} }, steps: { count: { env: { NAME: "${{ params.name }}" }, run } } });
+  await put("shop", shop('test "$NAME" != nice'));
+  await put("chain", { steps: { shops: { for_each: ["nice", MARKUP], workflow: { name: "shop", params: { name: "${{ item }}" } } } } });
+  await put("outlook", { on: { after: { workflows: ["chain"] } }, steps: { guess: { run: "true" } } });
+  await ask(node, "/v1/workflows/chain:run?wait=60s", { method: "POST", body: {} });
+
+  const { context, seen } = await given.watched({});
+  const page = await context.newPage();
+  await page.goto(new URL("/workflows", node.url).href);
+  const follows = page.locator(".workflow-links", { hasText: "Follows" }).getByRole("link", { name: "chain" });
+  await follows.waitFor();
+  await axe(page, "workflows with links");
+  await page.screenshot({ path: `${given.out}/links.png`, fullPage: true });
+  await follows.click();
+  await page.locator(".run-grid a.bad").first().click();
+  await page.getByRole("link", { name: `shop name=${MARKUP}` }).waitFor();
+  await axe(page, "children");
+  await page.screenshot({ path: `${given.out}/children.png`, fullPage: true });
+
+  await page.getByRole("link", { name: "shop name=nice" }).click();
+  await page.getByRole("link", { name: "the step shops" }).click();
+  await page.getByRole("list", { name: "Children of shops" }).waitFor();
+  await put("shop", shop("true"));
+  await page.getByRole("button", { name: "Continue", exact: true }).click();
+  assert.match(await page.innerText(".planned-steps"), /shops\.count/);
+  await page.getByRole("button", { name: "Continue it" }).click();
+  await page.locator("#run-state[data-state=succeeded]").waitFor();
+  quiet(seen);
+  await context.close();
+}
+
 export async function workflows(given) {
   const [node] = given.nodes;
   const repaired = `${given.out}/repaired-${process.pid}`;
@@ -91,5 +126,6 @@ export async function workflows(given) {
     await context.close();
   }
   rmSync(repaired);
+  await children(given);
   harmless();
 }

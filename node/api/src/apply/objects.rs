@@ -81,11 +81,21 @@ pub(super) struct Object {
     pub(super) record: Option<Record>,
     pub(super) files: Vec<NewFile>,
     pub(super) warnings: Vec<Warning>,
+    pub(super) workflow: Option<Workflow>,
 }
 
 impl Object {
     fn new(kind: Kind, name: &str, before: Option<Json>, after: Option<Json>, record: Option<Record>) -> Self {
-        Self { kind, name: name.to_owned(), before, after, record, files: Vec::new(), warnings: Vec::new() }
+        Self {
+            kind,
+            name: name.to_owned(),
+            before,
+            after,
+            record,
+            files: Vec::new(),
+            warnings: Vec::new(),
+            workflow: None,
+        }
     }
 }
 
@@ -254,11 +264,18 @@ impl<'a> Planner<'a> {
 
     fn workflow(&self, body: &str) -> Result<Object, Problem> {
         let checked = workflows::check(self.api, &self.request.caller, body.as_bytes(), None, &self.planned)?;
-        let ValidWorkflow { mut schedule, text, files, warnings, .. } = checked;
+        let ValidWorkflow { definition, mut schedule, text, files, warnings, .. } = checked;
         let before = workflows::replaced(self.api, &self.request.caller, &schedule.name)?;
         schedule.fields.extend(self.project_for(Kind::Workflow, before.as_ref().map(|before| &before.fields))?);
-        let is_same = before.as_ref() == Some(&schedule);
-        Ok(Object { files, warnings, ..self.of_schedule(before, schedule, Some(&text), is_same) })
+        let is_same = before
+            .as_ref()
+            .is_some_and(|before| workflows::links::is_unchanged(&self.api.backend.ledger(), before, &schedule));
+        Ok(Object {
+            files,
+            warnings,
+            workflow: Some(definition),
+            ..self.of_schedule(before, schedule, Some(&text), is_same)
+        })
     }
 
     async fn service(&self, name: &str, body: &str) -> Result<Object, NotRestored> {

@@ -33,8 +33,8 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     let (job, _) = read::find_job(api, text, freshness)?;
     match job.role() {
         JobRole::Plain(_) | JobRole::Step(_) | JobRole::Scan(_) => {}
-        JobRole::Run(_) | JobRole::Approval(_) => {
-            let detail = "a run or an approval can't be cloned; start a new run with `relais run`";
+        JobRole::Run(_) | JobRole::Approval(_) | JobRole::Wait(..) => {
+            let detail = "a run, a wait or an approval can't be cloned; start a new run with `relais run`";
             return Err(Problem::new(ProblemKind::Conflict, detail));
         }
         JobRole::Instance(instance) => return Err(Refusal::PartOfService(instance.service.clone()).into()),

@@ -96,6 +96,14 @@ fn explanation_of_role(job: &Job, names: &NodeNames) -> Option<String> {
             StateName::Failed | StateName::Cancelled => Some(error.to_owned()),
             _ => None,
         },
+        JobRole::Wait(..) => match state {
+            StateName::Succeeded => Some(job.child_id().map_or_else(
+                || "its wait is over".to_owned(),
+                |child| format!("its child, run {child}, has succeeded"),
+            )),
+            StateName::Failed | StateName::Cancelled => Some(error.to_owned()),
+            _ => None,
+        },
         JobRole::Step(_) => {
             let never_ran = job.attempts.is_empty() && matches!(state, StateName::Failed | StateName::Cancelled);
             never_ran.then(|| error.to_owned())
@@ -126,6 +134,10 @@ fn explanation_of_marks(api: &Api, job: &Job) -> Option<String> {
 fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     if let Some(explanation) = explanation_of_marks(api, job).or_else(|| explanation_of_role(job, names)) {
         return explanation;
+    }
+
+    if let Some(what) = relais_workflow::describe_wait(&api.backend.ledger(), job) {
+        return format!("it waits for {what}");
     }
 
     match job.state {

@@ -4,12 +4,13 @@
 //! The functions that commit call these guards, and the guards find the caller by themselves. So no route can forget
 //! them.
 
-use super::is_foreign;
-use crate::http::problem::FOREIGN_JOB;
+use super::{is_foreign, refused};
+use crate::http::problem::{FOREIGN_JOB, Problem};
 use crate::http::request::Caller;
 use crate::{Api, read};
 use relais_protocol::ids::JobId;
-use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::record::{Outcome, Record, Refusal};
+use relais_protocol::workflow::RunChange;
 
 tokio::task_local! {
     /// The caller whose handler runs, if its token is limited.
@@ -24,6 +25,23 @@ pub(crate) async fn scope<T>(caller: &Caller, handler: impl Future<Output = T>) 
 /// Returns the caller whose handler runs, if its token is limited.
 pub(crate) fn limited_caller() -> Option<Caller> {
     LIMITED.try_with(Option::clone).ok().flatten()
+}
+
+/// Refuses to start or continue a run that calls or waits for a workflow of other queues.
+pub(crate) fn check_reach(api: &Api, records: &[Record]) -> Result<(), Problem> {
+    let Some(caller) = limited_caller() else { return Ok(()) };
+    let ledger = api.backend.ledger();
+    let run_of = |record: &Record| match record {
+        Record::ScheduleTriggered { name, .. } => Some(ledger.workflow(name.as_str())?.job.clone()),
+        Record::Run(record) => {
+            let RunChange::Continue(fields) = &record.change else { return None };
+            Some(ledger.job(record.run)?.spec_in(fields))
+        }
+        _ => None,
+    };
+
+    let is_allowed = records.iter().filter_map(run_of).all(|run| caller.may_use_all(&ledger.reached_queues(&run)));
+    if is_allowed { Ok(()) } else { Err(refused(&caller)) }
 }
 
 /// The job that an outcome names besides the one of its record.

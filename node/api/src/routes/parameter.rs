@@ -130,7 +130,7 @@ pub(crate) const GROUP_BY: Parameter = parameter(
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
 pub(crate) const ONLY_CHECK: Parameter = parameter("dry_run", "Check the request, but submit nothing.", switch);
-pub(crate) const RUN_FILTER: [Parameter; 5] = [
+pub(crate) const RUN_FILTER: [Parameter; 7] = [
     parameter("workflow", "Only the runs of this workflow.", any_text),
     parameter("state", "Only runs in these states, separated by commas.", any_text),
     parameter(
@@ -144,6 +144,8 @@ pub(crate) const RUN_FILTER: [Parameter; 5] = [
         "Only runs with this parameter, as `NAME=VALUE`. If it is repeated, runs must have all.",
         || json!({"type": "array", "items": {"type": "string", "pattern": "="}}),
     ),
+    parameter("parent", "Only the children of the run with this id.", any_text),
+    parameter("parent_step", "Only the children that a step with this name has started.", any_text),
 ];
 pub(crate) const RUN_PAGE: [Parameter; 2] =
     [parameter("limit", "The maximum number of runs per page; 50 by default.", || number(1, 200)), SCHEDULE_CURSOR];

@@ -3,6 +3,7 @@
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::query::Query;
 use relais_core::ledger::{Ledger, RunEntry};
+use relais_protocol::ids::JobId;
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
@@ -16,6 +17,8 @@ pub(crate) struct RunFilter {
     since: Option<Bound>,
     until: Option<Bound>,
     params: Vec<(String, String)>,
+    parent: Option<JobId>,
+    parent_step: Option<String>,
 }
 
 /// The value of `since` or `until`. A date begins in the time zone of each workflow, as it does for a backfill.
@@ -59,7 +62,11 @@ impl RunFilter {
             None => Err(wrong(format!("`param` is `{text}`, but must be NAME=VALUE"))),
         };
 
+        let parent = query.one("parent")?.map(str::parse).transpose();
+
         Ok(Self {
+            parent: parent.map_err(|_| wrong("`parent` must be the whole id of a run".to_owned()))?,
+            parent_step: query.one("parent_step")?.map(str::to_owned),
             workflow: query.one("workflow")?.map(str::to_owned),
             states: query.all("state").flat_map(|states| states.split(',')).map(state).collect::<Result<_, _>>()?,
             since: Bound::of(query, "since", ledger)?,
@@ -79,6 +86,11 @@ impl RunFilter {
     /// Checks all but the parameters, which are not in memory.
     pub(crate) fn passes(&self, run: &RunEntry) -> bool {
         self.workflow.as_ref().is_none_or(|name| *name == run.workflow)
+            && self.parent.is_none_or(|id| run.parent.as_ref().is_some_and(|parent| parent.run == id))
+            && self
+                .parent_step
+                .as_ref()
+                .is_none_or(|name| run.parent.as_ref().is_some_and(|parent| parent.step == *name))
             && (self.states.is_empty() || self.states.contains(&run.state))
             && self.since.as_ref().is_none_or(|since| run.time >= since.time_for(run))
             && self.until.as_ref().is_none_or(|until| run.time < until.time_for(run))

@@ -1,5 +1,6 @@
 //! Continues a run, or only says which steps that would repeat.
 
+use super::children::ChildRounds;
 use super::work::{Work, timetable_of};
 use super::{changed, conflict, definition, find, record};
 use crate::commit::commit;
@@ -47,6 +48,9 @@ pub(crate) struct RetryPreview {
     version: String,
     /// The stored version of its workflow, if that is another one.
     newer_version: Option<String>,
+    /// The workflows of children that keep their version although a newer one is stored.
+    outdated_children: Vec<String>,
+    /// The steps of children are named like `STEP.STEP_OF_CHILD`.
     steps: Vec<RepeatedStep>,
     /// The ways in which work could be left out or done twice.
     warnings: Vec<String>,
@@ -77,6 +81,7 @@ impl RepeatedStep {
 pub(super) struct NextRound {
     pub(super) run: Job,
     pub(super) plan: Plan,
+    outdated_children: Vec<String>,
     version: String,
     /// Has the newest version, if the run gets that.
     pub(super) fields: Fields<of::NextRound>,
@@ -94,6 +99,12 @@ impl NextRound {
         if stored.is_some_and(|stored| is_done_by_another(api, &stored, &self.run) == Some(true)) {
             warnings.push(DONE_TWICE.to_owned());
         }
+        if let Some(parent) = self.run.parent() {
+            warnings.push(format!(
+                "this run is a child, and its parent does not go on with it; `relais retry {}` continues both",
+                parent.run
+            ));
+        }
         warnings
     }
 
@@ -104,7 +115,14 @@ impl NextRound {
 
         let running = self.plan.repeated.into_iter().filter(|step| step.reason != Reason::Marked);
         let steps = running.map(RepeatedStep::of).collect();
-        RetryPreview { id: Id(self.run.id), version: self.version, newer_version, steps, warnings }
+        RetryPreview {
+            id: Id(self.run.id),
+            version: self.version,
+            newer_version,
+            outdated_children: self.outdated_children,
+            steps,
+            warnings,
+        }
     }
 
     fn visible_workflow(&self, api: &Api, request: &Request) -> Option<Schedule> {
@@ -155,9 +173,12 @@ pub(super) fn plan(
         return Err(conflict("the run has not ended; wait for it, or cancel it"));
     }
 
-    let mut fields = Fields::default();
+    let mut fields: Fields<of::NextRound> = Fields::default();
     if body.latest == Some(true) {
         fields.inherit(&newest(api, request, &run)?.fields);
+        if fields.links().is_some() {
+            fields.set(field::Latest(body.keep_succeeded == Some(true)));
+        }
     }
     let spec = run.spec_in(&fields);
     let version = version_of(&spec).unwrap_or_default();
@@ -175,7 +196,12 @@ pub(super) fn plan(
         .map_err(|why| Problem::invalid_field("/from", why))?;
     let wish = Wish { from, marked, keeps_succeeded: body.keep_succeeded == Some(true) };
     match rounds::next(&|| api.backend.ledger(), &run, &old, &new, wish) {
-        Ok(plan) => Ok(NextRound { run, plan, version, fields }),
+        Ok(mut plan) => {
+            let children = ChildRounds::of(api, &run, &plan, fields.latest().copied());
+            plan.repeated.extend(children.steps);
+            plan.warnings.extend(children.warnings);
+            Ok(NextRound { run, plan, outdated_children: children.outdated, version, fields })
+        }
         Err(PlanError::NothingToDo) => {
             Err(conflict("the run has succeeded; to repeat some of its steps, name the first one in `from`"))
         }

@@ -118,6 +118,16 @@ fn visible_params(ledger: &Ledger, caller: &Caller, id: JobId) -> Option<Json> {
     }
 }
 
+/// Leaves out the children of the other runs, since those continue them.
+fn without_children(ledger: &Ledger, caller: &Caller, runs: &[JobId]) -> Vec<JobId> {
+    let parent_of = |id: &JobId| Some(ledger.run_entry(*id)?.parent.as_ref()?.run);
+    let all: BTreeSet<JobId> = runs.iter().copied().collect();
+    let mut parents: BTreeSet<JobId> = runs.iter().filter_map(parent_of).collect();
+    parents.retain(|parent| all.contains(parent) && visible_params(ledger, caller, *parent).is_some());
+
+    runs.iter().filter(|id| parent_of(id).is_none_or(|parent| !parents.contains(&parent))).copied().collect()
+}
+
 /// Stops at one run more than a request may have. Runs of which only a summary is left are selected, too, so that the
 /// answer names them.
 async fn matching(api: &Api, request: &Request, mut filter: RunFilter) -> Result<BTreeSet<JobId>, Problem> {
@@ -142,6 +152,12 @@ async fn matching(api: &Api, request: &Request, mut filter: RunFilter) -> Result
                 .filter(|(_, run)| filter.passes(run))
                 .map(|(id, _)| id)
                 .collect()
+        };
+        // A child has other parameters than its parent.
+        let ids = if filter.param_names().next().is_some() {
+            ids
+        } else {
+            without_children(&backend.ledger(), &caller, &ids)
         };
         let visible = || ids.iter().filter_map(|id| Some((*id, visible_params(&backend.ledger(), &caller, *id)?)));
 

@@ -10,7 +10,7 @@ use relais_protocol::state::StateName;
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::json::Json;
 use relais_workflow::state::{Progress, StepState, groups_of, results_of};
-use relais_workflow::{Step, Workflow, params};
+use relais_workflow::{Step, Workflow, describe_wait, params};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -39,8 +39,14 @@ pub(crate) struct WorkflowRun {
     params: Json,
     /// How often it was continued.
     round: u16,
-    /// The name of a token, or `schedule/NAME` or `hook/NAME`.
+    /// The name of a token, or `schedule/NAME`, `hook/NAME`, `after/NAME` or `run/ID`.
     submitted_by: String,
+    /// The run whose child it is.
+    parent: Option<Id>,
+    /// The step of that run which has started it.
+    parent_step: Option<String>,
+    /// The successes that have started it by `on.after`.
+    after: Vec<Id>,
     created_at: Time,
     /// When its first step began to execute.
     started_at: Option<Time>,
@@ -67,7 +73,7 @@ fn in_order<S: Serializer>(steps: &[(String, RunStep)], to: S) -> Result<S::Ok, 
 pub(super) struct RunStep {
     /// Its place in an order in which each step follows those that it needs.
     position: usize,
-    /// `run`, `command`, `http`, `copy`, `task` or `approval`.
+    /// The field that says what it does, such as `run`, `copy` or `workflow`.
     kind: &'static str,
     /// The steps that it needs, with their conditions.
     #[schema(value_type = BTreeMap<String, String>)]
@@ -78,6 +84,8 @@ pub(super) struct RunStep {
     job: Option<Id>,
     /// The group of its items in its last round.
     group: Option<Id>,
+    /// The child that its `job` has started.
+    child: Option<Id>,
     items: Option<ItemCounts>,
     started_at: Option<Time>,
     finished_at: Option<Time>,
@@ -98,7 +106,7 @@ pub(super) struct RunStep {
     /// The results of its items, once it has ended, unless they have more than 16 MiB.
     #[schema(value_type = Option<Vec<Value>>)]
     results: Option<Json>,
-    /// Why it has failed, was cancelled, was skipped or was marked as done.
+    /// Why it has failed, was cancelled, was skipped or was marked as done; or what a `wait` waits for.
     reason: Option<String>,
     approval: Option<Approval>,
 }
@@ -119,7 +127,7 @@ impl Execution {
             return started_at.map(|started_at| Self { started_at, finished_at }).into_iter().collect();
         }
 
-        let attempts = state.job.iter().filter(|job| job.role().takes_slot()).flat_map(|job| &job.attempts);
+        let attempts = state.job.iter().filter(|job| job.executes()).flat_map(|job| &job.attempts);
         attempts
             .map(|attempt| Self {
                 started_at: Time(attempt.started_at),
@@ -182,6 +190,9 @@ impl WorkflowRun {
             params: params::stored(&run.spec),
             round: run.rerun,
             submitted_by: run.submitted_by.clone(),
+            parent: run.parent().map(|parent| Id(parent.run)),
+            parent_step: run.parent().map(|parent| parent.step.clone()),
+            after: run.spec.fields.started_by().iter().flat_map(|origin| &origin.after).copied().map(Id).collect(),
             created_at: Time(run.created_at),
             started_at: summary.and_then(|summary| summary.started_at).map(Time),
             duration_ms: summary.and_then(|summary| summary.duration_ms),
@@ -227,6 +238,8 @@ impl RunStep {
             succeeded: groups.iter().map(|group| count(group, StateName::Succeeded)).sum(),
             failed: group.map_or(0, |group| count(group, StateName::Failed) + count(group, StateName::Expired)),
         });
+        let child = shown_job.as_ref().and_then(Job::child_id).filter(|child| source().run_entry(*child).is_some());
+        let awaited = job.and_then(|job| describe_wait(&source(), job));
         let first_attempt = job.and_then(|job| job.attempts.first());
         Self {
             position: 0,
@@ -238,14 +251,16 @@ impl RunStep {
                 .collect(),
             state: match (state.progress, job.map(|job| job.state.name()).or(group.map(|group| group.state))) {
                 (Progress::Open, _) if step.kind == APPROVAL => "waiting",
+
                 (Progress::Open, Some(StateName::Queued | StateName::Scheduled | StateName::Blocked)) => "queued",
-                (Progress::Open, _) if step.waits_for_file() => "waiting",
+                (Progress::Open, _) if step.kind == "wait" => "waiting",
                 (Progress::Open, Some(StateName::Retrying)) => "retrying",
                 (Progress::Pending, _) if run.state.is_terminal() => "skipped",
                 (progress, _) => progress.as_str(),
             },
             job: shown_job.as_ref().map(|job| Id(job.id)),
             group: group.map(|group| Id(group.row.id.as_job())),
+            child: child.map(Id),
             items,
             started_at: first_attempt
                 .map(|first| first.started_at)
@@ -265,7 +280,7 @@ impl RunStep {
             duration_ms: None,
             waited_ms: 0,
             marked_done: state.mark().map(MarkedDone::of),
-            reason: state.reason(shown_job.as_ref()),
+            reason: state.reason(shown_job.as_ref()).or(awaited.map(|what| format!("it waits for {what}"))),
             approval: job.filter(|job| matches!(job.role(), JobRole::Approval(_))).map(Approval::of),
         }
     }

@@ -86,11 +86,29 @@ fn wait() -> Value {
     let file = json!({"connection": {"type": "string"}, "path": described("string", "A path, or a pattern.")});
     let fields = json!({
         "file": closed("The file to wait for.", file),
+        "workflow": described("string", "The workflow whose success to wait for."),
+        "time": described("string", "The time or the date of that run; by default `run.time`."),
+        "shift": described("string", "Moves that time, like `-1d`."),
+        "duration": {"type": ["string", "number"], "description": "How long to wait."},
+        "until": described("string", "The time to wait for."),
         "every": named("Duration"),
         "quiet": named("Duration"),
         "timeout": named("Duration"),
     });
-    closed("Waits without a slot.", fields)
+    json!({"anyOf": [{"type": ["string", "number"]}, closed("Waits without a slot.", fields)]})
+}
+
+fn child() -> Value {
+    let fields =
+        json!({"name": {"type": "string"}, "params": {"type": ["object", "string"]}, "timeout": named("Duration")});
+    json!({"anyOf": [{"type": "string"}, closed("Starts a run of a stored workflow, and waits for it.", fields)]})
+}
+
+fn after() -> Value {
+    let names = json!({"type": "array", "items": {"type": "string"}});
+    let whole =
+        closed("Starts it when all of these have succeeded.", json!({"workflows": names, "params": named("Anything")}));
+    json!({"anyOf": [{"type": "string"}, names, whole]})
 }
 
 fn step() -> Value {
@@ -106,6 +124,7 @@ fn step() -> Value {
         "sql": sql(),
         "message": message(),
         "wait": wait(),
+        "workflow": child(),
         "task": {"type": ["string", "object"], "description": "The name of a task; or `name`, `args` and `kwargs`; or any other payload for an external worker."},
         "approval": closed("A question that a person answers.", json!({"text": text, "by": texts, "timeout": named("Duration")})),
         "needs": {"description": "The steps that come before it.", "anyOf": [text, texts, {"type": "object", "additionalProperties": need}]},
@@ -169,9 +188,11 @@ fn workflow() -> Value {
             "params": by_name("ParamSpec"),
             "vars": described("object", "The values of `vars.NAME`. `relais apply` adds those of relais.yaml."),
             "keep_in": {"type": ["string", "object"], "description": "The connection, and the path in it, for large kept files."},
-            "on": closed("What starts it without a person.", json!({"schedule": {"anyOf": [named("Cron"), schedule]}, "webhook": webhook, "files": files})),
+            "on": closed("What starts it without a person.", json!({"schedule": {"anyOf": [named("Cron"), schedule]}, "webhook": webhook, "files": files, "after": after()})),
             "overlap": named("Overlap"),
             "alert": named("AlertSpec"),
+            "timeout": duration,
+            "result": named("AnyValue"),
             "defaults": closed("Fields for all steps that can have them.", of_job()),
             "steps": by_name("StepSpec"),
         }),

@@ -1,6 +1,6 @@
 //! Starts runs on request: one of a stored workflow, or one of a definition that is only tried.
 
-use super::{check, find_current};
+use super::{check, find_current, links};
 use crate::commit::{commit, only_outcome};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -96,6 +96,9 @@ pub(crate) async fn try_out(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     let checked = check(api, &request.caller, body.definition.get().as_bytes(), None, &Planned::new());
     let workflow = checked.map_err(|problem| problem.with_pointer_prefix("/definition"))?;
+    let new = links::NewDefinition { definition: &workflow.definition, pointer: "/definition".to_owned() };
+    links::check(api, &request.caller, &[new], &[])?;
+
     let (fields, body_hash) = fields(&workflow.definition, body.params, body.time.as_deref())?;
     let mut spec = workflow.schedule.job.clone();
     spec.set_tried(&fields, api.backend.now());

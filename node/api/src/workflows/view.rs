@@ -1,11 +1,14 @@
 //! Workflows in responses: the definition, so that it can be sent back, and how its runs fare.
 
+use super::links;
 use crate::backend::Backend;
 use crate::definitions::uses::Uses;
+use crate::http::request::Caller;
 use crate::jobs::members;
 use crate::schedules::view::{RunView, ScheduleView};
 use crate::schema::{self, Id, Time};
 use bytes::Bytes;
+use relais_protocol::link::Links;
 use relais_protocol::schedule::ScheduleName;
 use relais_spec::Warning;
 use serde::Serialize;
@@ -13,7 +16,12 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 15] = [
+const READ_ONLY: [&str; 20] = [
+    "calls",
+    "waits_for",
+    "follows",
+    "callers",
+    "followers",
     "name",
     "version",
     "project",
@@ -50,6 +58,10 @@ pub(crate) struct WorkflowView {
     on: Option<Box<RawValue>>,
     overlap: Option<String>,
     #[schema(value_type = Value)]
+    timeout: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
+    result: Option<Box<RawValue>>,
+    #[schema(value_type = Value)]
     vars: Option<Box<RawValue>>,
     #[schema(value_type = Value)]
     keep_in: Option<Box<RawValue>>,
@@ -65,10 +77,25 @@ pub(crate) struct WorkflowView {
     project: Option<String>,
     /// Its times in plain English.
     times: String,
+    /// The workflows that its steps start as children.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    calls: Vec<String>,
+    /// The workflows that its steps wait for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    waits_for: Vec<String>,
+    /// The workflows in its `on.after`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    follows: Vec<String>,
+    /// The workflows that call it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    callers: Vec<String>,
+    /// The workflows that follow it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    followers: Vec<String>,
     paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
     status: &'static str,
-    /// The secrets, connections and channels that it names but can't use.
+    /// The secrets, connections, channels and workflows that it names but can't use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacks: Vec<String>,
     last_success_at: Option<Time>,
@@ -96,15 +123,33 @@ struct FailedScan {
 }
 
 impl WorkflowView {
-    pub(super) fn read(backend: &dyn Backend, uses: &Uses, name: &ScheduleName) -> Option<Self> {
+    pub(super) fn read(backend: &dyn Backend, uses: &Uses, caller: &Caller, name: &ScheduleName) -> Option<Self> {
         let (snapshot, text) = super::snapshot(&backend.ledger(), name)?;
-        let snapshot = snapshot.with_lacks(uses.lacks(backend, name));
+        let mut lacks = uses.lacks(backend, name);
+        lacks.extend(links::lacks(&backend.ledger(), &snapshot.schedule().job));
+        let snapshot = snapshot.with_lacks(lacks);
         let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
         let view = ScheduleView::of(&snapshot, backend.now());
         let backfill_runs =
             if view.runs.is_empty() { RunView::last_of_workflow(&backend.ledger(), name.as_str()) } else { Vec::new() };
+
+        let own = schedule.job.fields.links().map(|links| (**links).clone()).unwrap_or_default();
+        let naming_it_in = |list: fn(&Links) -> &Vec<String>| -> Vec<String> {
+            let ledger = backend.ledger();
+            let others = links::naming(&ledger, name.as_str()).filter(|other| caller.may_use_job(&other.job));
+            let related = others
+                .filter(|other| other.job.fields.links().is_some_and(|links| list(links).contains(&name.to_string())));
+            related.map(|other| other.name.to_string()).collect()
+        };
+        let callers = naming_it_in(|links| &links.calls);
+        let followers = naming_it_in(|links| &links.follows);
+        let times = match own.follows.join(" and ") {
+            followed if followed.is_empty() => view.description,
+            followed if schedule.cron.is_empty() && schedule.fields.every().is_none() => format!("after {followed}"),
+            followed => format!("{}, and after {followed}", view.description),
+        };
 
         Some(Self {
             workflow: name.to_string(),
@@ -114,13 +159,20 @@ impl WorkflowView {
             vars: raw("vars"),
             keep_in: raw("keep_in"),
             on: raw("on"),
+            timeout: raw("timeout"),
+            result: raw("result"),
             overlap: definition.get("overlap").and_then(|json| serde_json::from_str(json).ok()),
             alert: raw("alert"),
             defaults: raw("defaults"),
             steps: raw("steps"),
             version: schedule.definition().version()?.name(),
             project: schedule.fields.project().cloned(),
-            times: view.description,
+            times,
+            calls: own.calls,
+            waits_for: own.waits_for,
+            follows: own.follows,
+            callers,
+            followers,
             paused: view.paused,
             status: view.status,
             lacks: view.lacks,

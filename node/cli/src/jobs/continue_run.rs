@@ -60,6 +60,12 @@ pub(super) async fn review(
         );
     }
 
+    for name in &preview.outdated_children {
+        tell!(
+            "relais: `{name}` has a newer version, but the child keeps its own; to take the newer one, add --latest --keep-succeeded"
+        );
+    }
+
     for warning in &preview.warnings {
         tell!("relais: warning: {warning}");
     }

@@ -28,6 +28,9 @@ struct Tree {
     /// For each job, its attempt and the bytes of that which were printed.
     printed: HashMap<String, (u64, usize)>,
     has_timestamps: bool,
+    /// The start of each line. The tree of a child stands inside its step.
+    indent: String,
+    children: HashMap<String, Tree>,
 }
 
 fn has_ended(state: &str) -> bool {
@@ -122,7 +125,7 @@ impl Tree {
             if !self.lines.contains_key(name) {
                 self.print_line(printer, name, &line)?;
             }
-            self.print_output(client, printer, name, step).await?;
+            self.print_output(client, printer, &run.id, name, step).await?;
             if self.lines.get(name) != Some(&line) && (has_ended(&step.state) || step.items.is_none()) {
                 self.print_line(printer, name, &line)?;
             }
@@ -133,7 +136,40 @@ impl Tree {
     fn print_line(&mut self, printer: Printer, name: &str, line: &str) -> Result<(), Failure> {
         self.lines.insert(name.to_owned(), line.to_owned());
         name.clone_into(&mut self.current);
-        printer.line(line)
+        printer.line(&format!("{}{line}", self.indent))
+    }
+
+    /// Prints the trees of a step's first children, and of one that has failed.
+    async fn print_children(
+        &mut self,
+        client: &Client,
+        printer: Printer,
+        run: &str,
+        name: &str,
+        step: &RunStep,
+    ) -> Result<(), Failure> {
+        let mut children: Vec<WorkflowRun> = Vec::new();
+        if step.items.is_some() {
+            let path = format!("/v1/runs?parent={run}&parent_step={name}&limit={ITEMS_SHOWN}");
+            children = client.send(&Request::get(path)).await?.rows("runs")?;
+        }
+        if let Some(id) = &step.child
+            && children.iter().all(|child| child.id != *id)
+        {
+            children.push(read(client, id, Duration::ZERO, false).await?.1);
+        }
+
+        for child in children {
+            let label =
+                if step.items.is_some() { format!("{:.60}", child.params.to_string()) } else { child.workflow.clone() };
+            let tree = self.children.entry(child.id.clone()).or_insert_with(|| Self {
+                has_timestamps: self.has_timestamps,
+                indent: format!("{}│    {label} ", self.indent),
+                ..Self::default()
+            });
+            Box::pin(tree.update(client, printer, &child)).await?;
+        }
+        Ok(())
     }
 
     /// Prints the new lines of a step's job, or of its first items and one that has failed.
@@ -141,10 +177,14 @@ impl Tree {
         &mut self,
         client: &Client,
         printer: Printer,
+        run: &str,
         name: &str,
         step: &RunStep,
     ) -> Result<(), Failure> {
-        if step.started_at.is_none() || ["approval", "task"].contains(&step.kind.as_str()) {
+        if step.kind == "workflow" {
+            return self.print_children(client, printer, run, name, step).await;
+        }
+        if step.started_at.is_none() || ["approval", "task", "wait"].contains(&step.kind.as_str()) {
             return Ok(());
         }
         let group = step.group.as_ref().and_then(|id| id.parse::<relais_protocol::group::GroupId>().ok());
@@ -167,10 +207,12 @@ impl Tree {
             let new = &output[..if job.is_terminal() { output.len() } else { whole_lines }];
             if !new.is_empty() && self.current != name {
                 name.clone_into(&mut self.current);
-                printer.line(&format!("├─ {name}"))?;
+                printer.line(&format!("{}├─ {name}", self.indent))?;
             }
             let item = job.array.as_ref().map_or_else(String::new, |array| format!("[{}] ", array.index));
-            String::from_utf8_lossy(new).lines().try_for_each(|line| printer.line(&format!("│    {item}{line}")))?;
+            String::from_utf8_lossy(new)
+                .lines()
+                .try_for_each(|line| printer.line(&format!("{}│    {item}{line}", self.indent)))?;
 
             // Offsets count only what the job has written.
             let stamps = if self.has_timestamps { new.split_inclusive(|byte| *byte == b'\n').count() } else { 0 };

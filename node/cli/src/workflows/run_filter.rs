@@ -33,6 +33,9 @@ pub(super) struct RunFilter {
     /// Only runs with this value of a parameter. Can be repeated
     #[arg(short = 'p', long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
+    /// Only the children of this run: its whole id
+    #[arg(long, value_name = "RUN")]
+    parent: Option<String>,
 }
 
 /// A date stays a date, since only the cluster knows the time zones of the workflows.
@@ -54,9 +57,13 @@ pub(super) struct Listed {
 impl RunFilter {
     pub(super) fn query(&self) -> Query {
         let mut query = Query::default();
-        for (name, value) in
-            [("workflow", &self.workflow), ("state", &self.state), ("since", &self.since), ("until", &self.until)]
-        {
+        for (name, value) in [
+            ("workflow", &self.workflow),
+            ("state", &self.state),
+            ("since", &self.since),
+            ("until", &self.until),
+            ("parent", &self.parent),
+        ] {
             if let Some(value) = value {
                 query.append_pair(name, value);
             }

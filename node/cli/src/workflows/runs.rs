@@ -137,12 +137,22 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("took", &took(&run, response.date));
     table.field("waited", &run.waited_ms.map(|ms| format_ms(ms, true)).unwrap_or_default());
     table.field("started by", &run.submitted_by);
+    table.field("after", &run.after.join(", "));
+    if run.steps.values().any(|step| step.kind == "workflow") {
+        table.field("children", &format!("`relais runs --parent {}` lists them", run.id));
+    }
     table.field("continued", &if run.round > 0 { format!("{} times", run.round) } else { String::new() });
     table.print()?;
     printer.line("")?;
     let mut table = Table::new(printer, &["STEP", "JOB", "STATE"]);
     for (name, step) in in_order(&run) {
-        let job = step.job.as_deref().or(step.group.as_deref()).filter(|_| step.state != "skipped").unwrap_or("-");
+        let job = step
+            .child
+            .as_deref()
+            .or(step.job.as_deref())
+            .or(step.group.as_deref())
+            .filter(|_| step.state != "skipped")
+            .unwrap_or("-");
         table.wrapped_row([name, job, &summary(&run.id, name, step, response.date)]);
     }
     table.print()

@@ -4,7 +4,7 @@ use super::choices::Variants;
 use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
 use super::places::JobPlaces;
-use super::scripts;
+use super::{links, scripts};
 use crate::definition::job::{KINDS, OF_JOB, OF_PROCESS, WrittenJob, fits};
 use crate::definition::{Need, Step, Workflow, data, file_wait};
 use crate::expression::Type;
@@ -80,7 +80,10 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     }
 
     let job = step.written_job();
-    check_work(step, &pointer, errors);
+    match step.wait() {
+        Some(wait) => links::check_step(step, &wait, &pointer, errors),
+        None => check_work(step, &pointer, errors),
+    }
     scripts::check(step, &pointer, errors);
     check_expressions(workflow, step, &job, &pointer, errors);
     check_counts(step, &pointer, errors);

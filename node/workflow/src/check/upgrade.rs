@@ -57,6 +57,9 @@ fn first_field(workflow: &Workflow, written: &Written) -> Option<String> {
 fn first_of_pipelines(workflow: &Workflow, written: &Written) -> Option<String> {
     let of_workflow = [
         ("/vars", !written.vars.is_null()),
+        ("/timeout", !written.timeout.is_null()),
+        ("/result", !written.result.is_null()),
+        ("/on/after", written.on.given("after").is_some()),
         ("/keep_in", !written.keep_in.is_null()),
         ("/on/webhook", has_newer_expression(&written.on)),
         ("/defaults", has_newer_expression(&written.defaults)),

@@ -1,5 +1,6 @@
 //! The job of a step: puts it together from the step and the defaults, and knows how a value is put into each of its places.
 
+use super::links::{self, Wait};
 use super::script::Script;
 use super::{data, file_wait};
 use crate::template::Place;
@@ -10,7 +11,8 @@ use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
 
 /// The fields that say what a step does. It has exactly one of them.
-pub(crate) const KINDS: [&str; 9] = ["run", "command", "http", "copy", "sql", "task", "approval", "message", "wait"];
+pub(crate) const KINDS: [&str; 10] =
+    ["run", "command", "http", "copy", "sql", "task", "approval", "message", "wait", "workflow"];
 /// The fields that go into the payload of a process.
 pub(crate) const OF_PROCESS: [&str; 9] =
     ["env", "cwd", "stdin", "user", "umask", "background", "image", "mounts", "shm_size"];
@@ -62,7 +64,9 @@ impl WrittenJob {
     pub(super) fn assemble(kind: &str, own: &Json, defaults: &Json) -> Self {
         let work = own.get(kind);
         let called = if kind == "task" { called_task(&work) } else { None };
+        let wait = Wait::of(own);
         let mut payload = match kind {
+            _ if wait.is_some() => links::payload(own),
             "run" => Json::map([("command", Script::read(own, defaults).command())]),
             "command" => Json::map([("command", work.clone())]),
             APPROVAL => Json::map(["text", "by"].map(|field| (field, work.get(field)))),
@@ -78,7 +82,7 @@ impl WrittenJob {
             "task" => "external",
             "message" => MESSAGE,
             "wait" if file_wait::is_one(own) => COPY,
-            other => other,
+            other => wait.as_ref().map_or(other, |wait| wait.job_kind()),
         };
         let mut fields = BTreeMap::from([("kind", Json::from(job_kind))]);
         fields.extend(own.given("alert").map(|rule| ("alert", rule)));
@@ -86,7 +90,8 @@ impl WrittenJob {
             fields.insert("timeout", work.get("timeout"));
         }
 
-        for field in OF_PROCESS.into_iter().chain(OF_JOB).filter(|field| fits(kind, field)) {
+        let is_of_job = |field: &&str| if wait.is_some() { links::OF_WAIT.contains(field) } else { fits(kind, field) };
+        for field in OF_PROCESS.into_iter().chain(OF_JOB).filter(is_of_job) {
             // The files of a job are placed in its private folder.
             let has_no_folder = field == "files" && own.given("cwd").is_some();
             let default = if has_no_folder { None } else { defaults.given(field) };
@@ -171,7 +176,7 @@ pub(super) fn pointer_in_step(kind: &str, pointer: &str) -> String {
 
 /// Returns the kind of a place in a job, if it is meant for values.
 pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
-    if let Some(place) = data::place(kind, path) {
+    if let Some(place) = data::place(kind, path).or_else(|| links::place(kind, path)) {
         return Some(place);
     }
     match (kind, path) {

@@ -3,6 +3,7 @@
 use super::file_wait;
 use super::graph::{self, Need, Sorted};
 use super::job::{self, KINDS, WrittenJob};
+use super::links::Wait;
 use super::script::Script;
 use crate::expression::{Expr, Scope};
 use crate::template::Template;
@@ -73,6 +74,12 @@ impl Step {
     #[must_use]
     pub fn waits_for_file(&self) -> bool {
         file_wait::is_one(&self.own)
+    }
+
+    /// Returns what it waits for, if it needs no worker for that.
+    #[must_use]
+    pub fn wait(&self) -> Option<Wait> {
+        Wait::of(&self.own)
     }
 
     /// Returns whether it has an `if`.
@@ -219,7 +226,8 @@ pub(super) fn read_all(
 }
 
 fn has_items(own: &Json, defaults: &Json) -> bool {
-    let default = |name: &str| if own.given(APPROVAL).is_some() { Json::default() } else { defaults.get(name) };
+    let has_no_worker = own.given(APPROVAL).is_some() || Wait::of(own).is_some();
+    let default = |name: &str| if has_no_worker { Json::default() } else { defaults.get(name) };
     let field = |name: &str| own.member(name).unwrap_or_else(|| default(name));
 
     own.given("for_each").is_some()

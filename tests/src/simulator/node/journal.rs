@@ -239,7 +239,7 @@ impl Simulation {
     /// Records the effects of an entry, and checks the ledger's invariants.
     fn observe_entry(&mut self, id: NodeId, index: u64, batch: &Batch, before: DispatcherTerm, applied: &Effects) {
         let proposed = DispatcherTerm { generation: batch.generation, epoch: batch.epoch };
-        let is_large = self.stored.is_some() || !self.services.is_empty();
+        let is_large = self.stored.is_some() || self.pipeline.is_some() || !self.services.is_empty();
         let invariants_every = if is_large { INVARIANTS_EVERY_IF_LARGE } else { INVARIANTS_EVERY };
         if (index + u64::from(id.0)).is_multiple_of(invariants_every) {
             let process = self.node(id).process.as_deref();

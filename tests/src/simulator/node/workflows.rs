@@ -50,6 +50,7 @@ impl Simulation {
             if !records.is_empty() {
                 state.call = Some(call);
                 self.check_lineage(id, &records);
+                self.check_pipeline_decisions(id, &records);
                 self.schedule_in_process(id, COMMIT_LIMIT_MS, ProcessEvent::CallTimedOut(call));
                 return self.send(id, id, Message::Propose(call, records));
             }

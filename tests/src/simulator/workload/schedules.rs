@@ -78,6 +78,7 @@ impl Simulation {
         self.submit_planned();
         self.on_operator();
         self.operate_runs();
+        self.operate_pipeline();
         self.operate_services();
         self.operate_stored_workflows();
         self.send_alerts();
@@ -133,7 +134,10 @@ impl Simulation {
 
     /// Returns the schedules that are not paused yet.
     pub(crate) fn active_schedules(ledger: &Ledger) -> impl Iterator<Item = String> {
-        ledger.schedules().filter(|(row, _)| !row.paused).map(|(row, _)| format!("{} goes on", row.schedule.name))
+        let active = ledger
+            .schedules()
+            .filter(|(row, _)| !row.paused && !super::pipeline::WORKFLOWS.contains(&row.schedule.name.as_str()));
+        active.map(|(row, _)| format!("{} goes on", row.schedule.name))
     }
 
     /// Returns the errors in the counts and jobs of the schedules.

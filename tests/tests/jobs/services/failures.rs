@@ -44,7 +44,7 @@ fn commands_find_instances_behind_many_newer_jobs() {
     for _ in 0..6 {
         relais(&cluster, 0, &["submit", "-f", &newer]);
     }
-    assert_eq!(get(&cluster, "jobs?state=running")["jobs"], json!([]), "one request does not search so far");
+    assert_eq!(get(&cluster, "jobs?state=running")["jobs"][0]["id"], running);
     assert!(relais(&cluster, 0, &["top"]).contains(&running));
     assert!(relais(&cluster, 0, &["jobs", "--state", "running"]).contains(&running));
     assert!(relais(&cluster, 0, &["services", "logs", "old"]).contains("last words"));

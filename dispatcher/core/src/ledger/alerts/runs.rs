@@ -52,9 +52,39 @@ impl Ledger {
         !self.alerts_by_work() || self.target_of_stored_run(run).has_usual_input
     }
 
+    /// A parent tells of the failure of its child. Returns the channels that the child's own workflow names and that don't hear of
+    /// the parent, or `None` if no parent waits for this run.
+    fn channels_beside_parent(&self, run: &Run) -> Option<Vec<String>> {
+        let child = self.job(run.id)?;
+        self.open_wait(child.parent()?.wait)?;
+
+        let named_by = |name: &str| self.workflow(name)?.fields.alert()?.to.clone();
+        let mut channels = named_by(&run.schedule).unwrap_or_default();
+        let mut is_allowed = child.parent()?.allows_failure;
+        for above in self.ancestors(&child) {
+            if is_allowed || above.state.is_terminal() {
+                break;
+            }
+            let told = match above.parent() {
+                Some(_) => above.schedule().and_then(named_by).unwrap_or_default(),
+                None => self.target_of_job(&above).to,
+            };
+            channels.retain(|channel| !told.contains(channel));
+            is_allowed = above.parent().is_some_and(|parent| parent.allows_failure);
+        }
+        Some(channels)
+    }
+
     pub(in crate::ledger) fn alert_on_failed_run(&mut self, run: &Run, cause: Cause) {
         let mut target = self.target_of_stored_run(run);
         target.facts.node = cause.job.and_then(|id| self.node_name_of(&self.job(id)?));
+
+        if let Some(others) = self.channels_beside_parent(run) {
+            if others.is_empty() {
+                return;
+            }
+            target.to = others;
+        }
 
         let is_stored = self.target_of_definition(&run.schedule, WorkKind::Run).is_some();
         if is_stored || (self.alerts_by_work() && !target.to.is_empty()) {

@@ -196,7 +196,7 @@ impl Ledger {
             JobRole::Plain(_) | JobRole::Run(_) => spec.role().scheduled().map(of_run),
             JobRole::Instance(instance) => self.target_of_definition(&instance.service, WorkKind::Subject),
             JobRole::Scan(watch) => self.target_of_definition(&watch.workflow, WorkKind::Scan),
-            JobRole::Step(step) | JobRole::Approval(step) => {
+            JobRole::Step(step) | JobRole::Approval(step) | JobRole::Wait(step, _) => {
                 // A definition that is only tried must not touch the alerts of the stored workflow with its name.
                 let mut target =
                     self.job(step.run.id).map_or_else(|| of_run(&step.run), |run| self.target_of_job(&run));

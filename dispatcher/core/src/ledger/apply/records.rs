@@ -33,6 +33,8 @@ impl Ledger {
             Record::Takeover(takeover) => self.apply_takeover(*takeover),
             Record::Merge(merge) => self.merge(*merge),
             Record::Forget { from, before, surplus } => self.remove_ended_jobs(from, before, surplus),
+            Record::Wait(id, change) => self.change_wait(position, id, *change),
+            Record::RunFollowed { run, round, starts } => self.start_followers(position, run, round, starts),
             Record::Cleanup(cleanup) => self.clean_up(&cleanup),
             Record::FailoverReported(report) => self.add_failover_report(*report),
             Record::Queue(change) => self.change_queue(position, *change),

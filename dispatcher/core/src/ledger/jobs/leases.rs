@@ -24,9 +24,15 @@ const TIMEOUT_GRACE_MS: u64 = 1_000;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Deadlines(BTreeSet<(UnixMs, JobId)>);
 
-/// Returns the time-out of the running attempt if it is external.
+/// Returns the time-out of the running attempt if it is external, or belongs to a job without a slot.
 fn deadline(job: &Job) -> Option<(UnixMs, JobId)> {
     let JobState::Running { node: NodeId::EXTERNAL_WORKER, .. } = job.state else { return None };
+    if let Some(ms) = job.spec.fields.timeout()
+        && !job.has_timed_out()
+    {
+        return Some((job.attempts.last()?.started_at.plus(*ms), job.id));
+    }
+
     let timeout_ms = job.spec.options().timeout_ms?;
     Some((job.attempts.last()?.started_at.plus(timeout_ms).plus(TIMEOUT_GRACE_MS), job.id))
 }
@@ -115,6 +121,11 @@ impl Ledger {
         {
             self.use_transition();
             let Some(job) = self.jobs.read(&self.overlay, id) else { continue };
+            if job.spec.fields.timeout().is_some() {
+                self.time_out_without_slot(id);
+                continue;
+            }
+
             let (JobState::Running { fence, .. }, Some(ms)) = (&job.state, job.spec.options().timeout_ms) else {
                 continue;
             };

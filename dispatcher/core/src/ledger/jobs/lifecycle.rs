@@ -78,6 +78,7 @@ impl Ledger {
         };
         self.store_idempotency_key(&submit.spec, submit.id, submit.body_hash);
         self.set_late_at(&mut submit.spec);
+        self.add_reached_queues(&mut submit.spec);
         let job = self.new_job(position, submit);
         if let Some(replaced) = replaced {
             self.replace_key_holder(replaced, job.id);
@@ -245,7 +246,7 @@ impl Ledger {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::GroupNotEnded(group));
         }
-        if let Some(run) = self.retaining_run(&job) {
+        if let Some(run) = self.retaining_run(&job).or_else(|| self.retaining_parent(&job)) {
             self.jobs.put_back(job);
             return Outcome::Refused(Refusal::PartOfRun(run));
         }
@@ -336,6 +337,7 @@ impl Ledger {
         self.groups.parent_changed(job.id, name);
         self.events.push(Event::State { job: job.id, state: name });
         self.note_step(&job);
+        self.note_for_followers(&job);
         self.jobs.put(job);
     }
 

@@ -65,6 +65,9 @@ impl Ledger {
     /// Returns whether it is safe to delete a job by itself.
     fn may_expire(&self, job: &Job, now: UnixMs) -> bool {
         let is_new = job.created_at.plus(RESUBMIT_MS) > now;
-        !is_new && !self.is_in_use(job, now) && self.retaining_run(job).is_none()
+        !is_new
+            && !self.is_in_use(job, now)
+            && self.retaining_run(job).is_none()
+            && self.retaining_parent(job).is_none()
     }
 }

@@ -159,7 +159,7 @@ impl Ledger {
         self.state_of_work(of).is_none().then_some(RunEnd { finished_at: job.created_at, started_at: None, state })
     }
 
-    pub(super) fn count_failure(&mut self, name: &ScheduleName, time: UnixMs) {
+    pub(in crate::ledger) fn count_failure(&mut self, name: &ScheduleName, time: UnixMs) {
         let time = time.min(self.now());
         self.change_health(name, |health, _| {
             health.failed_time = if health.failures == 0 { time } else { health.failed_time.max(time) };

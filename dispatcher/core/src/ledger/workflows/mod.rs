@@ -4,9 +4,12 @@
 //! proposes a record. The first one for a step counts, because all of them give its job the same id.
 
 mod backfills;
+mod links;
 mod scans;
 mod steps;
 mod summaries;
+mod times;
+mod waits;
 
 use crate::ledger::{Event, Ledger, LoadError};
 use crate::planted::is_planted;
@@ -17,6 +20,8 @@ use relais_protocol::file::JobFile;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{Attempt, AttemptEnd, AttemptOutcome, ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::link::Parent;
+use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
@@ -25,8 +30,9 @@ use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::UnixMs;
 use relais_protocol::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
 use scans::Scans;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use steps::{StepIndex, single_job_of};
+use times::RunTimes;
 
 /// What memory holds of each run that is stored or has a summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +47,8 @@ pub struct RunEntry {
     pub state: StateName,
     /// When it has ended.
     pub finished_at: Option<UnixMs>,
+    /// The step that has started it, if it is a child. A summary does not know that.
+    pub parent: Option<Box<Parent>>,
 }
 
 impl RunEntry {
@@ -54,6 +62,7 @@ impl RunEntry {
             time: run.time().unwrap_or(job.created_at),
             state: job.state.name(),
             finished_at: job.finished_at,
+            parent: job.parent().cloned().map(Box::new),
         })
     }
 
@@ -64,6 +73,7 @@ impl RunEntry {
             time: summary.time,
             state: summary.state,
             finished_at: summary.finished_at,
+            parent: None,
         }
     }
 }
@@ -77,6 +87,11 @@ pub(in crate::ledger) struct Workflows {
     summaries: BTreeMap<JobId, RunEntry>,
     /// The deleted runs that may still have steps, each with the id at which their deletion goes on.
     deleted_runs: BTreeMap<JobId, JobId>,
+    times: RunTimes,
+    /// The waits that are running, each after the id of its run.
+    open_waits: BTreeSet<(JobId, JobId)>,
+    /// The runs whose followers are still to be started, each with the round in which it has ended.
+    unfollowed: BTreeMap<JobId, u16>,
 }
 
 impl Workflows {
@@ -84,20 +99,37 @@ impl Workflows {
     pub(in crate::ledger) fn load(rows: &dyn Rows) -> Result<Self, LoadError> {
         let mut loaded = Self::default();
         tables::each_row(rows, tables::RUN_SUMMARY, |summary: RunSummary| {
-            loaded.summaries.insert(summary.id, RunEntry::of_summary(summary));
+            loaded.add_summary(summary.id, RunEntry::of_summary(summary));
         })?;
         tables::each_row(rows, tables::DELETED_RUN, |(run, next): (JobId, JobId)| {
             loaded.deleted_runs.insert(run, next);
         })?;
+        tables::each_row(rows, tables::UNFOLLOWED_RUN, |(run, round): (JobId, u16)| {
+            loaded.unfollowed.insert(run, round);
+        })?;
         Ok(loaded)
+    }
+
+    fn add_summary(&mut self, id: JobId, entry: RunEntry) {
+        self.change_entry(id, |index| index.summaries.insert(id, entry));
     }
 
     /// Adds a job in its new state, if it is a part of a workflow.
     pub(in crate::ledger) fn add_job(&mut self, job: &Job) {
+        if let JobRole::Wait(step, _) = job.role()
+            && job.state.name() == StateName::Running
+        {
+            self.open_waits.insert((step.run.id, job.id));
+        }
+
         match job.role() {
-            JobRole::Run(_) => self.runs.extend(RunEntry::of(job).map(|entry| (job.id, entry))),
+            JobRole::Run(_) => {
+                self.change_entry(job.id, |index| index.runs.extend(RunEntry::of(job).map(|entry| (job.id, entry))))
+            }
             JobRole::Scan(watch) => self.scans.add(&watch.workflow, job),
-            JobRole::Step(step) | JobRole::Approval(step) => self.steps.count(step.run.id, job, 1),
+            JobRole::Step(step) | JobRole::Approval(step) | JobRole::Wait(step, _) => {
+                self.steps.count(step.run.id, job, 1)
+            }
             JobRole::Plain(_) | JobRole::Instance(_) => {}
         }
     }
@@ -106,17 +138,21 @@ impl Workflows {
     pub(in crate::ledger) fn remove_job(&mut self, job: &Job) {
         if let Some(run) = job.role().deleted_with() {
             self.steps.count(run, job, -1);
+            self.open_waits.remove(&(run, job.id));
         }
     }
 
     pub(in crate::ledger) fn job_deleted(&mut self, id: JobId) {
-        self.runs.remove(&id);
+        if self.runs.contains_key(&id) {
+            self.change_entry(id, |index| index.runs.remove(&id));
+        }
         self.scans.remove(id);
     }
 
     pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
         let mut expected =
-            Self { summaries: self.summaries.clone(), deleted_runs: self.deleted_runs.clone(), ..Self::default() };
+            Self { unfollowed: self.unfollowed.clone(), deleted_runs: self.deleted_runs.clone(), ..Self::default() };
+        self.summaries.iter().for_each(|(id, entry)| expected.add_summary(*id, entry.clone()));
         jobs.iter().for_each(|job| expected.add_job(job));
         (expected != *self).then(|| format!("the runs and scans are {expected:?}, but the index has {self:?}"))
     }
@@ -144,13 +180,15 @@ impl Ledger {
         let event = match job.role() {
             JobRole::Run(_) => Event::Run { run: job.id, step: None },
             JobRole::Step(_) if !job.state.is_terminal() || is_member() => return,
-            JobRole::Step(step) | JobRole::Approval(step) => Event::Run { run: step.run.id, step: Some(job.id) },
+            JobRole::Step(step) | JobRole::Approval(step) | JobRole::Wait(step, _) => {
+                Event::Run { run: step.run.id, step: Some(job.id) }
+            }
             JobRole::Plain(_) | JobRole::Instance(_) | JobRole::Scan(_) => return,
         };
         self.events.push(event);
     }
 
-    /// Returns `state`, but starts a run or an approval that would be queued.
+    /// Returns `state`, but starts a run, a wait or an approval that would be queued.
     pub(in crate::ledger) fn start_without_slot(&self, job: &mut Job, state: JobState) -> JobState {
         if state != JobState::Queued || job.role().takes_slot() {
             return state;
@@ -190,7 +228,7 @@ impl Ledger {
             return Outcome::Refused(Refusal::RunChanged);
         }
 
-        match change {
+        match self.admit_children(run, change) {
             RunChange::Job(submit) if !self.is_decided(submit.id) => {
                 let outcome = self.submit(position, submit.clone());
                 self.fail_if_refused(position, submit, &outcome);
@@ -265,7 +303,7 @@ impl Ledger {
         self.enter_state(job, state);
     }
 
-    /// Ends a run or an approval that is running.
+    /// Ends a run, a wait or an approval that is running.
     fn end_with(&mut self, mut job: Job, verdict: Verdict) {
         let Verdict { state, error, output_tail } = verdict;
         let (state, outcome) = final_state(state);
@@ -287,10 +325,10 @@ impl Ledger {
         self.change_state(job, state);
     }
 
-    /// Follows the request to cancel a run or an approval that is running. A run ends when its steps have.
+    /// Follows the request to cancel a running job without a slot. A run ends when its steps have, and a wait when its child has.
     pub(in crate::ledger) fn cancel_without_slot(&mut self, id: JobId) -> Outcome {
         let Some(job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
-        if matches!(job.role(), JobRole::Run(_)) {
+        if matches!(job.role(), JobRole::Run(_)) || job.child_id().is_some() {
             self.note_step(&job);
             self.jobs.put_back(job);
             return Outcome::Cancelled { now: false };
@@ -329,6 +367,11 @@ impl Ledger {
         }
 
         let mut spec = job.spec_in(fields);
+        if spec.fields.links().is_some() {
+            // A child that is continued can keep its old version.
+            spec.add_queues(job.spec.queues().filter_map(|queue| QueuePattern::parse(queue).ok()));
+            self.add_reached_queues(&mut spec);
+        }
         if self.lacks_file(&spec) {
             return Outcome::Refused(Refusal::FileMissing);
         }

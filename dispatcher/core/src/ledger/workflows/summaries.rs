@@ -44,7 +44,7 @@ impl Execution {
             _ => StepOutcome::State(job.state.name()),
         };
 
-        let executed = if job.role().takes_slot() { &job.attempts[..] } else { &[] };
+        let executed = if job.executes() { &job.attempts[..] } else { &[] };
         let spans = executed
             .iter()
             .map(|attempt| (attempt.started_at, attempt.end.as_ref().map_or(now, |end| end.finished_at)));
@@ -67,7 +67,7 @@ impl Execution {
             is_contested: group.body_hash == CONTESTED,
             attempts: usize::from(started_at.is_some()),
             life_ms: ended_at.since(group.created_at),
-            spans: started_at.map(|at| (at, ended_at)).into_iter().collect(),
+            spans: if first_item.executes() { Vec::from_iter(started_at.map(|at| (at, ended_at))) } else { Vec::new() },
         }
     }
 
@@ -197,11 +197,11 @@ impl Ledger {
     fn store_run_summary(&mut self, summary: RunSummary) {
         self.overlay
             .write(tables::key_of_job(tables::RUN_SUMMARY, summary.id), Some(codec::encode(codec::FORMAT, &summary)));
-        self.workflows.summaries.insert(summary.id, RunEntry::of_summary(summary));
+        self.workflows.add_summary(summary.id, RunEntry::of_summary(summary));
     }
 
     pub(in crate::ledger) fn delete_run_summary(&mut self, id: JobId) {
-        if self.workflows.summaries.remove(&id).is_some() {
+        if self.workflows.change_entry(id, |index| index.summaries.remove(&id)).is_some() {
             self.overlay.write(tables::key_of_job(tables::RUN_SUMMARY, id), None);
         }
     }

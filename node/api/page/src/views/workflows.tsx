@@ -6,6 +6,7 @@ import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
 import { hrefOf, hrefOfWorkflow } from "../router";
 import { needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
+import { Links } from "./workflows/links";
 
 const POLL_MS = 5_000;
 
@@ -26,7 +27,7 @@ export function Workflows() {
           <tbody>
             {rows.map((row) => (
               <tr key={row.name}>
-                <th scope="row"><a href={hrefOfWorkflow(row.name)}>{row.name}</a><small>{row.description ?? row.times}</small></th>
+                <th scope="row"><a href={hrefOfWorkflow(row.name)}>{row.name}</a><small>{row.description ?? row.times}</small><Links of={row} /></th>
                 <td class="schedule-status"><Badge word={row.status} tone={STATUS_TONE[row.status]} /><Lacks of={row} /></td>
                 <td class="schedule-runs"><Strip row={{ ...row, runs: row.backfill_runs ?? row.runs }} href={hrefOfWorkflow(row.name)} /></td>
                 <td class="when"><Ago at={row.last_success_at} tick={POLL_MS} /></td>

@@ -32,7 +32,7 @@ fn place_of(job: &Job) -> Option<(Series, JobId)> {
         JobRole::Plain(run) => (job.schedule()?, run.map_or(job.id, |run| run.id), false),
         JobRole::Run(run) => (run.scheduled()?.schedule.as_str(), job.id, run.is_backfill()),
         JobRole::Instance(instance) => (instance.service.as_str(), job.id, false),
-        JobRole::Step(_) | JobRole::Approval(_) | JobRole::Scan(_) => return None,
+        JobRole::Step(_) | JobRole::Approval(_) | JobRole::Wait(..) | JobRole::Scan(_) => return None,
     };
     Some((Series { name: name.to_owned(), is_backfill }, id))
 }
@@ -89,10 +89,16 @@ impl Ledger {
 
         let run = job.spec.run();
         let id = run.map_or(job.id, |run| run.id);
+        if let Some(parent) = self.stored_run(id).and_then(|run| self.job(run.parent.as_ref()?.run))
+            && self.is_kept(&parent)
+        {
+            return true;
+        }
+
         let name = match job.role() {
             JobRole::Plain(_) => job.schedule(),
             JobRole::Run(run) => Some(run.version.workflow.as_str()),
-            JobRole::Step(step) | JobRole::Approval(step) => Some(step.run.schedule.as_str()),
+            JobRole::Step(step) | JobRole::Approval(step) | JobRole::Wait(step, _) => Some(step.run.schedule.as_str()),
             JobRole::Instance(instance) => Some(instance.service.as_str()),
             JobRole::Scan(_) => None,
         };

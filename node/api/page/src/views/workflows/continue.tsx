@@ -60,7 +60,7 @@ function Choices({ run, plan, hasNewer }: { run: WorkflowRun; plan: Signal<Plan>
   );
   return (
     <>
-      {hasNewer && box("latest", "Use the newest version of the workflow")}
+      {hasNewer && box("latest", "Use the newest version of the workflow and its children")}
       {wish.latest && box("keep_succeeded", "Keep the steps that have succeeded, even if they have changed")}
       <Steps plan={plan.value} />
     </>
@@ -73,7 +73,7 @@ export function continueRun(run: WorkflowRun, from: string | null, onChange: () 
     const wish: Wish = { from, latest: false, keep_succeeded: true };
     const preview = await previewOf(run, wish);
     const plan = signal<Plan>({ wish, preview });
-    const hasNewer = preview.newer_version !== null;
+    const hasNewer = preview.newer_version !== null || preview.outdated_children.length > 0;
     if (hasNewer) await choose(run, plan, { ...wish, latest: true });
 
     confirmed({

@@ -3,11 +3,11 @@
 import { useSignal } from "@preact/signals";
 import { requestJson } from "../../api/client";
 import { ENDED, RETRIABLE, type WorkflowRun } from "../../api/types";
-import { moment, plural, span } from "../../format";
+import { moment, plural, shortId, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
 import { Badge, ErrorMessage, Loading, MARKED, Prose, StateBadge } from "../../parts/widgets";
-import { hrefOf, hrefOfWorkflow, setInQuery, where } from "../../router";
+import { hrefOf, hrefOfWorkflow, hrefOfWorkflowRun, setInQuery, where } from "../../router";
 import { Graph } from "./graph";
 import { continueRun } from "./continue";
 import { paramsText } from "./history";
@@ -28,7 +28,9 @@ export function RunView({ id }: { id: string }) {
   if (run === null) return error.value === null ? <Loading what="the run" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const steps = inOrder(run);
   const first = (state: string) => steps.find(([, step]) => step.state === state);
-  const shown = steps.find(([name]) => name === chosen) ?? first("waiting") ?? first("failed") ?? first("running") ?? steps.find(([, step]) => step.marked_done);
+  const asking = steps.find(([, step]) => step.state === "waiting" && step.approval);
+  const shown = steps.find(([name]) => name === chosen) ?? asking ?? first("failed") ?? first("waiting") ?? first("running") ?? steps.find(([, step]) => step.marked_done)
+    ?? steps.find(([, step]) => step.kind === "workflow");
   const choose = (name: string) => {
     setInQuery("step", name);
     scrollTo(0, 0);
@@ -71,7 +73,9 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
       <div>
         <p class="job-title"><a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> for {moment(run.time)}</p>
         <p class="mono muted">{run.id}</p>
-        <p class="note">{[params, `version ${run.version}`, run.submitted_by && `started by ${run.submitted_by}`, run.round > 0 && `continued ${plural(run.round, "time")}`].filter(Boolean).join(" · ")}</p>
+        <p class="note">{[params, `version ${run.version}`, !run.parent && run.after.length === 0 && run.submitted_by && `started by ${run.submitted_by}`, run.round > 0 && `continued ${plural(run.round, "time")}`].filter(Boolean).join(" · ")}</p>
+        {run.parent && <p class="note workflow-links">Child of <a href={`${hrefOfWorkflowRun(run.parent)}?step=${run.parent_step}`}>the step {run.parent_step}</a></p>}
+        {run.after.length > 0 && <p class="note workflow-links">Started after{run.after.map((id) => <span key={id}> <a href={hrefOfWorkflowRun(id)}>run {shortId(id)}</a></span>)}</p>}
       </div>
       <p class="job-state" id="run-state" data-state={run.state}>
         <StateBadge state={run.state} />

@@ -8,6 +8,7 @@ import { confirmed } from "../../parts/dialogs";
 import { LogView } from "../../parts/logview";
 import { Badge, Panel, Prose } from "../../parts/widgets";
 import { hrefOf, hrefOfJob } from "../../router";
+import { Children } from "./children";
 import { continueRun } from "./continue";
 import { canBeMarked, markDone } from "./mark";
 import { stateOf } from "./steps";
@@ -43,6 +44,7 @@ function Output({ id }: { id: string }) {
 export function StepPanel({ run, name, step, onChange }: { run: WorkflowRun; name: string; step: RunStep; onChange: () => void }) {
   // To name a failed step would repeat its items that have succeeded, too.
   const from = step.state === "succeeded" || run.state === "succeeded" ? name : null;
+  const isAsking = step.kind === "approval" && step.state === "waiting";
   return (
     <Panel title={`Step ${name}`} id="step" side={<Badge word={stateOf(step)} />}>
       <div class="step">
@@ -54,14 +56,15 @@ export function StepPanel({ run, name, step, onChange }: { run: WorkflowRun; nam
         {step.reason && !step.marked_done && <p class={step.state === "failed" ? "job-error" : "muted"}><Prose text={step.reason} /></p>}
         {step.items && <p>{count(step.items.succeeded)} of {count(step.items.total)} items have succeeded.</p>}
         <div class="buttons">
-          {step.state === "waiting" && <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>Approve</button>}
-          {step.state === "waiting" && <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>Reject</button>}
+          {isAsking && <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>Approve</button>}
+          {isAsking && <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>Reject</button>}
           {ENDED.has(run.state) && <button type="button" class={step.state === "failed" ? "primary" : undefined} onClick={() => continueRun(run, from, onChange)}>Continue from here</button>}
           {ENDED.has(run.state) && canBeMarked(step) && <button type="button" onClick={() => markDone(run, name, onChange)}>Mark as done …</button>}
           {step.job && <a href={hrefOfJob(step.job)}>Show the job</a>}
           {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
         </div>
-        {step.job && step.approval === null && <Output key={step.job} id={step.job} />}
+        {step.kind === "workflow" && <Children key={run.id + name} parent={run.id} name={name} step={step} />}
+        {step.job && !["approval", "workflow", "wait"].includes(step.kind) && <Output key={step.job} id={step.job} />}
       </div>
     </Panel>
   );

@@ -13,6 +13,7 @@ import { Calendar } from "./calendar";
 import { RunForm } from "./form";
 import { Grid } from "./grid";
 import { hrefOfTab } from "./history";
+import { Links } from "./links";
 import { RunsView } from "./runs";
 import { Versions } from "./source";
 import { Trends } from "./trends";
@@ -38,6 +39,7 @@ export function WorkflowView({ name }: { name: string }) {
         <div>
           <p class="job-title">{name}</p>
           <p class="muted">{workflow.description}</p>
+          <Links of={workflow} />
         </div>
         <p class="job-state"><Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} /><Lacks of={workflow} /><span class="muted">Runs {workflow.times}; version {workflow.version}</span></p>
         <div class="buttons">

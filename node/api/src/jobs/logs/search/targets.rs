@@ -64,7 +64,9 @@ impl Scope {
         let after_ms_of = |id: JobId| JobId::first_at(id.unix_ms() + 1);
         let earlier = ledger.runs(Some(after_ms_of(JobId(before.0 - 1))));
         let of_workflow = earlier.filter(|(_, run)| self.workflow.as_ref().is_none_or(|name| run.workflow == *name));
-        let mut selected = of_workflow.map(|(id, _)| id).filter(|id| self.run.is_none_or(|run| run == *id));
+        let parent_of = |id: &JobId| Some(ledger.run_entry(*id)?.parent.as_ref()?.run);
+        let is_within = |id: JobId, run: JobId| std::iter::successors(Some(id), parent_of).any(|above| above == run);
+        let mut selected = of_workflow.map(|(id, _)| id).filter(|id| self.run.is_none_or(|run| is_within(*id, run)));
         let Some(newest) = selected.next() else { return (Vec::new(), None) };
 
         let first = JobId::first_at(newest.unix_ms());

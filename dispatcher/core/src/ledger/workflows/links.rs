@@ -1,0 +1,107 @@
+//! The [links](relais_protocol::link) between workflows: which queues a run reaches through them, and the start of followers.
+//!
+//! The entry that ends a run also notes it as *unfollowed*. The record that starts its followers removes the note. So no failover
+//! loses a start, and a new follower does not start for the past.
+
+use crate::ledger::{Event, Ledger};
+use crate::rows::tables;
+use relais_protocol::alert::{AlertEvent, Cause};
+use relais_protocol::codec;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::{Job, JobPosition};
+use relais_protocol::link::LinkedRun;
+use relais_protocol::queue::{QueuePattern, selects};
+use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
+use relais_protocol::spec::JobSpec;
+use std::collections::BTreeSet;
+
+impl Ledger {
+    /// Returns the stored workflow with this name.
+    #[must_use]
+    pub fn workflow(&self, name: &str) -> Option<&Schedule> {
+        let (row, _) = self.schedule(&ScheduleName::parse(name).ok()?)?;
+        (row.schedule.kind() == DefinitionKind::Workflow).then_some(&row.schedule)
+    }
+
+    /// Returns the workflows that name this one in `on.after`.
+    pub fn followers_of<'a>(&'a self, workflow: &'a str) -> impl Iterator<Item = &'a ScheduleRow> {
+        self.schedules().map(|(row, _)| row).filter(move |row| {
+            row.schedule.job.fields.links().is_some_and(|links| links.follows.iter().any(|name| name == workflow))
+        })
+    }
+
+    /// Returns the queues of a run, and of all workflows that it calls or waits for, directly or through others.
+    #[must_use]
+    pub fn reached_queues(&self, run: &JobSpec) -> Vec<String> {
+        let mut queues = BTreeSet::new();
+        let mut seen = BTreeSet::new();
+        let mut open = vec![run];
+        while let Some(spec) = open.pop() {
+            queues.extend(spec.queues());
+            let used = spec.fields.links().into_iter().flat_map(|links| links.used());
+            open.extend(used.filter(|name| seen.insert(*name)).filter_map(|name| Some(&self.workflow(name)?.job)));
+        }
+        queues.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns whether the token that has applied the definition of `own` may use the workflow `other`.
+    #[must_use]
+    pub fn may_link(&self, own: &JobSpec, other: &JobSpec) -> bool {
+        own.fields.links().is_some_and(|links| {
+            links.author_queues.is_empty()
+                || self.reached_queues(other).iter().all(|queue| selects(&links.author_queues, queue))
+        })
+    }
+
+    /// Lets only those tokens reach a new round of a run that may also use its children. A queue that the run's author lacks is
+    /// left out, because no step gets there.
+    pub(in crate::ledger) fn add_reached_queues(&self, run: &mut JobSpec) {
+        let Some(links) = run.fields.links() else { return };
+        let mut queues = self.reached_queues(run);
+        queues.retain(|queue| selects(&links.author_queues, queue));
+        run.add_queues(queues.iter().filter_map(|queue| QueuePattern::parse(queue).ok()));
+    }
+
+    /// Returns the runs whose followers are still to be started, each with the round in which it has ended.
+    pub fn unfollowed_runs(&self) -> impl Iterator<Item = (JobId, u16)> {
+        self.workflows.unfollowed.iter().map(|(run, round)| (*run, *round))
+    }
+
+    /// Must be called when a job has ended, also on the other side of a split. A cancel counts, too: the run may have held up a
+    /// follower of another run for the same time.
+    pub(in crate::ledger) fn note_for_followers(&mut self, job: &Job) {
+        let Some(run) = job.role().workflow_run().and_then(|run| run.scheduled()) else { return };
+        if job.state.is_terminal() && self.followers_of(&run.schedule).next().is_some() {
+            let row = codec::encode(codec::FORMAT, &(job.id, job.rerun));
+            self.overlay.write(tables::key_of_job(tables::UNFOLLOWED_RUN, job.id), Some(row));
+            self.workflows.unfollowed.insert(job.id, job.rerun);
+        }
+    }
+
+    pub(in crate::ledger) fn start_followers(
+        &mut self,
+        position: JobPosition,
+        run: JobId,
+        round: u16,
+        starts: Vec<LinkedRun>,
+    ) -> Outcome {
+        if self.workflows.unfollowed.get(&run) != Some(&round) {
+            return Outcome::Refused(Refusal::RunChanged);
+        }
+        self.workflows.unfollowed.remove(&run);
+        self.overlay.write(tables::key_of_job(tables::UNFOLLOWED_RUN, run), None);
+        self.events.push(Event::Run { run, step: None });
+
+        for start in starts {
+            let time = start.time;
+            let Ok(name) = ScheduleName::parse(&start.workflow) else { continue };
+            if let Err(why) = self.start_linked_run(position, start) {
+                let text = format!("the run for {time} could not start: {why}");
+                self.count_failure(&name, time);
+                self.alert_on_time(&name, time, AlertEvent::Failed, Cause { text, ..Cause::default() });
+            }
+        }
+        Outcome::Done
+    }
+}

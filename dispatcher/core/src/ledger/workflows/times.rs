@@ -1,0 +1,54 @@
+//! Finds the runs of a stored workflow by the time for which they run, also those of which only a summary is left.
+
+use super::{RunEntry, Workflows};
+use crate::ledger::Ledger;
+use relais_protocol::ids::JobId;
+use relais_protocol::time::UnixMs;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The hash of the workflow's name, the time and the id of each run.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct RunTimes(BTreeSet<(u64, UnixMs, JobId)>);
+
+fn key(id: JobId, run: &RunEntry) -> (u64, UnixMs, JobId) {
+    (xxh3_64(run.workflow.as_bytes()), run.time, id)
+}
+
+impl Workflows {
+    fn entry(&self, id: JobId) -> Option<&RunEntry> {
+        self.runs.get(&id).or_else(|| self.summaries.get(&id))
+    }
+
+    /// Makes a change to the entry or the summary of a run, and keeps this index up to date.
+    pub(super) fn change_entry<T>(&mut self, id: JobId, change: impl FnOnce(&mut Self) -> T) -> T {
+        if let Some(old) = self.entry(id).map(|run| key(id, run)) {
+            self.times.0.remove(&old);
+        }
+        let changed = change(self);
+        self.times.0.extend(self.entry(id).map(|run| key(id, run)));
+        changed
+    }
+}
+
+impl Ledger {
+    /// Returns the entry of a run that is stored or has a summary.
+    #[must_use]
+    pub fn run_entry(&self, id: JobId) -> Option<&RunEntry> {
+        self.workflows.entry(id)
+    }
+
+    /// Returns the runs of a stored workflow for these times, earliest first.
+    pub fn runs_for<'a>(
+        &'a self,
+        workflow: &'a str,
+        times: RangeInclusive<UnixMs>,
+    ) -> impl Iterator<Item = (JobId, &'a RunEntry)> {
+        let hash = xxh3_64(workflow.as_bytes());
+        let keys =
+            self.workflows.times.0.range((hash, *times.start(), JobId(0))..=(hash, *times.end(), JobId(u128::MAX)));
+        keys.filter_map(|(.., id)| Some((*id, self.run_entry(*id)?)))
+            .filter(move |(_, run)| run.is_stored && run.workflow == workflow)
+    }
+}

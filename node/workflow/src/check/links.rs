@@ -1,0 +1,138 @@
+//! Checks `on.after`, `timeout` and `result`, and the steps that wait without a worker. [`crate::links`] compares a definition
+//! with the workflows that it names.
+
+use super::expressions::{Names, check_value};
+use super::fields::check_fields;
+use crate::definition::job::{OF_JOB, OF_PROCESS};
+use crate::definition::links::{After, OF_WAIT, Wait, duration_ms, payload};
+use crate::definition::{Step, Workflow, Written};
+use crate::template::{OPEN, Place};
+use crate::{dates, params, run_times};
+use relais_protocol::fields::field;
+use relais_protocol::link::Links;
+use relais_protocol::schedule::{DefinitionKind, ScheduleName};
+use relais_protocol::spec::JobSpec;
+use relais_protocol::time::UnixMs;
+use relais_spec::fields::{FieldErrors, push};
+use relais_spec::json::Json;
+use relais_spec::{Cause, SpecError};
+
+const FOLLOWED_MAX: usize = 100;
+/// The start of 2030. Any time would do to try a shift, as long as it is far from 1970.
+const SAMPLE_TIME: UnixMs = UnixMs(1_893_456_000_000);
+
+fn check_name(name: &Json, pointer: &str, errors: &mut FieldErrors) {
+    match name.as_str() {
+        None => push(errors, pointer, "must be the name of a workflow"),
+        Some(name) if name.contains(OPEN) => {
+            push(errors, pointer, "an expression can't choose the workflow; write a step with `if` for each one");
+        }
+        Some(name) => {
+            if let Err(why) = ScheduleName::parse_as(DefinitionKind::Workflow, &name) {
+                push(errors, pointer, &why);
+            }
+        }
+    }
+}
+
+fn check_timeout(value: &Json, pointer: &str, errors: &mut FieldErrors) {
+    match duration_ms(value) {
+        _ if value.is_null() => {}
+        Ok(0) => push(errors, pointer, "must be longer than 0"),
+        Ok(_) => {}
+        Err(why) => push(errors, pointer, &why),
+    }
+}
+
+/// Checks the fields beside `steps`.
+pub(super) fn check_workflow(workflow: &Workflow, written: &Written, errors: &mut FieldErrors) {
+    check_timeout(&written.timeout, "/timeout", errors);
+    if let Some(after) = written.on.member("after") {
+        check_after(workflow, &after, errors);
+    }
+
+    let any_step = |name: &str| workflow.position(name).map(|at| workflow.steps[at].has_items);
+    let names = Names { roots: &["params", "run", "steps"], params: &workflow.params, step: &any_step };
+    errors.extend(check_value(&workflow.result, &["result"], names, &|_| Ok(Place::Json)));
+}
+
+fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
+    const POINTER: &str = "/on/after";
+    if given.is_map() {
+        check_fields(given, POINTER, &["workflows", "params"], errors);
+    }
+
+    let names = After::names_in(given);
+    if !names.is_list() || !(1..=FOLLOWED_MAX).contains(&names.count()) {
+        let why = format!("must name 1 to {FOLLOWED_MAX} workflows, like {{workflows: [sales, stock]}}");
+        return push(errors, POINTER, &why);
+    }
+    names.items().for_each(|name| check_name(&name, POINTER, errors));
+
+    let values = &workflow.after.params;
+    if !(values.is_null() || values.is_map()) || values.text().contains(OPEN) {
+        push(errors, "/on/after/params", "must be a map of plain values; a `wait` step gets the result of another run");
+    } else if let Err(wrong) = params::resolve(&workflow.params, values) {
+        errors.extend(SpecError::Fields(Cause::Invalid, wrong).errors_under(POINTER));
+    }
+}
+
+/// Checks the work of a step that is a wait, and refuses the fields that are for workers.
+pub(super) fn check_step(step: &Step, wait: &Wait, pointer: &str, errors: &mut FieldErrors) {
+    let at_work = format!("{pointer}/{}", step.kind);
+    let work = payload(&step.own);
+    let (known, advice): (&[&str], _) = match wait {
+        Wait::Child(_) => (&["name", "params"], "put it into the steps of that workflow"),
+        Wait::Run(_) => (&["workflow", "shift", "time"], "remove it"),
+        Wait::Time => (&["duration", "until", "workflow", "file"], "remove it"),
+    };
+    check_fields(&work, &at_work, &[known, &["timeout"]].concat(), errors);
+    check_timeout(&step.own.get("timeout"), &format!("{pointer}/timeout"), errors);
+    check_timeout(&step.own.get(step.kind).get("timeout"), &format!("{at_work}/timeout"), errors);
+    check_times(&work, &at_work, errors);
+
+    match wait {
+        Wait::Child(_) => check_name(&work.get("name"), &at_work, errors),
+        Wait::Run(_) => check_name(&work.get("workflow"), &format!("{at_work}/workflow"), errors),
+        Wait::Time if work.given("duration").is_some() == work.given("until").is_some() => {
+            push(errors, &at_work, "must have exactly one of workflow, file, duration, until");
+        }
+        Wait::Time if step.has_list() => push(errors, &format!("{pointer}/for_each"), "is not for a wait for a time"),
+        Wait::Time => {}
+    }
+    if work.given("params").is_some_and(|params| !params.is_map() && !params.text().contains(OPEN)) {
+        push(errors, &format!("{at_work}/params"), "must be a map");
+    }
+
+    for field in OF_PROCESS.into_iter().chain(OF_JOB) {
+        if step.own.given(field).is_some() && !OF_WAIT.contains(&field) && field != "timeout" {
+            push(errors, &format!("{pointer}/{field}"), &format!("is not for a step with `{}`; {advice}", step.kind));
+        }
+    }
+}
+
+/// Checks the durations and times that have no expression.
+fn check_times(work: &Json, pointer: &str, errors: &mut FieldErrors) {
+    for (field, value) in work.members().filter(|(_, value)| !value.is_null() && !value.text().contains(OPEN)) {
+        let text = value.as_str().unwrap_or(value.text().into());
+        let error = match &*field {
+            "duration" => duration_ms(&value).err(),
+            "shift" => dates::shift(SAMPLE_TIME, &text, "UTC").err(),
+            "time" | "until" => run_times::parse(&text, "UTC").err(),
+            _ => None,
+        };
+        if let Some(why) = error {
+            push(errors, &format!("{pointer}/{field}"), &why);
+        }
+    }
+}
+
+/// Gives the run of a definition the fields that the ledger needs, because it never reads the definition.
+pub(super) fn add_fields(workflow: &Workflow, written: &Written, run: &mut JobSpec) {
+    run.fields.extend(duration_ms(&written.timeout).ok().map(field::Timeout));
+
+    let links = crate::links::of(workflow);
+    if links != Links::default() {
+        run.fields.set(field::Links(Box::new(links)));
+    }
+}

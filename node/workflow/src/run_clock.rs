@@ -1,0 +1,26 @@
+//! The time of a run, with all that its expressions know about it. Children and the runs of followers inherit it.
+
+use crate::definition::Workflow;
+use relais_protocol::job::Job;
+use relais_protocol::role::WorkflowRun;
+use relais_protocol::time::UnixMs;
+
+pub(crate) fn time(run: &Job) -> UnixMs {
+    run.role().workflow_run().and_then(WorkflowRun::time).unwrap_or(run.created_at)
+}
+
+pub(crate) fn time_zone(run: &Job, workflow: &Workflow) -> String {
+    match run.role().scheduled() {
+        Some(inherited) if run.spec.fields.started_by().is_some() => inherited.time_zone.clone(),
+        _ => workflow.times.time_zone(),
+    }
+}
+
+pub(crate) fn previous_time(run: &Job, workflow: &Workflow) -> Option<UnixMs> {
+    let inherited = run.spec.fields.started_by().and_then(|origin| origin.previous_time);
+    inherited.or_else(|| workflow.times.last_before(time(run)))
+}
+
+pub(crate) fn is_backfill(run: &Job) -> bool {
+    run.role().workflow_run().is_some_and(WorkflowRun::is_backfill)
+}
