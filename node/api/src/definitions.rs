@@ -195,7 +195,7 @@ pub(crate) fn read_alone(id: &DocumentId, body: &[u8]) -> Result<Document, Probl
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
     let (raw, nodes) = match id.kind {
         DocumentKind::Channel => (channels::read_alone(body, &id.name)?, None),
-        _ => connections::read(body)?,
+        _ => connections::read_alone(body)?,
     };
     Ok(raw.into_document(nodes))
 }

@@ -20,7 +20,9 @@ const PAST_MS: u64 = 600_000;
 /// Lets the ages and dates in the window of a copy count from the time of its run.
 pub(crate) fn set_window(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
     let Some(run) = job.spec.run() else { return };
-    let of_workflow = job.role().step().and_then(|_| ledger.job(run.id));
+    let own = job.role().step().and_then(|_| ledger.job(run.id));
+    // A child can begin hours after its time, and may need the files that its parent has written since.
+    let of_workflow = std::iter::successors(own, |child| ledger.job(child.parent()?.run)).last();
     let started = of_workflow.as_ref().unwrap_or(job);
 
     let is_backfill = started.role().workflow_run().is_some_and(WorkflowRun::is_backfill);

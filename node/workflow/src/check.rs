@@ -97,7 +97,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
         return Err(SpecError::Fields(Cause::Invalid, errors));
     }
 
-    answers::ask_for_those_read(steps);
+    answers::ask_for_those_read(steps, &written.result);
     let mut files = take_files(&mut written.defaults, "/defaults", &mut errors);
     for (name, step) in steps {
         files.extend(take_files(step, &member_pointer("/steps", name), &mut errors));

@@ -28,12 +28,18 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// Returns the settings in a body, and the labels of its nodes.
 pub(super) fn read(api: &Api, body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
-    let mut raw = RawSettings::read(body)?;
-    let whole = raw.settings.clone().into();
-    let connection = Connection::parse(&whole).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))?;
+    let (raw, nodes) = read_alone(body)?;
     if raw.settings.contains_key("sql") {
         check_feature(api, Feature::Pipelines, "/sql")?;
     }
+    Ok((raw, nodes))
+}
+
+/// The part of [`read`] that needs no cluster.
+pub(super) fn read_alone(body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
+    let mut raw = RawSettings::read(body)?;
+    let whole = raw.settings.clone().into();
+    let connection = Connection::parse(&whole).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))?;
 
     let nodes = raw.settings.remove("nodes").filter(|nodes| !nodes.is_null());
     Ok((raw, nodes.map(|_| check_nodes(connection.nodes().clone())).transpose()?))

@@ -7,7 +7,7 @@ use crate::template::each_expression;
 use relais_spec::json::Json;
 use std::collections::BTreeMap;
 
-pub(super) fn ask_for_those_read(steps: &mut [(String, Json)]) {
+pub(super) fn ask_for_those_read(steps: &mut [(String, Json)], result: &Json) {
     let mut reads = BTreeMap::<String, i64>::new();
     let mut count = |inner: &Expr| match inner {
         Expr::Step(of) if of.field != "state" => *reads.entry(of.step.clone()).or_default() += 1,
@@ -21,8 +21,8 @@ pub(super) fn ask_for_those_read(steps: &mut [(String, Json)]) {
         }
         _ => {}
     };
-    for (_, step) in steps.iter() {
-        each_expression(step, &mut |expression| expression.walk(&mut count));
+    for value in steps.iter().map(|(_, step)| step).chain([result]) {
+        each_expression(value, &mut |expression| expression.walk(&mut count));
     }
 
     for (name, step) in steps {

@@ -255,10 +255,11 @@ function callOf(job: Job): string {
 
 /** A job without a name is shown by its command or URL. */
 export function described(job: Pick<Job, "kind" | "payload">): string {
-  const payload = job.payload as { command?: string[]; url?: string; method?: string } & CopyPayload | null;
+  const payload = job.payload as { command?: string[]; url?: string; method?: string; query?: unknown } & CopyPayload | null;
   if (job.kind === "copy" && payload?.from && payload.to) return `${endText(payload.from)} → ${endText(payload.to)}`.slice(0, 120);
   if (job.kind === "exec" && Array.isArray(payload?.command)) return payload.command.join(" ").slice(0, 120);
   if (job.kind === "http" && payload?.url) return `${payload.method ?? "GET"} ${payload.url}`.slice(0, 120);
+  if (job.kind === "sql" && typeof payload?.query === "string") return payload.query.slice(0, 120);
   return job.kind;
 }
 

@@ -97,7 +97,7 @@ function Settings({ node }: { node: NodeRow }) {
         <Fact name="Role">{node.role}{node.voter ? ", voter" : ""}{node.worker_only ? ", worker-only" : ""}</Fact>
         <Fact name="Slots">{count(node.slots)} <span class="muted">({SLOTS_FROM[node.slots_from]})</span></Fact>
         <Fact name="Labels">{labels || "none"}</Fact>
-        <Fact name="Job kinds">{["exec", "http", "noop", "copy", ...node.kinds].join(", ")}</Fact>
+        <Fact name="Job kinds">{["exec", "http", "noop", "copy", "sql", ...node.kinds].join(", ")}</Fact>
         <Fact name="Address">{node.http || "–"}</Fact>
         <Fact name="Round trips">{roundTrips || "–"}</Fact>
         <Fact name="Machine">{node.machine || "–"}, process {node.pid}</Fact>
