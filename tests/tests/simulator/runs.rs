@@ -134,10 +134,10 @@ fn a_panic_fails_only_the_run_that_was_being_decided() {
     let mut cluster = RunsInMemory::default();
     let runs = [(); 2].map(|()| start(&mut cluster, &json!({"a": {"run": ":"}})));
 
-    // The first two reads find the open runs.
+    // The first four reads find the open approvals, runs and waits, and the runs that have ended.
     let reads = Cell::new(0);
     let source = || {
-        assert!(reads.replace(reads.get() + 1) < 3, "a planted panic");
+        assert!(reads.replace(reads.get() + 1) < 5, "a planted panic");
         &cluster.ledger
     };
     let mut driver = Driver::default();

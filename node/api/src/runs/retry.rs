@@ -101,7 +101,7 @@ impl NextRound {
         }
         if let Some(parent) = self.run.parent() {
             warnings.push(format!(
-                "this run is a child, and its parent does not go on with it; `relais retry {}` continues both",
+                "this run is a child, and its parent does not go on with it: that is run {}",
                 parent.run
             ));
         }
