@@ -149,6 +149,7 @@ fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
 
     warnings.extend(approvals::warnings(workflow, &conditions));
     warnings.extend(workflow.steps.iter().filter_map(scripts::warning));
+    warnings.extend(starts::warnings(&written.on));
     warnings.extend(steps::warnings(&workflow.steps));
     warnings
 }

@@ -148,8 +148,19 @@ impl Operator {
             (Self::In | Self::And | Self::Or, ..) => None,
             _ => (left == Number && right == Number).then_some(Number),
         };
-        let advice = "convert one with `| int`, `| float` or `| string`";
+        let advice = self.advice();
         result.ok_or_else(|| format!("an operator can't take {} and {}; {advice}", left.words(), right.words()))
+    }
+
+    /// Says what to write if the types of its values don't fit.
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Or => {
+                "`or` takes only true or false; for a fallback, write `a | default(b)` or `a if a != '' else b`"
+            }
+            Self::And => "`and` takes only true or false; compare the value, as in `a != ''`",
+            _ => "convert one with `| int`, `| float` or `| string`",
+        }
     }
 }
 

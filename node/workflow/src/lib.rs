@@ -31,6 +31,7 @@ mod expression;
 mod failure;
 mod followers;
 mod kept_files;
+mod long_numbers;
 mod masked;
 mod names;
 mod rules;

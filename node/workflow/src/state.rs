@@ -1,6 +1,7 @@
 //! How the steps of a run stand, by their jobs and groups in the ledger.
 
 use crate::definition::Step;
+use crate::long_numbers::parse_result;
 use relais_core::ledger::{GroupView, JobFilter, Ledger};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
@@ -235,7 +236,7 @@ pub(crate) fn each_job_of(
 /// Returns the result of a job, or null.
 #[must_use]
 pub fn result_of(job: &Job) -> Json {
-    job.result.as_deref().and_then(|text| Json::parse(text).ok()).unwrap_or_default()
+    job.result.as_deref().and_then(parse_result).unwrap_or_default()
 }
 
 /// Returns the list of the results of a step's items, in their order. An item that has not succeeded has null.
@@ -267,6 +268,6 @@ pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, 
         })?;
     }
 
-    let parsed = |text: Option<Box<str>>| text.and_then(|text| Json::parse(&text).ok()).unwrap_or_default();
+    let parsed = |text: Option<Box<str>>| text.as_deref().and_then(parse_result).unwrap_or_default();
     Ok(Json::list(results.into_iter().map(parsed)))
 }

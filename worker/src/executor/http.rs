@@ -1,5 +1,5 @@
 //! The executor of kind `http`: sends one request. An answer with a 2xx status succeeds, anything else fails with the
-//! error type `http`.
+//! error type `http`. If a 2xx answer can't be the result that the job asks for, the job fails for good.
 //!
 //! The body of the answer is streamed to the attempt's stdout. The headers of the request contain the job id, the
 //! attempt number and the fencing token, so the server can recognize repeated requests. When the attempt is stopped or
@@ -17,7 +17,8 @@ use futures::future::{BoxFuture, FutureExt};
 use redirects::Answer;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::lease::RESULT_BYTES_MAX;
-use reqwest::header::HeaderValue;
+use reqwest::Method;
+use reqwest::header::{CONTENT_ENCODING, HeaderValue};
 use std::sync::Arc;
 
 /// Headers for the members of an array. An input that is not valid in a header is omitted.
@@ -42,12 +43,13 @@ impl Http {
     async fn exchange(&self, payload: HttpPayload, task: &Task) -> AttemptStatus {
         let what = format!("{} {}", payload.method, url_text(&payload.url));
         let result_form = payload.result;
+        let method = payload.method.clone();
         let answer = async {
             let client = self.client.get().await?;
             redirects::send(&client, request(&client, payload, task)?).await
         };
         match answer.await {
-            Ok(answer) => receive(answer, &what, result_form, &task.output).await,
+            Ok(answer) => receive(answer, &method, &what, result_form, &task.output).await,
             Err(error) => failed(&what, error),
         }
     }
@@ -93,9 +95,23 @@ impl Executor for Http {
 }
 
 /// Stores the body of an answer. The status decides whether the attempt succeeds.
-async fn receive(answer: Answer, what: &str, result_form: Option<ResultForm>, output: &Capture) -> AttemptStatus {
+async fn receive(
+    answer: Answer,
+    method: &Method,
+    what: &str,
+    result_form: Option<ResultForm>,
+    output: &Capture,
+) -> AttemptStatus {
     let Answer { mut response, redirected_to, refusal } = answer;
     let status = response.status();
+    let unusable = |why: &str| {
+        let advice = result::advice(method);
+        let message = format!(
+            "{what} got {status}, so the request was taken and is not sent again; but its answer {why}; {advice}"
+        );
+        AttemptStatus::failed(ErrorKind::WorkerFinal, message)
+    };
+
     let mut body = Vec::new();
     loop {
         match response.chunk().await {
@@ -106,14 +122,27 @@ async fn receive(answer: Answer, what: &str, result_form: Option<ResultForm>, ou
                 output.write(Stream::Stdout, bytes.to_vec()).await;
             }
             Ok(None) => break,
+            Err(error) if status.is_success() && result_form.is_some() && !method.is_safe() => {
+                return unusable(&format!("broke off: {}", error_text(error)));
+            }
             Err(error) => return failed(what, error),
         }
     }
     if status.is_success() {
+        let encoding = response.headers().get(CONTENT_ENCODING).and_then(|value| value.to_str().ok());
+        if !body.is_empty()
+            && let Some(encoding) = encoding
+            && result::is_compression(encoding)
+        {
+            return unusable(&format!(
+                "is compressed (`Content-Encoding: {encoding}`), which `Accept-Encoding: identity` may prevent"
+            ));
+        }
+
         let content_type = response.headers().get(reqwest::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         return match result_form.map(|form| result::of(&body, form, content_type.unwrap_or_default())).transpose() {
             Ok(result) => AttemptStatus { result, ..AttemptStatus::succeeded() },
-            Err(why) => AttemptStatus::failed(ErrorKind::Http, format!("{what} got {status}, but its answer {why}")),
+            Err(why) => unusable(why),
         };
     }
     let via = redirected_to.map(|url| format!(" by {}, to which it was redirected", url_text(&url)));

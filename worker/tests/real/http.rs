@@ -165,3 +165,22 @@ async fn a_post_that_would_become_a_get_fails() {
     assert_eq!((ended.outcome, error_type, server.asked.lock().len()), (Outcome::Failed, ErrorKind::Http, 1));
     assert!(message.contains("/login") && message.contains("set `url`") && !message.contains("secret"), "{message}");
 }
+
+#[tokio::test]
+async fn a_request_that_was_taken_fails_for_good_without_its_result() {
+    for (method, sent, cause) in [
+        ("POST", answer("201 Created", "made"), "no JSON"),
+        ("PATCH", answer("200 OK\r\nContent-Encoding: br", "x"), "Content-Encoding: br"),
+        ("POST", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[".to_vec(), "broke off"),
+        ("GET", answer("200 OK", &"1".repeat(70_000)), "64 KiB"),
+    ] {
+        let node = Node::start();
+        let server = Server::start(sent).await;
+        let ended = node.run(node.task("http", json!({"method": method, "url": server.url, "result": "json"}))).await;
+
+        let (error_type, message) = ended.error.unwrap();
+        assert_eq!(error_type, ErrorKind::WorkerFinal);
+        assert!(message.contains("was taken") && message.contains(cause), "{message}");
+        assert_eq!(message.contains("`copy`"), method == "GET", "{message}");
+    }
+}

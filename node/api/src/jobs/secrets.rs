@@ -1,6 +1,7 @@
 //! Secrets in submitted jobs: has their use [authorized](access) by a current ledger, and seals the private values before the
 //! journal gets them.
 
+use super::files::check_payload;
 use crate::Api;
 use crate::commit::{check_feature, unexpected_reply};
 use crate::http::problem::Problem;
@@ -27,6 +28,7 @@ pub(crate) struct Authorizer {
 impl Authorizer {
     /// Refuses a job that may not use what it names. The first job that names anything waits until the ledger is current.
     pub(crate) async fn check(&mut self, api: &Api, caller: &Caller, spec: &mut JobSpec) -> Result<(), Problem> {
+        spec.with_follow_up().try_for_each(|job| check_payload(api, job))?;
         if !access::names_any(spec) {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use crate::schema::{self, Id, Time};
 use relais_protocol::job::Job;
 use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
-use relais_protocol::state::StateName;
+use relais_protocol::state::{JobState, StateName};
 use relais_protocol::workflow::APPROVAL;
 use relais_spec::json::Json;
 use relais_workflow::state::{Progress, StepState, groups_of, results_of};
@@ -106,7 +106,7 @@ pub(super) struct RunStep {
     /// The results of its items, once it has ended, unless they have more than 16 MiB.
     #[schema(value_type = Option<Vec<Value>>)]
     results: Option<Json>,
-    /// Why it has failed, was cancelled, was skipped or was marked as done; or what a `wait` waits for.
+    /// Why it has failed, was cancelled, was skipped or was marked as done; why and when it is retried; or what a `wait` waits for.
     reason: Option<String>,
     approval: Option<Approval>,
 }
@@ -159,6 +159,19 @@ impl Approval {
         let by = payload.get("by").items().filter_map(|name| Some(name.as_str()?.into())).collect();
         Self { text: payload.get("text").as_str().unwrap_or_default().into(), by }
     }
+}
+
+/// Returns the last error and the next time of a step that waits for another attempt.
+fn describe_retry(job: &Job, step: &Step) -> Option<String> {
+    let JobState::Retrying { at } = job.state else { return None };
+    let attempt = if step.kind == "wait" { "look" } else { "attempt" };
+    let next = format!("the next {attempt} is at {}", at.rfc3339());
+
+    let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());
+    Some(match error {
+        Some(error) => format!("{}; {next}", error.message),
+        None => next,
+    })
 }
 
 /// The durations come from the summary, so they are the same as in the history.
@@ -280,7 +293,10 @@ impl RunStep {
             duration_ms: None,
             waited_ms: 0,
             marked_done: state.mark().map(MarkedDone::of),
-            reason: state.reason(shown_job.as_ref()).or(awaited.map(|what| format!("it waits for {what}"))),
+            reason: state
+                .reason(shown_job.as_ref())
+                .or(awaited.map(|what| format!("it waits for {what}")))
+                .or_else(|| describe_retry(job?, step)),
             approval: job.filter(|job| matches!(job.role(), JobRole::Approval(_))).map(Approval::of),
         }
     }

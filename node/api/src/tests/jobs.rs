@@ -268,3 +268,20 @@ async fn the_end_of_a_job_is_explained() {
     server.post(&format!("/v1/jobs/{gone}:cancel"), r#"{"reason":"enough"}"#).await;
     assert!(why(&gone).await.ends_with(": enough"), "{}", why(&gone).await);
 }
+
+#[actix_web::test]
+async fn the_default_maximum_does_not_cut_the_initial_interval() {
+    let server = TestServer::with_slots(1);
+    let job = server.post("/v1/jobs", r#"{"kind":"noop","retry":{"max_attempts":2,"initial_interval":"2h"}}"#).await;
+    assert_eq!(job.json()["retry"]["maximum_interval"], "2h");
+}
+
+#[actix_web::test]
+async fn a_payload_that_an_earlier_version_lacks_waits_for_the_upgrade() {
+    let server = TestServer::current(1);
+    server.node.add_nodes_of(&["0.6.0"]);
+
+    let job = json!({"kind": "http", "payload": {"url": "http://a.test/", "result": "text"}});
+    let problem = server.send_json("POST", "/v1/jobs", &job).await.problem(409);
+    assert_eq!(problem["errors"][0]["pointer"], "/payload/result");
+}

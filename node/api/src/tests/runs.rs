@@ -102,3 +102,16 @@ async fn a_payload_with_many_maps_is_still_checked() {
         assert_eq!(server.send_json("POST", "/v1/jobs", &job).await.problem(400)["errors"][0]["pointer"], pointer);
     }
 }
+
+#[actix_web::test]
+async fn a_step_that_is_retried_says_when() {
+    let server = TestServer::current(1);
+    let retry = json!({"max_attempts": 2, "initial_interval": "5m", "jitter": "none"});
+    let run = start_run(&server, json!({"load": {"run": ":", "retry": retry}})).await;
+    advance(&server, None);
+
+    let shown = server.get(&run).await.json();
+    let step = &shown["steps"]["load"];
+    assert_eq!(step["state"], "retrying");
+    assert!(step["reason"].as_str().unwrap().contains("the next attempt is at 20"), "{step}");
+}

@@ -176,9 +176,10 @@ fn retry(raw: &RawRetry<'_>, errors: &mut FieldErrors) -> RetryPolicy {
     };
     let initial_interval_ms =
         interval(raw.initial_interval.as_ref(), "/retry/initial_interval", defaults.initial_interval_ms, errors);
+    let default_maximum_ms = defaults.maximum_interval_ms.max(initial_interval_ms);
     let maximum_interval_ms =
-        interval(raw.maximum_interval.as_ref(), "/retry/maximum_interval", defaults.maximum_interval_ms, errors);
-    // Responses show the default also where it is shorter, and they can be sent back.
+        interval(raw.maximum_interval.as_ref(), "/retry/maximum_interval", default_maximum_ms, errors);
+    // Jobs of earlier versions show the default also where it is shorter, and they can be sent back.
     if maximum_interval_ms != defaults.maximum_interval_ms && maximum_interval_ms < initial_interval_ms {
         push(errors, "/retry/maximum_interval", "is shorter than initial_interval");
     }

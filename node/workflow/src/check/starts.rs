@@ -6,13 +6,13 @@ use crate::definition::Workflow;
 use crate::expression::Type;
 use crate::names::unknown;
 use crate::params::{self, Param};
-use crate::template::Place;
+use crate::template::{OPEN, Place};
 use relais_protocol::document::SecretRef;
 use relais_protocol::schedule::{Overlap, Schedule};
 use relais_protocol::time::UnixMs;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
-use relais_spec::{Cause, SpecError};
+use relais_spec::{Cause, SpecError, Warning};
 
 /// The fields that a workflow shares with schedules.
 const OF_SCHEDULE: [&str; 8] =
@@ -103,4 +103,19 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
     if !SecretRef::parse(fields.get("secret").text()).is_some_and(|named| named.prefix.is_empty() && !named.file) {
         push(errors, "/on/webhook/secret", "must name the secret that signs the requests, like {secret: partner-hook}");
     }
+}
+
+/// Warns of expressions in the parameters of a schedule or a watched folder. Variables are already put in.
+pub(super) fn warnings(on: &Json) -> Vec<Warning> {
+    const DETAIL: &str = "is passed as it is written, because an expression here can only read `vars`; move the expression into the step that needs its value";
+
+    let mut warnings = Vec::new();
+    for start in ["schedule", "files"] {
+        let values = on.get(start).get("params");
+        for (name, _) in values.members().filter(|(_, value)| value.text().contains(OPEN)).take(ERRORS_MAX) {
+            let pointer = member_pointer(&format!("/on/{start}/params"), &name);
+            warnings.push(Warning::new(&pointer, DETAIL.to_owned()));
+        }
+    }
+    warnings
 }

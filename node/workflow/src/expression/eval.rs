@@ -80,6 +80,12 @@ impl Expr {
         Ok(value.as_bool() == Some(true))
     }
 
+    fn is_true_for(&self, operator: Operator, scope: Scope<'_>) -> Result<bool, Fault> {
+        let value = self.eval(scope)?;
+        Type::of(&value).require(Type::Boolean).map_err(|why| format!("{why}; {}", operator.advice()))?;
+        Ok(value.as_bool() == Some(true))
+    }
+
     fn eval(&self, scope: Scope<'_>) -> Result<Json, Fault> {
         scope.fuel.burn(VALUE_BYTES)?;
         Ok(match self {
@@ -98,8 +104,12 @@ impl Expr {
                 scope.fuel.copy(&key)?;
                 field(&of.eval(scope)?, &key).map_err(missing)?
             }
-            Self::Binary(Operator::And, left, right) => (left.is_true(scope)? && right.is_true(scope)?).into(),
-            Self::Binary(Operator::Or, left, right) => (left.is_true(scope)? || right.is_true(scope)?).into(),
+            Self::Binary(Operator::And, left, right) => {
+                (left.is_true_for(Operator::And, scope)? && right.is_true_for(Operator::And, scope)?).into()
+            }
+            Self::Binary(Operator::Or, left, right) => {
+                (left.is_true_for(Operator::Or, scope)? || right.is_true_for(Operator::Or, scope)?).into()
+            }
             Self::Binary(operator, left, right) => {
                 let left = left.eval(scope)?;
                 let right = right.eval(scope)?;

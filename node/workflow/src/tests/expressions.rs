@@ -46,6 +46,7 @@ fn what_jinja_forgives_is_an_error() {
         ("body.prats", "`parts`"),
         ("body.parts[2]", ""),
         ("body.big * 4", "too large"),
+        ("body.seven or 'x'", "`a | default(b)`"),
         ("1 / 0", "zero"),
         ("body.parts and true", "a list"),
         ("body.parts | lenght", "`length`"),

@@ -108,3 +108,11 @@ fn pipes_and_bash_count_only_in_the_code_of_a_script() {
     }
     warns(&json!({"a": {"run": "a | b", "shell": "sh"}, "b": {"run": "a | b", "shell": "bash"}}), "");
 }
+
+#[test]
+fn an_expression_in_the_parameters_of_a_schedule_is_named() {
+    let on = json!({"schedule": {"cron": "0 3 * * *", "params": {"tag": "of ${{ run.id }}"}}});
+    let text = json!({"workflow": "w", "params": {"tag": {}}, "on": on, "steps": {"a": {"run": "true"}}}).to_string();
+    let valid = crate::check(text.as_bytes(), None).expect(&text);
+    assert_eq!(valid.warnings[0].pointer, "/on/schedule/params/tag");
+}

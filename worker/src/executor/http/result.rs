@@ -2,15 +2,31 @@
 
 use crate::executor::payload::ResultForm;
 use relais_protocol::lease::RESULT_BYTES_MAX;
+use reqwest::Method;
 use serde_json::Value;
+
+/// Says how to get an answer that can't be a result. A copy can only send GET.
+pub(super) fn advice(method: &Method) -> &'static str {
+    if *method == Method::GET {
+        "see the output of the job, or fetch the data with `copy`"
+    } else {
+        "see the output of the job before you repeat the request"
+    }
+}
+
+/// Returns whether a `Content-Encoding` names a compression. Some servers put a character set there.
+pub(super) fn is_compression(encoding: &str) -> bool {
+    const KNOWN: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
+    encoding.to_ascii_lowercase().split(',').any(|name| KNOWN.contains(&name.trim()))
+}
 
 /// Returns the result as JSON text, or the rest of a sentence that begins with "its answer".
 pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<String, &'static str> {
-    const TOO_LONG: &str = "is longer than the 64 KiB that a result can have; fetch it with `copy`";
+    const TOO_LONG: &str = "is longer than the 64 KiB that a result can have";
     if body.len() > RESULT_BYTES_MAX {
         return Err(TOO_LONG);
     }
-    let text = str::from_utf8(body).map_err(|_| "is no text in UTF-8; fetch it with `copy`")?;
+    let text = str::from_utf8(body).map_err(|_| "is no text in UTF-8")?;
     let text = text.trim_start_matches('\u{feff}');
 
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -24,7 +40,7 @@ pub(super) fn of(body: &[u8], form: ResultForm, content_type: &str) -> Result<St
         ResultForm::Detected => claims_json || is_json && text.trim_start().starts_with(['{', '[']),
     };
     if wants_json && !is_json {
-        return Err("is no JSON; see the output of the job, or write `result: text`");
+        return Err("is no JSON, so it needs `result: text`");
     }
 
     // A parsed number could lose digits. Outside of strings, a line break means nothing in JSON.
