@@ -5,6 +5,7 @@ pub(crate) mod copy_executor;
 pub(crate) mod copy_increments;
 pub(crate) mod copy_tasks;
 pub(crate) mod copy_tunnels;
+pub(crate) mod earlier_deliveries;
 pub(crate) mod external_output;
 pub(crate) mod files;
 pub(crate) mod inputs;

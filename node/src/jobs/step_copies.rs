@@ -2,6 +2,7 @@
 
 use crate::base::node::Node;
 use crate::jobs::copy_increments;
+use crate::jobs::earlier_deliveries;
 use relais_copy_spec::{CopySpec, CopyTask, End, pin_window};
 use relais_core::ledger::Ledger;
 use relais_protocol::file::JobFile;
@@ -10,7 +11,6 @@ use relais_protocol::job::Job;
 use relais_protocol::role::WorkflowRun;
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::spec::COPY;
-use relais_protocol::workflow::step_ids;
 use relais_spec::job::hash;
 use relais_workflow::{Versions, data_steps};
 
@@ -39,23 +39,8 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, task: &CopyTask
         // A step writes with the umask 077, which would hide the copies from those who use them.
         return Some(wanted.map(|file| JobFile { mode: file.mode | 0o644, ..file.clone() }).collect());
     }
-    if !spec.delivers() || !spec.is_incremental() {
-        return None;
-    }
-
-    // What an earlier attempt or round has delivered is not new any more, but this run still needs it.
-    let step = job.role().step()?;
-    let rounds = (0..ledger.job(step.run.id)?.rerun).rev();
-    let of_rounds = rounds.flat_map(|round| {
-        let (group, single) = step_ids(step.run.id, round, &step.name);
-        let count = ledger.group(group).map_or(0, |group| group.row.count);
-        (0..count).map(move |index| group.member(index)).chain([single])
-    });
-    let earlier = of_rounds.filter_map(|id| ledger.job(id));
-    let identity = |job: &Job| relais_copy_spec::increments_identity(&job.spec.payload);
-    let mut all = std::iter::once(job.clone()).chain(earlier);
-    all.find(|other| !other.kept_files().is_empty() && identity(other) == identity(job))
-        .map(|same| same.kept_files().to_vec())
+    let End::Kept(target) = &spec.to else { return None };
+    if spec.is_incremental() { earlier_deliveries::files(ledger, job, spec, &task.expand(target)) } else { None }
 }
 
 /// Names the memory of an incremental step. The step's name and the workflow's version are no part of it.

@@ -16,7 +16,7 @@ use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{ValidSpec, check_single, path_error};
 use relais_spec::json::Json;
 use relais_spec::{Cause, SpecError, Warning};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// No further step is checked after so many errors, and none gets warnings after so many of those.
 const FINDINGS_MAX: usize = 2_000;
@@ -50,6 +50,7 @@ pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut Field
     // A mistake in the defaults is found with each step.
     let mut seen = BTreeSet::new();
     let mut checked_bytes = 0;
+    let mut incremental_copies = BTreeMap::new();
     for step in &workflow.steps {
         let mut found = Vec::new();
         check(workflow, step, &mut found);
@@ -58,11 +59,31 @@ pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut Field
         {
             found = step.locate(error).errors_under("");
         }
+        if found.is_empty()
+            && let Some(other) = new_data_of(step).and_then(|data| incremental_copies.insert(data, &step.name))
+        {
+            let why = format!(
+                "takes the same new data as `{other}`, so only one of them would get it; remove one, or change its target"
+            );
+            push(&mut found, &step.pointer("/payload"), &why);
+        }
         errors.extend(found.into_iter().filter(|error| seen.insert((error.pointer.clone(), error.detail.clone()))));
         if errors.len() > FINDINGS_MAX {
             return;
         }
     }
+}
+
+/// Names what a step takes, if it is an incremental copy that runs in each run.
+fn new_data_of(step: &Step) -> Option<String> {
+    let copy = data::copy_payload(&step.own.given(relais_protocol::spec::COPY)?);
+    if step.has_condition() || step.needs.iter().any(|(_, need)| *need == Need::Failed) {
+        return None;
+    }
+
+    let from = copy.get("from");
+    let ends = relais_copy_spec::increments_identity(copy.text())?;
+    Some(format!("{ends} {} {} {}", from.get("include"), from.get("exclude"), step.own.get("for_each")))
 }
 
 fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {

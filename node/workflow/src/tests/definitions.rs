@@ -105,3 +105,13 @@ fn a_folder_to_watch_is_checked() {
         assert!(said.contains(words), "{files}: {said}");
     }
 }
+
+#[test]
+fn two_steps_cannot_take_the_same_new_rows() {
+    let export = |path: &str| {
+        let from = json!({"connection": "db", "table": "t", "since": {"column": "id"}});
+        json!({"copy": {"from": from, "to": {"path": path, "format": "csv"}}})
+    };
+    assert!(read(&json!({"a": export("x/"), "b": export("y/")})).is_ok());
+    assert!(read(&json!({"a": export("x/"), "b": export("x/")})).expect_err("a twin").contains("same new data as `a`"));
+}

@@ -102,3 +102,32 @@ fn later_steps_get_the_new_files_also_when_the_copy_is_repeated_or_finds_none() 
     assert_eq!(count(&run_for(&cluster, 12)), 1);
     assert_eq!(names(&cluster, "out"), "ab");
 }
+
+#[test]
+fn a_new_child_and_a_renamed_step_get_the_files_that_were_delivered_before() {
+    let cluster = with_share();
+    let mut fetch = copy(json!({"since": "last_success"}), "");
+    fetch["to"] = json!({"path": "new/"});
+    let set_child = |step: &str, target: &str| {
+        let store = json!({"from": {"path": "new/"}, "to": {"connection": "share", "path": target}});
+        let steps = json!({step: {"copy": fetch}, "store": {"needs": step, "copy": store}});
+        send(&cluster, "PUT", "workflows/child", &json!({"steps": steps}));
+    };
+
+    arrive(&cluster, "a", 1);
+    set_child("fetch", "one/");
+    let parent = start(&cluster, &json!({"steps": {"call": {"workflow": {"name": "child"}}}}));
+    succeeded(&cluster, &parent);
+    std::fs::remove_file(cluster.folder().join("one/a")).expect("a copy");
+    relais(&cluster, 0, &["retry", &parent, "--from", "call"]);
+    succeeded(&cluster, &parent);
+    assert_eq!(names(&cluster, "one"), "a");
+
+    arrive(&cluster, "b", 1);
+    let alone = id_of(&send(&cluster, "POST", "workflows/child:run", &json!({})));
+    succeeded(&cluster, &alone);
+    set_child("renamed", "two/");
+    relais(&cluster, 0, &["retry", &alone, "--latest", "--yes"]);
+    succeeded(&cluster, &alone);
+    assert_eq!(names(&cluster, "two"), "b");
+}

@@ -1,6 +1,6 @@
 //! Patterns in `keep`, and files that are too large for the ledger.
 
-use super::{await_step, ended, one_node, send, start, write};
+use super::{await_step, ended, one_node, relais, send, start, write};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::os::unix::fs::FileExt;
@@ -79,7 +79,7 @@ fn a_large_file_is_verified_and_the_next_dispatcher_deletes_it_with_its_run() {
     assert_fails(&cluster, &id, "changed in the store");
 
     cluster.fail_over_after(|cluster| {
-        send(cluster, "PATCH", "cluster/settings", &json!({"retention": "1s", "retention_runs": 0}));
+        relais(cluster, 0, &["delete", &id]);
     });
     cluster.until("the deletion", |cluster| (!folder_of(cluster, &id).exists()).then_some(()));
     assert!(cluster.folder().join("store/other").exists());

@@ -92,7 +92,9 @@ impl SqlSpec {
         let root = Field::root(&value);
         root.only(&["connection", "query", "file", "params", "expect", "max_rows", "transaction"])?;
         if root.has("file") {
-            return Err(root.get("file").invalid("only the command line reads a `file`; send its text as `query`"));
+            return Err(root
+                .get("file")
+                .invalid("is only for the YAML file of a workflow or a schedule; give the text as `query`"));
         }
 
         Ok(Self {

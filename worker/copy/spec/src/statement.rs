@@ -234,6 +234,37 @@ fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dial
     Ok(())
 }
 
+/// Refuses a list or a map that would be one item of `IN`. As JSON text it would match nothing, so `NOT IN` would match all.
+fn check_lists(tokens: &[Token<'_>], params: &Map<String, Value>) -> Result<(), String> {
+    let code: Vec<&Token<'_>> = tokens.iter().filter(|token| token.kind != Kind::Space).collect();
+    let is_nested = |value: &Value| value.is_array() || value.is_object();
+    // For each open bracket, whether it has the items of an `IN`.
+    let mut brackets: Vec<bool> = Vec::new();
+
+    for (at, token) in code.iter().enumerate() {
+        let follows = |text: &str| at > 0 && code[at - 1].is(text);
+        let precedes = |text: &str| code.get(at + 1).is_some_and(|next| next.is(text));
+        let begins_item = follows("in") || brackets.last() == Some(&true) && (follows("(") || follows(","));
+
+        if token.is("(") {
+            brackets.push(begins_item && !precedes("select") && !precedes("with"));
+        } else if token.is(")") {
+            brackets.pop();
+        } else if token.kind == Kind::Param && begins_item && !precedes("::") {
+            let value = &params[&token.text[1..]];
+            let is_alone = follows("in") || follows("(") && code[at - 2].is("in") && precedes(")");
+            let is_expanded = is_alone && value.as_array().is_some_and(|items| !items.iter().any(is_nested));
+            if is_nested(value) && !is_expanded {
+                let Token { text, line, .. } = token;
+                return Err(format!(
+                    "`{text:.80}` in line {line} must be a list of plain values, and alone in its IN (…); put all items into it"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Returns the statements of a text.
 ///
 /// # Errors
@@ -241,6 +272,7 @@ fn check_params(tokens: &[Token<'_>], params: &Map<String, Value>, dialect: Dial
 pub fn parse(sql: &str, dialect: Dialect, params: &Map<String, Value>) -> Result<Vec<Statement>, String> {
     let tokens = tokens::all(sql.trim_start_matches('\u{feff}'), dialect)?;
     check_params(&tokens, params, dialect)?;
+    check_lists(&tokens, params)?;
 
     let mut statements = Vec::new();
     let mut rest = &tokens[..];
@@ -288,7 +320,14 @@ mod tests {
 
     #[test]
     fn mistakes_name_their_line() {
-        for sql in ["\nselect :b", "\nselect '%:a%'", "\nselect 'open", "\nselect $1, :a"] {
+        for sql in [
+            "\nselect :b",
+            "\nselect '%:a%'",
+            "\nselect 'open",
+            "\nselect $1, :a",
+            "\nx not in (5, :list)",
+            "\nx in ((:list))",
+        ] {
             assert!(texts(sql, Dialect::Postgres).unwrap_err().contains("line 2"), "{sql}");
         }
     }

@@ -20,6 +20,8 @@ pub(crate) struct Answer {
     /// Whether no statement follows that could replace these rows.
     pub(crate) is_last: bool,
     is_too_large: bool,
+    /// Whether these rows have replaced those of another statement.
+    pub(crate) has_replaced: bool,
 }
 
 impl Answer {
@@ -30,7 +32,8 @@ impl Answer {
     /// Begins the rows of a statement, if it has columns.
     pub(crate) fn begin(&mut self, names: Vec<String>) {
         if !names.is_empty() {
-            *self = Self { names, rows_max: self.rows_max, is_last: self.is_last, ..Self::default() };
+            let has_replaced = !self.names.is_empty();
+            *self = Self { names, has_replaced, rows_max: self.rows_max, is_last: self.is_last, ..Self::default() };
         }
     }
 

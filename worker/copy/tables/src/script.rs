@@ -164,6 +164,11 @@ impl Script {
             changed += count;
         }
 
+        if answer.has_replaced && self.spec.expect.reads_rows() {
+            let why =
+                "several statements return rows, but `expect` would check only the last; give each check its own step";
+            return Err(self.after(&self.statements, Error::Fatal(why.to_owned())));
+        }
         let rows = answer.into_rows().map_err(|error| self.after(&self.statements, error))?;
         Ok(SqlResult { rows, changed })
     }

@@ -111,6 +111,8 @@ fn each_row_arrives_once_and_each_night_has_one_forecast() {
 
     let stored_runs = || std::fs::read_dir(remote.join("scratch/relais-kept")).unwrap().count();
     assert_eq!(stored_runs(), 1);
-    nodes[0].run("cluster set retention=1s retention_runs=0");
+    for run in nodes[0].run("runs --workflow forecast --limit 100 -o quiet").lines() {
+        nodes[0].run(&format!("delete {run}"));
+    }
     wait_until("the model is deleted with its run", || stored_runs() == 0);
 }

@@ -29,7 +29,7 @@ steps:
       connection: dwh
       query: |
         insert into sales select * from raw where region = :name and day = :day;
-        select pg_sleep(0.3);
+        do $$ begin perform pg_sleep(0.3); end $$;
         select * from closed where region = :name
       params: {name: "${{ params.name }}", day: "${{ run.date | add('-1d') }}"}
       expect: {rows: 0}

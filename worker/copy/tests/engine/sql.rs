@@ -91,6 +91,8 @@ fn any_failure_rolls_back_all_statements() {
         }
         run(&database, json!({"query": "SELECT count(*) > 0 AS some_row FROM t", "expect": true})).fails(1, "some_row");
         run(&database, json!({"query": "SELECT n FROM t", "expect": {"n": 1}})).fails(1, "no row");
+        run(&database, json!({"query": "SELECT 5 AS changed", "expect": {"changed": 0}})).fails(1, "another name");
+        run(&database, json!({"query": format!("{query}; SELECT 1"), "expect": true})).fails(2, "only the last");
 
         run(&database, json!({"query": query, "max_rows": 2, "expect": {"rows": 2, "n": {"min": 1}}})).ok();
         assert_eq!(database.sql("SELECT count(*) FROM t"), "2");

@@ -21,7 +21,8 @@ pub(super) async fn fetch_large(
         return Ok(());
     }
 
-    let fetching = required(store)?.fetch((task.job, task.fence), large, folder.to_owned());
+    let fetching =
+        required(store).map_err(AttemptStatus::node_fault)?.fetch((task.job, task.fence), large, folder.to_owned());
     transfer(fetching, "can't get the large files of earlier steps", task, stop).await
 }
 
@@ -44,7 +45,7 @@ pub(super) async fn keep(
     let kept = read.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown))?;
     let kept = kept.map_err(|why| AttemptStatus::failed(ErrorKind::Worker, why))?;
 
-    let store = required(store)?;
+    let store = required(store).map_err(AttemptStatus::node_fault)?;
     if let Some(largest) = kept.large.iter().max_by_key(|large| large.file.size) {
         let failure = format!("can't keep `{}`", largest.file.path);
         transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop).await?;
@@ -53,9 +54,8 @@ pub(super) async fn keep(
     stored.map_err(|why| AttemptStatus::node_fault(format!("its kept files were not stored: {why}")))
 }
 
-#[allow(clippy::result_large_err, reason = "it is the end of an attempt")]
-fn required(store: Option<&dyn FileStore>) -> Result<&dyn FileStore, AttemptStatus> {
-    store.ok_or_else(|| AttemptStatus::node_fault("this node has no access to files of jobs"))
+fn required(store: Option<&dyn FileStore>) -> Result<&dyn FileStore, &'static str> {
+    store.ok_or("this node has no access to files of jobs")
 }
 
 async fn transfer(

@@ -65,6 +65,16 @@ impl Ledger {
         self.workflows.steps.0.get(&run).map_or(&[], |steps| steps.by_queue.as_slice())
     }
 
+    /// Returns the jobs of this kind that the steps of a run have had, in all its rounds and versions.
+    pub fn step_jobs(&self, run: JobId, kind: &str) -> impl Iterator<Item = Job> {
+        let ids = self.workflows.steps.of(run).flat_map(move |step| {
+            let count =
+                self.group(step).filter(|group| group.spec.spec.kind == kind).map_or(0, |group| group.row.count);
+            (0..count).map(move |index| step.member(index)).chain([single_job_of(step)])
+        });
+        ids.filter_map(move |id| self.job(id)).filter(move |job| job.spec.kind == kind)
+    }
+
     /// Returns whether deleted runs still have steps. Each `Cleanup` record deletes some.
     #[must_use]
     pub fn is_deleting_steps(&self) -> bool {

@@ -102,12 +102,25 @@ impl Expect {
         Ok(Self(checks))
     }
 
+    /// Returns whether it looks at the rows, and not only at the count of changes.
+    #[must_use]
+    pub fn reads_rows(&self) -> bool {
+        self.0.iter().any(|check| !matches!(check, Check::Changed(_)))
+    }
+
     /// Checks a result.
     ///
     /// # Errors
     /// Says what was found, and what was expected.
     pub fn check(&self, result: &SqlResult) -> Result<(), String> {
+        let has_column =
+            |name: &str| result.rows.first().is_some_and(|row| row.keys().any(|key| key.eq_ignore_ascii_case(name)));
+        let unclear =
+            |name: &str| Err(format!("`{name}` is both a count and a column, so give the column another name"));
+
         self.0.iter().try_for_each(|check| match check {
+            Check::Rows(_) if has_column("rows") => unclear("rows"),
+            Check::Changed(_) if has_column("changed") => unclear("changed"),
             Check::Rows(bound) => bound.check("the number of rows", &result.rows.len().into()),
             Check::Changed(bound) => bound.check("the number of changed rows", &result.changed.into()),
             _ if result.rows.is_empty() => Err("there is no row".to_owned()),
