@@ -6,13 +6,13 @@ use crate::Api;
 use crate::commit::{check_feature, commit_all, commit_or_fail};
 use crate::http::problem::Problem;
 use crate::jobs::secrets;
-use relais_protocol::feature::Feature;
+
 use relais_protocol::file::{FileHash, cut};
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
-use relais_protocol::spec::{COPY, JobSpec};
+use relais_protocol::spec::JobSpec;
 use relais_spec::job::NewFile;
 use relais_spec::job::newer_container_field;
-use relais_spec::json::Json;
+
 use std::collections::BTreeMap;
 
 /// Seals and commits records that submit jobs with these files, as [`commit_all`] does.
@@ -60,19 +60,6 @@ pub(crate) fn check_features(api: &Api, records: &[Record]) -> Result<(), Proble
             };
             check_feature(api, field.feature(), &pointer)?;
         }
-    }
-    Ok(())
-}
-
-/// Refuses a payload with a field that some nodes don't know yet.
-pub(super) fn check_payload(api: &Api, spec: &JobSpec) -> Result<(), Problem> {
-    let field = match spec.kind.as_str() {
-        "http" => "result",
-        COPY => "wait",
-        _ => return Ok(()),
-    };
-    if Json::parse(&spec.payload).is_ok_and(|payload| payload.member(field).is_some()) {
-        check_feature(api, Feature::Pipelines, &format!("/payload/{field}"))?;
     }
     Ok(())
 }

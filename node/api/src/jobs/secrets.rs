@@ -1,7 +1,7 @@
 //! Secrets in submitted jobs: has their use [authorized](access) by a current ledger, and seals the private values before the
 //! journal gets them.
 
-use super::files::check_payload;
+use super::newer_payloads::check_payload;
 use crate::Api;
 use crate::commit::{check_feature, unexpected_reply};
 use crate::http::problem::Problem;

@@ -63,7 +63,9 @@ fn a_singleton_never_runs_twice_and_comes_back_after_each_fault() {
         let (instance, began) = (cluster.until("an answer", |_| haproxy.ask()), Instant::now());
         switch(&mut cluster, fault, &instance, true);
         let longest = outages.entry(fault).or_default();
-        *longest = haproxy.outage(&cluster, &instance, began).max(*longest);
+        let outage = haproxy.outage(&cluster, &instance, began);
+        println!("{fault:?} on {}: {outage:.2?}", cluster.nodes[instance.node].name);
+        *longest = outage.max(*longest);
         switch(&mut cluster, fault, &instance, false);
         cluster.await_whole();
     }
