@@ -89,6 +89,8 @@ pub enum Feature {
     /// Workflows call, follow and wait for each other. They have variables, dates, SQL, messages, incremental copies and large
     /// kept files.
     Pipelines,
+    /// Tokens have grants, and people sign on. Queues have users and fair shares, and jobs can be debounced.
+    Teams,
 }
 
 impl Feature {
@@ -132,7 +134,8 @@ impl Feature {
             | Self::Deploys
             | Self::AlertsByWork
             | Self::History
-            | Self::Pipelines => 7,
+            | Self::Pipelines
+            | Self::Teams => 7,
         }
     }
 

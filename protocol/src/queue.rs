@@ -11,6 +11,7 @@ use crate::spec::QueueName;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
+pub use crate::pace::{Rate, ShareLimits};
 pub use crate::queue_name::{QueuePattern, selects};
 
 /// The highest weight. The default is 1.
@@ -27,15 +28,6 @@ pub const PURGE_JOBS_MAX: usize = 1_000;
 pub const PASS_PER_SLOT: u64 = 1 << 20;
 /// The number of intervals that a period is divided into.
 const INTERVALS: u64 = 64;
-
-/// A rate limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rate {
-    /// The most jobs that can start in a period, at least 1.
-    pub count: u32,
-    /// The length of the period in ms, at least 1.
-    pub per_ms: u64,
-}
 
 /// How long finished jobs of a queue are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -1,10 +1,12 @@
 //! API tokens.
 
-use crate::fields::{Fields, of};
+use crate::fields::{Fields, field, of};
 use crate::history::Stamp;
 use crate::queue::QueuePattern;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
+
+pub use crate::grant::{Grant, Person, TokenRole};
 
 /// An API token. Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,39 +29,33 @@ pub struct Token {
 }
 
 impl Token {
-    /// Returns the queues that it is limited to; none if it may use all.
+    /// Returns its grants. There is at least one.
+    #[must_use]
+    pub fn grants(&self) -> Vec<Grant> {
+        let only = || vec![Grant { role: self.role, queues: self.queues().to_vec(), kinds: Vec::new() }];
+        self.fields.grants().cloned().unwrap_or_else(only)
+    }
+
+    /// Sets its grants, of which there must be one at least. A single role on queues is stored as earlier versions read it.
+    pub fn set_grants(&mut self, grants: Vec<Grant>) {
+        self.role = TokenRole::strongest(&grants).expect("a token has a grant");
+        self.fields.remove::<field::Queues>();
+        self.fields.remove::<field::Grants>();
+
+        let strongest: Vec<Grant> = grants.iter().filter(|grant| grant.role == self.role).cloned().collect();
+        let queues = Grant::queues_of(&strongest);
+        if !queues.is_empty() {
+            self.fields.set(field::Queues(queues));
+        }
+        if grants != self.grants() || self.role == TokenRole::Work {
+            self.fields.set(field::Grants(grants));
+        }
+    }
+
+    /// Returns the queues that its strongest role is limited to; none if it may use all.
     #[must_use]
     pub fn queues(&self) -> &[QueuePattern] {
         self.fields.queues().map_or(&[], Vec::as_slice)
-    }
-}
-
-/// The permissions of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum TokenRole {
-    /// Read only.
-    Read,
-    /// Read, and submit jobs.
-    Submit,
-    /// Everything.
-    Admin,
-    /// Join the cluster as a node.
-    Join,
-    /// Read, and start, continue, cancel and approve the runs of workflows.
-    Run,
-}
-
-impl TokenRole {
-    /// Returns the name that the API uses.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Submit => "submit",
-            Self::Admin => "admin",
-            Self::Join => "join",
-            Self::Run => "run",
-        }
     }
 }
 

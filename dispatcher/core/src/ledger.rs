@@ -39,7 +39,7 @@ pub use cluster::{ClockCorrection, ClockError, RestoredNode, TOLERANCE_MS};
 pub use groups::GroupView;
 pub use jobs::{CountBy, JobFilter, JobSearch, RetentionPass};
 pub use nodes::{RemovedNodes, Resources};
-pub use queues::{Hold, QueueView, Unschedulable, WaitStatus};
+pub use queues::{Hold, QueueView, ShareView, Unschedulable, WaitStatus};
 pub use relais_protocol::node::NodeRow;
 pub use schedules::ScheduleStatus;
 pub use services::{InstanceState, ServiceStatus};

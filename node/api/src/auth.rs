@@ -120,6 +120,8 @@ fn token_status_in(tokens: &[Token], hash: Option<[u8; 32]>, now: UnixMs) -> Tok
         details: valid.map(|token| CallerDetails {
             token: Some(token.id),
             queues: token.queues().to_vec(),
+            grants: token.grants(),
+            person: token.fields.person().map(|person| (**person).clone()),
             ..CallerDetails::default()
         }),
     }
@@ -143,7 +145,7 @@ async fn token_status(api: &Api, hash: Option<[u8; 32]>) -> Result<TokenStatus, 
     })
 }
 
-/// Finds out who sends a request. `token` is the value after `Bearer`. [`check_permission`] must follow.
+/// Finds out who sends a request. `token` is the value after `Bearer`. [`authorize`] must follow.
 pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: &Route) -> Result<Caller, Problem> {
     let permission = route.permission;
     let is_local = peer.is_local();
@@ -203,28 +205,29 @@ fn is_local_access(api: &Api, token: &str) -> bool {
     api.local_access.lock().as_ref().is_some_and(|access| access.hash.ct_eq(&hash_of(token)).into())
 }
 
-/// Checks the role of the caller.
-pub(crate) fn check_permission(caller: &Caller, permission: Permission) -> Result<(), Problem> {
-    let is_allowed = match caller.role {
-        TokenRole::Admin => true,
-        TokenRole::Submit => permission <= Permission::Submit,
-        TokenRole::Run => permission <= Permission::Run,
-        TokenRole::Read => permission <= Permission::Read,
-        TokenRole::Join => false,
-    };
-    if is_allowed {
+/// Checks the role of the caller, and limits it to the queues in which it has this permission.
+pub(crate) fn authorize(caller: &mut Caller, permission: Permission) -> Result<(), Problem> {
+    if caller.narrow_to(permission) {
         return Ok(());
     }
+
     let required = match permission {
         Permission::Admin => "admin",
+        Permission::Submit => "submit or admin",
         Permission::Run => "run, submit or admin",
-        _ => "submit or admin",
+        Permission::Work => "work, submit for the kind `external`, or admin",
+        _ => "read, run, submit or admin",
     };
     let role = caller.role.as_str();
     Err(Problem::new(
         ProblemKind::Forbidden,
         format!("the token has the role {role}; this request needs the role {required}"),
     ))
+}
+
+/// Checks that the caller has a permission in some queue.
+pub(crate) fn check_permission(caller: &Caller, permission: Permission) -> Result<(), Problem> {
+    authorize(&mut caller.clone(), permission)
 }
 
 /// Returns the error for an invalid token. Valid tokens keep working for the same address: behind a proxy or on one

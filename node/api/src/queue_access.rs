@@ -127,8 +127,32 @@ fn is_foreign(api: &Api, caller: &Caller, id: JobId) -> bool {
     }
 }
 
-/// Refuses a job that would run in another queue, or change or wait for a job there.
+/// Refuses a job that the caller may not describe.
 pub(crate) fn check_spec(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
+    check_queues(api, caller, spec)?;
+    for (depth, job) in spec.with_follow_up().enumerate() {
+        check_kind(caller, &job.kind, job.queue.as_str(), || format!("{}/kind", "/on_complete".repeat(depth)))?;
+    }
+    Ok(())
+}
+
+/// Refuses a kind of job that the caller may not describe in a queue.
+pub(crate) fn check_kind(
+    caller: &Caller,
+    kind: &str,
+    queue: &str,
+    pointer: impl Fn() -> String,
+) -> Result<(), Problem> {
+    if caller.details.grants.iter().all(|grant| grant.kinds.is_empty()) || caller.may_describe(kind, queue) {
+        return Ok(());
+    }
+    let detail =
+        format!("the token may not submit jobs of the kind `{kind}` to the queue `{queue}`; use another token");
+    Err(Problem::of_field(ProblemKind::Forbidden, pointer(), detail))
+}
+
+/// Refuses a job that would run in another queue, or change or wait for a job there.
+pub(crate) fn check_queues(api: &Api, caller: &Caller, spec: &JobSpec) -> Result<(), Problem> {
     check_sql(api, caller, spec)?;
     if !caller.is_limited() {
         return Ok(());

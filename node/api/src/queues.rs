@@ -14,7 +14,7 @@ use relais_core::ledger::{Hold, QueueView, Unschedulable};
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::queue::{
     CONCURRENCY_MAX, Purged, QueueChange, QueueCommand, QueueConfig, RATE_COUNT_MAX, RATE_PER_MS_MAX, Rate, Retention,
-    WEIGHT_MAX,
+    ShareLimits, WEIGHT_MAX,
 };
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::spec::QueueName;
@@ -49,6 +49,12 @@ pub(crate) struct QueueRow {
     weight: u32,
     concurrency: Option<u32>,
     rate: Option<RateView>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    per_share: Option<ShareLimitsView>,
+    /// The 20 shares with the most jobs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    shares: Vec<ShareRow>,
     retention: RetentionView,
     /// The rule for its jobs and schedules. Left out if there is none.
     #[schema(nullable = false)]
@@ -99,10 +105,46 @@ struct RetentionView {
     count: Option<u64>,
 }
 
+#[derive(Serialize, ToSchema)]
+#[schema(as = Share)]
+struct ShareRow {
+    name: String,
+    queued: u64,
+    running: u32,
+}
+
+/// The limits of each share.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ShareLimits)]
+struct ShareLimitsView {
+    concurrency: Option<u32>,
+    rate: Option<ShareRate>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ShareRate {
+    count: u32,
+    per: Duration,
+}
+
+impl ShareLimitsView {
+    fn of(config: &QueueConfig) -> Option<Self> {
+        let limits = config.fields.per_share()?;
+        let rate = limits.rate.map(|rate| ShareRate { count: rate.count, per: Duration(rate.per_ms) });
+        Some(Self { concurrency: limits.concurrency, rate })
+    }
+}
+
 fn row(queue: QueueView, now: UnixMs) -> QueueRow {
     let count = |state: StateName| queue.work_counts[state as usize];
     let started = queue.started_within_rate.unwrap_or(0);
     QueueRow {
+        per_share: ShareLimitsView::of(&queue.config),
+        shares: queue
+            .shares
+            .into_iter()
+            .map(|share| ShareRow { name: share.name, queued: share.queued, running: share.running })
+            .collect(),
         weight: queue.config.weight,
         concurrency: queue.config.concurrency,
         rate: queue.config.rate.map(|rate| RateView { count: rate.count, per: Duration(rate.per_ms), started }),
@@ -281,6 +323,8 @@ pub(crate) struct RawQueue {
     concurrency: Option<i64>,
     #[schema(value_type = Option<RawRate>)]
     rate: Option<Object<RawRate>>,
+    #[schema(value_type = Option<RawShareLimits>)]
+    per_share: Option<Object<RawShareLimits>>,
     #[schema(value_type = Option<RawRetention>)]
     retention: Option<Object<RawRetention>>,
     #[schema(value_type = Option<RawAlert>)]
@@ -310,15 +354,44 @@ struct RawRetention {
     count: Option<i64>,
 }
 
+/// The limits of each share.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+#[schema(as = ShareLimitsSpec)]
+struct RawShareLimits {
+    #[schema(minimum = 1, maximum = 1000000)]
+    #[serde(default, deserialize_with = "number")]
+    concurrency: Option<i64>,
+    #[schema(value_type = Option<RawRate>)]
+    rate: Option<Object<RawRate>>,
+}
+
+impl RawShareLimits {
+    /// They are written like the limits of a queue.
+    fn check(self) -> Result<Option<field::PerShare>, Problem> {
+        let as_queue = RawQueue { concurrency: self.concurrency, rate: self.rate, ..RawQueue::default() };
+        let checked = own_config(as_queue).map_err(|problem| problem.with_pointer_prefix("/per_share"))?;
+        let limits = ShareLimits { concurrency: checked.concurrency, rate: checked.rate };
+        Ok((limits != ShareLimits::default()).then_some(field::PerShare(limits)))
+    }
+}
+
+pub(crate) fn config(mut raw: RawQueue) -> Result<QueueConfig, Problem> {
+    let per_share = raw.per_share.take().map(|limits| limits.0.check()).transpose()?;
+    let mut config = own_config(raw)?;
+    config.fields.extend(per_share.flatten());
+    Ok(config)
+}
+
 /// Returns a configuration as the body of a `PUT`.
 pub(crate) fn shown(config: &QueueConfig) -> serde_json::Value {
     let rate = config.rate.map(|rate| serde_json::json!({"count": rate.count, "per": Duration(rate.per_ms)}));
     let retention = RetentionView { age: config.retention.age_ms.map(Duration), count: config.retention.count };
     serde_json::json!({"weight": config.weight, "concurrency": config.concurrency, "rate": rate, "retention": retention,
-        "alert": AlertRuleView::of(&config.fields)})
+        "alert": AlertRuleView::of(&config.fields), "per_share": ShareLimitsView::of(config)})
 }
 
-pub(crate) fn config(raw: RawQueue) -> Result<QueueConfig, Problem> {
+fn own_config(raw: RawQueue) -> Result<QueueConfig, Problem> {
     let mut errors = Vec::new();
     let fields = raw.alert.and_then(|alert| alert.0.check(&mut errors)).into_iter().collect();
     let (rate, retention) = (raw.rate.as_ref().map(|rate| &rate.0), raw.retention.as_ref().map(|kept| &kept.0));

@@ -2,6 +2,7 @@
 //!
 //! A run is a job. So the routes of jobs take its id, too.
 
+mod approvals;
 mod children;
 pub(crate) mod filter;
 pub(crate) mod history;
@@ -17,8 +18,9 @@ use crate::commit::{commit, unexpected_reply, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::http::route::Permission;
 use crate::jobs::{self, CancelBody};
-use crate::{Api, queue_access, read};
+use crate::{Api, auth, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use filter::RunFilter;
@@ -178,16 +180,29 @@ pub(crate) async fn cancel(api: &Api, request: &Request) -> HandlerResult {
     changed(api, id, index, status).await
 }
 
-fn is_run(api: &Api, text: &str) -> bool {
-    text.parse()
-        .ok()
-        .and_then(|id| api.backend.ledger().job(id))
-        .is_some_and(|job| matches!(job.role(), JobRole::Run(_)))
+/// The role `run` is no use for other jobs, so its holder may not take a run for one only because this node lags.
+async fn is_run(api: &Api, request: &Request) -> bool {
+    if !Permission::Submit.is_in(request.caller.role) {
+        return find(api, request).await.is_ok();
+    }
+    let job = request.object.parse().ok().and_then(|id| api.backend.ledger().job(id));
+    job.is_some_and(|job| matches!(job.role(), JobRole::Run(_)))
+}
+
+/// Checks a request about a job that is no run, for which it needs the role `submit` in the job's queue.
+async fn as_submitter(api: &Api, request: &Request) -> Result<Request, Problem> {
+    let mut narrowed = request.clone();
+    auth::authorize(&mut narrowed.caller, Permission::Submit)?;
+    if narrowed.caller.details.queues != request.caller.details.queues {
+        queue_access::check(api, &mut narrowed).await?;
+    }
+    Ok(narrowed)
 }
 
 /// `POST /v1/jobs/{id}:cancel`, for a job that may be a run.
 pub(crate) async fn cancel_job(api: &Api, request: &Request) -> HandlerResult {
-    if !is_run(api, &request.object) {
+    if !is_run(api, request).await {
+        let request = &as_submitter(api, request).await?;
         return jobs::cancel(api, request, &request.object).await;
     }
     let (id, index, status) = stop(api, request).await?;
@@ -196,7 +211,8 @@ pub(crate) async fn cancel_job(api: &Api, request: &Request) -> HandlerResult {
 
 /// `POST /v1/jobs/{id}:retry`, for a job that may be a run.
 pub(crate) async fn retry_job(api: &Api, request: &Request) -> HandlerResult {
-    if !is_run(api, &request.object) {
+    if !is_run(api, request).await {
+        let request = &as_submitter(api, request).await?;
         return jobs::retry::one(api, request, &request.object).await;
     }
     let (id, index) = retry::commit_round(api, request).await?;
@@ -231,14 +247,8 @@ pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> H
             return Err(conflict(format!("`{name}` takes no answer any more: it is {}", progress.as_str())));
         }
     };
-    let (allowed, caller) = (view::Approval::of(&job).by, &request.caller);
-    // A cluster without tokens knows no names.
-    if !allowed.is_empty() && caller.details.token.is_some() && !allowed.contains(&caller.name) {
-        return Err(Problem::new(
-            ProblemKind::Forbidden,
-            format!("only the token {} may answer `{name}`", allowed.join(" or ")),
-        ));
-    }
+    let caller = &request.caller;
+    approvals::Approval::of(&api.backend.ledger(), &job).check(caller, &name)?;
     let answer = Answer { job: job.id, is_approved, by: caller.name.clone(), comment };
     let (_, index) = commit(api, Record::Approval(Box::new(answer))).await?;
     changed(api, run.id, index, StatusCode::OK).await

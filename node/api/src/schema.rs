@@ -63,9 +63,9 @@ schemas! {
                           or a `quorum`.", &["single", "pair", "witness", "quorum"]);
     OutputStream = one_of("The output stream.", &["stdout", "stderr"]);
     TokenKind = one_of("`api` for access to this API, `join` for a new node that joins the cluster.", &["api", "join"]);
-    TokenRole = one_of("The role of a token.", &["read", "submit", "admin", "run"]);
+    TokenRole = one_of("The role of a token.", &["read", "submit", "admin", "run", "work"]);
     TokenRoleWanted = one_of("The role of the new token. `join` is the same as the kind `join`.",
-        &["read", "submit", "admin", "join", "run"]);
+        &["read", "submit", "admin", "join", "run", "work"]);
     QueuePattern = text("The name of a queue, or the beginning of names and a star.",
         "^([a-z0-9][a-z0-9._-]{0,63}\\*?|\\*)$", "etl-*");
     AuditResult = one_of("Whether the request made its change, or the token did not allow it.", &["done", "refused"]);

@@ -91,7 +91,7 @@ async fn handle(
     if route.id == hooks::ROUTE {
         caller.details.signed = Signed::of(headers).map(Box::new);
     }
-    if let Err(problem) = auth::check_permission(&caller, route.permission) {
+    if let Err(problem) = auth::authorize(&mut caller, route.permission) {
         audit::refused(api, &caller, audit::Action::of(route, &object), &Query::parse(http.query_string())?).await;
         return Err(problem);
     }

@@ -1,6 +1,8 @@
 //! API tokens and join tokens: creating, listing and revoking. A secret appears only in the response that creates the
 //! token.
 
+pub(crate) mod grants;
+
 use crate::auth::hash_of;
 use crate::backend::Backend;
 use crate::commit::{check_feature, commit, commit_and_wait};
@@ -11,13 +13,14 @@ use crate::schema::{self, Time};
 use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
+use grants::GrantSpec;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::NAME_CHARS_MAX;
 use relais_protocol::time::parse_duration_ms;
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::token::{Grant, Token, TokenRole};
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -32,8 +35,6 @@ const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `re
 const JOIN_TTL_MS: u64 = 24 * 3_600_000;
 /// The maximum lifetime of a join token.
 const JOIN_TTL_MS_MAX: u64 = 30 * JOIN_TTL_MS;
-/// The maximum number of queues to which a token can be limited.
-const QUEUES_MAX: usize = 64;
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
@@ -47,9 +48,15 @@ pub(crate) struct TokenBody {
     name: Option<String>,
     #[schema(value_type = Option<schema::Duration>)]
     ttl: Option<String>,
-    /// Limits a token with the role `submit` or `read` to the jobs of these queues.
+    /// Limits a token with another role than `admin` to the jobs of these queues.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>, min_items = 1, max_items = 64)]
     queues: Option<Vec<String>>,
+    /// Limits a token with the role `submit` to these kinds of jobs.
+    #[schema(min_items = 1, max_items = 64)]
+    kinds: Option<Vec<String>>,
+    /// Several roles, each on its own queues, in place of `role`, `queues` and `kinds`.
+    #[schema(min_items = 1, max_items = 64)]
+    grants: Option<Vec<GrantSpec>>,
     /// Limits a join token to nodes that start with `--worker-only`.
     worker_only: Option<bool>,
 }
@@ -66,6 +73,12 @@ pub(crate) struct TokenView<'a> {
     /// The queues that the token is limited to; null for all.
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<&'a str>>,
+    /// The kinds of jobs that it may describe. Left out for all, and if it has several grants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    kinds: Vec<String>,
+    /// All its rights. `role` and `queues` are those of the strongest role.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    grants: Vec<GrantSpec>,
     /// Whether it is a join token that admits only worker-only nodes.
     worker_only: bool,
     created_at: Time,
@@ -90,7 +103,10 @@ pub(crate) struct TokenPage<'a> {
 
 fn view(token: &Token) -> TokenView<'_> {
     let (join, queues) = (token.role == TokenRole::Join, token.queues());
+    let grants = if join { Vec::new() } else { token.grants() };
     TokenView {
+        kinds: if let [only] = &grants[..] { only.kinds.clone() } else { Vec::new() },
+        grants: grants.iter().map(GrantSpec::of).collect(),
         id: id_text(token.id),
         kind: if join { "join" } else { "api" },
         role: (!join).then(|| token.role.as_str()),
@@ -128,7 +144,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `POST /v1/tokens`.
 pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let body: TokenBody = json::read(&request.body)?;
-    let role = role(&body)?;
+    let grants = grants_of(&body)?;
+    let role = TokenRole::strongest(&grants).unwrap_or(TokenRole::Join);
     let name = body.name.unwrap_or_default();
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         return Err(Problem::invalid_field("/name", "must have at most 200 characters and no control characters"));
@@ -138,45 +155,42 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     if ttl_ms == Some(0) {
         return Err(Problem::invalid_field("/ttl", "must be longer than 0"));
     }
-    let queues = body.queues.map(|queues| check_queues(role, &queues)).transpose()?.unwrap_or_default();
+
     let worker_only = body.worker_only.unwrap_or(false);
     match role {
         TokenRole::Join => create_join_token(api, name, ttl_ms.unwrap_or(JOIN_TTL_MS), worker_only).await,
         _ if worker_only => Err(Problem::invalid_field("/worker_only", "is only valid for a join token; remove it")),
-        role => create_api_token(api, role, name, ttl_ms, queues).await,
+        role => create_api_token(api, role, name, ttl_ms, grants).await,
     }
 }
 
-/// Checks the queues to which a token is to be limited.
-fn check_queues(role: TokenRole, queues: &[String]) -> Result<Vec<QueuePattern>, Problem> {
-    if !matches!(role, TokenRole::Submit | TokenRole::Run | TokenRole::Read) {
-        let detail = "can only limit tokens with the role submit, run or read; remove it, or use one of these roles";
-        return Err(Problem::invalid_field("/queues", detail));
-    }
-    if queues.is_empty() || queues.len() > QUEUES_MAX {
-        let detail = format!("must have 1 to {QUEUES_MAX} items; omit it for a token that is not limited");
-        return Err(Problem::invalid_field("/queues", detail));
-    }
-    let parse = |(index, queue): (usize, &String)| {
-        QueuePattern::parse(queue).map_err(|why| Problem::invalid_field(format!("/queues/{index}"), why))
+/// Returns no grants for a join token.
+fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
+    let refuse_limits = |why: &str| match (&body.queues, &body.kinds) {
+        (Some(_), _) => Err(Problem::invalid_field("/queues", why)),
+        (_, Some(_)) => Err(Problem::invalid_field("/kinds", why)),
+        (None, None) => Ok(()),
     };
-    queues.iter().enumerate().map(parse).collect()
-}
 
-fn role(body: &TokenBody) -> Result<TokenRole, Problem> {
-    match (body.kind.as_deref(), body.role.as_deref()) {
-        (Some("join"), None) | (None, Some("join")) => Ok(TokenRole::Join),
-        (Some("join"), Some(_)) => Err(Problem::invalid_field("/role", "is not valid for a join token; remove it")),
-        (None | Some("api"), Some("admin")) => Ok(TokenRole::Admin),
-        (None | Some("api"), Some("submit")) => Ok(TokenRole::Submit),
-        (None | Some("api"), Some("run")) => Ok(TokenRole::Run),
-        (None | Some("api"), Some("read")) => Ok(TokenRole::Read),
-        (None | Some("api"), Some(_)) => Err(Problem::invalid_field("/role", "must be admin, submit, run or read")),
-        (None | Some("api"), None) => Err(Problem::invalid_field(
+    match (body.kind.as_deref(), body.role.as_deref(), &body.grants) {
+        (None | Some("api"), None, Some(all)) => {
+            refuse_limits("belongs into each grant")?;
+            grants::read(all, "/grants")
+        }
+        (_, _, Some(_)) => Err(Problem::invalid_field("/grants", "is only for an API token without `role`")),
+        (Some("join"), None, _) | (None, Some("join"), _) => {
+            refuse_limits("is not valid for a join token; remove it").map(|()| Vec::new())
+        }
+        (Some("join"), Some(_), _) => Err(Problem::invalid_field("/role", "is not valid for a join token; remove it")),
+        (None | Some("api"), Some(role), _) => {
+            let only = GrantSpec { role: role.to_owned(), queues: body.queues.clone(), kinds: body.kinds.clone() };
+            Ok(vec![only.check()?])
+        }
+        (None | Some("api"), None, _) => Err(Problem::invalid_field(
             "/role",
-            "is missing; use admin, submit, run or read, or create a join token with `\"kind\": \"join\"`",
+            "is missing; use admin, submit, run, read or work, or create a join token with `\"kind\": \"join\"`",
         )),
-        (Some(_), _) => Err(Problem::invalid_field("/kind", "must be `join` or `api`")),
+        (Some(_), ..) => Err(Problem::invalid_field("/kind", "must be `join` or `api`")),
     }
 }
 
@@ -190,11 +204,15 @@ async fn create_api_token(
     role: TokenRole,
     name: String,
     ttl_ms: Option<u64>,
-    queues: Vec<QueuePattern>,
+    grants: Vec<Grant>,
 ) -> HandlerResult {
     let secret = new_secret(&*api.backend);
     let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
-    token.fields.extend((!queues.is_empty()).then_some(field::Queues(queues)));
+    token.set_grants(grants);
+    if token.fields.grants().is_some() {
+        check_feature(api, Feature::Teams, "/grants")?;
+    }
+
     let is_first = api.backend.ledger().tokens().all(|other| other.role == TokenRole::Join);
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));

@@ -104,10 +104,12 @@ pub(crate) fn check(
                 continue;
             }
         };
-        let allowed = queue_access::check_spec(api, caller, &valid.spec);
+        let has_worker = step.kind != relais_protocol::workflow::APPROVAL && step.wait().is_none();
+        let check = if has_worker { queue_access::check_spec } else { queue_access::check_queues };
+        let allowed = check(api, caller, &valid.spec);
         problems.extend(allowed.err().map(|problem| problem.with_pointer_prefix(&format!("/steps/{}", step.name))));
         // No node offers the kind of an approval or a wait.
-        if step.kind != relais_protocol::workflow::APPROVAL && step.wait().is_none() {
+        if has_worker {
             Reviewer::new(api, caller).review(&valid.spec, &mut valid.warnings);
         }
         valid.warnings.iter_mut().for_each(|warning| warning.pointer = step.pointer(&warning.pointer));
@@ -125,6 +127,11 @@ pub(crate) fn check(
     drop(ledger);
     Problem::first_or_all(problems)?;
     queue_access::check_run(caller, &schedule.job)?;
+    if schedule.definition().watch().is_some() {
+        queue_access::check_kind(caller, relais_protocol::spec::COPY, schedule.job.queue.as_str(), || {
+            "/on/files".to_owned()
+        })?;
+    }
     warnings.extend(warnings_of(schedule).into_iter().map(|warning| warning.under("/on/schedule")));
     let unheard = schedule.fields.alert().filter(|rule| rule.to.is_none());
     warnings.extend(unheard.and_then(|rule| Reviewer::new(api, caller).unheard_alert(Some(rule), &schedule.job)));

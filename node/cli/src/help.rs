@@ -21,7 +21,10 @@ const JOB_OPTIONS: [(&str, &str); 7] = [
         "retries initial-interval backoff-coefficient maximum-interval jitter non-retryable on-lost max-lost on-disconnect",
     ),
     ("The process", "env secret secret-file stdin image mount shm-size cwd user umask background"),
-    ("Jobs that must not run together", "concurrency unique unique-for on-conflict"),
+    (
+        "Jobs that must not run together",
+        "concurrency unique unique-for on-conflict share debounce debounce-delay debounce-max-wait",
+    ),
     ("Where it runs", "require node slots cpu memory resource placement"),
     ("Notifications", "notify alert late"),
     ("Arrays", "array inputs max-failures"),

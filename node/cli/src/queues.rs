@@ -9,8 +9,17 @@ use relais_client::{Client, Request, Response, types};
 use serde_json::{Map, Value, json};
 
 const PATH: &str = "/v1/queues";
-const SETTINGS: [&str; 7] =
-    ["concurrency", "rate", "weight", "retention_age", "retention_count", "alert_to", "alert_late"];
+const SETTINGS: [&str; 9] = [
+    "concurrency",
+    "rate",
+    "share_concurrency",
+    "share_rate",
+    "weight",
+    "retention_age",
+    "retention_count",
+    "alert_to",
+    "alert_late",
+];
 const COLUMNS: [&str; 9] = ["QUEUE", "STATE", "QUEUED", "RUNNING", "DELAYED", "OLDEST", "LIMIT", "RATE", "WEIGHT"];
 
 /// List and configure queues
@@ -39,7 +48,9 @@ enum Command {
 Settings (the value `none` removes a limit):
   concurrency=N             at most N jobs run at once, in the whole cluster
   rate=N/DURATION           at most N jobs start in any period of this length
-  weight=N                  share of the slots when several queues are busy, 1 to 1000
+  share_concurrency=N       like concurrency, for the jobs of each --share
+  share_rate=N/DURATION     like rate, for the jobs of each --share
+  weight=N                  part of the slots when several queues are busy, 1 to 1000
   retention_age=DURATION    delete ended jobs after this time
   retention_count=N         keep only the newest N ended jobs
   alert_to=CHANNEL,...      these channels hear when a job or a schedule of the queue fails
@@ -132,7 +143,16 @@ pub(crate) fn table(printer: Printer, queues: &[types::Queue]) -> Table {
     table
 }
 
+fn with_limit_of_shares<T: std::fmt::Display>(of_queue: Option<T>, of_share: Option<T>) -> String {
+    match (of_queue, of_share) {
+        (Some(of_queue), Some(of_share)) => format!("{of_queue}, {of_share} per share"),
+        (None, Some(of_share)) => format!("{of_share} per share"),
+        (of_queue, None) => or_dash(of_queue),
+    }
+}
+
 fn cells(queue: &types::Queue) -> [String; COLUMNS.len()] {
+    let per_share = queue.per_share.clone().unwrap_or_default();
     let state = match (queue.paused, queue.held_by.as_deref()) {
         (true, _) => "paused",
         (false, Some("concurrency")) => "at its limit",
@@ -146,8 +166,11 @@ fn cells(queue: &types::Queue) -> [String; COLUMNS.len()] {
         queue.running.to_string(),
         (queue.scheduled + queue.retrying).to_string(),
         or_dash(queue.oldest_age_ms.map(|ms| format_ms(ms, true))),
-        or_dash(queue.concurrency),
-        or_dash(queue.rate.as_ref().map(|rate| format!("{}/{}", rate.count, rate.per))),
+        with_limit_of_shares(queue.concurrency, per_share.concurrency),
+        with_limit_of_shares(
+            queue.rate.as_ref().map(|rate| format!("{}/{}", rate.count, rate.per)),
+            per_share.rate.map(|rate| format!("{}/{}", rate.count, rate.per)),
+        ),
         queue.weight.to_string(),
     ]
 }
@@ -185,6 +208,7 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
     let mut body = current.map_or_else(Map::new, |queue| settings_of(&queue));
     for (key, value) in changes {
         match key.split_once('_') {
+            Some(("share", field)) => body.entry("per_share").or_insert_with(|| json!({}))[field] = value,
             Some((object, field)) => body.entry(object).or_insert_with(|| json!({}))[field] = value,
             None => drop(body.insert(key.to_owned(), value)),
         }
@@ -202,6 +226,10 @@ fn settings_of(queue: &types::Queue) -> Map<String, Value> {
         "rate": queue.rate.as_ref().map(|rate| json!({ "count": rate.count, "per": rate.per })),
         "retention": retention,
     });
+    if let Some(limits) = &queue.per_share {
+        let rate = limits.rate.as_ref().map(|rate| json!({"count": rate.count, "per": rate.per}));
+        body["per_share"] = json!({"concurrency": limits.concurrency, "rate": rate});
+    }
     if let Some(rule) = &queue.alert {
         body["alert"] = json!({"to": rule.to, "late": rule.late});
     }
@@ -235,7 +263,7 @@ fn parse_setting(text: &str) -> Result<(&'static str, Value), Failure> {
         return Ok((key, Value::Null));
     }
     let value = match key {
-        "rate" => {
+        "rate" | "share_rate" => {
             let invalid = || usage("write a rate like 100/1s, or none".to_owned());
             let (count, per) = value.split_once('/').ok_or_else(invalid)?;
             let count: u64 = count.parse().map_err(|_| invalid())?;

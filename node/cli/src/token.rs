@@ -1,6 +1,7 @@
 //! `relais token`: creates, lists and revokes join tokens and API tokens.
 
 mod access;
+pub(crate) mod grants;
 
 use crate::args;
 use crate::args::ClientOptions;
@@ -67,18 +68,25 @@ Examples:
 }
 
 #[derive(clap::Args)]
+#[command(group(clap::ArgGroup::new("rights").args(["role", "grant"])))]
 struct Create {
     /// Create an API token with this role instead of a join token
-    #[arg(long, value_parser = ["admin", "submit", "run", "read"])]
+    #[arg(long, value_parser = ["admin", "submit", "run", "read", "work"])]
     role: Option<String>,
     /// A name for the API token, such as its purpose
-    #[arg(long, requires = "role")]
+    #[arg(long, requires = "rights")]
     name: Option<String>,
     /// Limit the API token to the jobs of this queue, or of all queues that begin like `etl-*`; can be repeated
     #[arg(long, value_name = "QUEUE", requires = "role")]
     queue: Vec<String>,
+    /// Limit the API token to jobs of this kind, such as `external`; can be repeated
+    #[arg(long, value_name = "KIND", requires = "role")]
+    kind: Vec<String>,
+    /// In place of --role: a role on queues, like `read`, `run:etl,etl-*` or `submit:mail:external`; can be repeated
+    #[arg(long, value_name = "ROLE[:QUEUES[:KINDS]]", value_parser = grants::parse, conflicts_with_all = ["queue", "kind"])]
+    grant: Vec<serde_json::Value>,
     /// Let the join token admit only nodes that start with --worker-only
-    #[arg(long, conflicts_with = "role")]
+    #[arg(long, conflicts_with = "rights")]
     worker_only: bool,
     /// How long the token is valid [default: 24h for a join token, without end for an API token]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
@@ -94,9 +102,10 @@ impl Token {
         let access = &mut Access::new(&self.options, self.data_dir.as_deref())?;
         match self.command {
             Command::Create(wanted) => {
-                let warned = wanted.role.is_some() && printer.can_ask() && is_first(access).await?;
+                let role = wanted.role.as_deref().or_else(|| wanted.grant.first()?["role"].as_str());
+                let warned = role.is_some() && printer.can_ask() && is_first(access).await?;
                 if warned {
-                    prepare_first(printer, &mut access.client, wanted.role.as_deref(), wanted.yes).await?;
+                    prepare_first(printer, &mut access.client, role, wanted.yes).await?;
                 }
                 create(printer, access, wanted, warned).await?;
             }
@@ -158,6 +167,9 @@ fn ttl_text(ttl: Duration) -> String {
 /// Creates a token and prints it. `warned` means that the user knows the effect of the first API token.
 async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: bool) -> Result<(), Failure> {
     let body = match wanted.role {
+        None if !wanted.grant.is_empty() => {
+            json!({"grants": wanted.grant, "name": wanted.name, "ttl": wanted.ttl.map(ttl_text)}).to_string()
+        }
         None if wanted.worker_only => {
             json!({ "kind": "join", "ttl": ttl_text(wanted.ttl.unwrap_or(JOIN_TTL)), "worker_only": true }).to_string()
         }
@@ -170,6 +182,9 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
             }
             if !wanted.queue.is_empty() {
                 body["queues"] = wanted.queue.into();
+            }
+            if !wanted.kind.is_empty() {
+                body["kinds"] = wanted.kind.into();
             }
             body.to_string()
         }
@@ -225,7 +240,7 @@ fn print(printer: Printer, response: &Response, tokens: &[types::Token]) -> Resu
             &relative_time(Some(&token.created_at), response.date),
             &expires.map_or_else(|| "never".to_owned(), |time| relative_time(Some(time), response.date)),
             state(token, response.date),
-            &token.queues.as_ref().map_or_else(|| "-".to_owned(), |queues| queues.join(", ")),
+            &grants::limits_of(token),
         ]);
     }
     table.print()

@@ -16,7 +16,7 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
-use crate::{deploy, limits, link, run, service, step, units, watch};
+use crate::{deploy, grant, limits, link, pace, run, service, step, units, watch};
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
@@ -228,4 +228,14 @@ fields! {
     pub(crate) Descendants(u32) as descendants, since Pipelines, hidden in [JobSpec];
     /// Of a run that was continued: its children get their newest versions. If true, their steps that have succeeded stay.
     pub Latest(bool) as latest, since Pipelines, of [JobSpec NextRound];
+    /// Of a token: its rights, if one role on queues can't say them.
+    pub Grants(Vec<grant::Grant>) as grants, since Teams, of [Token];
+    /// Of a token that is a login: who has signed on.
+    pub Person(Box<grant::Person>) as person, since Teams, of [Token];
+    /// Of a job: the share with which it takes turns in its queue.
+    pub Share(String) as share, since Teams, of [JobSpec];
+    /// Of a queue: the limits of each share.
+    pub PerShare(pace::ShareLimits) as per_share, since Teams, of [QueueConfig];
+    /// Of a job: it replaces an earlier one that has not begun.
+    pub Debounce(Box<pace::Debounce>) as debounce, since Teams, of [JobSpec];
 }

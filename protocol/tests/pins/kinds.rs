@@ -24,11 +24,11 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "JobSpec",
         "files sealed grace queues alert late_at run time workflow params rounds aborted step pieces kept backfill watch \
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
-         latest",
+         latest share debounce",
     ),
     ("NodeFacts", "units images unhealthy"),
     ("NodeRow", "deadline worker_only"),
-    ("QueueConfig", "alert project deleted"),
+    ("QueueConfig", "alert project deleted per_share"),
     ("QueueRow", "set_at"),
     ("Requires", "resources image task container"),
     ("Retry", "from_start"),
@@ -40,7 +40,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "StartOrder",
         "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for",
     ),
-    ("Token", "queues worker_only"),
+    ("Token", "queues worker_only grants person"),
     ("Webhook", "url_secret sealed secret_name"),
 ];
 

@@ -13,6 +13,12 @@ from .values import Duration, Json, duration, moment, seconds
 NAMED_RETRIES = 3
 
 
+class Debounce(TypedDict, total=False):
+    key: str
+    delay: Duration
+    max_wait: Duration
+
+
 class Options(TypedDict, total=False):
     queue: str
     priority: int
@@ -29,6 +35,8 @@ class Options(TypedDict, total=False):
     run_at: datetime | str
     expires_at: datetime | str
     key: str
+    share: str | int
+    debounce: Debounce
     labels: Mapping[str, str]
     metadata: Mapping[str, Any]
     depends_on: Sequence[Handle[Any] | str]
@@ -41,6 +49,8 @@ def check(options: Options) -> Options:
         raise TypeError(f"{name!r} is not an option; use one of {', '.join(Options.__annotations__)}")
     if isinstance(options.get("retry_backoff"), bool):
         raise TypeError("`retry_backoff` is the factor between two pauses: 2 by default, and 1 for equal pauses")
+    if not isinstance(options.get("debounce") or {}, Mapping):
+        raise TypeError('`debounce` is like {"key": "user-7", "delay": 5, "max_wait": 60}')
     return options
 
 
@@ -93,6 +103,10 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
             return {"metadata": {name: seconds(value)}}
         case "run_at" | "expires_at":
             return {name: moment(value)}
+        case "share":
+            return {name: str(value)}
+        case "debounce":
+            return {name: {part: own if part == "key" else duration(own) for part, own in value.items()}}
         case "key":
             return {"idempotency_key": value}
         case "depends_on":

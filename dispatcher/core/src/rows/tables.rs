@@ -71,6 +71,8 @@ pub(crate) const RUN_SUMMARY: u8 = b'R';
 pub(crate) const DELETED_RUN: u8 = b'X';
 /// Runs that have ended, and whose followers the dispatcher has yet to look at, by id.
 pub(crate) const UNFOLLOWED_RUN: u8 = b'Y';
+/// The last turns and recent starts of the shares in queues.
+pub(crate) const SHARE_USAGE: u8 = b'H';
 
 /// The maximum size of a row, in bytes. A job with its payload, result and messages is always smaller.
 const ROW_BYTES_MAX: usize = 16 << 20;

@@ -2,13 +2,14 @@
 
 use crate::Api;
 use crate::http::query::Query;
-use crate::http::route::Route;
+use crate::http::route::{Permission, Route};
 use actix_web::http::header::HeaderMap;
 use bytes::Bytes;
 use relais_protocol::ids::{AuditId, JobId};
+use relais_protocol::lease::EXTERNAL;
 use relais_protocol::queue::{QueuePattern, selects};
 use relais_protocol::spec::JobSpec;
-use relais_protocol::token::TokenRole;
+use relais_protocol::token::{Grant, Person, TokenRole};
 use relais_protocol::trace::Trace;
 use relais_workflow::Hook;
 use serde::{Deserialize, Serialize};
@@ -33,8 +34,13 @@ pub(crate) struct Caller {
 pub(crate) struct CallerDetails {
     /// The id of the token.
     pub(crate) token: Option<u64>,
-    /// The queues that the token is limited to; empty for all.
+    /// The queues in which the token may use the route of this request; empty for all.
     pub(crate) queues: Vec<QueuePattern>,
+    /// All grants of the token. Nodes of earlier versions don't send them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) grants: Vec<Grant>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) person: Option<Person>,
     /// The address of the client.
     pub(crate) address: Option<IpAddr>,
     /// The id of the request's entry in the audit trail. A request that is forwarded twice has one entry.
@@ -83,6 +89,32 @@ impl Caller {
     pub(crate) fn unnamed(address: IpAddr) -> Self {
         let details = CallerDetails { address: Some(address), ..CallerDetails::default() };
         Self { name: String::new(), role: TokenRole::Admin, details }
+    }
+
+    /// Returns the grants that give a permission.
+    pub(crate) fn grants_with(&self, permission: Permission) -> Vec<Grant> {
+        let mut grants = self.details.grants.clone();
+        if grants.is_empty() {
+            grants.push(Grant { role: self.role, queues: self.details.queues.clone(), kinds: Vec::new() });
+        }
+        grants.retain(|grant| {
+            permission.is_in(grant.role) && (permission != Permission::Work || grant.has_kind(EXTERNAL))
+        });
+        grants
+    }
+
+    /// Takes the role and the queues of the grants that give a permission. Returns whether there are any.
+    pub(crate) fn narrow_to(&mut self, permission: Permission) -> bool {
+        let grants = self.grants_with(permission);
+        let Some(role) = TokenRole::strongest(&grants) else { return false };
+        self.role = role;
+        self.details.queues = Grant::queues_of(&grants);
+        true
+    }
+
+    /// Returns whether the caller may describe a job of this kind in a queue.
+    pub(crate) fn may_describe(&self, kind: &str, queue: &str) -> bool {
+        self.grants_with(Permission::Submit).iter().any(|grant| grant.has_queue(queue) && grant.has_kind(kind))
     }
 
     /// Returns whether the token is limited to queues.

@@ -1,6 +1,7 @@
 //! What the steps before a handler need to know of its route. [`crate::routes`] has the table of all routes.
 
 use crate::http::problem::{Problem, ProblemKind};
+use relais_protocol::token::TokenRole;
 
 /// A method and a path, and the rules for their requests.
 #[derive(Debug)]
@@ -46,12 +47,29 @@ pub(crate) enum Permission {
     Metrics,
     /// Read access.
     Read,
+    /// Any role, since a worker needs the route, too.
+    AnyRole,
+    /// Permission to lease external jobs, and to report on them.
+    Work,
     /// Permission to start and change the runs of workflows.
     Run,
     /// Permission to submit and change jobs.
     Submit,
     /// Admin access.
     Admin,
+}
+
+impl Permission {
+    pub(crate) fn is_in(self, role: TokenRole) -> bool {
+        match role {
+            TokenRole::Admin => true,
+            TokenRole::Submit => self != Self::Admin,
+            TokenRole::Run => self <= Self::AnyRole || self == Self::Run,
+            TokenRole::Read => self <= Self::AnyRole,
+            TokenRole::Work => matches!(self, Self::None | Self::AnyRole | Self::Work),
+            TokenRole::Join => false,
+        }
+    }
 }
 
 /// What a token that is limited to queues may do with a route.

@@ -141,6 +141,9 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
     }
 
     match job.state {
+        JobState::Scheduled { at } if job.spec.fields.debounce().is_some() => {
+            format!("it starts at {at} at the earliest, unless a job with its debounce key replaces it")
+        }
         JobState::Scheduled { at } => format!("it starts at {at} at the earliest"),
         JobState::Queued => api.backend.ledger().explain_waiting(job),
         JobState::Running { node: NodeId::EXTERNAL_WORKER, .. } => {
@@ -217,7 +220,8 @@ fn how_it_failed(job: &Job, names: &NodeNames) -> String {
 
 fn how_it_was_cancelled(job: &Job) -> String {
     if let Some(other) = job.replaced_by {
-        return format!("job {other} replaced it, because both have the same unique key");
+        let key = if job.spec.fields.debounce().is_some() { "debounce" } else { "unique" };
+        return format!("job {other} replaced it, because both have the same {key} key");
     }
     match &job.cancel {
         Some(cancel) if cancel.reason.is_empty() => format!("it was cancelled at {}", cancel.at),

@@ -42,7 +42,7 @@ fn nodes() -> Vec<Operation> {
     let node = || json(schema_of::<NodeView>());
     vec![
         operation("GET", "/v1/nodes", "listNodes", "List all nodes")
-            .served(Permission::Read, QueueAccess::NoJobs, |api, request| nodes::list(api, request).boxed())
+            .served(Permission::AnyRole, QueueAccess::NoJobs, |api, request| nodes::list(api, request).boxed())
             .query(&[CONSISTENCY])
             .response(200, json(schema_of::<NodePage>()), "All nodes with their live status."),
         operation("GET", "/v1/nodes/{name}", "showNode", "Show a node")
@@ -273,7 +273,7 @@ fn probes() -> Vec<Operation> {
             .local()
             .response(200, Content::Text, "The metrics in the Prometheus text format."),
         operation("GET", "/v1/version", "version", "Show the version of this node")
-            .served(Permission::Read, QueueAccess::NoJobs, |_, _| ready(probes::version()).boxed())
+            .served(Permission::AnyRole, QueueAccess::NoJobs, |_, _| ready(probes::version()).boxed())
             .local()
             .response(200, json(schema_of::<Version>()), "The version."),
     ]

@@ -165,14 +165,16 @@ fn changes() -> Vec<Operation> {
             .no_content("The job is deleted.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:cancel", "cancelJob", "Cancel a job")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| crate::runs::cancel_job(api, request).boxed())
+            .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::cancel_job(api, request).boxed())
+            .details("The role `run` is enough only for the run of a workflow. Other jobs need the role `submit`.")
             .idempotent()
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, job(), "The job is cancelled.")
             .response(202, job(), "The job is running; its worker will stop it.")
             .problems(&[409]),
         operation("POST", "/v1/jobs/{id}:retry", "retryJob", "Retry an ended job")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())
+            .served(Permission::Run, QueueAccess::Job, |api, request| crate::runs::retry_job(api, request).boxed())
+            .details("The role `run` is enough only for the run of a workflow. Other jobs need the role `submit`.")
             .optional_request_body(schema_of::<RetryBody>())
             .response(200, job(), "The job is queued again, and so are the jobs that were cancelled because of it.")
             .problems(&[409, 422]),

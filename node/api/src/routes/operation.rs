@@ -331,6 +331,7 @@ impl Operation {
             Permission::Metrics => {
                 "Needs a token with the role `read`, except for requests from the node's own machine.".to_owned()
             }
+            Permission::AnyRole => "Needs a token with any role if the cluster has tokens.".to_owned(),
             permission => format!("Needs a token with the role `{}` if the cluster has tokens.", role(permission)),
         };
         [self.details, permission.as_str()].into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" ")
@@ -384,8 +385,9 @@ fn described(media_type: &str, content: &Content) -> (String, Value) {
 fn role(permission: Permission) -> &'static str {
     match permission {
         Permission::None => "none",
-        Permission::Metrics | Permission::Read => "read",
+        Permission::Metrics | Permission::Read | Permission::AnyRole => "read",
         Permission::Run => "run",
+        Permission::Work => "work",
         Permission::Submit => "submit",
         Permission::Admin => "admin",
     }

@@ -189,7 +189,7 @@ fn leases() -> Vec<Operation> {
     let ended = || json(schema_of::<LeaseEnded>());
     vec![
         operation("POST", "/v1/leases", "leaseJobs", "Lease jobs for an external worker")
-            .served(Permission::Submit, QueueAccess::Filtered, |api, request| leases::lease(api, request).boxed())
+            .served(Permission::Work, QueueAccess::Filtered, |api, request| leases::lease(api, request).boxed())
             .not_audited()
             .waits(Waits::InHandler)
             .details(
@@ -202,7 +202,7 @@ fn leases() -> Vec<Operation> {
                 "The leases; an empty array if no job was available in time.",
             ),
         operation("POST", "/v1/leases:batch", "batchLeases", "Renew and end leases, and take new ones")
-            .served(Permission::Submit, QueueAccess::Filtered, |api, request| batch::batch(api, request).boxed())
+            .served(Permission::Work, QueueAccess::Filtered, |api, request| batch::batch(api, request).boxed())
             .not_audited()
             .waits(Waits::InHandler)
             .body_bytes_max(BATCH_BODY_BYTES_MAX)
@@ -217,7 +217,7 @@ fn leases() -> Vec<Operation> {
             )
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:heartbeat", "beatLease", "Renew a lease")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+            .served(Permission::Work, QueueAccess::Job, |api, request| {
                 reports::act(api, request, &request.object, LeaseAction::Heartbeat).boxed()
             })
             .idempotent()
@@ -228,7 +228,7 @@ fn leases() -> Vec<Operation> {
             .response(200, json(schema_of::<HeartbeatResponse>()), "The lease is renewed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:complete", "completeLease", "Complete a job")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+            .served(Permission::Work, QueueAccess::Job, |api, request| {
                 reports::act(api, request, &request.object, LeaseAction::Complete).boxed()
             })
             .idempotent()
@@ -239,7 +239,7 @@ fn leases() -> Vec<Operation> {
             .response(200, ended(), "The result is committed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:fail", "failLease", "Report that a job failed")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+            .served(Permission::Work, QueueAccess::Job, |api, request| {
                 reports::act(api, request, &request.object, LeaseAction::Fail).boxed()
             })
             .idempotent()
@@ -250,7 +250,7 @@ fn leases() -> Vec<Operation> {
             .response(200, ended(), "The failure is committed.")
             .problems(&[409]),
         operation("POST", "/v1/leases/{id}:release", "releaseLease", "Return a job without a result")
-            .served(Permission::Submit, QueueAccess::Job, |api, request| {
+            .served(Permission::Work, QueueAccess::Job, |api, request| {
                 reports::act(api, request, &request.object, LeaseAction::Release).boxed()
             })
             .idempotent()

@@ -197,6 +197,7 @@ pub(super) fn plan(
     let wish = Wish { from, marked, keeps_succeeded: body.keep_succeeded == Some(true) };
     match rounds::next(&|| api.backend.ledger(), &run, &old, &new, wish) {
         Ok(mut plan) => {
+            super::approvals::check_repetitions(api, &request.caller, &run, &new, &plan)?;
             let children = ChildRounds::of(api, &run, &plan, fields.latest().copied());
             plan.repeated.extend(children.steps);
             plan.warnings.extend(children.warnings);

@@ -1,5 +1,7 @@
 //! Runs in responses, with their steps in the order of the definition.
 
+use super::approvals::Approval;
+
 use crate::backend::Backend;
 use crate::jobs::view::MarkedDone;
 use crate::schema::{self, Id, Time};
@@ -13,7 +15,7 @@ use relais_workflow::state::{Progress, StepState, groups_of, results_of};
 use relais_workflow::{Step, Workflow, describe_wait, params};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
 /// The runs, newest first. Their steps have no results.
@@ -47,6 +49,8 @@ pub(crate) struct WorkflowRun {
     parent_step: Option<String>,
     /// The successes that have started it by `on.after`.
     after: Vec<Id>,
+    /// The queues that a token needs for it.
+    queues: BTreeSet<String>,
     created_at: Time,
     /// When its first step began to execute.
     started_at: Option<Time>,
@@ -145,35 +149,6 @@ struct ItemCounts {
     failed: u64,
 }
 
-/// What an approval asks.
-#[derive(Serialize, ToSchema)]
-pub(super) struct Approval {
-    text: String,
-    /// The names of the tokens that may answer; empty for all.
-    pub(super) by: Vec<String>,
-}
-
-impl Approval {
-    pub(super) fn of(job: &Job) -> Self {
-        let payload = Json::parse(&job.spec.payload).unwrap_or_default();
-        let by = payload.get("by").items().filter_map(|name| Some(name.as_str()?.into())).collect();
-        Self { text: payload.get("text").as_str().unwrap_or_default().into(), by }
-    }
-}
-
-/// Returns the last error and the next time of a step that waits for another attempt.
-fn describe_retry(job: &Job, step: &Step) -> Option<String> {
-    let JobState::Retrying { at } = job.state else { return None };
-    let attempt = if step.kind == "wait" { "look" } else { "attempt" };
-    let next = format!("the next {attempt} is at {}", at.rfc3339());
-
-    let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());
-    Some(match error {
-        Some(error) => format!("{}; {next}", error.message),
-        None => next,
-    })
-}
-
 /// The durations come from the summary, so they are the same as in the history.
 pub(super) fn summary_of(backend: &dyn Backend, run: &Job) -> Option<RunSummary> {
     let now = backend.now();
@@ -202,6 +177,7 @@ impl WorkflowRun {
             time: Time(entry.map_or(run.created_at, |entry| entry.time)),
             params: params::stored(&run.spec),
             round: run.rerun,
+            queues: run.spec.queues().map(str::to_owned).collect(),
             submitted_by: run.submitted_by.clone(),
             parent: run.parent().map(|parent| Id(parent.run)),
             parent_step: run.parent().map(|parent| parent.step.clone()),
@@ -297,7 +273,9 @@ impl RunStep {
                 .reason(shown_job.as_ref())
                 .or(awaited.map(|what| format!("it waits for {what}")))
                 .or_else(|| describe_retry(job?, step)),
-            approval: job.filter(|job| matches!(job.role(), JobRole::Approval(_))).map(Approval::of),
+            approval: job
+                .filter(|job| matches!(job.role(), JobRole::Approval(_)))
+                .map(|job| Approval::of(&source(), job)),
         }
     }
 }

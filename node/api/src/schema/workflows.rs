@@ -24,7 +24,7 @@ fn by_name(schema: &str) -> Value {
 fn of_job() -> Value {
     let text = json!({"type": "string"});
     let mut fields = json!({
-        "name": text, "cwd": text, "user": text, "umask": text,
+        "share": text, "name": text, "cwd": text, "user": text, "umask": text,
         "env": described("object", "Variables: texts, or `{secret: NAME}`."),
         "shell": one_of("The program for `run`. Only `bash` notices a failure before a pipe.", &["bash", "sh", "python"]),
         "stdin": named("TextOrSecret"),
@@ -126,7 +126,7 @@ fn step() -> Value {
         "wait": wait(),
         "workflow": child(),
         "task": {"type": ["string", "object"], "description": "The name of a task; or `name`, `args` and `kwargs`; or any other payload for an external worker."},
-        "approval": closed("A question that a person answers.", json!({"text": text, "by": texts, "timeout": named("Duration")})),
+        "approval": closed("A question that a person answers.", json!({"text": text, "by": texts, "exclude_starter": {"type": "boolean"}, "timeout": named("Duration")})),
         "needs": {"description": "The steps that come before it.", "anyOf": [text, texts, {"type": "object", "additionalProperties": need}]},
         "if": {"type": ["string", "boolean"], "description": "An expression. If it is false, the step is skipped."},
         "for_each": {"description": "A list. The step has a job for each `item`.", "anyOf": [text, {"type": "array", "items": named("AnyValue")}]},

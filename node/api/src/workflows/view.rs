@@ -16,7 +16,8 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 20] = [
+const READ_ONLY: [&str; 21] = [
+    "queues",
     "calls",
     "waits_for",
     "follows",
@@ -92,6 +93,8 @@ pub(crate) struct WorkflowView {
     /// The workflows that follow it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     followers: Vec<String>,
+    /// The queues that a token needs to start it.
+    queues: Vec<String>,
     paused: bool,
     #[schema(value_type = schema::ScheduleStatus)]
     status: &'static str,
@@ -143,6 +146,7 @@ impl WorkflowView {
                 .filter(|other| other.job.fields.links().is_some_and(|links| list(links).contains(&name.to_string())));
             related.map(|other| other.name.to_string()).collect()
         };
+        let queues = backend.ledger().reached_queues(&schedule.job);
         let callers = naming_it_in(|links| &links.calls);
         let followers = naming_it_in(|links| &links.follows);
         let times = match own.follows.join(" and ") {
@@ -173,6 +177,7 @@ impl WorkflowView {
             follows: own.follows,
             callers,
             followers,
+            queues,
             paused: view.paused,
             status: view.status,
             lacks: view.lacks,

@@ -61,6 +61,18 @@ pub(crate) struct JobOptions {
     /// How long the job holds its --unique key [default: until it has ended]
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "unique")]
     unique_for: Option<String>,
+    /// Take turns with the other shares of the queue, such as other tenants
+    #[arg(long, value_name = "NAME")]
+    share: Option<String>,
+    /// Replace the job with this key in the queue, unless that has begun
+    #[arg(long, value_name = "KEY", requires = "debounce_delay")]
+    debounce: Option<String>,
+    /// How long the job waits for a newer one with its --debounce key
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "debounce")]
+    debounce_delay: Option<String>,
+    /// The longest wait, counted from the first of the replaced jobs
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "debounce")]
+    debounce_max_wait: Option<String>,
     /// If another job has the --unique key: return that job, reject the new one, or replace the old one
     /// [default: return]
     #[arg(long, value_name = "ACTION", value_parser = ["return", "reject", "replace"], requires = "unique")]
@@ -239,6 +251,13 @@ impl JobOptions {
         put_pairs(&mut job, "labels", &self.label);
         let concurrency = self.concurrency.as_ref().map(|(key, limit)| json!({ "key": key, "limit": limit }));
         put(&mut job, "concurrency", concurrency);
+        put(&mut job, "share", self.share.as_deref());
+        if let Some(key) = &self.debounce {
+            job.insert(
+                "debounce".to_owned(),
+                json!({"key": key, "delay": self.debounce_delay, "max_wait": self.debounce_max_wait}),
+            );
+        }
         if let Some(key) = &self.unique {
             let mut unique = Map::from_iter([("key".to_owned(), json!(key))]);
             put(&mut unique, "for", self.unique_for.as_deref());

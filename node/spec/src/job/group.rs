@@ -58,6 +58,9 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
         let detail = "is only valid for a single job. To submit a group only once, use an Idempotency-Key";
         push(errors, "/unique", detail);
     }
+    if raw.debounce.is_some() {
+        push(errors, "/debounce", "is only valid for a single job; remove it");
+    }
     if raw.notify.is_some() {
         push(errors, "/notify", "is not supported for each job of a group; put it into `on_complete`");
     }

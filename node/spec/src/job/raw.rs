@@ -68,6 +68,13 @@ pub struct RawSpec<'a> {
     #[schema(value_type = Option<RawConcurrency>)]
     #[serde(borrow)]
     pub(crate) concurrency: Option<Object<RawConcurrency<'a>>>,
+    /// Within a queue and a priority, the shares take turns. Use one for each tenant.
+    #[schema(value_type = Option<String>, min_length = 1, max_length = 256)]
+    #[serde(borrow)]
+    pub(crate) share: Option<Text<'a>>,
+    #[schema(value_type = Option<RawDebounce>)]
+    #[serde(borrow)]
+    pub(crate) debounce: Option<Object<RawDebounce<'a>>>,
     #[schema(value_type = Option<RawRequires>)]
     #[serde(borrow)]
     pub(crate) requires: Option<Object<RawRequires<'a>>>,
@@ -260,6 +267,23 @@ pub(crate) struct RawUnique<'a> {
     #[schema(value_type = Option<schema::OnConflict>)]
     #[serde(borrow)]
     pub(crate) on_conflict: Option<Text<'a>>,
+}
+
+/// The job waits for `delay`. Until it has begun, a new job with the same key, queue and share replaces it.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+#[schema(as = DebounceSpec)]
+pub(crate) struct RawDebounce<'a> {
+    #[schema(required = true, value_type = String, min_length = 1, max_length = 256)]
+    #[serde(borrow)]
+    pub(crate) key: Option<Text<'a>>,
+    #[schema(required = true, value_type = schema::Duration)]
+    #[serde(borrow, default, deserialize_with = "text")]
+    pub(crate) delay: Option<Text<'a>>,
+    /// So long after the first of the replaced jobs, the last one is queued in any case.
+    #[schema(value_type = Option<schema::Duration>)]
+    #[serde(borrow, default, deserialize_with = "text")]
+    pub(crate) max_wait: Option<Text<'a>>,
 }
 
 /// How many jobs with the same key may run at once.

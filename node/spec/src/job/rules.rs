@@ -9,6 +9,7 @@ use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::json_text::Text;
+use relais_protocol::pace::Debounce;
 use relais_protocol::queue::CONCURRENCY_MAX;
 use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
 use relais_protocol::spec::{
@@ -53,6 +54,8 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
     let start = start(&raw, errors);
     let fields = Fields::default()
         .with_optional(grace(&raw, errors))
+        .with_optional(raw.share.as_ref().and_then(|name| key(Some(name), "/share", errors)).map(field::Share))
+        .with_optional(debounce(&raw, errors))
         .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
     let options = JobOptions {
         start,
@@ -330,6 +333,28 @@ pub(crate) fn unique(raw: &RawUnique<'_>, errors: &mut FieldErrors) -> Option<Un
         push(errors, "/unique/for", "must be longer than 0; to hold the key until the job ends, omit it");
     }
     Some(Unique { key: key(raw.key.as_ref(), "/unique/key", errors)?, for_ms, on_conflict })
+}
+
+fn debounce(job: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<field::Debounce> {
+    let raw = &job.debounce.as_ref()?.0;
+    for (field, is_given) in
+        [("delay", job.delay.is_some()), ("run_at", job.run_at.is_some()), ("unique", job.unique.is_some())]
+    {
+        if is_given {
+            push(errors, "/debounce", &format!("can't be combined with `{field}`; remove one of them"));
+        }
+    }
+    if raw.delay.is_none() {
+        push(errors, "/debounce/delay", "is missing; it says how long the job waits for a newer one, like 5s");
+    }
+
+    let key = key(raw.key.as_ref(), "/debounce/key", errors)?;
+    let delay_ms = duration(raw.delay.as_ref()?, "/debounce/delay", errors)?;
+    let max_wait_ms = raw.max_wait.as_ref().and_then(|text| duration(text, "/debounce/max_wait", errors));
+    if max_wait_ms.is_some_and(|most| most < delay_ms) {
+        push(errors, "/debounce/max_wait", "must not be shorter than `delay`");
+    }
+    Some(field::Debounce(Box::new(Debounce { key, delay_ms, max_wait_ms, waited_ms: 0 })))
 }
 
 fn key(text: Option<&Text<'_>>, pointer: &str, errors: &mut FieldErrors) -> Option<String> {

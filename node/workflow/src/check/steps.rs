@@ -178,14 +178,17 @@ fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &m
 }
 
 fn check_approval(work: &Json, pointer: &str, errors: &mut FieldErrors) {
-    check_fields(work, pointer, &["text", "by", "timeout"], errors);
+    check_fields(work, pointer, &["text", "by", "exclude_starter", "timeout"], errors);
+    if work.given("exclude_starter").is_some_and(|value| value.as_bool().is_none()) {
+        push(errors, &format!("{pointer}/exclude_starter"), "must be true or false");
+    }
     if !work.get("text").is_string() {
         push(errors, &format!("{pointer}/text"), "must be the question that a person answers");
     }
 
     let are_names = |by: Json| by.item(0).is_some() && by.items().all(|name| name.is_string());
     if !work.given("by").is_none_or(are_names) {
-        let why = "must be a list with the names of tokens; without it, any token may answer";
+        let why = "must be a list of tokens, people or groups, like [ci, ada@example.com, \"group:finance\"]";
         push(errors, &format!("{pointer}/by"), why);
     }
 }

@@ -73,6 +73,8 @@ fn first_of_pipelines(workflow: &Workflow, written: &Written) -> Option<String> 
 fn needs_pipelines(step: &Step) -> bool {
     ["message", "wait", "sql", "workflow"].contains(&step.kind)
         || step.own.get("http").member("result").is_some()
+        || step.own.get("approval").given("exclude_starter").is_some()
+        || step.written_job().rest.given("share").is_some()
         || data::newer_field(&step.own).is_some()
         || has_newer_expression(&step.own)
         || Variants::of(step).first_pointer().is_some()

@@ -17,7 +17,7 @@ pub(crate) const KINDS: [&str; 10] =
 pub(crate) const OF_PROCESS: [&str; 9] =
     ["env", "cwd", "stdin", "user", "umask", "background", "image", "mounts", "shm_size"];
 /// The fields of a job.
-pub(crate) const OF_JOB: [&str; 19] = [
+pub(crate) const OF_JOB: [&str; 20] = [
     "name",
     "queue",
     "labels",
@@ -32,6 +32,7 @@ pub(crate) const OF_JOB: [&str; 19] = [
     "retry",
     "on_disconnect",
     "unique",
+    "share",
     "concurrency",
     "requires",
     "placement",
@@ -69,7 +70,7 @@ impl WrittenJob {
             _ if wait.is_some() => links::payload(own),
             "run" => Json::map([("command", Script::read(own, defaults).command())]),
             "command" => Json::map([("command", work.clone())]),
-            APPROVAL => Json::map(["text", "by"].map(|field| (field, work.get(field)))),
+            APPROVAL => approval_payload(&work),
             COPY => data::copy_payload(&work),
             "message" => message_payload(&work),
             "wait" if file_wait::is_one(own) => file_wait::payload(own),
@@ -125,6 +126,11 @@ impl WrittenJob {
         let files = self.files.map(|files| ("files".into(), files));
         Json::map(self.rest.members().chain(files).chain([("payload".into(), self.payload)]))
     }
+}
+
+fn approval_payload(work: &Json) -> Json {
+    let always = ["text", "by"].map(|field| (field, work.get(field)));
+    Json::map(always.into_iter().chain(work.given("exclude_starter").map(|value| ("exclude_starter", value))))
 }
 
 /// A single file to attach needs no list.
@@ -191,9 +197,8 @@ pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
         | ("task", ["payload", "env" | "headers" | "url"]) => Some(Place::Text),
         (_, ["payload", "env" | "headers" | "stdin" | "url", _, ..]) => None,
         ("http", ["payload", "body", ..]) | ("task", ["payload", ..]) | (_, ["metadata", _, ..]) => Some(Place::Json),
-        (APPROVAL, ["payload", "text"]) | (_, ["name"] | ["labels", _] | ["concurrency" | "unique", "key"]) => {
-            Some(Place::Text)
-        }
+        (APPROVAL, ["payload", "text"])
+        | (_, ["name" | "share"] | ["labels", _] | ["concurrency" | "unique", "key"]) => Some(Place::Text),
         _ => None,
     }
 }

@@ -82,6 +82,12 @@ impl Step {
         Wait::of(&self.own)
     }
 
+    /// Returns whether it needs the step at this position, directly or through others.
+    #[must_use]
+    pub fn comes_after(&self, position: usize) -> bool {
+        self.before[position]
+    }
+
     /// Returns whether it has an `if`.
     pub(crate) fn has_condition(&self) -> bool {
         self.own.given("if").is_some()

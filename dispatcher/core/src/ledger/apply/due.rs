@@ -118,6 +118,7 @@ impl Ledger {
         self.remove_expired_idempotency_keys();
         self.remove_expired_unique_keys();
         self.groups.remove_empty(self.now());
+        self.queues.remove_old_starts(self.now());
         self.queues.remove_idle();
         self.remove_old_tombstones();
         self.remove_unused_files();

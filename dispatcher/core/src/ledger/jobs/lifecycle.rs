@@ -77,6 +77,7 @@ impl Ledger {
             Err(answer) => return answer,
         };
         self.store_idempotency_key(&submit.spec, submit.id, submit.body_hash);
+        self.debounce(&mut submit);
         self.set_late_at(&mut submit.spec);
         self.add_reached_queues(&mut submit.spec);
         let job = self.new_job(position, submit);
@@ -346,6 +347,7 @@ impl Ledger {
         self.jobs.index.add(job);
         self.jobs.last_runs.add(job);
         self.jobs.deadlines.add(job);
+        self.jobs.replaceable.add(job);
         self.jobs.pending_webhooks.add(job);
         self.alerts.add_job(job);
         self.services.add(job);
@@ -359,6 +361,7 @@ impl Ledger {
         self.jobs.last_runs.remove(job);
         self.workflows.remove_job(job);
         self.jobs.deadlines.remove(job);
+        self.jobs.replaceable.remove(job);
         self.jobs.pending_webhooks.remove(job.id);
         self.alerts.remove_job(job);
         self.services.remove(job);

@@ -6,6 +6,7 @@
 
 mod attempts;
 mod checkpoints;
+mod debounce;
 mod filter;
 mod idempotency;
 mod index;
@@ -51,6 +52,7 @@ pub(in crate::ledger) struct Jobs {
     index: JobIndex,
     last_runs: LastRuns,
     deadlines: Deadlines,
+    replaceable: debounce::Replaceable,
     pending_webhooks: PendingWebhooks,
     /// The jobs that have a checkpoint.
     checkpoints: BTreeSet<JobId>,

@@ -43,7 +43,7 @@ impl Ledger {
                 return None;
             }
             let external_worker = ExternalWorker { worker: ask.worker.clone(), ask: ask.id, lease_ms: ask.lease_ms };
-            self.queues.charge(queue, requires.slots, self.now());
+            self.charge_start(&job);
             let fence =
                 self.start_attempt(job, NodeId::EXTERNAL_WORKER, Incarnation(0), Some(Box::new(external_worker)));
             return Some((key.2, fence));

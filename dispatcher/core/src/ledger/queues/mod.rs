@@ -5,14 +5,16 @@
 mod external_workers;
 mod placement;
 mod ready_queues;
+mod shares;
 
 pub(in crate::ledger) use ready_queues::ReadyQueues;
+pub use shares::ShareView;
 
 use crate::ledger::merge::ChunkBuilder;
 use crate::ledger::merge::join::join_queues;
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Rows, tables};
-use ready_queues::{Queue, eligible_since};
+use ready_queues::{Queue, ShareRow, eligible_since};
 use relais_protocol::codec;
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
@@ -48,6 +50,8 @@ pub struct QueueView {
     pub started_within_rate: Option<u64>,
     /// The queued jobs that no available node could run, if any.
     pub unschedulable: Option<Unschedulable>,
+    /// The shares with the most jobs.
+    pub shares: Vec<ShareView>,
 }
 
 /// Queued jobs that no available node could run, even if it were idle.
@@ -198,6 +202,10 @@ impl Ledger {
 
     /// Loads the stored flows. Must be called after the jobs are loaded, because that changes the flows.
     pub(in crate::ledger) fn load_queue_flows(&mut self, rows: &dyn Rows) -> Result<(), LoadError> {
+        let mut shares: Vec<ShareRow> = Vec::new();
+        tables::each_row(rows, tables::SHARE_USAGE, |share| shares.push(share))?;
+        self.queues.restore_shares(shares, self.now());
+
         let mut flows: Vec<(QueueName, QueueUsage)> = Vec::new();
         tables::each_row(rows, tables::QUEUE_FLOW, |flow| flows.push(flow))?;
         let virtual_time = match rows.read(tables::VIRTUAL_TIME) {
@@ -216,6 +224,7 @@ impl Ledger {
 
     /// Writes the flows that this entry changed.
     pub(in crate::ledger) fn write_queue_flows(&mut self) {
+        self.write_shares();
         let flows = self.queues.take_changed_flows();
         if flows.is_empty() {
             return;
@@ -275,6 +284,7 @@ impl Ledger {
             config,
             paused: queue.is_paused(),
             held: held(queue),
+            shares: shares::largest(queue),
             unschedulable: self.unschedulable(queue),
         }
     }
@@ -330,6 +340,7 @@ impl Ledger {
             1 => format!("1 job is ahead of it in queue `{queue}`"),
             n => format!("{n} jobs are ahead of it in queue `{queue}`"),
         };
+        let ahead = self.place_among_shares(job, waiting.ahead).unwrap_or(ahead);
         let requires = &job.spec.options().requires;
         let is_external = requires.kind.as_deref() == Some(EXTERNAL);
         if self.settings().paused {
@@ -337,6 +348,11 @@ impl Ledger {
         }
         if let Some(never) = self.why_no_node_fits(requires).filter(|_| !is_external) {
             return format!("{never}; {ahead}");
+        }
+        if waiting.held.is_none()
+            && let Some(limit) = self.limit_of_share(job)
+        {
+            return format!("{limit}; {ahead}");
         }
         match waiting.held {
             Some(Hold::Paused) => format!("queue `{queue}` is paused; {ahead}"),
@@ -362,6 +378,7 @@ impl Ledger {
             ready_queues.count_in(job);
             ready_queues.add(job);
         }
+        ready_queues.restore_shares(self.stored_shares(), self.now());
         let mut flows = Vec::new();
         self.overlay.scan(&[tables::QUEUE_FLOW], &[tables::QUEUE_FLOW + 1], false, |key, row| {
             flows.extend(tables::decode_row::<(QueueName, QueueUsage)>(key, row).ok());

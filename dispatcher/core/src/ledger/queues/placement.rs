@@ -121,7 +121,7 @@ impl Ledger {
             if let Some((node, incarnation)) =
                 self.nodes.best_node(&requires, placement, last_failed_node(&job), &spare)
             {
-                self.queues.charge(queue, requires.slots, self.now());
+                self.charge_start(&job);
                 self.start_attempt(job, node, incarnation, None);
                 return true;
             }

@@ -1,30 +1,34 @@
 //! The scheduling order of waiting jobs, and the times at which jobs become due or expire.
 //!
-//! This is an index. Only the flow of each queue (its share and its recent starts) is stored. Everything else is
+//! This is an index. Only the passes, turns and recent starts of queues and shares are stored. Everything else is
 //! rebuilt from the job rows when the ledger is loaded.
 //!
 //! ```text
-//!   queues with jobs that can start, the least served first   (fair share, by weight)
+//!   queues with jobs that can start, the least served first   (by weight)
 //!     └─ resource classes: jobs with the same `requires`      (skipped if no node has room)
-//!          └─ concurrency groups: jobs with the same key      (parked while the key is at its limit)
-//!               └─ jobs by priority and age
+//!          └─ lanes: jobs with the same share and priority    (left out while the share is at a limit)
+//!               └─ concurrency groups: jobs with the same key (parked while the key is at its limit)
+//!                    └─ jobs by age
 //! ```
 //!
 //! A job that can't start because its queue is paused, at its limit or over its rate, or because its concurrency key is
 //! at its limit, is not visible on the level above. So placement only sees jobs that a free slot would start. Each
 //! operation takes O(log n).
 //!
-//! ## Fair share
+//! ## Weights
 //! The queues use start-time fair queueing. Each queue has a *pass*. When a job starts, the pass of its queue grows by
 //! the slots of the job divided by the weight of the queue. The queue with the lowest pass is next. A queue that
-//! becomes ready starts at the current virtual time, so an idle queue saves up no share. While only one queue is ready,
+//! becomes ready starts at the current virtual time, so an idle queue saves nothing up. While only one queue is ready,
 //! its pass does not change, and no row is written.
 
 mod compact_set;
-mod concurrency_group;
 mod concurrency_keys;
+mod lane;
+mod order;
 mod queue;
 mod resource_class;
+mod share;
+mod turns;
 
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::ids::{JobId, NodeId};
@@ -38,10 +42,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-pub(super) use concurrency_group::{SchedulingKey, eligible_since};
+pub(super) use order::{SchedulingKey, eligible_since};
 pub(super) use queue::Queue;
+pub(super) use turns::ShareRow;
 
-use concurrency_keys::ConcurrencyKeys;
+use concurrency_keys::{ConcurrencyKeys, GroupKey};
+use order::LaneId;
 use queue::Counts;
 
 /// All queues: their waiting jobs, delayed jobs, expirations, and the usage of concurrency keys.
@@ -68,6 +74,9 @@ pub(in crate::ledger) struct ReadyQueues {
     aging_ms: u64,
     /// The queues whose flow must be written.
     changed_flows: BTreeSet<QueueName>,
+    /// Like `throttled` and `changed_flows`, for shares.
+    throttled_shares: BTreeSet<(UnixMs, (QueueName, String))>,
+    changed_shares: BTreeSet<(QueueName, String)>,
 }
 
 /// Returns the time at which a waiting job expires.
@@ -146,7 +155,7 @@ impl ReadyQueues {
             self.by_class.entry(class.clone()).or_default().insert(name.clone());
         }
         if let (Some(key), Some(class)) = (key, new_group) {
-            self.concurrency_keys.add_group(key, name, class);
+            self.concurrency_keys.add_group(key, (name.clone(), class, LaneId::of(job)));
         }
         self.refresh(name);
     }
@@ -166,17 +175,19 @@ impl ReadyQueues {
             }
         }
         if let (Some(key), Some(class)) = (&job.spec.options().concurrency, emptied) {
-            self.concurrency_keys.remove_group(key, name, class);
+            self.concurrency_keys.remove_group(key, (name.clone(), class, LaneId::of(job)));
         }
+        self.forget_idle_turns(job);
         self.refresh(name);
     }
 
     /// Counts a running job for its queue and its concurrency key.
     fn job_started(&mut self, job: &Job) {
         self.queue_mut(&job.spec.queue).running += 1;
+        self.count_running_in_share(job, 1);
         if let Some(key) = &job.spec.options().concurrency {
-            for (queue, class, key) in self.concurrency_keys.job_started(key) {
-                self.park(&queue, &class, &key, true);
+            for (group, key) in self.concurrency_keys.job_started(key) {
+                self.park(&group, &key, true);
             }
         }
         self.refresh(&job.spec.queue);
@@ -187,17 +198,18 @@ impl ReadyQueues {
         if let Some(queue) = self.queues.get_mut(&job.spec.queue) {
             queue.running = queue.running.saturating_sub(1);
         }
+        self.count_running_in_share(job, -1);
         if let Some(key) = &job.spec.options().concurrency {
-            for (queue, class, key) in self.concurrency_keys.job_stopped(key) {
-                self.park(&queue, &class, &key, false);
+            for (group, key) in self.concurrency_keys.job_stopped(key) {
+                self.park(&group, &key, false);
             }
         }
         self.refresh(&job.spec.queue);
     }
 
-    fn park(&mut self, name: &QueueName, class: &Requires, key: &Concurrency, parked: bool) {
+    fn park(&mut self, (name, class, lane): &GroupKey, key: &Concurrency, parked: bool) {
         if let Some(queue) = self.queues.get_mut(name) {
-            queue.park(class, key, parked, self.aging_ms);
+            queue.park(class, *lane, key, parked, self.aging_ms);
         }
         self.refresh(name);
     }
@@ -334,6 +346,7 @@ impl ReadyQueues {
 
     /// Updates the queues whose rate allows new starts again.
     pub(super) fn end_throttling(&mut self, now: UnixMs) {
+        self.end_throttling_of_shares(now);
         while let Some((_, name)) = self.throttled.first().filter(|(at, _)| *at <= now).cloned() {
             self.update_throttle(&name, now);
             self.refresh(&name);
@@ -345,18 +358,24 @@ impl ReadyQueues {
         let name = row.name.clone();
         let queue = self.queue_mut(&name);
         let has_rate = row.config.rate.is_some();
+        let changes_shares = row.config.fields.per_share() != queue.config().fields.per_share();
         queue.row = Some(Box::new(row));
         if !has_rate && !queue.flow.starts.is_empty() {
             queue.flow.starts.clear();
             self.changed_flows.insert(name.clone());
         }
         self.update_throttle(&name, now);
+        if changes_shares {
+            self.apply_share_limits(&name, now);
+        }
         self.refresh(&name);
     }
 
     /// Corrects the recent starts of each queue after the clock was ahead by `ms`. Otherwise starts in the future would
     /// block the queue.
     pub(in crate::ledger) fn correct_times(&mut self, ms: u64, now: UnixMs) {
+        self.correct_times_of_shares(ms, now);
+
         let rated = self.queues.iter_mut().filter_map(|(name, queue)| Some((name, queue.config().rate?, queue)));
         let mut names = Vec::new();
         for (name, rate, queue) in rated {
@@ -439,7 +458,8 @@ impl ReadyQueues {
     /// Returns the next time at which a job becomes due or expires, or a queue may start jobs again.
     pub(in crate::ledger) fn next_due(&self) -> Option<UnixMs> {
         let opens = self.throttled.first().map(|(at, _)| *at);
-        self.next_job_due().into_iter().chain(opens).min()
+        let share_opens = self.throttled_shares.first().map(|(at, _)| *at);
+        self.next_job_due().into_iter().chain(opens).chain(share_opens).min()
     }
 
     /// Returns the number of jobs in all queues by state.
@@ -503,7 +523,7 @@ impl ReadyQueues {
         self.queues.get(name)
     }
 
-    /// Returns the number of jobs in the same queue that come before `job`.
+    /// Returns the number of jobs in the same queue and share that come before `job`.
     pub(super) fn count_ahead(&self, job: &Job) -> usize {
         self.queues.get(&job.spec.queue).map_or(0, |queue| queue.count_before(job, self.aging_ms))
     }

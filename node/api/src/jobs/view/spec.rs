@@ -34,6 +34,12 @@ pub(super) struct SpecView<'a> {
     pub(super) on_disconnect: &'static str,
     pub(super) unique: Option<UniqueView<'a>>,
     pub(super) concurrency: Option<ConcurrencyView<'a>>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) share: Option<&'a str>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) debounce: Option<DebounceView<'a>>,
     pub(super) requires: RequiresView<'a>,
     #[schema(value_type = schema::Placement)]
     pub(super) placement: &'static str,
@@ -54,6 +60,7 @@ impl<'a> SpecView<'a> {
             payload: redacted(&spec.payload),
             files: spec.files().iter().filter(|file| !file.is_folder()).map(FileView::of).collect(),
             delay: match options.start {
+                StartTime::After(_) if spec.fields.debounce().is_some() => None,
                 StartTime::After(ms) => Some(Duration(ms)),
                 StartTime::Now | StartTime::At(_) => None,
             },
@@ -63,6 +70,12 @@ impl<'a> SpecView<'a> {
             on_disconnect: on_disconnect(options),
             unique: options.unique.as_ref().map(UniqueView::of),
             concurrency: options.concurrency.as_ref().map(ConcurrencyView::of),
+            share: spec.fields.share().map(String::as_str),
+            debounce: spec.fields.debounce().map(|own| DebounceView {
+                key: &own.key,
+                delay: Duration(own.delay_ms),
+                max_wait: own.max_wait_ms.map(Duration),
+            }),
             requires: RequiresView::of(&options.requires),
             placement: placement(options),
             labels: &options.labels,
@@ -211,4 +224,12 @@ fn on_disconnect(options: &JobOptions) -> &'static str {
         OnDisconnect::Stop => "stop",
         OnDisconnect::Continue => "continue",
     }
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = Debounce)]
+pub(super) struct DebounceView<'a> {
+    key: &'a str,
+    delay: Duration,
+    max_wait: Option<Duration>,
 }

@@ -11,13 +11,15 @@ pub(super) const MAX_DEPTH: usize = 127;
 const MAX_JSON_BYTES: usize = 64 << 20;
 
 /// The fields of a job that are text, whatever their value looks like. `*` stands for any key or index.
-const TEXT_FIELDS: [&str; 25] = [
+const TEXT_FIELDS: [&str; 27] = [
     "kind",
     "name",
     "queue",
     "idempotency_key",
     "ref",
     "unique/key",
+    "share",
+    "debounce/key",
     "concurrency/key",
     "labels/*",
     "requires/labels/*",

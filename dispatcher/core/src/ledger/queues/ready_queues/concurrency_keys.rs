@@ -1,13 +1,14 @@
 //! The number of running jobs for each concurrency key, and the concurrency groups that wait for the key.
 
+use super::order::LaneId;
 use relais_protocol::spec::{Concurrency, QueueName, Requires};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Identifies a concurrency group together with its key: the queue and the requirements.
-type GroupKey = (QueueName, Arc<Requires>);
+/// Identifies a concurrency group together with its key: the queue, the requirements and the lane.
+pub(super) type GroupKey = (QueueName, Arc<Requires>, LaneId);
 /// A group that must be parked, or may start jobs again.
-type ParkedGroup = (QueueName, Arc<Requires>, Concurrency);
+type ParkedGroup = (GroupKey, Concurrency);
 
 /// The usage of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,15 +32,15 @@ impl ConcurrencyKeys {
         self.running(&key.key) >= key.limit
     }
 
-    pub(super) fn add_group(&mut self, key: &Concurrency, queue: &QueueName, class: Arc<Requires>) {
+    pub(super) fn add_group(&mut self, key: &Concurrency, group: GroupKey) {
         let usage = self.0.entry(key.key.clone()).or_default();
-        usage.groups.entry(key.limit).or_default().insert((queue.clone(), class));
+        usage.groups.entry(key.limit).or_default().insert(group);
     }
 
-    pub(super) fn remove_group(&mut self, key: &Concurrency, queue: &QueueName, class: Arc<Requires>) {
+    pub(super) fn remove_group(&mut self, key: &Concurrency, group: GroupKey) {
         let Some(usage) = self.0.get_mut(&key.key) else { return };
         if let Some(groups) = usage.groups.get_mut(&key.limit) {
-            groups.remove(&(queue.clone(), class));
+            groups.remove(&group);
             if groups.is_empty() {
                 usage.groups.remove(&key.limit);
             }
@@ -77,8 +78,7 @@ impl ConcurrencyKeys {
 
 impl KeyUsage {
     fn groups_with_limit(&self, limit: u32, key: &str) -> Vec<ParkedGroup> {
-        let parked_group =
-            |(queue, class): &GroupKey| (queue.clone(), class.clone(), Concurrency { key: key.to_owned(), limit });
+        let parked_group = |group: &GroupKey| (group.clone(), Concurrency { key: key.to_owned(), limit });
         self.groups.get(&limit).into_iter().flatten().map(parked_group).collect()
     }
 }

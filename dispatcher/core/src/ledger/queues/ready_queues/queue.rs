@@ -1,10 +1,12 @@
 //! One queue: its configuration, its waiting jobs, and whether it can start them.
 
-use super::concurrency_group::SchedulingKey;
+use super::lane::Lane;
+use super::order::{LaneId, SchedulingKey, ShareId, share_of};
 use super::resource_class::ResourceClass;
+use super::share::Share;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
-use relais_protocol::queue::{QueueConfig, QueueRow, QueueUsage};
+use relais_protocol::queue::{QueueConfig, QueueRow, QueueUsage, ShareLimits};
 use relais_protocol::spec::{Concurrency, Requires};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
@@ -32,6 +34,10 @@ pub(in crate::ledger::queues) struct Queue {
     pub(in crate::ledger::queues) throttled_until: Option<UnixMs>,
     classes: BTreeMap<Arc<Requires>, ResourceClass>,
     heads: BTreeMap<SchedulingKey, Arc<Requires>>,
+    /// The jobs without a share have an entry only for their turns, and only while they compete with shares.
+    pub(super) shares: BTreeMap<ShareId, Box<Share>>,
+    /// The number of shares with queued jobs.
+    pub(in crate::ledger::queues) waiting_shares: usize,
     /// Jobs that wait for a time or for other jobs.
     delayed: BTreeSet<JobId>,
     /// The pass of this queue among the ready queues.
@@ -73,66 +79,123 @@ impl Queue {
         !self.is_stored() && self.flow == QueueUsage::default()
     }
 
+    pub(in crate::ledger::queues) fn share_limits(&self) -> ShareLimits {
+        self.config().fields.per_share().copied().unwrap_or_default()
+    }
+
+    pub(in crate::ledger::queues) fn share(&self, name: &str) -> Option<&Share> {
+        self.shares.get(&ShareId::named(name)).map(Box::as_ref)
+    }
+
+    /// Returns the shares that have queued or running jobs.
+    pub(in crate::ledger::queues) fn active_shares(&self) -> impl Iterator<Item = &Share> {
+        self.shares.values().map(Box::as_ref).filter(|share| share.queued > 0 || share.running > 0)
+    }
+
+    pub(super) fn share_mut(&mut self, name: &str) -> &mut Share {
+        let new = || Box::new(Share { name: name.to_owned(), ..Share::default() });
+        self.shares.entry(ShareId::named(name)).or_insert_with(new)
+    }
+
+    fn class_of(&self, job: &Job) -> Option<Arc<Requires>> {
+        self.classes.get_key_value(&job.spec.options().requires).map(|(class, _)| class.clone())
+    }
+
     /// Adds a queued job. Returns its resource class if this created a concurrency group with a key.
     pub(super) fn enqueue(&mut self, job: &Job, is_at_limit: bool, aging_ms: u64) -> Option<Arc<Requires>> {
-        let options = job.spec.options();
-        let known = self.classes.contains_key(&options.requires);
-        if !known {
-            self.classes.insert(Arc::new(options.requires.clone()), ResourceClass::default());
+        let class = self.class_of(job).unwrap_or_else(|| {
+            let class = Arc::new(job.spec.options().requires.clone());
+            self.classes.insert(class.clone(), ResourceClass::default());
+            class
+        });
+
+        let lane = LaneId::of(job);
+        if lane.share != ShareId::NONE {
+            let share = self.share_mut(share_of(job));
+            share.note_lane(class.clone(), lane.offset, true);
+            share.queued += 1;
+            self.waiting_shares += usize::from(share.queued == 1);
         }
-        let is_new = self.classes.get_mut(&options.requires)?.insert(job, is_at_limit);
-        self.update_head(&options.requires, options.concurrency.as_ref(), aging_ms);
-        if is_new { self.classes.get_key_value(&options.requires).map(|(class, _)| class.clone()) } else { None }
+
+        let is_new_group = self.change_lane(&class, lane, aging_ms, |lane| lane.insert(job, is_at_limit))?;
+        is_new_group.then_some(class)
     }
 
     /// Removes a queued job. Returns its resource class if this emptied a concurrency group with a key.
     pub(super) fn dequeue(&mut self, job: &Job, aging_ms: u64) -> Option<Arc<Requires>> {
-        let requires = &job.spec.options().requires;
-        let is_over = self.classes.get_mut(requires)?.remove(job, aging_ms);
-        self.update_class_head(requires);
-        let name = if is_over { self.classes.get_key_value(requires).map(|(class, _)| class.clone()) } else { None };
-        if self.classes.get(requires).is_some_and(ResourceClass::is_empty) {
-            self.classes.remove(requires);
+        let class = self.class_of(job)?;
+        let lane = LaneId::of(job);
+        let (is_group_emptied, is_lane_emptied) =
+            self.change_lane(&class, lane, aging_ms, |lane| (lane.remove(job), lane.is_empty()))?;
+
+        if lane.share != ShareId::NONE {
+            let share = self.share_mut(share_of(job));
+            share.note_lane(class.clone(), lane.offset, !is_lane_emptied);
+            let was_last = share.queued == 1;
+            share.queued = share.queued.saturating_sub(1);
+            self.waiting_shares -= usize::from(was_last);
         }
-        name
+        is_group_emptied.then_some(class)
     }
 
     /// Parks a concurrency group, or makes it available again.
-    pub(super) fn park(&mut self, requires: &Requires, key: &Concurrency, parked: bool, aging_ms: u64) {
-        if let Some(class) = self.classes.get_mut(requires) {
-            class.park(key, parked, aging_ms);
-        }
-        self.update_class_head(requires);
+    pub(super) fn park(&mut self, class: &Arc<Requires>, lane: LaneId, key: &Concurrency, parked: bool, aging_ms: u64) {
+        self.change_lane(class, lane, aging_ms, |lane| lane.park(key, parked));
     }
 
-    fn update_head(&mut self, requires: &Requires, key: Option<&Concurrency>, aging_ms: u64) {
-        if let Some(class) = self.classes.get_mut(requires) {
-            class.update_head(key, aging_ms);
-        }
-        self.update_class_head(requires);
-    }
+    /// Changes a lane, and moves it and its resource class to their new places. A class without jobs is removed.
+    fn change_lane<T>(
+        &mut self,
+        requires: &Arc<Requires>,
+        id: LaneId,
+        aging_ms: u64,
+        change: impl FnOnce(&mut Lane) -> T,
+    ) -> Option<T> {
+        let share = self.shares.get(&id.share);
+        let can_start = share.is_none_or(|share| share.can_start(self.share_limits()));
+        let turn = share.and_then(|share| share.usage.turn(id.offset));
 
-    /// Updates the position of a resource class among the heads.
-    fn update_class_head(&mut self, requires: &Requires) {
-        let Some(class) = self.classes.get_mut(requires) else { return };
+        let class = self.classes.get_mut(requires)?;
+        let changed = class.change_lane(id, |first| can_start.then(|| id.key(first, turn, aging_ms)), change);
+
         let first = class.first();
-        if first == class.indexed_key {
-            return;
+        if first != class.indexed_key {
+            if let Some(old) = std::mem::replace(&mut class.indexed_key, first) {
+                self.heads.remove(&old);
+            }
+            self.heads.extend(first.map(|first| (first, requires.clone())));
         }
-        let indexed_key = std::mem::replace(&mut class.indexed_key, first);
-        let known = indexed_key.and_then(|indexed_key| self.heads.remove(&indexed_key));
-        let Some(first) = first else { return };
-        let name = known.or_else(|| self.classes.get_key_value(requires).map(|(name, _)| name.clone()));
-        self.heads.extend(name.map(|name| (first, name)));
+
+        if class.is_empty() {
+            self.classes.remove(requires);
+        }
+        Some(changed)
     }
 
-    /// Sorts all jobs again after a change of the priority aging.
+    /// Moves the lanes of a share after its turn, or after it has reached or left a limit.
+    pub(super) fn sort_share(&mut self, share: ShareId, aging_ms: u64) {
+        if share == ShareId::NONE {
+            return self.sort_lanes_while(|lane| lane.share == share, aging_ms);
+        }
+
+        let lanes = self.shares.get(&share).map(|share| share.lanes.clone()).unwrap_or_default();
+        for (class, offset) in lanes {
+            self.change_lane(&class, LaneId { share, offset }, aging_ms, |_| ());
+        }
+    }
+
+    /// Sorts all jobs again after a change of the priority aging, or of the limits for shares.
     pub(super) fn rebuild_heads(&mut self, aging_ms: u64) {
-        self.heads.clear();
-        for (name, class) in &mut self.classes {
-            class.rebuild_heads(aging_ms);
-            class.indexed_key = class.first();
-            self.heads.extend(class.indexed_key.map(|first| (first, name.clone())));
+        self.sort_lanes_while(|_| true, aging_ms);
+    }
+
+    fn sort_lanes_while(&mut self, is_wanted: impl Fn(&LaneId) -> bool, aging_ms: u64) {
+        let mut lanes = Vec::new();
+        for (requires, class) in &self.classes {
+            lanes.extend(class.lanes().take_while(&is_wanted).map(|lane| (requires.clone(), lane)));
+        }
+        for (class, lane) in lanes {
+            self.change_lane(&class, lane, aging_ms, |_| ());
         }
     }
 
@@ -151,7 +214,7 @@ impl Queue {
     /// Returns the jobs of all matching resource classes that can start one.
     pub(super) fn jobs_matching(&self, matches: &impl Fn(&Requires) -> bool) -> impl Iterator<Item = JobId> {
         let classes = self.heads.values().filter(move |requires| matches(requires));
-        classes.filter_map(|requires| self.classes.get(requires)).flat_map(ResourceClass::jobs)
+        classes.filter_map(|requires| self.classes.get(requires)).flat_map(ResourceClass::any_jobs)
     }
 
     /// Returns the number of queued jobs in each matching resource class, with the requirements of the class.
@@ -192,7 +255,7 @@ impl Queue {
         self.classes.values().filter_map(ResourceClass::oldest).min()
     }
 
-    /// Returns the number of queued jobs that come before `job`.
+    /// Returns the number of queued jobs of the same share that come before `job`.
     pub(super) fn count_before(&self, job: &Job, aging_ms: u64) -> usize {
         self.classes.values().map(|class| class.count_before(job, aging_ms)).sum()
     }

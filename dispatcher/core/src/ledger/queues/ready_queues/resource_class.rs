@@ -1,93 +1,51 @@
 //! Jobs of one queue with the same requirements. If no node has room for the first of them, none of the others fits,
 //! either.
-//!
-//! Concurrency groups whose key is at its limit are *parked*: they are not among the heads. So ten thousand tenants at
-//! their limits don't slow down placement.
 
-use super::concurrency_group::{ConcurrencyGroup, SchedulingKey};
+use super::compact_set::{Arrival, CompactSet};
+use super::lane::Lane;
+use super::order::{LaneId, SchedulingKey, arrival};
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
-use relais_protocol::spec::Concurrency;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-/// The concurrency groups, and the first job of each group that is not parked.
+/// The lanes, and the first job of each lane that can start one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ResourceClass {
-    unkeyed: ConcurrencyGroup,
-    keyed: BTreeMap<Arc<Concurrency>, ConcurrencyGroup>,
+    lanes: BTreeMap<LaneId, Box<Lane>>,
     heads: BTreeSet<SchedulingKey>,
     /// The key of this class among the heads of its queue.
     pub(super) indexed_key: Option<SchedulingKey>,
 }
 
 impl ResourceClass {
-    /// Adds a job. Returns whether this created a group with a key.
-    pub(super) fn insert(&mut self, job: &Job, is_at_limit: bool) -> bool {
-        let Some(key) = &job.spec.options().concurrency else {
-            self.unkeyed.insert(job);
-            return false;
-        };
-        if let Some(group) = self.keyed.get_mut(key) {
-            group.insert(job);
-            return false;
+    /// Changes a lane, which exists for as long as it has jobs. `key_of` places its first job, unless its share is at a limit.
+    pub(super) fn change_lane<T>(
+        &mut self,
+        id: LaneId,
+        key_of: impl FnOnce(Arrival) -> Option<SchedulingKey>,
+        change: impl FnOnce(&mut Lane) -> T,
+    ) -> T {
+        let lane = self.lanes.entry(id).or_default();
+        let changed = change(lane);
+
+        let key = lane.first().and_then(key_of);
+        if key != lane.indexed_key {
+            if let Some(old) = std::mem::replace(&mut lane.indexed_key, key) {
+                self.heads.remove(&old);
+            }
+            self.heads.extend(key);
         }
-        let mut group = ConcurrencyGroup::new(is_at_limit);
-        group.insert(job);
-        self.keyed.insert(Arc::new(key.clone()), group);
-        true
+
+        if lane.is_empty() {
+            self.lanes.remove(&id);
+        }
+        changed
     }
 
-    /// Removes a job. Returns whether this emptied a group with a key.
-    pub(super) fn remove(&mut self, job: &Job, aging_ms: u64) -> bool {
-        let key = job.spec.options().concurrency.as_ref();
-        let Some(group) = self.group_mut(key) else { return false };
-        group.remove(job);
-        let is_group_empty = group.is_empty();
-        self.update_head(key, aging_ms);
-        is_group_empty && key.is_some_and(|key| self.keyed.remove(key).is_some())
-    }
-
-    fn group_mut(&mut self, key: Option<&Concurrency>) -> Option<&mut ConcurrencyGroup> {
-        match key {
-            None => Some(&mut self.unkeyed),
-            Some(key) => self.keyed.get_mut(key),
-        }
-    }
-
-    /// Parks the group of a key, or makes it available again.
-    pub(super) fn park(&mut self, key: &Concurrency, parked: bool, aging_ms: u64) {
-        if let Some(group) = self.keyed.get_mut(key) {
-            group.parked = parked;
-        }
-        self.update_head(Some(key), aging_ms);
-    }
-
-    /// Updates the position of a group among the heads.
-    pub(super) fn update_head(&mut self, key: Option<&Concurrency>, aging_ms: u64) {
-        let group = match key {
-            None => Some(&mut self.unkeyed),
-            Some(key) => self.keyed.get_mut(key),
-        };
-        let Some(group) = group else { return };
-        let first = if group.parked { None } else { group.first(aging_ms) };
-        if first == group.indexed_key {
-            return;
-        }
-        if let Some(indexed_key) = std::mem::replace(&mut group.indexed_key, first) {
-            self.heads.remove(&indexed_key);
-        }
-        self.heads.extend(first);
-    }
-
-    /// Rebuilds the heads after a change of the priority aging.
-    pub(super) fn rebuild_heads(&mut self, aging_ms: u64) {
-        self.heads.clear();
-        for group in std::iter::once(&mut self.unkeyed).chain(self.keyed.values_mut()) {
-            group.indexed_key = if group.parked { None } else { group.first(aging_ms) };
-            self.heads.extend(group.indexed_key);
-        }
+    /// Returns its lanes, those without a share first.
+    pub(super) fn lanes(&self) -> impl Iterator<Item = LaneId> {
+        self.lanes.keys().copied()
     }
 
     /// Returns the key of the first job that can start.
@@ -96,30 +54,46 @@ impl ResourceClass {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.unkeyed.is_empty() && self.keyed.is_empty()
+        self.lanes.is_empty()
     }
 
-    fn groups(&self) -> impl Iterator<Item = &ConcurrencyGroup> {
-        std::iter::once(&self.unkeyed).chain(self.keyed.values())
+    fn sets(&self) -> impl Iterator<Item = &CompactSet> {
+        self.lanes.values().flat_map(|lane| lane.groups()).map(|(_, jobs)| jobs)
     }
 
     /// Returns the earliest time since which a job can start.
     pub(super) fn oldest(&self) -> Option<UnixMs> {
-        self.groups().filter_map(ConcurrencyGroup::oldest).min()
+        self.sets().filter_map(CompactSet::first).map(|(at, ..)| at).min()
     }
 
-    /// Returns the number of jobs that come before `job`.
+    /// Returns the number of jobs of the same share that come before `job`.
     pub(super) fn count_before(&self, job: &Job, aging_ms: u64) -> usize {
-        self.groups().map(|group| group.count_before(job, aging_ms)).sum()
+        let own_lane = LaneId::of(job);
+        let own = own_lane.key(arrival(job), None, aging_ms);
+
+        let mut count = 0;
+        for (id, lane) in self.lanes.range(LaneId { offset: 0, ..own_lane }..=LaneId { offset: u8::MAX, ..own_lane }) {
+            for (_, jobs) in lane.groups() {
+                count += jobs.count_while(|other| id.key(other, None, aging_ms) < own);
+            }
+        }
+        count
     }
 
     /// Returns the number of jobs.
     pub(super) fn len(&self) -> usize {
-        self.groups().map(ConcurrencyGroup::len).sum()
+        self.sets().map(|jobs| jobs.count_while(|_| true)).sum()
     }
 
-    /// Returns all jobs.
+    /// Returns all jobs, without the cost of sorting them.
+    pub(super) fn any_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.sets().flat_map(CompactSet::iter).map(|(.., id)| id)
+    }
+
+    /// Returns all jobs by concurrency key and priority. A purge goes by this order, so all versions must agree on it.
     pub(super) fn jobs(&self) -> impl Iterator<Item = JobId> {
-        self.groups().flat_map(ConcurrencyGroup::jobs)
+        let mut groups: Vec<_> = self.lanes.values().flat_map(|lane| lane.groups()).collect();
+        groups.sort_by_key(|(key, _)| *key);
+        groups.into_iter().flat_map(|(_, jobs)| jobs.iter()).map(|(.., id)| id)
     }
 }
