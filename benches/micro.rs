@@ -1,5 +1,5 @@
 //! `cargo bench -p relais-benches --bench micro` times single parts: the codec, the ledger, placement, a short and a
-//! long queue, and an append to the store on the disk that `RELAIS_BENCH_DIR` names.
+//! long queue, shares, and an append to the store on the disk that `RELAIS_BENCH_DIR` names.
 
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use relais_benches::single_journal::SingleJournal;
@@ -116,6 +116,20 @@ fn one_queue(criterion: &mut Criterion) {
     group.finish();
 }
 
+fn fair_shares(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("shares");
+    for shares in [10, 100_000] {
+        let mut ledger = SingleLedger::new(3, 64);
+        ledger.spread_over(shares);
+        ledger.fill(300_000);
+        ledger.keep();
+        group.bench_function(BenchmarkId::new("a job comes, another ends", shares), |bench| {
+            bench.iter(|| ledger.turn());
+        });
+    }
+    group.finish();
+}
+
 fn store_append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("store");
     let stored = match SingleJournal::open() {
@@ -135,5 +149,5 @@ fn store_append(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(parts, codec_of_a_batch, ledger_apply, placement, one_queue, store_append);
+criterion_group!(parts, codec_of_a_batch, ledger_apply, placement, one_queue, fair_shares, store_append);
 criterion_main!(parts);

@@ -6,6 +6,7 @@ use relais_core::ledger::{Effects, Event, Ledger};
 use relais_core::rows::MemoryRows;
 use relais_protocol::codec;
 use relais_protocol::feature::RULES;
+use relais_protocol::fields::field;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
 use relais_protocol::node::NodeFacts;
@@ -26,6 +27,7 @@ pub struct SingleLedger {
     index: u64,
     next_job: u128,
     requires: Requires,
+    shares: Option<u128>,
     running: Vec<(JobId, Fence, NodeId)>,
     ended: usize,
 }
@@ -36,7 +38,8 @@ impl SingleLedger {
     pub fn new(nodes: u32, slots: u32) -> Self {
         let (rows, requires) = (Arc::new(MemoryRows::default()), Requires::default());
         let ledger = Ledger::new(rows.clone());
-        let mut ledger = Self { ledger, rows, index: 0, next_job: 1, requires, running: Vec::new(), ended: 0 };
+        let mut ledger =
+            Self { ledger, rows, index: 0, next_job: 1, shares: None, requires, running: Vec::new(), ended: 0 };
         ledger.does(vec![Record::Bootstrap { cluster: ClusterId(9), name: "n1".into() }]);
         ledger.does(vec![Record::Promote { node: NodeId(1), incarnation: Incarnation(1) }]);
         let up = |node| {
@@ -50,6 +53,11 @@ impl SingleLedger {
     /// Sets the requirements of the next jobs.
     pub fn require(&mut self, requires: Requires) {
         self.requires = requires;
+    }
+
+    /// Spreads the next jobs over so many shares.
+    pub fn spread_over(&mut self, shares: u128) {
+        self.shares = Some(shares);
     }
 
     fn does(&mut self, records: Vec<Record>) {
@@ -86,7 +94,11 @@ impl SingleLedger {
             name: String::new(),
             payload: "{}".into(),
             options: None,
-            fields: Default::default(),
+            fields: self
+                .shares
+                .map(|count| field::Share(format!("tenant-{}", self.next_job % count)))
+                .into_iter()
+                .collect(),
         };
         let spec = spec.with_options(JobOptions { requires: self.requires.clone(), ..JobOptions::default() });
         let submit = Submit { id: JobId(self.next_job), spec, body_hash: 7, submitted_by: "bench".into() };

@@ -35,6 +35,7 @@ mod queues;
 mod repairs;
 mod repeats;
 mod retries;
+mod rights;
 mod roles;
 mod run_model;
 mod run_order;

@@ -10,7 +10,7 @@ use std::time::Duration;
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The decoded parameters, in their order.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Query(Vec<(String, String)>);
 
 fn wrong(detail: String) -> Problem {

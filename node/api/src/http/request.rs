@@ -145,7 +145,7 @@ impl Request {
 }
 
 /// A parsed request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) route: &'static Route,
     /// The name or id in the path; empty if the route has none.

@@ -157,3 +157,32 @@ fn given_above(api: &Api, child: &Job) -> Option<(relais_protocol::ids::JobId, S
     let own = given_before(api, &run, &workflow, step).first().map(|approval| (run.id, approval.name.clone()));
     own.or_else(|| given_above(api, &run))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use relais_protocol::token::Person;
+
+    #[test]
+    fn a_person_answers_by_name_or_by_group() {
+        let by = vec!["audit".to_owned(), "group:finance".to_owned()];
+        let approval = Approval {
+            text: String::new(),
+            by,
+            groups: vec!["finance".to_owned()],
+            not_by: vec!["starter".to_owned()],
+        };
+        let may_answer = |name: &str, group: &str| {
+            let mut caller = Caller { name: name.to_owned(), ..Caller::unnamed([127, 0, 0, 1].into()) };
+            caller.details.person = Some(Person { subject: String::new(), groups: vec![group.to_owned()] });
+            approval.check(&caller, "sign").is_ok()
+        };
+
+        assert!(may_answer("member", "finance") && may_answer("audit", "sales"));
+        assert!(
+            !may_answer("member", "audit")
+                && !may_answer("group:finance", "sales")
+                && !may_answer("starter", "finance")
+        );
+    }
+}

@@ -47,6 +47,7 @@ mod runs;
 mod schedules;
 mod scheduling_order;
 mod search;
+mod shares;
 mod state_rows;
 mod unique_keys;
 mod upgrade;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ledger::{Hold, QueueView};
 use relais_protocol::job::Job;
-use relais_protocol::queue::{PURGE_JOBS_MAX, QueueChange, QueueCommand, QueueConfig, Rate};
+use relais_protocol::queue::{PURGE_JOBS_MAX, QueueChange, QueueCommand, QueueConfig, Rate, ShareLimits};
 use relais_protocol::spec::{Concurrency, OnConflict, Requires, Unique};
 
 fn name(queue: &str) -> QueueName {
@@ -56,11 +56,17 @@ pub(super) fn record_of(what: u8, job: u128, number: u16) -> Record {
             let requires = Requires { slots: 1 + u32::from(number % 7 == 0), ..Requires::default() };
             let retry = RetryPolicy { max_attempts: 2, ..RetryPolicy::default() };
             let options = JobOptions { concurrency, unique, requires, retry, ..JobOptions::default() };
-            submit_to(queue, (number % 101) as u8, job + u128::from(number) * 1_000, options)
+            let record = submit_to(queue, (number % 101) as u8, job + u128::from(number) * 1_000, options);
+            super::shares::in_share(["", "x", "y"][usize::from(number / 13 % 3)], record)
         }
         (13, _) => set(queue, |config| {
             config.concurrency = (few > 0).then_some(few);
             config.weight = 1 + u32::from(number % 4);
+            let rate = (number % 5 < 2).then_some(Rate { count: 1, per_ms: 500 });
+            config.fields.set(relais_protocol::fields::field::PerShare(ShareLimits {
+                concurrency: (number % 7 < 3).then_some(1),
+                rate,
+            }));
             config.rate = (number % 2 == 0).then(|| Rate { count: few + 1, per_ms: 50 + u64::from(number) });
         }),
         (14, 0) => purge(queue),

@@ -1,0 +1,69 @@
+//! Who may use each route. This is written apart from the table of routes, so that a mistake there shows.
+
+/// How the queues of a token count for a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The route is about no queue.
+    Cluster,
+    /// It leaves out what belongs to other queues.
+    Filtered,
+    /// The token needs the queues of the object in the path or in the body.
+    Object,
+    /// A token that is limited to queues is refused.
+    AllQueues,
+}
+
+/// The role of a request without a token.
+pub(super) const NOBODY: &str = "nobody";
+pub(super) const ANYBODY: &[&str] = &[NOBODY, "work", "read", "run", "submit", "admin"];
+const ALL: &[&str] = &["work", "read", "run", "submit", "admin"];
+const READERS: &[&str] = &["read", "run", "submit", "admin"];
+const WORKERS: &[&str] = &["work", "submit", "admin"];
+const RUNNERS: &[&str] = &["run", "submit", "admin"];
+const SUBMITTERS: &[&str] = &["submit", "admin"];
+const ADMINS: &[&str] = &["admin"];
+
+/// The roles, the scope, and the ids of the routes. The metrics are open because the tests ask from the node's machine.
+pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
+    (ANYBODY, Scope::Cluster, "showAuthority live ready page description docs problems serviceIsHere callHook metrics"),
+    (ALL, Scope::Cluster, "listNodes version"),
+    (READERS, Scope::Cluster, "showNode showCluster showHistory showCertificates showJournal previewSchedule"),
+    (READERS, Scope::AllQueues, "listSecrets listConnections showConnection listChannels showChannel"),
+    (
+        READERS,
+        Scope::Filtered,
+        "listAlerts showAlert listSilences listFailovers listEvents listJobs searchLogs countJobs \
+         listFailures listQueues listSchedules listWorkers listServices listWorkflows listRuns listRunHistory",
+    ),
+    (
+        READERS,
+        Scope::Object,
+        "showJob showLogs listJobEvents showResult explainJob showGroup showQueue showSchedule listFirings \
+         showService listDeploys showWorkflow showWorkflowSource showRun showRunSource",
+    ),
+    (WORKERS, Scope::Filtered, "batchLeases"),
+    (WORKERS, Scope::Object, "leaseJobs beatLease completeLease failLease releaseLease"),
+    (RUNNERS, Scope::Filtered, "continueRuns"),
+    (RUNNERS, Scope::Object, "runWorkflow backfillWorkflow approveStep rejectStep cancelRun continueRun previewRetry"),
+    (SUBMITTERS, Scope::AllQueues, "export"),
+    (SUBMITTERS, Scope::Filtered, "submitBatch cancelJobs retryJobs dismissAlerts setSilence liftSilence"),
+    (
+        SUBMITTERS,
+        Scope::Object,
+        "submitJob cloneJob deleteJob cancelJob retryJob cancelGroup setSchedule changeSchedule \
+         removeSchedule triggerSchedule pauseSchedule resumeSchedule setService changeService removeService \
+         restartService rollBackService startService stopService setWorkflow removeWorkflow pauseWorkflow \
+         resumeWorkflow tryWorkflow markStepsDone apply",
+    ),
+    (
+        ADMINS,
+        Scope::AllQueues,
+        "setNode drainNode undrainNode drillNode removeNode handOver rotateAuthority finishUpgrade \
+         showSettings changeSettings recoverCluster backUp listTokens makeToken revokeToken listAudit \
+         setSecret deleteSecret rotateSecretKey setConnection deleteConnection setChannel deleteChannel \
+         testChannel setQueue removeQueue pauseQueue resumeQueue purgeQueue",
+    ),
+];
+
+/// The routes of jobs that the role `run` may use if the job is a run.
+pub(super) const FOR_RUNS: [&str; 2] = ["cancelJob", "retryJob"];
