@@ -29,7 +29,14 @@ fn tasks_run_and_end_as_they_should() {
     for python in tier::size(&[OLD][..], &[OLD, NEW]) {
         pytest(
             python,
-            &["test_tasks.py", "test_local.py", "test_connection.py", "test_definitions.py", "test_chains.py"],
+            &[
+                "test_tasks.py",
+                "test_local.py",
+                "test_connection.py",
+                "test_definitions.py",
+                "test_chains.py",
+                "test_teams.py",
+            ],
         );
     }
 }

@@ -70,7 +70,8 @@ impl Approval {
 
         let is_named = match &caller.details.person {
             Some(person) => {
-                let has_own_name = !caller.name.starts_with(GROUP) && self.by.contains(&caller.name);
+                let has_own_name = !caller.name.starts_with(GROUP)
+                    && self.by.iter().any(|name| name.eq_ignore_ascii_case(&caller.name));
                 has_own_name || person.groups.iter().any(|group| self.groups.contains(group))
             }
             // A cluster without tokens knows no names.

@@ -26,7 +26,9 @@ const ADMINS: &[&str] = &["admin"];
 /// The roles, the scope, and the ids of the routes. The metrics are open because the tests ask from the node's machine.
 pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (ANYBODY, Scope::Cluster, "showAuthority live ready page description docs problems serviceIsHere callHook metrics"),
-    (ALL, Scope::Cluster, "listNodes version"),
+    (ANYBODY, Scope::Cluster, "showLoginOffer startLogin logIn startDeviceLogin logInDevice"),
+    (ADMINS, Scope::AllQueues, "showSignOn setSignOn removeSignOn listLogins revokeLogins"),
+    (ALL, Scope::Cluster, "listNodes version showMe logOut"),
     (READERS, Scope::Cluster, "showNode showCluster showHistory showCertificates showJournal previewSchedule"),
     (READERS, Scope::AllQueues, "listSecrets listConnections showConnection listChannels showChannel"),
     (
