@@ -13,6 +13,7 @@ pub mod authority;
 pub mod backup;
 pub mod cluster;
 pub mod codec;
+pub mod confinement;
 pub mod definition;
 pub mod deploy;
 pub mod document;

@@ -1,5 +1,6 @@
 //! Nodes as stored in the ledger: what each reported at its start, and what an operator has overridden since.
 
+use crate::confinement::Confinement;
 use crate::feature::{Feature, rules_of};
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
@@ -13,6 +14,8 @@ use std::collections::BTreeMap;
 pub const NODE_LABEL: &str = "node";
 /// The label of a node that can't run jobs as any user. It has the possible users, separated by commas.
 pub const USERS_LABEL: &str = "relais/users";
+/// The label of a node that has checked that its jobs can't read its data. Only the node itself can set it.
+pub const ISOLATED_LABEL: &str = "relais/isolated";
 
 /// A node, as stored in the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +177,26 @@ impl NodeRow {
         let allows =
             |pattern: &String| pattern.strip_suffix('*').map_or(pattern == image, |start| image.starts_with(start));
         self.facts.fields.images().is_some_and(|patterns| patterns.iter().any(allows))
+    }
+
+    /// Returns whether the node has checked that its jobs can't read its data.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        // For an earlier version, this is a label like any other.
+        self.facts.labels.contains_key(ISOLATED_LABEL) && Feature::Teams.is_in(rules_of(&self.facts.version))
+    }
+
+    /// Returns the users that its jobs can run as, or `None` if they can run as any.
+    #[must_use]
+    pub fn job_users(&self) -> Option<impl Iterator<Item = &str>> {
+        self.facts.labels.get(USERS_LABEL).map(|all| all.split(','))
+    }
+
+    /// Returns whether the node can run a process under these conditions.
+    #[must_use]
+    pub fn can_confine(&self, confinement: &Confinement) -> bool {
+        let has_user = self.job_users().is_none_or(|mut users| users.any(|user| confinement.users.allows(user)));
+        has_user && (!confinement.needs_isolation || self.is_isolated())
     }
 
     /// Returns whether the node has joined as worker-only. It then never becomes a member of the journal.

@@ -22,6 +22,8 @@ pub const CLUSTER_NAME_CHARS_MAX: usize = 64;
 pub const OUTPUT_COPIES_MAX: usize = 5;
 /// The most bytes in the text of a setting.
 pub const SETTING_BYTES_MAX: usize = 4_096;
+/// The highest limit on the slots of a queue's services.
+pub const SERVICE_SLOTS_MAX: u32 = 1_000_000;
 /// The text of a value that is not set.
 const NONE: &str = "none";
 
@@ -87,6 +89,10 @@ pub struct Settings {
     pub resources: Units,
     /// Where runs keep large files, unless their workflow names a place.
     pub keep_in: Option<KeepIn>,
+    /// Whether the queues of limited tokens run their jobs only on isolated nodes.
+    pub requires_isolation: bool,
+    /// The most slots that the services of a queue take together, unless the queue has a limit of its own.
+    pub service_slots: Option<u64>,
 }
 
 /// A cluster setting.
@@ -173,13 +179,15 @@ impl Default for Settings {
             paused: false,
             resources: Units::new(),
             keep_in: None,
+            requires_isolation: false,
+            service_slots: None,
         }
     }
 }
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 29] = [
+    pub const KEYS: [&'static str; 31] = [
         "name",
         "takeover",
         "takeover_after",
@@ -209,6 +217,8 @@ impl Settings {
         "paused",
         "resources",
         "keep_in",
+        "isolation",
+        "service_slots",
     ];
 
     /// Returns the settings that a journal stores. Unknown ones are ignored. If two concurrent changes left values that
@@ -278,6 +288,12 @@ impl Settings {
             "resources" => self.resources = checked("resources", text, pools)?,
             "keep_in" if text == NONE => self.keep_in = None,
             "keep_in" => self.keep_in = Some(checked("keep_in", text, KeepIn::parse)?),
+            "isolation" => self.requires_isolation = checked("isolation", text, requirement)?,
+            "service_slots" if text == NONE => self.service_slots = None,
+            "service_slots" => {
+                let slots = |text: &str| count(text, 0, SERVICE_SLOTS_MAX.into());
+                self.service_slots = Some(checked("service_slots", text, slots)?);
+            }
             _ => return Err(SettingError::Unknown(key.to_owned())),
         }
         Ok(())
@@ -357,6 +373,8 @@ impl Settings {
             "resources" if self.resources.is_empty() => NONE.to_owned(),
             "resources" => units::text(&self.resources),
             "keep_in" => self.keep_in.as_ref().map_or_else(|| NONE.to_owned(), KeepIn::to_string),
+            "isolation" => if self.requires_isolation { "required" } else { "optional" }.to_owned(),
+            "service_slots" => self.service_slots.map_or_else(|| NONE.to_owned(), |slots| slots.to_string()),
             _ => return None,
         })
     }
@@ -462,6 +480,14 @@ fn switch(text: &str) -> Result<bool, String> {
         "true" | "on" | "yes" => Ok(true),
         "false" | "off" | "no" => Ok(false),
         _ => Err("is not a boolean; use `true` or `false`".to_owned()),
+    }
+}
+
+fn requirement(text: &str) -> Result<bool, String> {
+    match text {
+        "required" => Ok(true),
+        "optional" => Ok(false),
+        _ => Err("is neither `optional` nor `required`".to_owned()),
     }
 }
 

@@ -203,7 +203,8 @@ fn others() -> Vec<Object> {
     let queue = |at, wrong| Object { method: "PUT", target: "/v1/queues/bad", good: queue.clone(), at, wrong };
     let settings = ["name", "takeover", "takeover_after", "lease", "pair_lease", "voters", "replace_after", "drill"];
     let settings = settings.into_iter().chain(["retention", "retention_count", "priority_aging", "output_copies"]);
-    let settings = settings.chain(["audit_retention", "audit_retention_count", "plain_http"]);
+    let settings =
+        settings.chain(["audit_retention", "audit_retention_count", "plain_http", "isolation", "service_slots"]);
     let settings = settings.chain(["retention_runs", "summary_retention", "summary_retention_count"]);
     let settings = settings.chain(["backup_folder", "backup_every", "backup_keep", "backup_passphrase_file"]);
     let settings = settings.chain(["alert_late", "heartbeat_url", "page_url", "paused", "resources", "keep_in"]);
@@ -232,6 +233,9 @@ fn others() -> Vec<Object> {
             "",
             wrong! {
                 "weight": [0, -1, "two", 1.5, 10_000_000],
+                "user": ["", "a,b", "root", []],
+                "trusted": ["maybe", []],
+                "service_slots": [-1, "two", 1.5, 10_000_000],
                 "concurrency": [0, "0", 1_000_001, []],
                 "rate": [5, "1/s", [1, "1s"], {}, {"count": 1}, {"per": "1s"}],
                 "retention": [5, "7d", ["7d", 5], {"for": "7d"}],

@@ -16,7 +16,7 @@ pub mod payload;
 
 pub use exec::{
     ContainerSettings, Containers, Exec, FileStore, Grace, HealthyInstance, HealthyInstances, JobUsers, KeptFiles,
-    UserError, clear_work_folder, hash_of,
+    NotIsolated, UserError, check_isolation, clear_work_folder, hash_of,
 };
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};

@@ -24,6 +24,7 @@ mod apply;
 mod cluster;
 mod documents;
 mod groups;
+mod isolation;
 mod jobs;
 mod merge;
 mod nodes;
@@ -37,6 +38,7 @@ pub use crate::rows::tables::LoadError;
 pub use apply::{ATTEMPT_OUTCOMES, BUCKET_BOUNDS_MS, DurationHistogram, Effects, Event, FINAL_STATES, LedgerMetrics};
 pub use cluster::{ClockCorrection, ClockError, RestoredNode, TOLERANCE_MS};
 pub use groups::GroupView;
+pub use isolation::queues_to_isolate;
 pub use jobs::{CountBy, JobFilter, JobSearch, RetentionPass};
 pub use nodes::{RemovedNodes, Resources};
 pub use queues::{Hold, QueueView, ShareView, Unschedulable, WaitStatus};
@@ -52,6 +54,7 @@ use apply::MAX_TRANSITIONS;
 use cluster::Cluster;
 use documents::Documents;
 use groups::Groups;
+use isolation::Isolation;
 use jobs::Jobs;
 use merge::Tombstones;
 use nodes::Nodes;
@@ -73,6 +76,7 @@ pub struct Ledger {
     schedules: Schedules,
     workflows: Workflows,
     services: Services,
+    isolation: Isolation,
     alerts: Alerts,
     documents: Documents,
     tombstones: Tombstones,
@@ -100,6 +104,7 @@ impl Ledger {
             schedules: Schedules::default(),
             workflows: Workflows::default(),
             services: Services::default(),
+            isolation: Isolation::default(),
             alerts: Alerts::default(),
             documents: Documents::default(),
             tombstones: Tombstones::default(),

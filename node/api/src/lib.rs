@@ -33,6 +33,7 @@ mod events;
 mod forwarding;
 mod history;
 mod http;
+mod isolation;
 mod jobs;
 mod leases;
 mod metrics;

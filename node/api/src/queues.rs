@@ -9,14 +9,15 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::advice::no_such_queue;
 use crate::schema::{self, Duration, Time};
-use crate::{Api, read};
+use crate::{Api, isolation, read};
 use relais_core::ledger::{Hold, QueueView, Unschedulable};
-use relais_protocol::fields::{Fields, field};
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::queue::{
     CONCURRENCY_MAX, Purged, QueueChange, QueueCommand, QueueConfig, RATE_COUNT_MAX, RATE_PER_MS_MAX, Rate, Retention,
     ShareLimits, WEIGHT_MAX,
 };
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::settings::SERVICE_SLOTS_MAX;
 use relais_protocol::spec::QueueName;
 use relais_protocol::state::StateName;
 use relais_protocol::time::{UnixMs, is_plain_number, parse_duration_ms};
@@ -60,6 +61,18 @@ pub(crate) struct QueueRow {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     alert: Option<AlertRuleView>,
+    /// The user that its jobs run as. Queues that are not tied to this user can't use it.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    /// Its jobs need no isolated node, even with `isolation=required`.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trusted: Option<bool>,
+    /// The most slots that its services take together. Each instance counts as one at least.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_slots: Option<u32>,
     paused: bool,
     /// Why no job of the queue can start: `paused`, `concurrency` or `rate`.
     #[schema(value_type = Option<schema::HeldBy>)]
@@ -153,6 +166,9 @@ fn row(queue: QueueView, now: UnixMs) -> QueueRow {
             count: queue.config.retention.count,
         },
         alert: AlertRuleView::of(&queue.config.fields),
+        user: queue.config.fields.user().cloned(),
+        trusted: queue.config.fields.trusted().map(|()| true),
+        service_slots: queue.config.fields.service_slots().copied(),
         paused: queue.paused,
         held_by: queue.held.as_ref().map(|hold| match hold {
             Hold::Paused => "paused",
@@ -245,7 +261,8 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     if let Some(rule) = config.fields.alert() {
         authorize_alert(&api.backend.ledger(), rule, &name)?;
     }
-    change(api, name, QueueCommand::Set(config), Vec::new()).await
+    let warning = isolation::warning_for_tie(&api.backend.ledger(), &name, config.fields.user());
+    change(api, name, QueueCommand::Set(config), warning.into_iter().collect()).await
 }
 
 /// `POST /v1/queues/{name}:pause` and `:resume`.
@@ -333,6 +350,14 @@ pub(crate) struct RawQueue {
     retention: Option<Object<RawRetention>>,
     #[schema(value_type = Option<RawAlert>)]
     alert: Option<Object<RawAlert>>,
+    /// The user that its jobs run as. Queues that are not tied to this user can't use it.
+    user: Option<String>,
+    /// Its jobs need no isolated node, even with `isolation=required`.
+    trusted: Option<bool>,
+    /// The most slots that its services take together. Each instance counts as one at least.
+    #[schema(minimum = 0, maximum = 1000000)]
+    #[serde(default, deserialize_with = "number")]
+    service_slots: Option<i64>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -392,12 +417,19 @@ pub(crate) fn shown(config: &QueueConfig) -> serde_json::Value {
     let rate = config.rate.map(|rate| serde_json::json!({"count": rate.count, "per": Duration(rate.per_ms)}));
     let retention = RetentionView { age: config.retention.age_ms.map(Duration), count: config.retention.count };
     serde_json::json!({"weight": config.weight, "concurrency": config.concurrency, "rate": rate, "retention": retention,
+        "user": config.fields.user(), "trusted": config.fields.trusted().map(|()| true),
+        "service_slots": config.fields.service_slots(),
         "alert": AlertRuleView::of(&config.fields), "per_share": ShareLimitsView::of(config)})
 }
 
 fn own_config(raw: RawQueue) -> Result<QueueConfig, Problem> {
     let mut errors = Vec::new();
-    let fields = raw.alert.and_then(|alert| alert.0.check(&mut errors)).into_iter().collect();
+    let mut fields: Fields<of::QueueConfig> =
+        raw.alert.and_then(|alert| alert.0.check(&mut errors)).into_iter().collect();
+    errors.extend(raw.user.as_deref().and_then(|user| isolation::check_user_name(user).err()));
+    fields.extend(raw.user.map(field::User));
+    fields.extend((raw.trusted == Some(true)).then_some(field::Trusted(())));
+
     let (rate, retention) = (raw.rate.as_ref().map(|rate| &rate.0), raw.retention.as_ref().map(|kept| &kept.0));
     for (pointer, is_missing) in [
         ("/rate/count", rate.is_some_and(|rate| rate.count.is_none())),
@@ -416,6 +448,9 @@ fn own_config(raw: RawQueue) -> Result<QueueConfig, Problem> {
         number.clamp(minimum, maximum)
     };
     let weight = number(raw.weight.unwrap_or(1), "/weight", 1, WEIGHT_MAX.into()) as u32;
+    let service_slots =
+        raw.service_slots.map(|slots| number(slots, "/service_slots", 0, SERVICE_SLOTS_MAX.into()) as u32);
+    fields.extend(service_slots.map(field::ServiceSlots));
     let maximum = i64::from(CONCURRENCY_MAX);
     let concurrency = raw.concurrency.map(|limit| number(limit, "/concurrency", 1, maximum) as u32);
     let count = rate.and_then(|rate| rate.count);

@@ -241,6 +241,14 @@ fn setting(key: &str) -> (Value, &'static str) {
             json!({"type": "string", "pattern": "^(none|[a-z][a-z0-9_]*=\\S+( [a-z][a-z0-9_]*=\\S+)*)$"}),
             "The counted resources that all nodes share, with spaces between them: `licence=4 port=a,b`, or `none`.",
         ),
+        "isolation" => (
+            json!({"type": "string", "enum": ["optional", "required"]}),
+            "Whether the queues of limited tokens run their jobs only on isolated nodes.",
+        ),
+        "service_slots" => (
+            json!({"type": "string", "pattern": "^(none|[0-9]{1,6}|1000000)$"}),
+            "The most slots for the services of each queue without a limit of its own, or `none`.",
+        ),
         "keep_in" => (
             json!({"type": "string"}),
             "The folder for kept files beyond 16 MiB, as `CONNECTION` or `CONNECTION:PATH`, or `none`.",

@@ -16,6 +16,7 @@ mod grace;
 mod groups;
 pub(crate) mod harness;
 mod history;
+mod isolation;
 mod job_events;
 mod job_specs;
 mod job_users;

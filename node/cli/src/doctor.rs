@@ -7,6 +7,7 @@ mod bundle;
 mod cluster;
 mod connections;
 mod credentials;
+mod isolation;
 mod machine;
 mod nodes;
 mod schedules;

@@ -9,7 +9,7 @@ use relais_client::{Client, Request, Response, types};
 use serde_json::{Map, Value, json};
 
 const PATH: &str = "/v1/queues";
-const SETTINGS: [&str; 9] = [
+const SETTINGS: [&str; 12] = [
     "concurrency",
     "rate",
     "share_concurrency",
@@ -19,8 +19,12 @@ const SETTINGS: [&str; 9] = [
     "retention_count",
     "alert_to",
     "alert_late",
+    "user",
+    "trusted",
+    "service_slots",
 ];
 const COLUMNS: [&str; 9] = ["QUEUE", "STATE", "QUEUED", "RUNNING", "DELAYED", "OLDEST", "LIMIT", "RATE", "WEIGHT"];
+const TEAM_COLUMNS: [&str; 2] = ["USER", "SERVICE SLOTS"];
 
 /// List and configure queues
 #[derive(clap::Args)]
@@ -55,6 +59,9 @@ Settings (the value `none` removes a limit):
   retention_count=N         keep only the newest N ended jobs
   alert_to=CHANNEL,...      these channels hear when a job or a schedule of the queue fails
   alert_late=DURATION       and when it has not succeeded in this time
+  user=USER                 its jobs run as this user, and those of other queues can't
+  trusted=true              its jobs need no isolated node, even with isolation=required
+  service_slots=N           its services take at most N slots; each instance counts as one at least
 
 Examples:
   relais queues set reports concurrency=4 rate=100/1s weight=2
@@ -136,9 +143,13 @@ async fn list(printer: Printer, client: &Client) -> Result<(), Failure> {
 
 /// Creates the table of queues.
 pub(crate) fn table(printer: Printer, queues: &[types::Queue]) -> Table {
-    let mut table = Table::new(printer, &COLUMNS);
+    let has_teams = queues.iter().any(|queue| queue.user.is_some() || queue.service_slots.is_some());
+    let more = if has_teams { &TEAM_COLUMNS[..] } else { &[] };
+
+    let mut table = Table::new(printer, &[&COLUMNS[..], more].concat());
     for queue in queues {
-        table.row(cells(queue));
+        let of_team = [or_dash(queue.user.as_deref()), or_dash(queue.service_slots)];
+        table.row(cells(queue).into_iter().chain(of_team.into_iter().take(more.len())));
     }
     table
 }
@@ -191,10 +202,15 @@ async fn for_each(
             Format::Quiet => printer.line(name)?,
             Format::Table => printer.line(&format!("queue {name} {}", describe(&response.json()?)))?,
         }
-        let body: Value = response.json()?;
-        for detail in body["warnings"].as_array().into_iter().flatten().filter_map(|each| each["detail"].as_str()) {
-            printer.error_bytes(format!("relais: warning: {}\n", one_line(detail)).as_bytes())?;
-        }
+        print_warnings(printer, &response)?;
+    }
+    Ok(())
+}
+
+fn print_warnings(printer: Printer, response: &Response) -> Result<(), Failure> {
+    let body: Value = response.json()?;
+    for detail in body["warnings"].as_array().into_iter().flatten().filter_map(|each| each["detail"].as_str()) {
+        printer.error_bytes(format!("relais: warning: {}\n", one_line(detail)).as_bytes())?;
     }
     Ok(())
 }
@@ -209,11 +225,14 @@ async fn set(printer: Printer, client: &Client, name: &str, settings: &[String])
     for (key, value) in changes {
         match key.split_once('_') {
             Some(("share", field)) => body.entry("per_share").or_insert_with(|| json!({}))[field] = value,
-            Some((object, field)) => body.entry(object).or_insert_with(|| json!({}))[field] = value,
-            None => drop(body.insert(key.to_owned(), value)),
+            Some((object, field)) if key != "service_slots" => {
+                body.entry(object).or_insert_with(|| json!({}))[field] = value
+            }
+            _ => drop(body.insert(key.to_owned(), value)),
         }
     }
     let response = client.send(&Request::put(format!("{PATH}/{name}"), Value::Object(body).to_string())).await?;
+    print_warnings(printer, &response)?;
     print_queue(printer, &response)
 }
 
@@ -229,6 +248,16 @@ fn settings_of(queue: &types::Queue) -> Map<String, Value> {
     if let Some(limits) = &queue.per_share {
         let rate = limits.rate.as_ref().map(|rate| json!({"count": rate.count, "per": rate.per}));
         body["per_share"] = json!({"concurrency": limits.concurrency, "rate": rate});
+    }
+
+    // A node of an earlier version refuses these fields, even if they are null.
+    let of_team = [
+        ("user", json!(queue.user)),
+        ("trusted", json!(queue.trusted.then_some(true))),
+        ("service_slots", json!(queue.service_slots)),
+    ];
+    for (key, value) in of_team.into_iter().filter(|(_, value)| !value.is_null()) {
+        body[key] = value;
     }
     if let Some(rule) = &queue.alert {
         body["alert"] = json!({"to": rule.to, "late": rule.late});
@@ -269,7 +298,8 @@ fn parse_setting(text: &str) -> Result<(&'static str, Value), Failure> {
             let count: u64 = count.parse().map_err(|_| invalid())?;
             json!({ "count": count, "per": per })
         }
-        "retention_age" | "alert_late" => Value::from(value),
+        "trusted" => value.parse::<bool>().map(Value::from).map_err(|_| usage("must be true or false".to_owned()))?,
+        "retention_age" | "alert_late" | "user" => Value::from(value),
         "alert_to" => value.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
         _ => value.parse::<u64>().map(Value::from).map_err(|_| usage("must be a whole number or none".to_owned()))?,
     };

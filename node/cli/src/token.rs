@@ -194,6 +194,9 @@ async fn create(printer: Printer, access: &mut Access, wanted: Create, warned: b
     if let Some(warning) = token.warning.filter(|_| !warned) {
         tell!("relais: warning: {}", one_line(&warning));
     }
+    if let Some(warning) = &token.isolation_warning {
+        tell!("relais: warning: {}", one_line(warning));
+    }
     match printer.format {
         Format::Json | Format::Jsonl => return printer.json(&response),
         Format::Quiet | Format::Table => {}

@@ -7,6 +7,7 @@ use crate::spelling;
 use relais_copy_spec::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Service, WaitSpec};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::confinement::named_user;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::fields::field;
 use relais_protocol::kept::KeepIn;
@@ -48,6 +49,13 @@ pub fn authorize_alert(ledger: &Ledger, rule: &AlertRule, queue: &QueueName) -> 
     Access { ledger, suggests: true, planned: &Planned::new() }.check_alert(rule, queue)
 }
 
+/// Checks the user that a job names. Its node does so again at each attempt, since a queue can be tied to a user later.
+fn check_user(ledger: &Ledger, spec: &JobSpec) -> Result<(), SpecError> {
+    let Some(user) = named_user(&spec.kind, &spec.payload) else { return Ok(()) };
+    let checked = ledger.users_of_queue(&spec.queue).check(&user);
+    checked.map_err(|why| SpecError::field(Cause::Forbidden, "/payload/user", why.to_string()))
+}
+
 /// The documents that will be set, or with `None` deleted, together with a job.
 pub type Planned = BTreeMap<DocumentId, Option<Document>>;
 
@@ -64,6 +72,8 @@ pub struct Access<'a> {
 impl Access<'_> {
     /// See [`authorize`], also for the errors.
     pub fn check(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        check_user(self.ledger, spec)?;
+
         let named = references(&spec.kind, &spec.payload).into_iter();
         let named: Vec<_> = named.map(|one| (one.pointer(), one.reference.secret)).collect();
         for (pointer, name) in &named {

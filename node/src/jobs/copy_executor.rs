@@ -62,9 +62,12 @@ impl CopyExecutor {
         let far = copy.as_ref().and_then(|copy| copy.far.clone());
         let far = far.map(|far| (far, EngineSocket::new().inspect(|socket| task.extra_env.push(socket.variable()))));
         let (attempt, progress, mut failure) = ((task.job, task.fence), task.progress.clone(), None);
+        let confinement = task.fields.confinement().cloned();
         let tunnel = async {
             failure = match far {
-                Some((far, Ok(socket))) => self.tunnels.connect(socket, far, attempt, progress).await.err(),
+                Some((far, Ok(socket))) => {
+                    self.tunnels.connect(socket, far, confinement.as_deref(), attempt, progress).await.err()
+                }
                 Some((_, Err(error))) => Some(error.into()),
                 None => None,
             };

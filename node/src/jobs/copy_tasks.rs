@@ -183,6 +183,9 @@ pub(crate) async fn input(
     };
     let payload = Some(Plaintext(serde_json::to_string(&task).map_err(refused)?));
     let mut fields = Fields::<of::AttemptInput>::of(field::Limits(limits));
+    if side == Side::Far {
+        fields.extend(node.ledger.read().confinement(&job.spec.queue));
+    }
     fields.inherit(&Fields::<of::StartOrder>::default().with_optional(files.map(field::Files)));
     Ok(AttemptInput { payload, fields, ..input })
 }

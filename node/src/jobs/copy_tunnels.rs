@@ -16,9 +16,10 @@ use crate::jobs::copy_tasks;
 use crate::jobs::inputs::JobInputs;
 use relais_copy_spec::{FarEnd, Task as EngineTask};
 use relais_host::entropy;
+use relais_protocol::confinement::Confinement;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
-use relais_protocol::node::NodeRow;
+use relais_protocol::node::{ISOLATED_LABEL, NodeRow};
 use relais_protocol::spec::COPY;
 use relais_transport::Tunnel;
 use relais_worker::executor::{Exec, InputError, InputSource, ProgressSink, StopReason, Task};
@@ -39,6 +40,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for the other node to send a request, or to read a refusal.
 const MESSAGE_LIMIT: Duration = Duration::from_secs(10);
 const BUFFER_BYTES: usize = 128 << 10;
+const UNCONFINED: &str = "it lacks the isolation or the user that the job's queue needs";
 
 /// The first message in a tunnel. The answer is a `Result<(), Failure>`.
 #[derive(Serialize, Deserialize)]
@@ -84,12 +86,14 @@ impl CopyTunnels {
         &self,
         socket: EngineSocket,
         far: FarEnd,
+        confinement: Option<&Confinement>,
         (job, fence): (JobId, Fence),
         progress: Option<ProgressSink>,
     ) -> Result<(), Failure> {
         let (engine, deadline) = (socket.accept().await?, Instant::now() + WAIT_LIMIT);
         loop {
-            let why = match self.choose(&far) {
+            let why = match self.choose(&far, confinement) {
+                None if self.choose(&far, None).is_some() => UNCONFINED.to_owned(),
                 None => "no such node is online".to_owned(),
                 Some(to) => {
                     let about = |why| format!("node `{}`: {why}", self.node.name_of(to));
@@ -113,9 +117,9 @@ impl CopyTunnels {
     }
 
     /// Chooses a node that sees the far end, at random, so that copies spread and a broken node is passed over.
-    fn choose(&self, far: &FarEnd) -> Option<NodeId> {
+    fn choose(&self, far: &FarEnd, confinement: Option<&Confinement>) -> Option<NodeId> {
         let can_serve = |row: &&NodeRow| {
-            let works = row.accepts_work();
+            let works = row.accepts_work() && confinement.is_none_or(|confinement| row.can_confine(confinement));
             works && row.id != self.node.id && row.has_labels(&far.nodes)
         };
         self.node.ledger.read().nodes().filter(can_serve).map(|row| row.id).min_by_key(|_| entropy::random_u64())
@@ -202,6 +206,12 @@ impl CopyTunnels {
         if !matches!(serde_json::from_str(&engine_task), Ok(EngineTask::Serve { node, .. }) if node == from) {
             return Err(Failure::Refused("the attempt runs on another node".to_owned()));
         }
+
+        let needs_isolation = input.fields.confinement().is_some_and(|confinement| confinement.needs_isolation);
+        if needs_isolation && !self.node.facts.read().labels.contains_key(ISOLATED_LABEL) {
+            return Err(Failure::Lost(UNCONFINED.to_owned()));
+        }
+
         let socket = EngineSocket::new()?;
         let task = Task {
             job,
@@ -209,7 +219,9 @@ impl CopyTunnels {
             attempt: fence.number(),
             kind: COPY.to_owned(),
             payload: String::new(),
-            fields: Fields::default().with_optional(input.fields.limits().copied().map(field::Limits)),
+            fields: Fields::default()
+                .with_optional(input.fields.limits().copied().map(field::Limits))
+                .with_optional(input.fields.confinement().cloned().map(field::Confined)),
             timeout_ms: None,
             node_name: self.node.name.clone(),
             extra_env: copy_tasks::engine_env(&self.node).chain([socket.variable()]).collect(),

@@ -133,7 +133,7 @@ async fn run(node: &Node, inputs: &JobInputs, task: KeptTask) -> Result<(), Stri
 }
 
 async fn engine(node: &Node, task: &Task) -> io::Result<Output> {
-    let scratch = tempfile::tempdir()?;
+    let scratch = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
     let mut command = Command::new("/proc/self/exe");
     command.arg(ENGINE_COMMAND).current_dir(&scratch).env_clear().envs(engine_env(node));
     command.envs(["PATH", "HOME"].into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));

@@ -5,7 +5,9 @@ use relais_host::config::{SLOTS_MAX, StartConfig};
 use relais_host::data_dir::user_name;
 use relais_host::metrics::{machine_id, memory_total};
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::node::NodeFacts;
+use relais_protocol::node::{ISOLATED_LABEL, NodeFacts};
+use relais_worker::executor::{JobUsers, check_isolation};
+use relais_worker::spawner::Spawner;
 
 /// Memory per slot, if the number of slots is not configured.
 const SLOT_MEMORY_BYTES: u64 = 512 << 20;
@@ -46,6 +48,25 @@ pub(super) fn possible_users(config: &StartConfig) -> Option<String> {
     }
     let own = geteuid();
     (!own.is_root()).then(|| user_name(own))
+}
+
+/// Gives the node the label of an isolated one if it passes the check. Its settings can't give it that label.
+pub(super) async fn note_isolation(
+    facts: &mut NodeFacts,
+    config: &StartConfig,
+    users: &JobUsers,
+    spawner: Option<&Spawner>,
+) {
+    facts.labels.remove(ISOLATED_LABEL);
+    let Some(spawner) = spawner else { return };
+    if config.job_users.is_empty() {
+        return;
+    }
+
+    match check_isolation(users, spawner, &config.data_dir).await {
+        Ok(()) => drop(facts.labels.insert(ISOLATED_LABEL.to_owned(), "true".to_owned())),
+        Err(why) => tracing::warn!("this node is not isolated from its jobs: {why}"),
+    }
 }
 
 /// One slot per core, but at most one per 512 MiB of memory, and at least one. Memory of unknown size (0) is no limit.

@@ -12,7 +12,7 @@ use crate::run::StartFailed;
 use crate::run::actors::NodeOfDispatcher;
 use crate::run::api_backend::ApiBackend;
 use crate::run::election_thread;
-use crate::run::facts::{facts, possible_users};
+use crate::run::facts::{facts, note_isolation, possible_users};
 use crate::run::identity::LoadedIdentity;
 use crate::run::inbound::NodeInbound;
 use crate::run::runtime::CoreRuntime;
@@ -135,6 +135,7 @@ pub(super) async fn start(
         tracing::warn!(%error, "could not remove the work folders of the last run");
     }
     let mut facts = facts(&config, &name);
+    note_isolation(&mut facts, &config, &users, spawner.as_ref()).await;
     if !config.witness {
         let limited = groups.iter().map(|groups| (LABEL.to_owned(), groups.limited().to_owned()));
         facts.labels.extend(limited);

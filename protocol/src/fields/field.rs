@@ -10,6 +10,7 @@
 
 use super::{Field, FieldOf, Fields, Holder, StoredField, of, owner};
 use crate::alert_rule::AlertRule;
+use crate::confinement::Confinement;
 use crate::feature::Feature;
 use crate::file::JobFile;
 use crate::history::Stamp;
@@ -238,4 +239,12 @@ fields! {
     pub PerShare(pace::ShareLimits) as per_share, since Teams, of [QueueConfig];
     /// Of a job: it replaces an earlier one that has not begun.
     pub Debounce(Box<pace::Debounce>) as debounce, since Teams, of [JobSpec];
+    /// Of a queue: the user that its jobs run as, and that only queues with this same field can use.
+    pub User(String) as user, since Teams, of [QueueConfig];
+    /// Of a queue: its jobs need no isolated node, although limited tokens can use it.
+    pub Trusted(()) as trusted, since Teams, of [QueueConfig];
+    /// Of a queue: the most slots that the instances of its services take together.
+    pub ServiceSlots(u32) as service_slots, since Teams, of [QueueConfig];
+    /// Of an order, the input of a copy, or requirements during a placement: what the job's queue demands.
+    pub Confined(Box<Confinement>) as confinement, since Teams, of [Requires StartOrder AttemptInput];
 }

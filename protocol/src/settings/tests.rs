@@ -36,6 +36,8 @@ fn settings_round_trip_through_text() {
         ("backup_keep", "3"),
         ("backup_passphrase_file", "/etc/relais/passphrase"),
         ("output_copies", "3"),
+        ("isolation", "required"),
+        ("service_slots", "0"),
     ]);
     let rows: Vec<(&str, String)> = Settings::KEYS.iter().map(|key| (*key, all.text(key).unwrap())).collect();
     let again = Settings::of(rows.iter().map(|(key, value)| (*key, value.as_str())));

@@ -13,6 +13,7 @@ mod faults;
 mod fencing;
 mod full_disk;
 mod handover;
+mod isolation;
 mod joining;
 mod old_data;
 mod old_versions;

@@ -23,6 +23,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,6 +47,8 @@ pub(crate) struct Request {
     pub(crate) argv: Vec<String>,
     /// They override those of the image.
     pub(crate) env: Vec<(String, String)>,
+    /// The working folder, unless the engine has entered it.
+    pub(crate) cwd: Option<PathBuf>,
     pub(crate) umask: u32,
     /// The signal that the command gets in place of SIGTERM.
     pub(crate) stop_signal: Option<i32>,
@@ -72,6 +75,11 @@ impl Request {
 
     fn command(&self, argv: &[impl AsRef<OsStr>]) -> io::Result<Command> {
         let (program, arguments) = argv.split_first().ok_or_else(|| io::Error::other("there is no command"))?;
+        if let Some(cwd) = &self.cwd {
+            let refused = |error| io::Error::other(format!("can't enter `{}`: {error}", cwd.display()));
+            std::env::set_current_dir(cwd).map_err(refused)?;
+        }
+
         let mut command = Command::new(program);
         command.args(arguments).envs(self.env.iter().cloned());
         Ok(command)

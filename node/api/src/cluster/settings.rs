@@ -50,6 +50,12 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     if keys.contains(&"alert_to") {
         check_channels(api, &settings.alert_to)?;
     }
+    if keys.contains(&"isolation") && settings.requires_isolation {
+        check_feature(api, Feature::Teams, "/isolation")?;
+    }
+    if keys.contains(&"service_slots") && settings.service_slots.is_some() {
+        check_feature(api, Feature::Teams, "/service_slots")?;
+    }
     if keys.contains(&"keep_in")
         && let Some(keep_in) = &settings.keep_in
     {

@@ -8,6 +8,7 @@ use crate::http::request::Caller;
 use parking_lot::RwLockReadGuard;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
+use relais_protocol::confinement::named_user;
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::limits;
 use relais_protocol::node::{NodeRow, NodeState};
@@ -50,7 +51,7 @@ impl<'a> Reviewer<'a> {
         if spec.fields.alert().is_some_and(|rule| rule.to.is_none()) {
             warnings.extend(self.unheard_alert(None, spec));
         }
-        if let Some(user) = users::named_by(spec) {
+        if let Some(user) = named_user(&spec.kind, &spec.payload) {
             warnings.extend(self.ledger().and_then(|ledger| users::refusal(ledger, spec, &user)));
         }
         let Some(options) = spec.options.as_deref() else { return };

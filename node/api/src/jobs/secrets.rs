@@ -8,6 +8,7 @@ use crate::http::problem::Problem;
 use crate::http::request::Caller;
 use crate::queue_access::check_sql;
 use crate::read::{self, Freshness};
+use relais_protocol::confinement::named_user;
 use relais_protocol::feature::Feature;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::Record;
@@ -29,7 +30,9 @@ impl Authorizer {
     /// Refuses a job that may not use what it names. The first job that names anything waits until the ledger is current.
     pub(crate) async fn check(&mut self, api: &Api, caller: &Caller, spec: &mut JobSpec) -> Result<(), Problem> {
         spec.with_follow_up().try_for_each(|job| check_payload(api, job))?;
-        if !access::names_any(spec) {
+        let names_user = spec.with_follow_up().any(|job| named_user(&job.kind, &job.payload).is_some());
+        let needs_check = access::names_any(spec) || (names_user && api.backend.has_ledger());
+        if !needs_check {
             return Ok(());
         }
         let freshness = match self.freshness {

@@ -11,6 +11,7 @@ use crate::nodes::show;
 use crate::{Api, audit, read};
 use relais_host::config::{LABELS_MAX, SLOTS_MAX, check_label};
 use relais_protocol::history::Stamp;
+use relais_protocol::node::{ISOLATED_LABEL, NODE_LABEL, USERS_LABEL};
 use relais_protocol::node::{NodeChange, NodeRow};
 use relais_protocol::record::Record;
 use relais_spec::json::{self, escaped};
@@ -56,7 +57,7 @@ fn change(row: &NodeRow, changes: &Map<String, Value>) -> Result<NodeChange, Pro
     }
     let mut after = row.clone();
     after.change(change.clone(), Stamp::default());
-    let automatic = [relais_protocol::node::NODE_LABEL, relais_protocol::node::USERS_LABEL];
+    let automatic = [NODE_LABEL, USERS_LABEL, ISOLATED_LABEL];
     if after.labels().keys().filter(|key| !automatic.contains(&key.as_str())).count() > LABELS_MAX
         || after.set.labels.len() > LABELS_MAX
     {
@@ -76,6 +77,10 @@ fn change(row: &NodeRow, changes: &Map<String, Value>) -> Result<NodeChange, Pro
 
 /// The new value of a label; `None` removes the label.
 fn label(key: &str, value: &Value) -> Result<Option<String>, String> {
+    if key == ISOLATED_LABEL {
+        return Err("is set only by the node itself; see `relais start --job-users`".to_owned());
+    }
+
     let text = match value {
         Value::Null => None,
         Value::String(text) => Some(text),

@@ -18,7 +18,8 @@ async fn settings_can_be_changed_and_reset() {
         "retention_runs": 5, "summary_retention": "400d", "summary_retention_count": 100_000,
         "plain_http": "allow", "backup_folder": "none", "backup_every": "1d", "backup_keep": 7,
         "backup_passphrase_file": "none", "output_copies": 2, "alert_to": "none", "alert_late": "none",
-        "heartbeat_url": "none", "page_url": "none", "paused": false, "resources": "none", "keep_in": "none"});
+        "heartbeat_url": "none", "page_url": "none", "paused": false, "resources": "none", "keep_in": "none",
+        "isolation": "optional", "service_slots": "none"});
     assert_eq!(defaults, expected);
     let response = patch(&server, r#"{"takeover":"tiebreak:gw:22","takeover_after":"5s","pair_lease":"8s"}"#).await;
     assert_eq!((response.status, &response.json()["takeover_after"]), (200, &json!("5s")), "{}", response.text);

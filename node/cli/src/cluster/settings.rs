@@ -91,6 +91,8 @@ fn description(key: &str) -> &'static str {
         "alert_to" => "the channels for the trouble of the cluster, and of work that names none",
         "alert_late" => "when work without a rule of its own is late, or none",
         "heartbeat_url" => "the URL that is called each minute, for a monitor outside, or none",
+        "isolation" => "whether the queues of limited tokens run only on isolated nodes: optional, required",
+        "service_slots" => "the most slots for the services of each queue without a limit of its own, or none",
         "keep_in" => "where workflows keep files beyond 16 MiB: CONNECTION, CONNECTION:PATH, or none",
         "page_url" => "the address of the web page for the links in alerts, or none",
         "resources" => "the counted resources that all nodes share",

@@ -3,7 +3,7 @@
 use crate::args::ClientOptions;
 use crate::doctor::credentials::{check_certificates, check_open_nodes, check_tokens};
 use crate::doctor::nodes::check_nodes;
-use crate::doctor::{DAY_MS, Finding, Level, connections, schedules};
+use crate::doctor::{DAY_MS, Finding, Level, connections, isolation, schedules};
 use crate::failure::Failure;
 use crate::output::humanize::{format_ms, relative_time};
 use relais_client::url::Address;
@@ -82,6 +82,7 @@ async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path
         Ok(response) => {
             let tokens: Vec<types::Token> = response.rows("tokens")?;
             findings.push(check_tokens(&tokens, response.date));
+            findings.extend(isolation::check(&tokens, response.date));
             if tokens.iter().all(|token| token.kind == "join") {
                 findings.extend(check_rows(client, "/v1/nodes", "nodes", check_open_nodes).await);
             }

@@ -116,6 +116,7 @@ impl Containers {
             engine,
             name,
             image: found,
+            is_confined: task.fields.confinement().is_some(),
             cwd: payload.cwd.as_ref().map(Into::into),
             options: payload.container.clone(),
             limits: task.fields.limits().copied().unwrap_or_default(),

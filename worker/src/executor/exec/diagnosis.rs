@@ -2,7 +2,8 @@
 //! bytes of the program or script.
 
 use super::program::{SEND_FILE, search, with_3};
-use crate::spawner::ProcessSpec;
+use super::reach::may_read;
+use crate::spawner::{ProcessSpec, RunAs};
 use nix::errno::Errno;
 use std::fmt;
 use std::fs::File;
@@ -31,6 +32,8 @@ pub(super) struct Command {
     argument: Option<String>,
     cwd: PathBuf,
     path: String,
+    /// `None` for the user of the node.
+    user: Option<RunAs>,
 }
 
 impl fmt::Display for Command {
@@ -60,6 +63,7 @@ impl Command {
             program: start.program.clone(),
             argument: start.argv.get(1).cloned(),
             cwd: start.cwd.clone(),
+            user: start.user.clone(),
             path: start.env.iter().find(|(key, _)| key == "PATH").map(|(_, value)| value.clone()).unwrap_or_default(),
         }
     }
@@ -90,7 +94,7 @@ impl Command {
     }
 
     fn wrong_format(&self) -> String {
-        let head = head(&self.program);
+        let head = head(&self.program, self.user.as_ref());
         if let Some((_, reason)) = FOREIGN.iter().find(|(start, _)| head.starts_with(start)) {
             return (*reason).to_owned();
         }
@@ -108,7 +112,7 @@ impl Command {
     }
 
     fn missing_interpreter(&self) -> String {
-        let head = head(&self.program);
+        let head = head(&self.program, self.user.as_ref());
         let Some(line) = FirstLine::of(&head) else {
             return match processor(&head) {
                 Some(_) => "the loader or C library that it was built for is missing there; use a build for that \
@@ -130,7 +134,7 @@ impl Command {
     }
 
     fn forbidden_interpreter(&self) -> String {
-        match FirstLine::of(&head(&self.program)) {
+        match FirstLine::of(&head(&self.program, self.user.as_ref())) {
             Some(line) => format!(
                 "check the permissions of `{}`, which its first line names, and of the working folder",
                 line.interpreter.escape_debug()
@@ -141,7 +145,7 @@ impl Command {
 
     /// Returns why the program, or its script, could not run, if that is what the exit code means.
     fn exit_reason(&self, code: i32) -> Option<String> {
-        let program_head = head(&self.program);
+        let program_head = head(&self.program, self.user.as_ref());
         let line = FirstLine::of(&program_head);
         if let Some(reason) = line.as_ref().and_then(|line| line.windows_line_end(&self.program)) {
             return Some(reason);
@@ -171,7 +175,7 @@ impl Command {
         if matches!(code, 2 | 127) && !script.exists() {
             return Some(format!("the script `{argument}` does not exist there; {SEND_FILE}"));
         }
-        FirstLine::of(&head(&script))?.windows_line_end(&script)
+        FirstLine::of(&head(&script, self.user.as_ref()))?.windows_line_end(&script)
     }
 
     fn has(&self, name: &str) -> bool {
@@ -200,12 +204,13 @@ impl FirstLine {
     }
 }
 
-/// Returns the first bytes of a file; none if it can't be read.
-fn head(file: &Path) -> Vec<u8> {
+/// Returns the first bytes of a file; none if the user of the job can't read it.
+fn head(file: &Path, user: Option<&RunAs>) -> Vec<u8> {
     let mut head = Vec::new();
     // Opening a pipe could block.
     if file.is_file()
         && let Ok(file) = File::open(file)
+        && user.is_none_or(|user| may_read(&file, user))
     {
         // Without the bytes there is no explanation, and the job's error is shown all the same.
         file.take(HEAD_BYTES).read_to_end(&mut head).ok();
@@ -230,8 +235,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("run");
         std::fs::write(&program, content).unwrap();
-        let command =
-            Command { program, argument: None, cwd: folder.path().to_owned(), path: "/usr/bin:/bin".to_owned() };
+        let command = Command {
+            program,
+            argument: None,
+            cwd: folder.path().to_owned(),
+            user: None,
+            path: "/usr/bin:/bin".to_owned(),
+        };
         command.explain(failure)
     }
 

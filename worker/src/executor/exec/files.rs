@@ -149,7 +149,14 @@ impl AttemptFiles {
     pub(super) fn give_to_user(&self) -> io::Result<()> {
         let Some(Outside { user, folder, .. }) = &self.outside else { return Ok(()) };
         give(&folder.join(USER_FOLDER), &user.run_as)?;
-        self.secrets.first().map_or(Ok(()), |folder| give(folder, &user.run_as))
+
+        // The folder stays with the node. Its owner could put a link in its place, which a container would then mount.
+        let Some(secrets) = self.secrets.first() else { return Ok(()) };
+        for entry in fs::read_dir(secrets)? {
+            give(&entry?.path(), &user.run_as)?;
+        }
+        lchown(secrets, None, Some(user.run_as.gid))?;
+        fs::set_permissions(secrets, Permissions::from_mode(0o750))
     }
 
     /// Returns the folders that a container needs, each with whether it may change it.

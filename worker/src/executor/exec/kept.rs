@@ -1,13 +1,15 @@
 //! The files that a step of a workflow keeps: reads them from its private folder after its command has succeeded.
 
 use super::files::AttemptFiles;
+use super::reach::path_of;
 use bytes::Bytes;
 use relais_copy_spec::{KeepPattern, LargeFile};
 use relais_protocol::file::{FILES_BYTES_MAX, FILES_MAX, FileHash, JobFile};
 use ring::digest::{Context, SHA256};
+use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -51,7 +53,8 @@ fn refusal(path: &str, why: impl Display) -> String {
 /// Says which one can't be kept, and why.
 pub(super) fn read(files: &AttemptFiles, paths: &[String], received: &[JobFile]) -> Result<Kept, String> {
     let folder = files.folder.as_deref().ok_or("a job with `cwd` can't keep files")?;
-    let mut found = Found { folder, entries: BTreeMap::new(), keeps_inner_folders: paths == [KeepPattern::ALL] };
+    let owner = files.user().map(|user| user.run_as.uid);
+    let mut found = Found { folder, owner, entries: BTreeMap::new(), keeps_inner_folders: paths == [KeepPattern::ALL] };
     paths.iter().try_for_each(|path| found.add_entry(path.trim_end_matches('/')))?;
 
     let sizes = found.entries.values().filter(|entry| entry.is_file()).map(Metadata::len);
@@ -103,6 +106,8 @@ fn read_one(
 /// The files and empty folders to keep, by path.
 struct Found<'a> {
     folder: &'a Path,
+    /// The user of the job, if it is not that of the node.
+    owner: Option<u32>,
     entries: BTreeMap<String, Metadata>,
     /// Otherwise, an empty folder is kept only if `keep` names it.
     keeps_inner_folders: bool,
@@ -167,9 +172,22 @@ impl Found<'_> {
         })
     }
 
+    /// A job can put a link in the place of a folder at any time. Root must not list the folders of others for it.
+    fn open_folder(&self, path: &str) -> io::Result<File> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let opened = File::from(rustix::fs::open(self.folder.join(path), flags, Mode::empty())?);
+
+        let found = opened.metadata()?.uid();
+        if self.owner.is_some_and(|owner| owner != found) {
+            return Err(io::Error::other("it does not belong to the user of the job"));
+        }
+        Ok(opened)
+    }
+
     fn paths_in(&self, path: &str) -> Result<Vec<String>, String> {
+        let opened = self.open_folder(path).map_err(|error| refusal(path, error))?;
         let mut paths = Vec::new();
-        for entry in fs::read_dir(self.folder.join(path)).map_err(|error| refusal(path, error))? {
+        for entry in fs::read_dir(path_of(&opened)).map_err(|error| refusal(path, error))? {
             let inner = Path::new(path).join(entry.map_err(|error| refusal(path, error))?.file_name());
             let inner = inner.to_str().filter(|name| !name.contains(char::is_control));
             paths.push(inner.ok_or_else(|| refusal(path, "a name in it is not text"))?.to_owned());

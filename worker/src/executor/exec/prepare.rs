@@ -10,6 +10,7 @@ use super::users::{JobUser, JobUsers, UserError};
 use crate::control_groups::GroupSpec;
 use crate::spawner::{KEEP_VARIABLE, ProcessSpec};
 use nix::unistd::{AccessFlags, User, geteuid};
+use relais_protocol::confinement::UserRule;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::net::SocketAddr;
@@ -109,6 +110,8 @@ pub(super) struct AttemptContext {
     users: Arc<JobUsers>,
     /// The user that the job names.
     user: Option<String>,
+    /// The users that its queue allows.
+    user_rule: Option<UserRule>,
     image: Option<String>,
     input: TaskInput,
     spare: Option<Arc<SpareFolders>>,
@@ -138,6 +141,7 @@ impl AttemptContext {
             own_env,
             users: Arc::clone(users),
             user: payload.user.clone(),
+            user_rule: task.fields.confinement().map(|confinement| confinement.users.clone()),
             image: payload.image.clone(),
             input: task.input.clone(),
             spare,
@@ -151,7 +155,10 @@ impl AttemptContext {
 
     /// Creates the files of the attempt, with a private folder if `private` is set. This call blocks.
     pub(super) fn make_files(&self, private: bool) -> Result<AttemptFiles, PrepareError> {
-        let user = self.users.of_job(self.user.as_deref());
+        let user = match &self.user_rule {
+            Some(rule) => self.users.of_confined_job(self.user.as_deref(), rule),
+            None => self.users.of_job(self.user.as_deref()),
+        };
         let user = user.map_err(|source| PrepareError::User { node: self.node.clone(), source })?;
         let made = match user.or_else(|| self.image.as_ref().map(|_| JobUser::of_node())) {
             None => AttemptFiles::make(&self.work, &self.name, private, self.spare.as_deref()),
@@ -181,7 +188,8 @@ impl AttemptContext {
         start: &mut ProcessSpec,
         files: &mut AttemptFiles,
     ) -> Result<ReportFile, PrepareError> {
-        let mounts = container.mounts().map_err(|source| PrepareError::Mount { node: self.node.clone(), source })?;
+        let mounts =
+            container.mounts(start).map_err(|source| PrepareError::Mount { node: self.node.clone(), source })?;
         container.wrap(start, mounts, files, &self.work).map_err(|source| self.no_files(source))
     }
 

@@ -1,7 +1,8 @@
 //! The users that jobs run as.
 
 use crate::spawner::RunAs;
-use nix::unistd::{User, getegid, geteuid};
+use nix::unistd::{Uid, User, getegid, geteuid};
+use relais_protocol::confinement::{ForbiddenUser, UserRule};
 
 /// Which users jobs may run as on this node. By default, any: without a user, a job has the rights of the node, and only
 /// root can change to another one.
@@ -36,6 +37,9 @@ pub enum UserError {
         /// The allowed names.
         allowed: String,
     },
+    /// The queue of the job does not allow it.
+    #[error(transparent)]
+    Forbidden(#[from] ForbiddenUser),
     /// The users of the machine can't be read.
     #[error("can't look up user `{name}`: {reason}")]
     LookupFailed {
@@ -54,6 +58,29 @@ impl JobUsers {
     pub fn only(allowed: Vec<String>) -> Result<Self, UserError> {
         allowed.iter().try_for_each(|name| find(name).map(drop))?;
         Ok(Self { allowed })
+    }
+
+    /// Returns the names of the allowed users; none if all are allowed.
+    pub(super) fn listed(&self) -> impl Iterator<Item = &str> {
+        self.allowed.iter().map(String::as_str)
+    }
+
+    /// Like [`JobUsers::of_job`], within the rule of the job's queue.
+    pub(super) fn of_confined_job(&self, name: Option<&str>, rule: &UserRule) -> Result<Option<JobUser>, UserError> {
+        let name = name.or_else(|| rule.default_among(self.listed())).or_else(|| self.listed().next());
+        if let Some(name) = name {
+            rule.check(name)?;
+        }
+
+        // A user can have a second name, and a job that names none may get the user of the node.
+        let user = self.of_job(name)?;
+        let uid = user.as_ref().map_or_else(geteuid, |user| Uid::from_raw(user.run_as.uid));
+        if matches!(rule, UserRule::AllBut(_))
+            && let Ok(Some(known)) = User::from_uid(uid)
+        {
+            rule.check(&known.name)?;
+        }
+        Ok(user)
     }
 
     /// Returns the user for a job that asks for `name`, or `None` for the user of the node. This call blocks.
@@ -94,6 +121,18 @@ fn find(name: &str) -> Result<Option<JobUser>, UserError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_user_of_another_queue_is_neither_named_nor_the_default() {
+        let own = User::from_uid(geteuid()).unwrap().expect("a user").name;
+        let taken = UserRule::AllBut(vec![own.clone()]);
+        for users in [JobUsers::default(), JobUsers::only(vec![own.clone()]).unwrap()] {
+            for name in [None, Some(own.as_str())] {
+                assert_eq!(users.of_confined_job(name, &taken), Err(ForbiddenUser::OfOtherQueue(own.clone()).into()));
+                assert_eq!(users.of_confined_job(name, &UserRule::Only(own.clone())), Ok(None));
+            }
+        }
+    }
 
     #[test]
     fn a_job_gets_the_user_that_it_names_if_that_is_allowed() {

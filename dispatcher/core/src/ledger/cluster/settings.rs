@@ -1,6 +1,7 @@
 //! The settings of the cluster.
 
 use crate::ledger::Ledger;
+use crate::ledger::isolation::queues_to_isolate;
 use crate::ledger::merge::ChunkBuilder;
 use crate::ledger::merge::join::join_settings;
 use crate::rows::tables;
@@ -30,8 +31,14 @@ impl Ledger {
     pub(in crate::ledger) fn store_setting(&mut self, row: SettingRow) {
         let key = tables::key(tables::SETTING, row.key.as_bytes());
         self.overlay.write(key, Some(codec::encode(codec::FORMAT, &row)));
+        let required_isolation = self.settings().requires_isolation;
         self.cluster.settings.insert(row.key.clone(), row);
         self.update_typed_settings();
+
+        if self.settings().requires_isolation && !required_isolation {
+            let patterns = self.tokens().flat_map(queues_to_isolate).collect();
+            self.remember_limited_queues(patterns);
+        }
     }
 
     /// Parses the settings again. Settings that this release does not know are stored, but have no effect.
@@ -40,6 +47,7 @@ impl Ledger {
         self.cluster.typed_settings = Settings::of(stored);
         self.queues.set_aging(self.cluster.typed_settings.priority_aging_ms);
         self.nodes.set_pools(&self.cluster.typed_settings.resources);
+        self.index_limited_queues();
         self.services.review_all();
     }
 

@@ -1,6 +1,7 @@
 //! The tokens of clients and of joining nodes.
 
 use crate::ledger::Ledger;
+use crate::ledger::isolation::queues_to_isolate;
 use crate::ledger::merge::join::join_tokens;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
@@ -30,6 +31,10 @@ impl Ledger {
 
     fn store_token(&mut self, row: TokenRow) {
         self.remove_token(row.token.id);
+        if self.settings().requires_isolation {
+            self.remember_limited_queues(queues_to_isolate(&row.token));
+        }
+
         let (table, bytes) =
             self.old_token_row(&row).unwrap_or_else(|| (tables::TOKEN, codec::encode(codec::FORMAT, &row)));
         self.overlay.write(tables::key(table, &row.token.id.to_be_bytes()), Some(bytes));
@@ -48,7 +53,10 @@ impl Ledger {
         for table in [tables::TOKEN, tables::LIMITED_TOKEN] {
             self.overlay.write(tables::key(table, &id.to_be_bytes()), None);
         }
-        self.cluster.tokens.remove(&id).is_some()
+
+        let Some(row) = self.cluster.tokens.remove(&id) else { return false };
+        self.remember_limited_queues(queues_to_isolate(&row.token));
+        true
     }
 
     /// Returns the table and the bytes of a token's row, if the entry must write it in the old form.

@@ -176,6 +176,7 @@ impl Ledger {
         };
 
         order.fields.inherit(&job.spec.fields);
+        order.fields.extend(self.confinement(&job.spec.queue));
         if let Some(attempt) = job.attempts.last() {
             order.fields.inherit(&attempt.fields);
         }

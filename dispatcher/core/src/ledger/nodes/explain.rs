@@ -3,10 +3,17 @@
 use super::is_match;
 use super::resources::Resources;
 use crate::ledger::Ledger;
+use relais_protocol::confinement::UserRule;
+use relais_protocol::fields::field;
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::size::{cores_text, rough_bytes_text};
 use relais_protocol::spec::Requires;
+
+const NO_ISOLATED_NODE: &str = "its queue needs an isolated node (`isolation=required`), and no suitable one is online; \
+                                start a node as root with `--job-users`, or give the queue `trusted=true`";
+const HANDLER_NOT_ISOLATED: &str = "its queue needs isolation (`isolation=required`), but a handler runs with the rights \
+                                    of its node; use a queue with `trusted=true`";
 
 /// A resource that a node has a limited amount of.
 struct ResourceKind {
@@ -71,6 +78,9 @@ impl Ledger {
         if self.nodes.matching(requires).next().is_some() {
             return None;
         }
+        if let Some(why) = self.why_no_node_confines(requires) {
+            return Some(why);
+        }
         if let Some(node) = requires.node {
             let name = self.node(node).map_or_else(|| node.to_string(), |row| row.name.clone());
             return Some(format!(
@@ -97,6 +107,31 @@ impl Ledger {
             }
             None => format!("no online node has all of the labels {}", labels(requires)),
         })
+    }
+
+    /// Returns `None` unless some node would match, but for the confinement of the job's queue.
+    fn why_no_node_confines(&self, requires: &Requires) -> Option<String> {
+        let confinement = requires.fields.confinement()?;
+        let mut unconfined = requires.clone();
+        unconfined.fields.remove::<field::Confined>();
+        let nodes: Vec<&NodeRow> = self.nodes.matching(&unconfined).collect();
+        if nodes.is_empty() {
+            return None;
+        }
+
+        if requires.kind.is_some() {
+            return Some(HANDLER_NOT_ISOLATED.to_owned());
+        }
+        if confinement.needs_isolation && !nodes.iter().any(|row| row.is_isolated()) {
+            return Some(NO_ISOLATED_NODE.to_owned());
+        }
+
+        let which = if confinement.needs_isolation { "isolated" } else { "online" };
+        let user = match &confinement.users {
+            UserRule::Only(user) => format!("the user `{user}`, which its queue is tied to"),
+            UserRule::AllBut(_) => "a user that is not tied to another queue".to_owned(),
+        };
+        Some(format!("no suitable {which} node has {user}; see `relais start --job-users`"))
     }
 
     fn why_nodes_are_too_small(&self, requires: &Requires, demand: &Resources) -> String {
@@ -132,7 +167,7 @@ impl Ledger {
 
     /// Explains why a job can't start now although some node could run it if it were idle.
     pub(in crate::ledger) fn why_no_node_is_free(&self, job: &Job) -> String {
-        let requires = &job.spec.options().requires;
+        let requires = &*self.needs_of(&job.spec);
         let kept = self.nodes.matching(requires).find_map(|row| Some((row, self.nodes.kept_free.get(&row.id)?.0)));
         let has_room = |row: &NodeRow| {
             self.nodes.used(row.id).has_room(Resources::capacity_of(row), Resources::required_by(requires))

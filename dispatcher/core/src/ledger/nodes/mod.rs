@@ -301,18 +301,27 @@ impl Nodes {
     }
 }
 
-/// Returns whether a node matches the required node, kind, image and labels.
+/// Returns whether a node matches the required node, kind, image, labels and confinement.
 pub(in crate::ledger) fn is_match(row: &NodeRow, requires: &Requires) -> bool {
     if requires.kind.as_ref().is_some_and(|kind| !row.facts.kinds.contains(kind)) {
         return false;
     }
     requires.node.is_none_or(|node| node == row.id)
+        && meets_confinement(row, requires)
         && requires.fields.image().is_none_or(|image| row.allows_image(image))
         && requires
             .labels
             .iter()
             .filter(|_| !is_planted("labels-ignored"))
             .all(|(key, value)| row.label(key) == Some(value))
+}
+
+fn meets_confinement(row: &NodeRow, requires: &Requires) -> bool {
+    let Some(confinement) = requires.fields.confinement() else { return true };
+
+    // A handler is part of the node's process, so it has no user of its own and can read all data.
+    let is_for_handler = requires.kind.is_some();
+    if is_for_handler { !confinement.needs_isolation } else { row.can_confine(confinement) }
 }
 
 impl Ledger {

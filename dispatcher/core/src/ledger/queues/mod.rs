@@ -142,6 +142,14 @@ impl Ledger {
     }
 
     fn store_queue(&mut self, row: QueueRow) {
+        let changes_tie = self.user_of_queue(&row.name) != row.config.fields.user();
+        let users_before = if changes_tie { self.users_of_instances() } else { Vec::new() };
+        self.isolation.set_queue(&row);
+        self.stop_instances_of_wrong_users(users_before);
+        if self.entry_has(Feature::Teams) {
+            self.services.review_all();
+        }
+
         let key = tables::key(tables::QUEUE, row.name.as_str().as_bytes());
         self.overlay.write(key, Some(codec::encode(codec::FORMAT, &row)));
         self.queues.set_row(row, self.now());
@@ -197,7 +205,10 @@ impl Ledger {
 
     pub(in crate::ledger) fn load_queues(&mut self, rows: &dyn Rows) -> Result<(), LoadError> {
         let now = self.now();
-        tables::each_row(rows, tables::QUEUE, |row: QueueRow| self.queues.set_row(row, now))
+        tables::each_row(rows, tables::QUEUE, |row: QueueRow| {
+            self.isolation.set_queue(&row);
+            self.queues.set_row(row, now);
+        })
     }
 
     /// Loads the stored flows. Must be called after the jobs are loaded, because that changes the flows.
@@ -262,6 +273,13 @@ impl Ledger {
         Some(self.view(name, queue))
     }
 
+    /// Returns the most slots that the services of a queue may take together.
+    #[must_use]
+    pub fn service_slots(&self, name: &QueueName) -> Option<u64> {
+        let own = self.queues.queue(name).and_then(|queue| queue.config().fields.service_slots());
+        own.copied().map(u64::from).or(self.settings().service_slots)
+    }
+
     /// Returns whether a queue has jobs or a configuration.
     #[must_use]
     pub fn has_queue(&self, name: &QueueName) -> bool {
@@ -285,16 +303,17 @@ impl Ledger {
             paused: queue.is_paused(),
             held: held(queue),
             shares: shares::largest(queue),
-            unschedulable: self.unschedulable(queue),
+            unschedulable: self.unschedulable(name, queue),
         }
     }
 
-    fn unschedulable(&self, queue: &Queue) -> Option<Unschedulable> {
-        let fits_nowhere =
-            |requires: &Requires| requires.kind.as_deref() != Some(EXTERNAL) && !self.fits_on_a_node(requires);
+    fn unschedulable(&self, name: &QueueName, queue: &Queue) -> Option<Unschedulable> {
+        let fits_nowhere = |requires: &Requires| {
+            requires.kind.as_deref() != Some(EXTERNAL) && !self.fits_on_a_node(&self.confined(name, requires))
+        };
         let classes: Vec<_> = queue.classes_matching(fits_nowhere).collect();
         let (largest, _) = classes.iter().max_by_key(|(_, jobs)| *jobs)?;
-        let reason = self.why_no_node_fits(largest)?;
+        let reason = self.why_no_node_fits(&self.confined(name, largest))?;
         Some(Unschedulable { jobs: classes.iter().map(|(_, jobs)| jobs).sum(), reason })
     }
 
@@ -313,7 +332,7 @@ impl Ledger {
         Some(WaitStatus {
             held: self.queues.queue(&job.spec.queue).and_then(held).or(key),
             ahead: self.queues.count_ahead(job),
-            fits: self.why_no_node_fits(&options.requires).is_none(),
+            fits: self.why_no_node_fits(&self.needs_of(&job.spec)).is_none(),
         })
     }
 
@@ -341,7 +360,7 @@ impl Ledger {
             n => format!("{n} jobs are ahead of it in queue `{queue}`"),
         };
         let ahead = self.place_among_shares(job, waiting.ahead).unwrap_or(ahead);
-        let requires = &job.spec.options().requires;
+        let requires = &*self.needs_of(&job.spec);
         let is_external = requires.kind.as_deref() == Some(EXTERNAL);
         if self.settings().paused {
             return format!("the cluster is paused; {ahead}");

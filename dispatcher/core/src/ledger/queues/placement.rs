@@ -99,8 +99,11 @@ impl Ledger {
     /// Starts the first job of a queue that fits on a node. Returns whether there was one.
     fn place_next_of(&mut self, queue: &QueueName, too_large: &mut BTreeSet<Arc<Requires>>) -> bool {
         let mut previous = None;
-        while let Some((key, requires)) = self.queues.next_class(queue, previous) {
+        while let Some((key, mut requires)) = self.queues.next_class(queue, previous) {
             previous = Some(key);
+            if let Some(confinement) = self.confinement(queue) {
+                Arc::make_mut(&mut requires).fields.set(confinement);
+            }
             if too_large.contains(&requires) {
                 continue;
             }

@@ -9,6 +9,7 @@
 //! A rollback restores the version of that definition, too. So the instances that still have it are not touched.
 
 use super::Open;
+use super::queue_limits::counted_slots;
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::alert::Cause;
@@ -160,13 +161,21 @@ impl Ledger {
     /// Fails a deploy that no node could run, before it has stopped a healthy instance.
     pub(super) fn check_that_deploy_fits(&mut self, name: &str) {
         let Some((row, service)) = self.service(name).filter(|(row, _)| fallback(row).is_some()) else { return };
-        let requires = &row.schedule.job.options().requires;
-
         let is_at_risk = |open: &Open| open.is_healthy && open.instance.of.version != service.version;
-        if self.services.of(name).any(is_at_risk) && !self.nodes().any(|node| self.suits(node, requires)) {
-            let text = self.why_no_node_fits(requires).unwrap_or_else(|| "no node meets its requirements".to_owned());
-            self.fail_deploy(name, Cause { text, ..Cause::default() });
+        if !self.services.of(name).any(is_at_risk) {
+            return;
         }
+
+        let requires = self.needs_of(&row.schedule.job).into_owned();
+        let limit = self.service_slots(&row.schedule.job.queue);
+        let text = if limit.is_some_and(|limit| counted_slots(&requires) > limit) {
+            "one instance needs more than the `service_slots` of its queue".to_owned()
+        } else if self.nodes().any(|node| self.suits(node, &requires)) {
+            return;
+        } else {
+            self.why_no_node_fits(&requires).unwrap_or_else(|| "no node meets its requirements".to_owned())
+        };
+        self.fail_deploy(name, Cause { text, ..Cause::default() });
     }
 
     /// Ends the running deploy, begins its rollback, and tells of both.

@@ -10,11 +10,12 @@
 //! the services for which something may have changed. A review follows from the rows alone, and a second one changes nothing.
 //! So a replica that was just loaded makes the same changes as the others. [`starts`] chooses the nodes, [`stops`] the
 //! instances that must go, and [`status`] describes them. [`health`] notes what their nodes have seen, and [`deploys`] judges
-//! each new version.
+//! each new version. [`queue_limits`] applies what an admin has set for their queue.
 
 mod deploys;
 mod health;
 mod leaving;
+mod queue_limits;
 mod starts;
 mod status;
 mod stops;
@@ -33,7 +34,7 @@ use relais_protocol::record::Submit;
 use relais_protocol::role::JobRole;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow};
 use relais_protocol::service::{HEALTHY_FOR_MS, Instance, Past, STABLE_MS, Service};
-use relais_protocol::spec::Requires;
+use relais_protocol::spec::{QueueName, Requires};
 use relais_protocol::state::JobState;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_128;
@@ -53,6 +54,7 @@ const ERROR_CHARS: usize = 500;
 struct Open {
     job: JobId,
     instance: Instance,
+    queue: QueueName,
     requires: Requires,
     /// `None` until it has started.
     node: Option<NodeId>,
@@ -74,6 +76,7 @@ impl Open {
         Some(Self {
             job: job.id,
             instance: instance.clone(),
+            queue: job.spec.queue.clone(),
             requires: job.spec.options().requires.clone(),
             node: if let JobState::Running { node, .. } = job.state { Some(node) } else { None },
             is_queued: job.state == JobState::Queued,

@@ -11,6 +11,7 @@ use relais_protocol::node::NodeRow;
 use relais_protocol::old_form::service_fence_mark;
 use relais_protocol::service::{Instance, Past};
 use relais_protocol::spec::Requires;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// How well a node suits an instance. Lower is better, and earlier fields count more.
@@ -66,7 +67,7 @@ impl Ledger {
         }
 
         let running: BTreeSet<NodeId> = self.services.of(name).filter_map(|open| open.node).collect();
-        let requires = &row.schedule.job.options().requires;
+        let requires = &*self.needs_of(&row.schedule.job);
         let is_wanted = |node: &&NodeRow| {
             let is_available = node.accepts_work() || running.contains(&node.id);
             is_available && self.suits(node, requires)
@@ -97,9 +98,14 @@ impl Ledger {
             return None;
         }
 
+        if self.reached_service_slots(&open.queue, &open.requires).is_some() {
+            return None;
+        }
+
+        let requires = self.confined(&open.queue, &open.requires);
         let leader_nodes = service.with.as_ref().map(|leader| self.nodes_of_service(leader));
         let port_taken_on = self.nodes_with_port(instance.of.port);
-        let candidates = self.nodes.with_room(&open.requires).filter(|row| {
+        let candidates = self.nodes.with_room(&requires).filter(|row| {
             // A service without a count has an instance for each node, whose number is the node's id.
             let is_its_node = instance.of.count.is_some() || row.id.0 == instance.number;
             let is_with_leader = leader_nodes.as_ref().is_none_or(|nodes| nodes.contains(&row.id));
@@ -112,14 +118,14 @@ impl Ledger {
     }
 
     /// Returns the requirements of the services that run with this one.
-    fn needs_of_followers(&self, name: &str) -> Vec<&Requires> {
+    fn needs_of_followers(&self, name: &str) -> Vec<Cow<'_, Requires>> {
         self.services()
             .filter(|(row, service)| !row.paused && service.with.as_deref() == Some(name))
-            .map(|(row, _)| &row.schedule.job.options().requires)
+            .map(|(row, _)| self.needs_of(&row.schedule.job))
             .collect()
     }
 
-    fn rank(&self, row: &NodeRow, instance: &Instance, followers: &[&Requires]) -> Rank {
+    fn rank(&self, row: &NodeRow, instance: &Instance, followers: &[Cow<'_, Requires>]) -> Rank {
         let siblings = self.services.of(&instance.service).filter(|sibling| sibling.node == Some(row.id)).count();
         let spreads = self.deploying(instance).is_some() && instance.past.failures == 0 && !instance.past.moves;
 
@@ -152,10 +158,10 @@ impl Ledger {
     /// Keeps jobs from taking the room that instances wait for.
     pub(in crate::ledger) fn keep_room_for_instances(&mut self) {
         for (job, name) in &self.services.short_of_room {
-            if let Some(open) = self.services.open.get(name).and_then(|open| open.get(job))
-                && !self.nodes.has_room(&open.requires)
-            {
-                self.nodes.keep_free(self.nodes.to_keep_free(&open.requires), *job, &open.requires);
+            let Some(open) = self.services.open.get(name).and_then(|open| open.get(job)) else { continue };
+            let requires = self.confined(&open.queue, &open.requires);
+            if !self.nodes.has_room(&requires) && self.reached_service_slots(&open.queue, &requires).is_none() {
+                self.nodes.keep_free(self.nodes.to_keep_free(&requires), *job, &requires);
             }
         }
     }

@@ -131,7 +131,7 @@ impl Ledger {
 
     /// Says why an instance has no node.
     pub(in crate::ledger) fn why_instance_waits(&self, job: &Job) -> String {
-        let requires = &job.spec.options().requires;
+        let requires = &*self.needs_of(&job.spec);
         let Some((_, service)) = job.role().instance().and_then(|instance| self.service(&instance.service)) else {
             return "its service was deleted".to_owned();
         };
@@ -140,6 +140,14 @@ impl Ledger {
         }
         if let Some(never) = self.why_no_node_fits(requires) {
             return never;
+        }
+
+        let queue = &job.spec.queue;
+        if let Some(limit) = self.reached_service_slots(queue, requires) {
+            return format!(
+                "the services of queue `{queue}` would take more than their `service_slots` of {limit}; stop another \
+                 service, or ask an admin for more"
+            );
         }
 
         let suitable = || self.nodes.accepting_work().filter(|row| self.suits(row, requires));

@@ -48,6 +48,13 @@ impl Ledger {
             return Some("the health command of its node fails");
         }
 
+        if self.exceeds_service_slots(open) {
+            return Some("the services of its queue take more than their `service_slots`");
+        }
+        if self.confinement(&open.queue).is_some_and(|confined| !node.can_confine(&confined.0)) {
+            return Some("its node lacks the isolation or the user that its queue needs");
+        }
+
         // A move waits for the one before it, but not for instances that keep failing or find no node.
         let is_moving = |other: &Open| {
             let is_starting = other.node.is_some() && !other.is_healthy;
@@ -126,7 +133,8 @@ impl Ledger {
             return None;
         }
 
-        let can_move = self.nodes.accepting_work().any(|row| row.id != node && self.suits(row, &open.requires));
+        let requires = self.confined(&open.queue, &open.requires);
+        let can_move = self.nodes.accepting_work().any(|row| row.id != node && self.suits(row, &requires));
         can_move.then_some(FOLLOWER_FAILS)
     }
 }

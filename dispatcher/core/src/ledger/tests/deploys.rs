@@ -10,7 +10,7 @@ use relais_protocol::service::Service;
 use relais_protocol::spec::OnDisconnect;
 
 /// The definition of the service `web`. Its payload is the number `version`.
-fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)) -> Record {
+pub(super) fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)) -> Record {
     let mut options = JobOptions::default();
     options.retry.on_lost = OnLost::Fail;
     options.requires.slots = 0;
@@ -48,7 +48,7 @@ impl Fixture {
         self.ledger.service("web").unwrap().0.clone()
     }
 
-    fn web_jobs(&self) -> Vec<Job> {
+    pub(super) fn web_jobs(&self) -> Vec<Job> {
         self.ledger.instances("web").into_iter().map(|(job, _)| job).collect()
     }
 
@@ -60,7 +60,7 @@ impl Fixture {
     }
 
     /// Applies a record, and ends the instances that are told to stop.
-    fn apply_and_stop(&mut self, record: Record) {
+    pub(super) fn apply_and_stop(&mut self, record: Record) {
         self.now += 1;
         self.apply(record);
         while let Some(job) = self.web_jobs().into_iter().find(|job| job.cancel.is_some()) {

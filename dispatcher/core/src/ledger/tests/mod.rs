@@ -31,6 +31,7 @@ mod due;
 mod files;
 mod groups;
 mod index;
+mod isolation;
 mod job_checkpoints;
 mod join_laws;
 mod leases;

@@ -4,20 +4,6 @@ use relais_core::ledger::Ledger;
 use relais_protocol::node::{NodeRow, NodeState, USERS_LABEL};
 use relais_protocol::spec::JobSpec;
 use relais_spec::Warning;
-use serde::Deserialize;
-
-#[derive(Deserialize)]
-struct Payload {
-    user: Option<String>,
-}
-
-/// Returns the user that a command is to run as.
-pub(super) fn named_by(spec: &JobSpec) -> Option<String> {
-    if !relais_worker::executor::kind::is_process(&spec.kind) {
-        return None;
-    }
-    serde_json::from_str::<Payload>(&spec.payload).ok()?.user
-}
 
 /// Returns a warning if the job can get to a node that refuses `user`.
 pub(super) fn refusal(ledger: &Ledger, spec: &JobSpec, user: &str) -> Option<Warning> {

@@ -9,7 +9,7 @@ use super::report::ReportFile;
 use crate::control_groups::GroupSpec;
 use crate::executor::exec::files::AttemptFiles;
 use crate::executor::payload::ContainerOptions;
-use crate::spawner::{CleanUp, ProcessSpec, init};
+use crate::spawner::{CleanUp, ProcessSpec, RunAs, init};
 use relais_protocol::limits::Limits;
 use relais_protocol::mount::Mount;
 use relais_protocol::size::cores_text;
@@ -22,6 +22,9 @@ const TAG: [&str; 2] = ["RELAIS_JOB_ID", "RELAIS_FENCE"];
 /// The variables that NVIDIA's runtime reads before the container starts.
 const FOR_RUNTIME: [&str; 3] = ["NVIDIA_VISIBLE_DEVICES", "NVIDIA_DRIVER_CAPABILITIES", "NVIDIA_DISABLE_REQUIRE"];
 
+/// An image can bring programs that are setuid root. And an engine enters the working folder as root, so init does that instead.
+const WITHOUT_PRIVILEGES: [&str; 3] = ["--security-opt=no-new-privileges", "--cap-drop=all", "--workdir=/"];
+
 /// The container of one attempt.
 pub(in crate::executor::exec) struct Container {
     pub(super) engine: Arc<Engine>,
@@ -30,6 +33,8 @@ pub(in crate::executor::exec) struct Container {
     pub(super) cwd: Option<PathBuf>,
     pub(super) options: ContainerOptions,
     pub(super) limits: Limits,
+    /// Whether the job's queue has a confinement.
+    pub(super) is_confined: bool,
 }
 
 impl Container {
@@ -42,7 +47,7 @@ impl Container {
     }
 
     /// Returns the mounts that the job has asked for, with its `cwd`. This call blocks.
-    pub(in crate::executor::exec) fn mounts(&self) -> Result<Vec<Mount>, MountError> {
+    pub(in crate::executor::exec) fn mounts(&self, start: &ProcessSpec) -> Result<Vec<Mount>, MountError> {
         let allowed = self.options.mounts.iter().map(|wanted| mounts::allowed(wanted, &self.engine.settings.mounts));
         let mut all = allowed.collect::<Result<Vec<_>, _>>()?;
 
@@ -52,7 +57,20 @@ impl Container {
         {
             all.extend(mounts::working_folder(cwd, &self.image.folder)?);
         }
-        Ok(mounts::protect(all, &self.engine.settings.mounts))
+
+        let all = mounts::protect(all, &self.engine.settings.mounts);
+        let Some(user) = self.confined_user(start) else { return Ok(all) };
+        all.into_iter().map(|mount| mounts::within_reach(mount, user)).collect()
+    }
+
+    /// Returns the user of a job that must gain nothing from an engine that runs as root.
+    fn confined_user<'a>(&self, start: &'a ProcessSpec) -> Option<&'a RunAs> {
+        start.user.as_ref().filter(|user| self.is_confined && user.uid != nix::unistd::geteuid().as_raw())
+    }
+
+    /// Returns the working folder, or `None` for that of the image.
+    fn working_folder<'a>(&self, start: &'a ProcessSpec) -> Option<&'a PathBuf> {
+        (self.cwd.is_some() || !start.argv.is_empty()).then_some(&start.cwd)
     }
 
     /// Returns whether a path in the container lies in a volume from the node's options.
@@ -119,7 +137,9 @@ impl Container {
     ) -> io::Result<[PathBuf; 2]> {
         let preload = self.image.preload.iter().map(|libraries| ("LD_PRELOAD".to_owned(), libraries.clone()));
         let folder = files.folder.iter().map(|path| ("RELAIS_JOB_FOLDER".to_owned(), path.display().to_string()));
+        let cwd = self.working_folder(start).unwrap_or(&self.image.folder);
         let request = init::Request {
+            cwd: self.confined_user(start).is_some().then(|| Path::new("/").join(cwd)),
             argv: if start.argv.is_empty() { self.image.command.clone() } else { start.argv.clone() },
             env: preload.chain(folder).chain(start.env.iter().cloned()).collect(),
             umask: start.umask.unwrap_or(0o077),
@@ -142,8 +162,10 @@ impl Container {
         argv.extend([format!("--name={}", self.name), format!("--label={}", engine.label())]);
         argv.extend(start.stdin.is_some().then(|| "--interactive".to_owned()));
         argv.extend(mounts.iter().map(|mount| format!("--volume={mount}")));
-        if self.cwd.is_some() || !start.argv.is_empty() {
-            argv.push(format!("--workdir={}", start.cwd.display()));
+        if self.confined_user(start).is_some() {
+            argv.extend(WITHOUT_PRIVILEGES.map(str::to_owned));
+        } else {
+            argv.extend(self.working_folder(start).map(|folder| format!("--workdir={}", folder.display())));
         }
 
         argv.extend(start.user.iter().map(|user| format!("--user={}:{}", user.uid, user.gid)));

@@ -1,5 +1,7 @@
 //! Checks the folders of the node that a job wants in its container.
 
+use crate::executor::exec::reach::unsafe_folder_above;
+use crate::spawner::RunAs;
 use relais_protocol::mount::Mount;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +23,11 @@ pub(in crate::executor::exec) enum MountError {
         "working folder `{0}` is no folder there, so its files would vanish with the container; create it, or omit `cwd`"
     )]
     NoWorkingFolder(PathBuf),
+    #[error(
+        "nothing in `{0}` can be mounted, because the job's user can't enter that folder or others than root can change it; \
+         mount that folder itself"
+    )]
+    OutOfReach(PathBuf),
 }
 
 /// Returns the mount with the real path of its source, if the node allows that path.
@@ -33,6 +40,19 @@ pub(super) fn allowed(wanted: &Mount, list: &[Mount]) -> Result<Mount, MountErro
         Some(_) if has_colon(&source) => Err(MountError::UnfitName(source)),
         Some(_) => Ok(Mount { source, ..wanted.clone() }),
     }
+}
+
+/// Returns the mount with its real source, if the user reaches that without a container, too. A mount skips the permissions of
+/// the folders above it, and the engine would follow a link that appears there after this check.
+pub(super) fn within_reach(mount: Mount, user: &RunAs) -> Result<Mount, MountError> {
+    let source = mount.source.canonicalize().map_err(|error| MountError::Missing(mount.source.clone(), error))?;
+    if let Some(folder) = unsafe_folder_above(&source, user) {
+        return Err(MountError::OutOfReach(folder.to_owned()));
+    }
+    if has_colon(&source) {
+        return Err(MountError::UnfitName(source));
+    }
+    Ok(Mount { source, ..mount })
 }
 
 /// Returns the entries of the node's list that exist, each with its real path and whether it is read-only.
