@@ -9,6 +9,7 @@ use crate::commit::{check_feature, commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::isolation::warning_for_token;
 use crate::schema::{self, Time};
 use crate::{Api, read};
 use actix_web::http::StatusCode;
@@ -93,6 +94,10 @@ pub(crate) struct TokenView<'a> {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'a str>,
+    /// How its jobs can get around its limits, or why they can't run. The last sentence is the next step.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    isolation_warning: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -118,6 +123,7 @@ fn view(token: &Token) -> TokenView<'_> {
         token: None,
         join: None,
         warning: None,
+        isolation_warning: None,
     }
 }
 
@@ -135,7 +141,10 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let ledger = api.backend.ledger();
     let mut tokens: Vec<&Token> = ledger.tokens().collect();
     tokens.sort_by_key(|token| (token.created_at, token.id));
-    let tokens = tokens.into_iter().map(view).collect();
+    let tokens = tokens
+        .into_iter()
+        .map(|token| TokenView { isolation_warning: warning_for_token(&ledger, token), ..view(token) })
+        .collect();
     let response = Response::json(&TokenPage { tokens })?;
     drop(ledger);
     Ok(response.with_staleness(freshness.stale_ms))
@@ -218,7 +227,8 @@ async fn create_api_token(
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
     commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     api.tokens.forget();
-    created(&TokenView { token: Some(&secret), warning: warning.as_deref(), ..view(&token) })
+    let isolation_warning = warning_for_token(&api.backend.ledger(), &token);
+    created(&TokenView { token: Some(&secret), warning: warning.as_deref(), isolation_warning, ..view(&token) })
 }
 
 async fn create_join_token(api: &Api, name: String, ttl_ms: u64, worker_only: bool) -> HandlerResult {
