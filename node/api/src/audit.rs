@@ -153,7 +153,8 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>) -> Result<Committed
 /// What a record changes, if the path of its request does not say it, or only the beginning of an id.
 fn target_of(record: &Record, is_filter: bool) -> Option<String> {
     match record {
-        Record::Setting { key, value } => Some(format!("{key}={value}")),
+        // A row without a value is a note of the cluster itself.
+        Record::Setting { key, value } if !value.is_empty() => Some(format!("{key}={value}")),
         Record::TokenCreated(token) => Some(format!("{:016x} {}", token.id, token.name)),
         Record::Approval(answer) => Some(answer.job.to_string()),
         Record::Run(record) => continued_run(record),

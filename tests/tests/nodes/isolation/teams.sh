@@ -107,6 +107,7 @@ check_copies() {
     admin connections set files file "path=$blue_folder"
     admin connections set base sqlite "path=$blue_folder/empty.db" sql=true
     refused denied red copy --queue red files: "$place/copied"
+    refused denied red_steps 'a: {wait: {file: {connection: files, path: script}, every: 1s, timeout: 2s}}'
     refused 'denied\|open' red_steps 'a: {sql: {connection: base, query: select 1}}'
 }
 

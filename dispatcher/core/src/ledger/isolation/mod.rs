@@ -9,6 +9,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::queue::{QueuePattern, QueueRow};
+use relais_protocol::record::Record;
 use relais_protocol::spec::{JobSpec, QueueName, Requires};
 use relais_protocol::token::{Grant, Token, TokenRole};
 use std::borrow::Cow;
@@ -62,16 +63,19 @@ impl Isolation {
 /// Returns the queues in which a token that is no admin can make nodes do something. The pattern `*` stands for all.
 #[must_use]
 pub fn queues_to_isolate(token: &Token) -> BTreeSet<QueuePattern> {
-    let mut patterns = BTreeSet::new();
     if token.role == TokenRole::Admin {
-        return patterns;
+        return BTreeSet::new();
     }
+    queues_of(token.grants().iter())
+}
 
-    for grant in token.grants().into_iter().filter(reaches_nodes) {
+fn queues_of<'a>(grants: impl Iterator<Item = &'a Grant>) -> BTreeSet<QueuePattern> {
+    let mut patterns = BTreeSet::new();
+    for grant in grants.filter(|grant| reaches_nodes(grant)) {
         if grant.queues.is_empty() {
             patterns.extend(QueuePattern::parse("*"));
         }
-        patterns.extend(grant.queues);
+        patterns.extend(grant.queues.iter().cloned());
     }
     patterns
 }
@@ -134,12 +138,20 @@ impl Ledger {
             return;
         }
 
-        for pattern in patterns {
-            let key = format!("{LIMITED_PREFIX}{}", pattern.as_str());
-            if self.setting_row(&key).is_none() {
-                self.set_setting(key, String::new());
-            }
+        for key in self.missing_keys(&patterns) {
+            self.set_setting(key, String::new());
         }
+    }
+
+    /// Returns the records that store the same for grants that belong to no token, such as those of the rules of sign-on.
+    pub fn note_limited_queues<'a>(&self, grants: impl Iterator<Item = &'a Grant>) -> Vec<Record> {
+        let keys = self.missing_keys(&queues_of(grants));
+        keys.into_iter().map(|key| Record::Setting { key, value: String::new() }).collect()
+    }
+
+    fn missing_keys(&self, patterns: &BTreeSet<QueuePattern>) -> Vec<String> {
+        let keys = patterns.iter().map(|pattern| format!("{LIMITED_PREFIX}{}", pattern.as_str()));
+        keys.filter(|key| self.setting_row(key).is_none()).collect()
     }
 
     pub(in crate::ledger) fn index_limited_queues(&mut self) {

@@ -6,7 +6,7 @@ use relais_protocol::confinement::UserRule;
 use relais_protocol::fields::{FieldOf, Fields, field, of};
 use relais_protocol::node::{ISOLATED_LABEL, USERS_LABEL};
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig, QueuePattern};
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::token::{Grant, Token, TokenRole};
 
 fn setting(key: &str, value: &str) -> Record {
     Record::Setting { key: key.into(), value: value.into() }
@@ -72,6 +72,19 @@ fn the_queues_of_earlier_later_and_revoked_tokens_wait_for_an_isolated_node() {
 
     fixture.apply(isolate("jobs"));
     assert!((1..=3).all(|id| fixture.state(id) == StateName::Running));
+}
+
+#[test]
+fn a_grant_without_a_token_counts_once_it_is_noted() {
+    let mut fixture = Fixture::new(1);
+    fixture.apply(setting("isolation", "required"));
+    let grants = [Grant { role: TokenRole::Submit, queues: Vec::new(), kinds: vec!["copy".into()] }];
+    for record in fixture.ledger.note_limited_queues(grants.iter()) {
+        fixture.apply(record);
+    }
+
+    fixture.apply(job_in("any", 1, "exec"));
+    assert_waits(&fixture, 1, "needs an isolated node");
 }
 
 #[test]
