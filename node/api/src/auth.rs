@@ -2,12 +2,13 @@
 //!
 //! While the cluster has no API token, requests from this machine may do everything, and requests from other machines
 //! are refused unless the node runs with `--insecure-http`. Once there is a token, every request needs one, even after
-//! all tokens have expired.
+//! all tokens have expired. Once sign-on was set up, that stays so even without any token.
 //!
 //! There is one exception, so that nobody is locked out permanently: the owner of the node's data directory may manage
 //! tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
 
 mod invalid_tokens;
+pub(crate) mod logins;
 pub(crate) mod long_requests;
 mod origin;
 mod peer;
@@ -51,7 +52,7 @@ pub(crate) struct LocalAccess {
 /// The status of a token, and whether there are others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenStatus {
-    /// `true` if the cluster has any API token.
+    /// `true` if the cluster has any API token, or has had sign-on.
     pub(crate) any_token: bool,
     /// `true` if there is a valid admin token.
     pub(crate) any_admin: bool,
@@ -79,7 +80,8 @@ impl TokenCache {
             return tokens.clone();
         }
         let ledger = api.backend.ledger();
-        let tokens: Arc<[Token]> = ledger.tokens().filter(|token| token.role != TokenRole::Join).cloned().collect();
+        let is_api_token = |token: &&Token| token.role != TokenRole::Join && !logins::is_login(token);
+        let tokens: Arc<[Token]> = ledger.tokens().filter(is_api_token).cloned().collect();
         drop(ledger);
         *cached = Some((now, tokens.clone()));
         tokens
@@ -93,7 +95,7 @@ pub(crate) fn hash_of(token: &str) -> [u8; 32] {
     hash
 }
 
-/// The status of the token with this hash, from this node's ledger. All tokens are compared, each in constant time.
+/// The status of the token with this hash, from this node's ledger. All API tokens are compared, each in constant time.
 pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStatus {
     let now = api.backend.now();
     let first = token_status_in(&api.tokens.read(api, false), hash, now);
@@ -101,7 +103,24 @@ pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStat
     if first.token.is_some() || (hash.is_none() && first.any_token) {
         return first;
     }
-    token_status_in(&api.tokens.read(api, true), hash, now)
+    if let Some(login) = hash.and_then(|hash| find_login(api, hash)) {
+        return TokenStatus { any_admin: first.any_admin, ..token_status_in(&[login], hash, now) };
+    }
+
+    let mut status = token_status_in(&api.tokens.read(api, true), hash, now);
+    status.any_token = status.any_token || logins::is_closed(&api.backend.ledger());
+    status
+}
+
+/// There can be thousands of logins, so the cache has no copies of them. The time of comparing hashes tells nothing of a secret.
+fn find_login(api: &Api, hash: [u8; 32]) -> Option<Token> {
+    let ledger = api.backend.ledger();
+    let login = ledger.tokens().find(|token| token.hash == hash)?;
+    api.policy.read(&ledger).apply(login)
+}
+
+fn has_sign_on(api: &Api) -> bool {
+    logins::stored_text(&api.backend.ledger()).is_some_and(|text| !text.is_empty())
 }
 
 fn token_status_in(tokens: &[Token], hash: Option<[u8; 32]>, now: UnixMs) -> TokenStatus {
@@ -179,6 +198,10 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
             "this request came through a proxy, so it needs an API token, and the cluster has none yet. Run \
              `relais token create --role admin` on the machine of the node",
         )),
+        _ if has_sign_on(api) => Err(refused(Problem::new(
+            ProblemKind::Unauthorized,
+            "this request needs a login or an API token; sign in with `relais login ADDRESS`, or send an API token",
+        ))),
         _ => Err(refused(Problem::new(
             ProblemKind::Unauthorized,
             "this request needs an API token. Send `Authorization: Bearer TOKEN`. To create a token, run `relais token \
@@ -191,7 +214,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
 /// The warning for the operator if there is a proxy in front of a cluster without tokens. `node` is the name of this
 /// node.
 pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
-    let has_no_token = || api.backend.ledger().tokens().all(|token| token.role == TokenRole::Join);
+    let has_no_token = || !logins::is_closed(&api.backend.ledger());
     (api.has_proxy.load(Ordering::Relaxed) && has_no_token()).then(|| {
         format!(
             "node `{node}` gets requests through a proxy, but the cluster has no API token: a proxy that adds no \
@@ -238,6 +261,10 @@ fn invalid_token(api: &Api, peer: IpAddr) -> Problem {
         tracing::warn!(%peer, count, "requests with invalid API tokens");
     }
     match penalty.retry_after_s {
+        None if has_sign_on(api) => Problem::new(
+            ProblemKind::Unauthorized,
+            "the token is unknown, revoked or expired; sign in again (`relais login`), or use another token",
+        ),
         None => Problem::new(ProblemKind::Unauthorized, "the token is unknown, revoked or expired; use another token"),
         Some(seconds) => Problem::new(
             ProblemKind::TooManyGuesses,

@@ -10,6 +10,7 @@
 //! | `http` | requests, routes, responses and problem documents |
 //! | `server` | the listening socket, and the steps above before the handler |
 //! | `auth`, `queue_access` | API tokens, their limits, and the checks of `Host` and `Origin` |
+//! | `sign_on` | logins of people through OpenID Connect |
 //! | `audit` | who changed what |
 //! | `read`, `commit` | access to the ledger for all handlers |
 //! | `jobs`, `queues`, `schedules`, … | the handlers, by the first part of the path |
@@ -49,6 +50,7 @@ mod schedules;
 mod schema;
 mod server;
 mod services;
+mod sign_on;
 mod tokens;
 mod type_schema;
 mod waiters;
@@ -57,6 +59,7 @@ mod workflows;
 
 pub use apply::environment::DEFAULT_ENVIRONMENT;
 pub use apply::offline::{Findings, check_documents};
+pub use auth::logins::is_closed;
 pub use jobs::batch::{parse_job_spec, parse_job_specs};
 pub use jobs::webhook::message as webhook_message;
 pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
@@ -103,6 +106,8 @@ pub struct Api {
     backend: Arc<dyn Backend>,
     config: HttpConfig,
     tokens: auth::TokenCache,
+    policy: auth::logins::PolicyCache,
+    provider: sign_on::ProviderAccess,
     local_access: parking_lot::Mutex<Option<auth::LocalAccess>>,
     invalid_tokens: parking_lot::Mutex<auth::InvalidTokens>,
     plain_clients: parking_lot::Mutex<auth::PlainClients>,
@@ -151,6 +156,8 @@ impl Api {
             backend,
             config,
             tokens: auth::TokenCache::default(),
+            policy: auth::logins::PolicyCache::default(),
+            provider: sign_on::ProviderAccess::default(),
             local_access: parking_lot::Mutex::default(),
             invalid_tokens: parking_lot::Mutex::default(),
             plain_clients: parking_lot::Mutex::default(),

@@ -13,6 +13,7 @@ mod parameter;
 mod queues;
 mod repairs;
 mod services;
+mod sign_on;
 mod workflows;
 
 use crate::Api;
@@ -34,6 +35,7 @@ static TABLE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         services::operations(),
         definitions::operations(),
         alerts::operations(),
+        sign_on::operations(),
         cluster::operations(),
     ];
     let mut table: Vec<Operation> = parts.into_iter().flatten().collect();

@@ -4,6 +4,7 @@
 pub(crate) mod grants;
 
 use crate::auth::hash_of;
+use crate::auth::logins;
 use crate::backend::Backend;
 use crate::commit::{check_feature, commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
@@ -104,6 +105,9 @@ pub(crate) struct TokenView<'a> {
 #[schema(as = TokenPage)]
 pub(crate) struct TokenPage<'a> {
     tokens: Vec<TokenView<'a>>,
+    /// Present if sign-on was ever set up. Then every request needs a token, even if this list is empty.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    sign_on: bool,
 }
 
 fn view(token: &Token) -> TokenView<'_> {
@@ -127,7 +131,7 @@ fn view(token: &Token) -> TokenView<'_> {
     }
 }
 
-fn id_text(id: u64) -> String {
+pub(crate) fn id_text(id: u64) -> String {
     format!("{id:016x}")
 }
 
@@ -139,13 +143,13 @@ fn read_id(text: &str) -> Option<u64> {
 pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let ledger = api.backend.ledger();
-    let mut tokens: Vec<&Token> = ledger.tokens().collect();
+    let mut tokens: Vec<&Token> = ledger.tokens().filter(|token| !logins::is_login(token)).collect();
     tokens.sort_by_key(|token| (token.created_at, token.id));
     let tokens = tokens
         .into_iter()
         .map(|token| TokenView { isolation_warning: warning_for_token(&ledger, token), ..view(token) })
         .collect();
-    let response = Response::json(&TokenPage { tokens })?;
+    let response = Response::json(&TokenPage { tokens, sign_on: logins::stored_text(&ledger).is_some() })?;
     drop(ledger);
     Ok(response.with_staleness(freshness.stale_ms))
 }
@@ -158,6 +162,12 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let name = body.name.unwrap_or_default();
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         return Err(Problem::invalid_field("/name", "must have at most 200 characters and no control characters"));
+    }
+    if name.contains('@') && logins::stored_text(&api.backend.ledger()).is_some() {
+        return Err(Problem::invalid_field(
+            "/name",
+            "has an `@`, which marks the names of people who sign in; choose another name",
+        ));
     }
     let ttl_ms = body.ttl.as_deref().map(parse_duration_ms).transpose();
     let ttl_ms = ttl_ms.map_err(|why| Problem::invalid_field("/ttl", why))?;
@@ -222,7 +232,7 @@ async fn create_api_token(
         check_feature(api, Feature::Teams, "/grants")?;
     }
 
-    let is_first = api.backend.ledger().tokens().all(|other| other.role == TokenRole::Join);
+    let is_first = !logins::is_closed(&api.backend.ledger());
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
     commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;

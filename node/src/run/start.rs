@@ -412,8 +412,7 @@ fn start_http(
     let node = &services.node;
     // A node without a journal that finds no dispatcher does not know the tokens. It may serve other machines all the
     // same, because it asks another node about each token.
-    let has_tokens = !is_new_cluster && lacks_metadata(node)
-        || node.ledger.read().tokens().any(|token| token.role != relais_protocol::token::TokenRole::Join);
+    let has_tokens = !is_new_cluster && lacks_metadata(node) || relais_api::is_closed(&node.ledger.read());
     relais_api::may_bind(config.http, has_tokens, config.insecure_http).map_err(StartFailed)?;
     let http_config = relais_api::HttpConfig {
         addr: config.http,

@@ -4,6 +4,7 @@
 //! The node that answers does this, also for a forwarded request. It looks into its ledger after it has produced each
 //! piece of a response, so nothing that follows a revocation in the journal gets out.
 
+use super::logins;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{Body, HandlerResult, Response};
@@ -30,6 +31,7 @@ pub(crate) fn check(api: &Api, caller: &Caller) -> Result<(), Problem> {
     }
     let why = match caller.name.as_str() {
         "" => "the cluster has got its first API token",
+        _ if caller.details.person.is_some() => "the login has ended or has lost a grant",
         _ => "the token was revoked or has expired",
     };
     let detail = format!("{why} while this request was open. A job that it has submitted stays; use a valid token");
@@ -40,9 +42,16 @@ fn has_access(api: &Api, caller: &Caller) -> bool {
     let (now, ledger) = (api.backend.now(), api.backend.ledger());
     let mut tokens = ledger.tokens().filter(|token| token.role != TokenRole::Join);
     let is_valid = |token: &Token| token.expires_at.is_none_or(|end| end > now);
+    if let Some(person) = &caller.details.person {
+        let present = api.policy.read(&ledger).grants(&caller.name, person);
+        if !caller.details.grants.iter().all(|grant| present.contains(grant)) {
+            return false;
+        }
+    }
+
     match caller.details.token {
         Some(id) => tokens.any(|token| token.id == id && is_valid(token)),
-        None if caller.name.is_empty() => tokens.next().is_none(),
+        None if caller.name.is_empty() => !logins::is_closed(&ledger),
         // Nodes before version 0.5.0 forward only the name and the role.
         None => tokens.any(|token| token.name == caller.name && token.role == caller.role && is_valid(token)),
     }

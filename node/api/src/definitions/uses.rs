@@ -221,6 +221,7 @@ impl Uses {
         for row in ledger.queue_rows() {
             users.add("queue", row.name.as_str(), channels_of(row.config.fields.alert()));
         }
+        users.add("setting", "sign-on", crate::sign_on::secrets(&ledger));
         let keep_in = ledger.settings().keep_in.as_ref();
         users.add("setting", "keep_in", keep_in.map(|store| DocumentKind::Connection.named(&store.connection)));
         users.add(

@@ -32,9 +32,9 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Returns whether the route manages API tokens.
+    /// Returns whether the route manages API tokens or logins.
     pub(crate) fn manages_tokens(&self) -> bool {
-        self.path.starts_with("/v1/tokens")
+        self.path.starts_with("/v1/tokens") || self.path.starts_with("/v1/logins")
     }
 }
 

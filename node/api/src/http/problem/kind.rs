@@ -122,6 +122,10 @@ kinds! {
     TooManyGuesses: "too-many-guesses", "too many invalid tokens", 429,
         "Too many requests from this address had an invalid token. Requests with a valid token still work.",
         "Correct the token, then wait for the number of seconds in `Retry-After`.";
+    /// The node protects the provider of sign-on.
+    TooManyLogins: "too-many-logins", "too many logins", 429,
+        "The node limits the requests that it sends to the provider of sign-on. Tokens and open logins still work.",
+        "Wait for the number of seconds in `Retry-After`, then sign in again.";
     /// A bug or an unexpected condition in the node.
     Internal: "internal", "internal error", 500,
         "The node found an unexpected internal error.",
@@ -141,6 +145,10 @@ kinds! {
     OutOfReach: "out-of-reach", "node unreachable", 503,
         "The output is stored on a node that can't be reached.",
         "Try again when that node is back. The last 4 KiB of the output are in `attempts` of the job.";
+    /// The provider of sign-on can't be used.
+    ProviderFailed: "provider-failed", "sign-on is not available", 503,
+        "The OpenID Connect provider does not answer, or does not match the settings. Tokens and open logins still work.",
+        "Try again later. If the problem persists, an admin should compare `relais sign-on show` with the provider.";
     /// Too many voters are low on disk space.
     DiskFull: "disk-full", "disk full", 507,
         "Too many voters are low on disk space, so the cluster accepts no new work. If they have almost none left, it \

@@ -1,0 +1,104 @@
+//! What a login may do. A login is a token with a person's name and groups.
+//!
+//! Each request gets its grants from the rules as they are now. So a change of the rules also holds for a login that was made
+//! at the same moment, or on the other side of a split.
+
+use parking_lot::Mutex;
+use relais_core::ledger::Ledger;
+use relais_protocol::document::DocumentKind;
+use relais_protocol::token::{Grant, Person, Token, TokenRole};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The document of the cluster's state that has the [`Policy`]. When sign-on is turned off, it becomes empty. It is never
+/// deleted, because it keeps the cluster closed.
+pub(crate) const DOCUMENT: &str = "sign_on";
+
+/// Who gets which grants.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Policy {
+    pub(crate) issuer: String,
+    pub(crate) rules: Vec<Rule>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Rule {
+    pub(crate) who: Who,
+    pub(crate) grants: Vec<Grant>,
+}
+
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Who {
+    Group(String),
+    Person(String),
+}
+
+impl Policy {
+    /// Returns the subject of a [`Person`] with this id at the provider.
+    pub(crate) fn subject(&self, id: &str) -> String {
+        format!("{} {id}", self.issuer)
+    }
+
+    /// Returns the grants of all rules that match.
+    pub(crate) fn grants(&self, name: &str, person: &Person) -> Vec<Grant> {
+        if !person.subject.starts_with(&self.subject("")) {
+            return Vec::new();
+        }
+        let matching = self.rules.iter().filter(|rule| match &rule.who {
+            Who::Group(group) => person.groups.contains(group),
+            Who::Person(named) => named.eq_ignore_ascii_case(name),
+        });
+
+        let mut grants = Vec::new();
+        for grant in matching.flat_map(|rule| &rule.grants) {
+            if !grants.contains(grant) {
+                grants.push(grant.clone());
+            }
+        }
+        grants
+    }
+
+    /// Returns a login with its present grants. `None` if it has none, or is no login.
+    pub(crate) fn apply(&self, login: &Token) -> Option<Token> {
+        let grants = self.grants(&login.name, login.fields.person()?);
+        if grants.is_empty() {
+            return None;
+        }
+        let mut login = login.clone();
+        login.set_grants(grants);
+        Some(login)
+    }
+}
+
+/// The policy, and the text that it was parsed from.
+#[derive(Default)]
+pub(crate) struct PolicyCache(Mutex<(String, Arc<Policy>)>);
+
+impl PolicyCache {
+    /// Returns the current policy. Without sign-on, it has no rules.
+    pub(crate) fn read(&self, ledger: &Ledger) -> Arc<Policy> {
+        let text = stored_text(ledger).unwrap_or_default();
+        let mut cached = self.0.lock();
+        if cached.0 != text {
+            *cached = (text.to_owned(), Arc::new(serde_json::from_str(text).unwrap_or_default()));
+        }
+        cached.1.clone()
+    }
+}
+
+/// Returns the text of the [`DOCUMENT`].
+pub(crate) fn stored_text(ledger: &Ledger) -> Option<&str> {
+    // A node without a replica gets the cluster's state in the form of settings.
+    let as_setting = || ledger.setting_rows().find(|row| row.key == DOCUMENT).map(|row| row.value.as_str());
+    ledger.own_document(&DocumentKind::State.named(DOCUMENT)).or_else(as_setting)
+}
+
+pub(crate) fn is_login(token: &Token) -> bool {
+    token.fields.person().is_some()
+}
+
+/// Returns whether every request needs a token: the cluster has one, or sign-on was ever set up.
+#[must_use]
+pub fn is_closed(ledger: &Ledger) -> bool {
+    ledger.tokens().any(|token| token.role != TokenRole::Join) || stored_text(ledger).is_some()
+}

@@ -1,0 +1,92 @@
+//! The routes of sign-on.
+
+use crate::http::route::{Permission, QueueAccess};
+use crate::routes::operation::Content::Json;
+use crate::routes::operation::{Handler, Heading, Operation, operation};
+use crate::sign_on::flows::{
+    self, DeviceLogin, DevicePoll, LoginFinish, LoginOffer, LoginStart, PendingLogin, StartedLogin,
+};
+use crate::sign_on::logins::{self, LoginPage, LoginView, Me};
+use crate::sign_on::settings::Settings;
+use crate::sign_on::setup::{self, SignOnView};
+use crate::type_schema::schema_of;
+use futures::FutureExt;
+use std::future::ready;
+
+pub(super) fn operations() -> Vec<Operation> {
+    [of_admins(), of_strangers(), of_callers()].into_iter().flatten().collect()
+}
+
+fn of_admins() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/sign-on", "showSignOn", "Show the provider and the rules of sign-on")
+            .served(Permission::Admin, QueueAccess::Refused, |api, _| setup::show(api).boxed())
+            .response(200, Json(schema_of::<SignOnView>()), "The settings.")
+            .problems(&[404]),
+        operation("PUT", "/v1/sign-on", "setSignOn", "Set the provider and the rules of sign-on")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| setup::set(api, request).boxed())
+            .details("From then on, every request needs a token. The rules also apply to open logins.")
+            .request_body(schema_of::<Settings>())
+            .response(200, Json(schema_of::<SignOnView>()), "The settings.")
+            .problems(&[409]),
+        operation("DELETE", "/v1/sign-on", "removeSignOn", "Turn sign-on off")
+            .served(Permission::Admin, QueueAccess::Refused, |api, _| setup::remove(api).boxed())
+            .no_content("All logins have ended. Requests still need a token.")
+            .problems(&[404]),
+        operation("GET", "/v1/logins", "listLogins", "List the open logins")
+            .served(Permission::Admin, QueueAccess::Refused, |api, _| logins::list(api).boxed())
+            .response(200, Json(schema_of::<LoginPage>()), "The logins, without their secrets."),
+        operation("DELETE", "/v1/logins/{name}", "revokeLogins", "End all logins of a person")
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
+                logins::revoke(api, &request.object).boxed()
+            })
+            .no_content("The logins have ended."),
+    ]
+}
+
+/// A step of a login. The step that succeeds adds itself to the audit trail, under the person's name.
+fn step(heading: Heading, handler: Handler) -> Operation {
+    heading.served(Permission::None, QueueAccess::NoJobs, handler).not_audited().problems(&[400, 401, 404, 429, 503])
+}
+
+fn of_strangers() -> Vec<Operation> {
+    let start = operation("POST", "/v1/login:start", "startLogin", "Begin a login in a browser");
+    let finish = operation("POST", "/v1/login", "logIn", "Exchange the provider's code for a login");
+    let start_device = operation("POST", "/v1/login/device:start", "startDeviceLogin", "Begin a login in a terminal");
+    let poll_device = operation("POST", "/v1/login/device", "logInDevice", "Exchange a device code for a login");
+
+    vec![
+        operation("GET", "/v1/login", "showLoginOffer", "Show whether people can sign in")
+            .served(Permission::None, QueueAccess::NoJobs, |api, _| flows::offer(api).boxed())
+            .response(200, Json(schema_of::<LoginOffer>()), "Whether sign-on is on.")
+            .problems(&[400, 503]),
+        step(start, |api, request| flows::start(api, request).boxed())
+            .idempotent()
+            .request_body(schema_of::<LoginStart>())
+            .response(200, Json(schema_of::<StartedLogin>()), "Where the person signs in."),
+        step(finish, |api, request| flows::finish(api, request).boxed())
+            .request_body(schema_of::<LoginFinish>())
+            .response(201, Json(schema_of::<LoginView>()), "The login with its token."),
+        step(start_device, |api, request| flows::start_device(api, request).boxed()).idempotent().response(
+            200,
+            Json(schema_of::<DeviceLogin>()),
+            "Where the person signs in.",
+        ),
+        step(poll_device, |api, request| flows::poll_device(api, request).boxed())
+            .request_body(schema_of::<DevicePoll>())
+            .response(201, Json(schema_of::<LoginView>()), "The login with its token.")
+            .response(202, Json(schema_of::<PendingLogin>()), "The person has not signed in yet. Ask again."),
+    ]
+}
+
+fn of_callers() -> Vec<Operation> {
+    vec![
+        operation("GET", "/v1/me", "showMe", "Show who the caller is, and what the caller may do")
+            .served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(logins::me(api, request)).boxed())
+            .response(200, Json(schema_of::<Me>()), "The caller."),
+        operation("DELETE", "/v1/login", "logOut", "End the caller's login")
+            .served(Permission::Read, QueueAccess::NoJobs, |api, request| logins::log_out(api, request).boxed())
+            .no_content("The token is no longer valid.")
+            .problems(&[409]),
+    ]
+}

@@ -1,0 +1,166 @@
+//! Finds the endpoints of a provider, and sends requests to them.
+
+use crate::Error;
+use openidconnect::url::{Host, Url, form_urlencoded};
+use reqwest::RequestBuilder;
+use reqwest::header::ACCEPT;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// A login makes up to four requests, and the command line waits 20 seconds for it.
+const TIMEOUT: Duration = Duration::from_millis(4_500);
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// How much of the provider's own words an error repeats.
+const QUOTE_CHARS_MAX: usize = 300;
+
+/// Relais, as it is registered at the provider.
+pub struct Client {
+    /// The client id.
+    pub id: String,
+    /// The client secret. A public client has none.
+    pub secret: Option<String>,
+}
+
+/// A provider whose endpoints are known.
+pub struct Provider {
+    pub(crate) http: reqwest::Client,
+    pub(crate) metadata: Metadata,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Metadata {
+    pub(crate) issuer: String,
+    pub(crate) authorization_endpoint: Url,
+    pub(crate) token_endpoint: Url,
+    pub(crate) jwks_uri: Url,
+    pub(crate) userinfo_endpoint: Option<Url>,
+    pub(crate) device_authorization_endpoint: Option<Url>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+/// What the provider hands out at the end of a flow. Only [`Provider::identify`] can read it.
+#[derive(Deserialize)]
+pub struct Tokens {
+    pub(crate) id_token: String,
+    pub(crate) access_token: String,
+    /// The nonce that the ID token must have. The device flow has none.
+    #[serde(skip)]
+    pub(crate) expected_nonce: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Refusal {
+    error: String,
+    error_description: Option<String>,
+}
+
+/// Checks that codes and secrets may be sent to a URL, and returns it.
+///
+/// # Errors
+/// Says what the URL must be like.
+pub fn check_url(text: &str) -> Result<Url, &'static str> {
+    let url = Url::parse(text).map_err(|_| "must be a URL that begins with https://")?;
+    let is_loopback = match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        None => false,
+    };
+
+    let is_private = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
+    if !is_private {
+        return Err("must begin with https://; only loopback addresses may use http://");
+    }
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err("must have no user name and no password");
+    }
+    Ok(url)
+}
+
+impl Provider {
+    /// Reads the discovery document of an issuer. `http` must not follow redirects.
+    ///
+    /// # Errors
+    /// If the document can't be read, belongs to another issuer, or names an unencrypted endpoint.
+    pub async fn discover(http: reqwest::Client, issuer: &str) -> Result<Self, Error> {
+        let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+        let metadata: Metadata = read(http.get(url), "discovery document").await?;
+        if metadata.issuer != issuer {
+            let found = quote(&metadata.issuer);
+            return Err(Error::Unusable(format!("the provider calls its issuer `{found}`, and not `{issuer}`")));
+        }
+
+        let required = [&metadata.authorization_endpoint, &metadata.token_endpoint, &metadata.jwks_uri];
+        let optional = metadata.userinfo_endpoint.iter().chain(&metadata.device_authorization_endpoint);
+        for endpoint in required.into_iter().chain(optional) {
+            let unusable =
+                |why: &str| Error::Unusable(format!("the provider's endpoint {} {why}", quote(endpoint.as_str())));
+            check_url(endpoint.as_str()).map_err(unusable)?;
+
+            // A provider elsewhere must not direct the node to the services of the node's own machine.
+            if issuer.starts_with("https:") && endpoint.scheme() != "https" {
+                return Err(unusable("must begin with https://, like its issuer"));
+            }
+        }
+        Ok(Self { http, metadata })
+    }
+
+    /// Prepares a form with the credentials of the client.
+    pub(crate) fn post(&self, url: &Url, client: &Client, fields: &[(&str, &str)]) -> RequestBuilder {
+        let request = self.http.post(url.clone());
+        let methods = self.metadata.token_endpoint_auth_methods_supported.as_ref();
+        let takes_header = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+
+        if takes_header && let Some(secret) = &client.secret {
+            return request.basic_auth(form_encoded(&client.id), Some(form_encoded(secret))).form(fields);
+        }
+
+        let mut fields = fields.to_vec();
+        fields.retain(|(name, _)| *name != "client_id");
+        fields.push(("client_id", client.id.as_str()));
+        fields.extend(client.secret.as_deref().map(|secret| ("client_secret", secret)));
+        request.form(&fields)
+    }
+}
+
+/// RFC 6749 wants this for both parts of the header.
+fn form_encoded(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
+}
+
+/// Sends a request, and parses the answer. `what` names the endpoint in errors.
+pub(crate) async fn read<T: DeserializeOwned>(request: RequestBuilder, what: &str) -> Result<T, Error> {
+    let body = read_bytes(request, what).await?;
+    serde_json::from_slice(&body).map_err(|error| {
+        Error::Unusable(format!("the provider's {what} has an unexpected form: {}", quote(&error.to_string())))
+    })
+}
+
+async fn read_bytes(request: RequestBuilder, what: &str) -> Result<Vec<u8>, Error> {
+    let mut response = request.header(ACCEPT, "application/json").timeout(TIMEOUT).send().await?;
+    let status = response.status();
+    let mut body = Vec::new();
+    while let Some(piece) = response.chunk().await? {
+        body.extend_from_slice(&piece);
+        if body.len() > ANSWER_BYTES_MAX {
+            return Err(Error::Unusable(format!("the provider's {what} is longer than 1 MiB")));
+        }
+    }
+
+    if status.is_success() {
+        return Ok(body);
+    }
+    match serde_json::from_slice::<Refusal>(&body) {
+        Ok(refusal) if status.is_client_error() => Err(Error::Refused {
+            code: quote(&refusal.error),
+            description: quote(refusal.error_description.as_deref().unwrap_or("no description")),
+        }),
+        _ => Err(Error::Unusable(format!("the request for the provider's {what} got the status {status}"))),
+    }
+}
+
+/// Makes foreign text fit for a message.
+pub(crate) fn quote(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(QUOTE_CHARS_MAX).collect()
+}
