@@ -30,6 +30,7 @@ LEFT_OUT = {
     "drillNode": "it kills and freezes nodes, and is refused while the setting `drill` is off; tests/tests/nodes/drill.rs has it",
     "removeNode": "it ends the node that gets the request; tests/tests/nodes/removal.rs has it",
     "deleteNode": "the same",
+    "setSignOn": "it sends a request to the issuer, and closes the cluster; node/api/src/tests/sign_on.rs has it",
     "metrics": "the text format of Prometheus is checked by promtool",
     "page": "the page has tests of its own, in a browser",
 }

@@ -44,6 +44,7 @@ mod runs;
 mod schedule_edits;
 mod schedules;
 mod settings;
+mod sign_on;
 mod tokens;
 mod values;
 mod workflow_checks;

@@ -77,6 +77,15 @@ impl Contexts {
         })
     }
 
+    /// Returns the given name, or else that of the context in use.
+    ///
+    /// # Errors
+    /// If there is neither.
+    pub(crate) fn name_or_in_use(&self, given: Option<String>) -> Result<String, Failure> {
+        let none = || Failure::Usage("no context is in use; `relais login HOST:PORT` makes one".to_owned());
+        given.or_else(|| self.in_use.clone()).ok_or_else(none)
+    }
+
     /// Returns the context that commands use by default.
     pub(crate) fn in_use(&self) -> Option<Context> {
         self.contexts.get(self.in_use.as_ref()?).cloned()

@@ -44,6 +44,7 @@ mod jobs;
 mod journal;
 mod leave;
 mod login;
+mod logout;
 mod logs;
 mod nodes;
 mod project;
@@ -52,11 +53,13 @@ mod restore;
 mod schedules;
 mod secrets;
 mod services;
+mod sign_on;
 mod start;
 mod submit;
 mod token;
 mod top;
 mod unset;
+mod whoami;
 mod workers;
 mod workflows;
 
@@ -149,6 +152,9 @@ enum Command {
     Journal(journal::Journal),
     Token(token::Token),
     Login(login::Login),
+    Logout(logout::Logout),
+    Whoami(whoami::Whoami),
+    SignOn(sign_on::SignOn),
     Context(context::Context),
     Audit(audit::Audit),
     Drill(drill::Drill),
@@ -241,6 +247,9 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Journal(journal) => journal.run().await,
         Command::Token(token) => token.run().await,
         Command::Login(login) => login.run().await,
+        Command::Logout(logout) => logout.run().await,
+        Command::Whoami(whoami) => whoami.run().await,
+        Command::SignOn(sign_on) => sign_on.run().await,
         Command::Context(context) => context.run(),
         Command::Audit(audit) => audit.run().await,
         Command::Drill(drill) => drill.run().await,

@@ -1,5 +1,7 @@
 //! `relais login`: stores how to reach a cluster, so that later commands need neither flags nor variables.
 
+mod device;
+
 use crate::args::{bearer_token, read_token};
 use crate::contexts::{Context, Contexts};
 use crate::failure::Failure;
@@ -7,30 +9,33 @@ use crate::output::{Format, Printer};
 use relais_client::trust::{Authority, Trust};
 use relais_client::url::Address;
 use relais_client::{BearerToken, Client, Request};
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long to wait for an answer of the node.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Store the address, the API token and the certificate authority of a cluster
+/// Sign in to a cluster or give its API token, and store how to reach it
 #[derive(clap::Args)]
 #[command(after_help = "\
 The address is used with HTTPS unless it begins with http://. If this machine does not know the
 certificate authority of the cluster, the command shows its fingerprint and asks. Compare it with
 that of `relais cluster ca` on a node.
 
-The API token is read from the terminal, or from standard input. It is stored in
-~/.config/relais/contexts.json, which only you can read.
+If the cluster has sign-on, the command shows an address and a code for your browser. Otherwise
+it reads an API token from the terminal. A token on standard input is always used. The token is
+stored in ~/.config/relais/contexts.json, which only you can read.
 
 Examples:
   relais login 10.0.0.5:7700
   relais login 10.0.0.5:7700,10.0.0.6:7700 --context prod
   relais login 10.0.0.5:7700 --ca ca.pem < token.txt
+  relais login                             # again, when a login has expired
   relais --context prod jobs")]
 pub(crate) struct Login {
-    /// Addresses of nodes of the cluster, separated by commas
-    #[arg(value_name = "HOST:PORT", value_delimiter = ',', required = true, value_parser = encrypted_address)]
+    /// Addresses of nodes of the cluster, separated by commas [default: those of the context]
+    #[arg(value_name = "HOST:PORT", value_delimiter = ',',  value_parser = encrypted_address)]
     addr: Vec<Address>,
     /// The name of the context [default: the host of the address]
     #[arg(long, value_name = "NAME", alias = "name", value_parser = context_name)]
@@ -44,14 +49,24 @@ pub(crate) struct Login {
     /// File with the API token
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// Ask for an API token, although the cluster has sign-on
+    #[arg(long)]
+    with_token: bool,
+    /// Sign in with the browser, without looking for a token on standard input
+    #[arg(long, conflicts_with_all = ["with_token", "token_file"])]
+    sign_on: bool,
 }
 
 impl Login {
-    pub(crate) async fn run(self) -> Result<u8, Failure> {
+    pub(crate) async fn run(mut self) -> Result<u8, Failure> {
         let printer = Printer::new(Format::Table);
-        let mut contexts = Contexts::load()?;
+        let contexts = Contexts::load()?;
+        let stored = if self.addr.is_empty() { Some(self.take_context(&contexts)?) } else { None };
         let name = self.name(&contexts)?;
-        let authority = self.authority(printer).await?;
+        let authority = match stored {
+            Some(Trust::Authority(known)) if self.ca.is_none() && self.ca_fingerprint.is_none() => Some(known),
+            _ => self.authority(printer).await?,
+        };
         let trust = authority.clone().map_or(Trust::Machine, Trust::Authority);
         let token = self.token(printer, &trust).await?;
         let context = Context {
@@ -59,11 +74,26 @@ impl Login {
             token,
             ca: authority.map(|authority| authority.pem()),
         };
+
+        // A login can take minutes, in which another command may have changed the file.
+        let mut contexts = Contexts::load()?;
         contexts.contexts.insert(name.clone(), context);
         contexts.in_use = Some(name.clone());
         contexts.save()?;
         printer.line(&format!("logged in to {}; commands use the context `{name}` from now on", self.addr[0]))?;
         Ok(0)
+    }
+
+    /// Takes the name and the addresses of a stored context. Returns whom it trusts.
+    fn take_context(&mut self, contexts: &Contexts) -> Result<Trust, Failure> {
+        let name = contexts.name_or_in_use(self.context.take())?;
+        let context = contexts.find(&name)?;
+        self.addr = context.addresses()?;
+        if self.addr.is_empty() {
+            return Err(Failure::Usage(format!("the context `{name}` has no address; run `relais login HOST:PORT`")));
+        }
+        self.context = Some(name);
+        context.trust()
     }
 
     /// Returns the name of the context. Only a given name replaces the context of another cluster.
@@ -141,7 +171,7 @@ impl Login {
             None => match self.client(None, trust)?.send(&request).await {
                 Ok(_) => return Ok(None),
                 Err(relais_client::Error::Refused(problem)) if problem.status == 401 => {
-                    printer.ask_secret("API token:")?
+                    self.ask(printer, trust).await?
                 }
                 Err(error) => return Err(error.into()),
             },
@@ -149,6 +179,25 @@ impl Login {
         let token = token.trim().to_owned();
         self.client(Some(bearer_token(&token, "the input")?), trust)?.send(&request).await?;
         Ok(Some(token))
+    }
+
+    /// Lets the user sign in, or give an API token.
+    async fn ask(&self, printer: Printer, trust: &Trust) -> Result<String, Failure> {
+        let client = self.client(None, trust)?;
+        if self.sign_on {
+            return device::sign_in(&client).await;
+        }
+        if self.with_token || !device::is_offered(&client).await {
+            return printer.ask_secret("API token:");
+        }
+
+        if !std::io::stdin().is_terminal() {
+            let given = printer.ask_secret("API token:")?;
+            if !given.trim().is_empty() {
+                return Ok(given);
+            }
+        }
+        device::sign_in(&client).await
     }
 
     fn client(&self, token: Option<BearerToken>, trust: &Trust) -> Result<Client, Failure> {

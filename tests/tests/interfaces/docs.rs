@@ -70,6 +70,8 @@ pages! {
     containers: "docs/containers.md",
     secrets: "docs/secrets.md",
     security: "docs/security.md",
+    sign_on: "docs/sign-on.md",
+    isolation: "docs/isolation.md",
     webhooks_and_events: "docs/webhooks-and-events.md",
     workers: "docs/workers.md",
     workflows: "docs/workflows.md",

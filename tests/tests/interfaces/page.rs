@@ -3,7 +3,7 @@
 //!
 //! Screenshots of every view are in `target/tmp/page`.
 
-use relais_tests::cluster::{Cluster, Options, TestPermit};
+use relais_tests::cluster::{Cluster, Options, TestPermit, program};
 use relais_tests::tier;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
@@ -52,21 +52,38 @@ fn chromium() -> Option<PathBuf> {
 
 /// Runs one part of the browser test, and performs its requests to kill or start nodes.
 fn browse(part: &str) {
-    browse_by("http", part);
+    browse_by("http", part, three_nodes);
 }
 
-fn browse_by(scheme: &str, part: &str) {
+fn three_nodes() -> Cluster {
+    Cluster::start(3, Options::default())
+}
+
+fn with_worker_only_node() -> Cluster {
+    let mut cluster = three_nodes();
+    let mut worker = cluster.plan(cluster.nodes.len());
+    worker.join = Some(cluster.until("a join token", Cluster::join_line));
+    worker.set_worker_only();
+    worker.start();
+
+    cluster.until("the worker to answer", |_| worker.read("/v1/jobs"));
+    cluster.nodes.push(worker);
+    cluster
+}
+
+fn browse_by(scheme: &str, part: &str, start: fn() -> Cluster) {
     prepare();
     let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
-    let mut cluster = Cluster::start(3, Options::default());
+    let mut cluster = start();
     let authority = cluster.nodes[0].data_dir.join("identity/ca.pem");
     let nodes = cluster.nodes.iter().map(|node| {
         let certificate = (scheme == "https").then(|| node.data_dir.join("identity/http.pem"));
-        json!({"name": node.name, "url": format!("{scheme}://{}/", node.http), "certificate": certificate})
+        json!({"name": node.name, "url": format!("{scheme}://{}/", node.http), "certificate": certificate,
+            "data_dir": node.data_dir})
     });
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
     let given = json!({"nodes": nodes.collect::<Vec<_>>(), "out": out, "chromium": chromium, "part": part,
-        "long": tier::is_long()});
+        "long": tier::is_long(), "program": program()});
     let mut script = Command::new("node");
     script.args(["tests/browser.mjs", &given.to_string()]).current_dir(home()).env("NODE_EXTRA_CA_CERTS", authority);
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("node runs");
@@ -110,7 +127,7 @@ fn every_view_opens_without_errors() {
 #[ignore = "needs Chromium and Node.js"]
 fn the_page_is_live_over_https_and_survives_a_failover() {
     let _turn = tier::alone_if_long();
-    browse_by("https", "live");
+    browse_by("https", "live", three_nodes);
 }
 
 #[test]
@@ -166,4 +183,10 @@ fn alerts_need_attention_until_they_are_dismissed_and_can_be_silenced() {
 #[ignore = "needs Chromium and Node.js"]
 fn settings_arrays_copies_and_dependencies_have_their_views() {
     browse("settings");
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn people_sign_in_at_a_real_provider() {
+    browse_by("http", "sign_on", with_worker_only_node);
 }

@@ -24,6 +24,7 @@ mod released;
 mod removal;
 mod rights;
 mod service_manager;
+mod sign_on;
 mod slow;
 mod spare;
 mod stops;

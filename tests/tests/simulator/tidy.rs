@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The packages, by the folder of their source files.
-const PACKAGES: [&str; 17] = [
+const PACKAGES: [&str; 18] = [
     "protocol/src",
     "dispatcher/core/src",
     "dispatcher/journal/src",
@@ -15,6 +15,7 @@ const PACKAGES: [&str; 17] = [
     "worker/copy/src",
     "worker/copy/spec/src",
     "node/host/src",
+    "node/oidc/src",
     "node/transport/src",
     "node/spec/src",
     "node/workflow/src",
@@ -29,11 +30,12 @@ const PACKAGES: [&str; 17] = [
 const IO_LIBRARIES: [&str; 7] = ["actix", "openraft", "quinn", "reqwest", "rustix", "sled", "tokio"];
 /// Libraries that one place in the tree uses, so that they can be replaced there. Also a function that would bypass the
 /// audit trail.
-const PLACES: [(&str, &str); 6] = [
+const PLACES: [(&str, &str); 7] = [
     ("sled::", "dispatcher/journal/src/checkpoints/kv_store.rs"),
     ("bincode::", "protocol/src/codec.rs"),
     ("openraft::", "dispatcher/journal/src"),
     ("minijinja::", "node/workflow/src/expression/parser.rs"),
+    ("openidconnect::", "node/oidc/src"),
     ("croner::", "dispatcher/core/src/cron.rs"),
     ("backend.propose(", "node/api/src/audit.rs"),
 ];

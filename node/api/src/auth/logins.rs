@@ -89,7 +89,7 @@ impl PolicyCache {
 /// Returns the text of the [`DOCUMENT`].
 pub(crate) fn stored_text(ledger: &Ledger) -> Option<&str> {
     // A node without a replica gets the cluster's state in the form of settings.
-    let as_setting = || ledger.setting_rows().find(|row| row.key == DOCUMENT).map(|row| row.value.as_str());
+    let as_setting = || ledger.setting_row(DOCUMENT).map(|row| row.value.as_str());
     ledger.own_document(&DocumentKind::State.named(DOCUMENT)).or_else(as_setting)
 }
 

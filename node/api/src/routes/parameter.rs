@@ -317,6 +317,7 @@ pub(crate) fn in_path(path: &str) -> Vec<Parameter> {
         _ if path.starts_with("/v1/tokens/") => {
             parameter("id", "The id of a token.", || json!({"type": "string", "pattern": "^[0-9a-f]{16}$"}))
         }
+        _ if path.starts_with("/v1/logins/") => parameter("name", "The name of a person.", any_text),
         _ if path.starts_with("/v1/leases/") => parameter("id", "The `lease_id` of the lease.", any_text),
         _ if path.starts_with("/v1/queues/") => parameter("name", "The name of a queue.", || named("QueueName")),
         _ if path.starts_with("/v1/nodes/") => parameter("name", "The name of a node.", || named("NodeName")),

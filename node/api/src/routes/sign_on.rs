@@ -82,10 +82,10 @@ fn of_strangers() -> Vec<Operation> {
 fn of_callers() -> Vec<Operation> {
     vec![
         operation("GET", "/v1/me", "showMe", "Show who the caller is, and what the caller may do")
-            .served(Permission::Read, QueueAccess::NoJobs, |api, request| ready(logins::me(api, request)).boxed())
+            .served(Permission::AnyRole, QueueAccess::NoJobs, |api, request| ready(logins::me(api, request)).boxed())
             .response(200, Json(schema_of::<Me>()), "The caller."),
         operation("DELETE", "/v1/login", "logOut", "End the caller's login")
-            .served(Permission::Read, QueueAccess::NoJobs, |api, request| logins::log_out(api, request).boxed())
+            .served(Permission::AnyRole, QueueAccess::NoJobs, |api, request| logins::log_out(api, request).boxed())
             .no_content("The token is no longer valid.")
             .problems(&[409]),
     ]

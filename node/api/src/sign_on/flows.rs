@@ -7,7 +7,7 @@ use crate::auth::logins::stored_text;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::workers::ask_dispatcher;
+use crate::jobs::hidden::ask_dispatcher;
 use crate::{Api, read};
 use actix_web::http::StatusCode;
 use relais_oidc::{Client, Poll, Provider, Tokens, Verifier};

@@ -2,6 +2,7 @@
 
 use crate::args::ClientOptions;
 use crate::failure::Failure;
+use crate::output::Printer;
 use relais_client::trust::Trust;
 use relais_client::url::Address;
 use relais_client::{BearerToken, Client, Request, Response};
@@ -43,6 +44,21 @@ impl Access {
         let Some(access) = found.filter(is_asked) else { return result };
         self.client = owner_client(&access, self.client.retry_for())?;
         Ok(self.client.send(request).await?)
+    }
+
+    /// Ends all logins of a person. Returns whether there were any.
+    pub(super) async fn end_logins(&mut self, printer: Printer, name: &str) -> Result<bool, Failure> {
+        // The name of a guest of Entra ID has a `#`.
+        let escaped: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        match self.send(&Request::delete(format!("/v1/logins/{escaped}"))).await {
+            Ok(response) => {
+                printer.changed(&response, name, &format!("all logins of {name} have ended"))?;
+                printer.note("they can sign in again as long as the provider and a rule let them");
+                Ok(true)
+            }
+            Err(Failure::Refused(problem)) if problem.status == 404 => Ok(false),
+            Err(failure) => Err(failure),
+        }
     }
 }
 
