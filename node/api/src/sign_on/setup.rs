@@ -48,8 +48,11 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
 
     let keeps_logins = old.is_some_and(|old| old.identifies_like(&new.settings));
     let text = serde_json::to_string(&new).map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
-    let ended = revocations(api, |login| !keeps_logins || new.policy.apply(login).is_none());
-    store(api, text, ended).await?;
+    let mut records = revocations(api, |login| !keeps_logins || new.policy.apply(login).is_none());
+    // A new rule also holds for the logins that exist, whose stored grants don't show it.
+    let grants = new.policy.rules.iter().flat_map(|rule| &rule.grants);
+    records.extend(api.backend.ledger().note_limited_queues(grants));
+    store(api, text, records).await?;
     respond(api, new.settings)
 }
 
@@ -75,9 +78,8 @@ fn revocations(api: &Api, ends: impl Fn(&Token) -> bool) -> Vec<Record> {
     ended.map(|login| Record::TokenRevoked { id: login.id }).collect()
 }
 
-async fn store(api: &Api, text: String, revocations: Vec<Record>) -> Result<(), Problem> {
+async fn store(api: &Api, text: String, mut records: Vec<Record>) -> Result<(), Problem> {
     // The document comes last. If only a part is committed, a repeated request still sees what it has to end.
-    let mut records = revocations;
     records.push(Record::put_state(DOCUMENT, text));
     let mut committed = commit_all(api, records).await?;
 
