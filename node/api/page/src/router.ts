@@ -66,7 +66,11 @@ export function go(href: string): void {
 export function swap(query: URLSearchParams): void {
   const url = new URL(location.href);
   url.search = query.toString();
-  history.replaceState(null, "", url);
+  replaceAddress(url.href);
+}
+
+export function replaceAddress(href: string): void {
+  history.replaceState(null, "", href);
   address.value = location.href;
 }
 

@@ -3,15 +3,17 @@
 
 import { useEffect, useRef } from "preact/hooks";
 import { useSignal } from "@preact/signals";
-import { carryToken, dismissToken, token, tokenPrompt, setToken } from "./api/client";
+import { carryToken } from "./api/client";
 import { redirectingTo, places } from "./live/redirect";
-import { cluster, refresh } from "./live/data";
-import { connect, lastResponseAt, servingNode, link, describeConnection, silentSince } from "./live/connection";
+import { cluster } from "./live/data";
+import { lastResponseAt, servingNode, link, describeConnection, silentSince } from "./live/connection";
 import { shortId } from "./format";
 import { VIEW_KEYS, helpShown } from "./keys";
 import { Failures, OutputSearch, RunsView, RunView, WorkflowView } from "./on_demand";
 import { Badge } from "./parts/widgets";
 import { Confirmation, Dialog, NoticeBar } from "./parts/dialogs";
+import { AccountButton, AccountDialog } from "./parts/account";
+import { mayOpen } from "./rights";
 import { hrefOf, type View, VIEWS, where } from "./router";
 import { keysOn, nextTheme, switchKeys, theme } from "./theme";
 import { Audit } from "./views/audit";
@@ -59,13 +61,14 @@ export function Shell() {
       </main>
       <NoticeBar />
       <Confirmation />
-      <TokenDialog />
+      <AccountDialog />
       <Help />
     </>
   );
 }
 
 function Body({ view, id }: { view: string; id: string }) {
+  if (!mayOpen(view)) return <p>Your roles do not allow this view. <a href={hrefOf("overview")}>Overview</a></p>;
   switch (view) {
     case "overview":
       return <Overview />;
@@ -118,7 +121,7 @@ function Top() {
       <span class="grow" />
       <Connection />
       <button type="button" class="quiet" onClick={nextTheme}>Colours: {theme.value === "system" ? "auto" : theme.value}</button>
-      <button type="button" class="quiet" onClick={() => (tokenPrompt.value = "The token is stored only for this tab.")}>Token</button>
+      <AccountButton />
       <button type="button" class="quiet shortcuts" onClick={() => (helpShown.value = true)}>Shortcuts</button>
     </header>
   );
@@ -150,7 +153,7 @@ function Side() {
   const label = (view: View) => (view === "submit" ? "Submit" : TITLES[view]);
   return (
     <nav class="side" aria-label="Views">
-      <ul>{VIEWS.map((view) => <li key={view}><a href={hrefOf(view)} aria-current={now === view ? "page" : undefined}>{label(view)}</a></li>)}</ul>
+      <ul>{VIEWS.filter(mayOpen).map((view) => <li key={view}><a href={hrefOf(view)} aria-current={now === view ? "page" : undefined}>{label(view)}</a></li>)}</ul>
     </nav>
   );
 }
@@ -178,36 +181,6 @@ function Gone() {
   );
 }
 
-function TokenDialog() {
-  const asked = tokenPrompt.value;
-  const text = useSignal("");
-  if (asked === null) return null;
-  const use = (value: string | null) => {
-    setToken(value);
-    text.value = "";
-    connect();
-    void refresh();
-  };
-  const submit = (event: Event) => {
-    event.preventDefault();
-    if (text.value.trim() !== "") use(text.value.trim());
-  };
-  return (
-    <Dialog title="API token" onClose={dismissToken}>
-      <p>{asked}</p>
-      <form onSubmit={submit}>
-        <label>Token<input type="password" autoComplete="off" value={text.value} onInput={(event) => (text.value = event.currentTarget.value)} required /></label>
-        <p class="note">To create a token, run <code>relais token create --role admin</code> on the machine of a node. The roles <code>read</code> and <code>submit</code> allow less.</p>
-        <div class="buttons">
-          {token.value !== null && <button type="button" onClick={() => use(null)}>Forget the token</button>}
-          <button type="button" onClick={dismissToken}>Close</button>
-          <button class="primary">Use this token</button>
-        </div>
-      </form>
-    </Dialog>
-  );
-}
-
 function Help() {
   if (!helpShown.value) return null;
   const close = () => (helpShown.value = false);
@@ -216,7 +189,7 @@ function Help() {
     <Dialog title="Keyboard shortcuts" onClose={close}>
       <dl class="keys">
         {key(["/"], "Search jobs")}
-        {VIEW_KEYS.map(([letter, , what]) => key(["g", letter], what))}
+        {VIEW_KEYS.filter(([, view]) => mayOpen(view)).map(([letter, , what]) => key(["g", letter], what))}
         {key(["j"], "Next job of the list")}
         {key(["k"], "Previous job of the list")}
         {key(["?"], "This help")}

@@ -1,7 +1,7 @@
 // The page in a real browser, on a real cluster. It is started by tests/tests/interfaces/page.rs, which holds the processes: what
 // this wants done to them it says on a line (`kill n2`, `start n2`), and waits for `done` on its input.
 //
-//   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk|live|list|hostile|manage|schedules|workflows|services|settings|alerts|history"}'
+//   node browser.mjs '{"nodes": [{"name", "url"}], "out": "target/page", "chromium": "…", "part": "walk|live|list|hostile|manage|schedules|workflows|services|settings|alerts|history|sign_on"}'
 //
 // With "long": true it checks times, and all variants of each view.
 // A node with an https: URL also has the file of its "certificate", the only one that the browser then accepts.
@@ -20,6 +20,7 @@ import { manage } from "./manage.mjs";
 import { schedules } from "./schedules.mjs";
 import { services } from "./services.mjs";
 import { settings } from "./settings.mjs";
+import { signOn } from "./sign_on.mjs";
 import { workflows } from "./workflows.mjs";
 
 const given = JSON.parse(process.argv[2] ?? "{}");
@@ -73,7 +74,7 @@ async function watched(options = {}) {
   return { context, seen };
 }
 
-const parts = { walk, live, list, hostile, manage, schedules, workflows, services, settings, alerts, history };
+const parts = { walk, live, list, hostile, manage, schedules, workflows, services, settings, alerts, history, sign_on: signOn };
 // `RELAIS_PAGE_PART` is for whoever works on one part.
 const wanted = [process.env.RELAIS_PAGE_PART ?? given.part];
 let failed = false;

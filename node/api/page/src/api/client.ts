@@ -126,7 +126,7 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
 }
 
 function promptForToken(refusal: string): void {
-  const said = token.peek() === null ? (tokenPrompt.peek() ?? "This cluster asks for a token.") : refusal;
+  const said = token.peek() === null ? (tokenPrompt.peek() ?? "This cluster asks who you are.") : refusal;
   // A wrong token is not sent again and again: each time would count as a guess.
   if (token.peek() !== null) setToken(null);
   if (!isDismissed) tokenPrompt.value = said;

@@ -1,9 +1,12 @@
 // The types of the API. `schemas.ts` is generated from its description.
-import type { Job, State } from "./schemas";
+import type { Job, Service as ServiceState, State } from "./schemas";
 
 export type * from "./schemas";
 // These three names are already taken in the browser or in the page.
 export type { Event as EventData, Node as NodeRow, State as JobState } from "./schemas";
+
+/** A service also has the fields of its spec, which the description does not repeat. */
+export type Service = ServiceState & { queue?: string };
 
 export const STATES = [
   "blocked", "scheduled", "queued", "running", "retrying", "succeeded", "failed", "cancelled", "expired",

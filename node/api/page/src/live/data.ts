@@ -5,6 +5,7 @@
 import { signal } from "@preact/signals";
 import { requestJson, RequestError, errorText } from "../api/client";
 import type { Cluster, JobCounts, NodeRow, Queue, QueuePage } from "../api/types";
+import { readMe } from "../rights";
 import { where } from "../router";
 import { noteResponse, link, listen, noteNoResponse } from "./connection";
 
@@ -121,7 +122,7 @@ function soon(one: Part): void {
 
 /** Reads everything now. */
 export async function refresh(): Promise<void> {
-  await Promise.all(parts.map(fetchPart));
+  await Promise.all([...parts.map(fetchPart), readMe()]);
   round.value += 1;
 }
 

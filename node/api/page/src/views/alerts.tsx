@@ -6,6 +6,7 @@ import type { Alert, AlertPage, Silence } from "../api/types";
 import { count, gist, moment, plural } from "../format";
 import { confirmed, done } from "../parts/dialogs";
 import { Ago, Badge, Prose } from "../parts/widgets";
+import { may, mayEverywhere } from "../rights";
 import { hrefOf, hrefOfWorkflow, VIEWS } from "../router";
 import { hrefOfRun } from "./schedules/runs";
 
@@ -67,6 +68,7 @@ function silence(target: string, onChange: OnChange) {
 
 function AlertRow({ alert, onChange }: { alert: Alert; onChange: OnChange }) {
   const canSilence = alert.name !== null && alert.channels.length > 0;
+  const mayChange = alert.queue ? may("submit", alert.queue) : mayEverywhere("submit");
 
   return (
     <li>
@@ -74,8 +76,8 @@ function AlertRow({ alert, onChange }: { alert: Alert; onChange: OnChange }) {
       <span>{alert.summary}</span>
       <span class="muted">{alert.error && `${gist(alert.error)}, `}{alert.count > 1 && `${count(alert.count)} times, `}<Ago at={alert.since} /></span>
       <a href={hrefOfAlert(alert)}>Show it</a>
-      <button type="button" aria-label={`Dismiss: ${alert.summary}`} onClick={() => dismiss(alert.summary, [alert.id], onChange)}>Dismiss</button>
-      {canSilence && <button type="button" aria-label={`Silence ${inWords(alert.group)}`} onClick={() => silence(alert.group, onChange)}>Silence</button>}
+      {mayChange && <button type="button" aria-label={`Dismiss: ${alert.summary}`} onClick={() => dismiss(alert.summary, [alert.id], onChange)}>Dismiss</button>}
+      {canSilence && mayChange && <button type="button" aria-label={`Silence ${inWords(alert.group)}`} onClick={() => silence(alert.group, onChange)}>Silence</button>}
     </li>
   );
 }
@@ -90,7 +92,7 @@ function Group({ name, alerts, onChange }: { name: string; alerts: Alert[]; onCh
       {more > 0 && (
         <li class="failure">
           <span><Prose text={`and ${count(more)} more: \`relais alerts ls --${inWords(name)}\``} /></span>
-          <button type="button" onClick={() => done(() => dismissGroup(name, onChange))}>Dismiss all of {inWords(name)}</button>
+          {may("submit") && <button type="button" onClick={() => done(() => dismissGroup(name, onChange))}>Dismiss all of {inWords(name)}</button>}
         </li>
       )}
     </>
@@ -121,7 +123,7 @@ export function SilenceRow({ of, onChange }: { of: Silence; onChange: OnChange }
     <li>
       <Badge word="silenced" tone="calm" />
       <span>{inWords(of.target)} until {moment(of.until)}{of.note && `: ${of.note}`}</span>
-      <button type="button" onClick={lift}>End the silence</button>
+      {may("submit") && <button type="button" onClick={lift}>End the silence</button>}
     </li>
   );
 }

@@ -6,6 +6,7 @@ import type { Deploy, DeployPage, Service } from "../api/types";
 import { useResource } from "../live/resource";
 import { confirmed } from "../parts/dialogs";
 import { Ago, Badge, ErrorMessage, Loading, Prose, type Tone } from "../parts/widgets";
+import { may } from "../rights";
 import { hrefOfJob } from "../router";
 
 const POLL_MS = 5_000;
@@ -61,7 +62,7 @@ function DeployList({ of, onChange }: Props) {
         <p key={deploy.number}>
           {deploy.number} <Badge word={deploy.state} tone={TONES[deploy.state]} /> {deploy.cause.replace("_", " ")}
           {deploy.restores !== null && ` to ${deploy.restores}`} <span class="muted"><Ago at={deploy.started_at} /></span>{" "}
-          {deploy.state === "succeeded" && !isCurrent(deploy) && (
+          {deploy.state === "succeeded" && !isCurrent(deploy) && may("submit", of.queue ?? "default") && (
             <button type="button" onClick={() => rollBack(deploy.number)}>Roll back to {deploy.number}</button>
           )}
           {deploy.error !== null && (

@@ -5,6 +5,7 @@ import type { FailureGroup, FailurePage } from "../api/types";
 import { count, gist, plural, shortId } from "../format";
 import { useResource } from "../live/resource";
 import { Ago, Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { may } from "../rights";
 import { hrefOf, hrefOfJob } from "../router";
 import { bulk } from "./jobs/bulk";
 import { asked, Filter, query, Ways } from "./jobs/filter";
@@ -55,7 +56,7 @@ function Group({ group, onRetry }: { group: FailureGroup; onRetry: () => void })
           <p class="buttons">{group.jobs.map((id) => <a key={id} class="mono" href={hrefOfJob(id)}>{shortId(id)}</a>)}</p>
         </details>
       </div>
-      <button type="button" onClick={onRetry}>Retry {count(group.count)} …</button>
+      {may("submit", group.queue) && <button type="button" onClick={onRetry}>Retry {count(group.count)} …</button>}
     </li>
   );
 }

@@ -19,6 +19,7 @@ import { Command } from "../parts/command";
 import { confirmed } from "../parts/dialogs";
 import { LogView } from "../parts/logview";
 import { Timeline, where } from "../parts/timeline";
+import { may, mayDescribe } from "../rights";
 import { hrefOf, hrefOfWorkflowRun } from "../router";
 import { CopiedFiles } from "./job/copied_files";
 import { Relatives } from "./job/relatives";
@@ -150,6 +151,7 @@ function GroupProgress({ id, index }: { id: string; index: number | null }) {
 }
 
 function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
+  const mayChange = may(job.kind === "workflow" ? "run" : "submit", job.queue);
   return (
     <div class="job-head">
       <div>
@@ -164,10 +166,10 @@ function Head({ job, canRetry }: { job: ExactJob; canRetry: boolean }) {
         {job.error && <span class="job-error"><Prose text={gist(job.error.message)} /></span>}
       </p>
       <div class="buttons">
-        {canRetry && <button type="button" class="primary" onClick={() => retryJob(job)}>Retry</button>}
-        {!ENDED.has(job.state) && <button type="button" onClick={() => cancelJob(job)}>Cancel …</button>}
+        {canRetry && mayChange && <button type="button" class="primary" onClick={() => retryJob(job)}>Retry</button>}
+        {!ENDED.has(job.state) && mayChange && <button type="button" onClick={() => cancelJob(job)}>Cancel …</button>}
         {job.state === "failed" && isOpen(job) && <button type="button" title="It no longer needs attention. This is stored in your browser." onClick={() => acknowledge(job)}>Acknowledge</button>}
-        <a class="button" href={hrefOf("submit", { like: job.id })}>Clone</a>
+        {mayDescribe(job) && <a class="button" href={hrefOf("submit", { like: job.id })}>Clone</a>}
       </div>
     </div>
   );
@@ -260,6 +262,8 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Queue", <a href={hrefOf("jobs", { queue: job.queue })}>{job.queue}</a>)}
       {fact("Task", job.requires.task && <a href={hrefOf("jobs", { task: job.requires.task })}>{job.requires.task}</a>)}
       {fact("Priority", String(job.priority))}
+      {fact("Share", job.share)}
+      {fact("Debounce", job.debounce && `${job.debounce.key}: waits ${job.debounce.delay}${job.debounce.max_wait ? `, at most ${job.debounce.max_wait}` : ""}`)}
       {fact("Created", <>{moment(job.created_at)} (<Ago at={job.created_at} />)</>)}
       {fact("Due", job.due_at && <Ago at={job.due_at} />)}
       {fact("Started", job.started_at && moment(job.started_at))}

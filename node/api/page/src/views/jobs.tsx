@@ -12,6 +12,7 @@ import { AHEAD, JobRows, type Row } from "../live/rows";
 import { Ago, Badge, Empty, Loading, MARKED, Progress, Took, ErrorMessage } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { VirtualRows } from "../parts/virtual";
+import { may } from "../rights";
 import { hrefOf, hrefOfJob } from "../router";
 import { ArrayCells } from "./jobs/array_cells";
 import { bulk } from "./jobs/bulk";
@@ -81,6 +82,7 @@ function Bulk({ list }: { list: JobRows }) {
   const mayRetry = state === "" || RETRIABLE.has(state as JobState);
   const mayCancel = state === "" || !(RETRIABLE.has(state as JobState) || state === "succeeded");
   const chosen = selected.value.size;
+  if (!may("submit")) return null;
   if (chosen > 0) {
     return (
       <div class="bulk" id="selection">
@@ -131,7 +133,7 @@ function List({ list }: { list: JobRows }) {
   if (list.rows.length === 0) {
     return (
       <Empty title={query.value.size > 0 ? "No matching jobs" : "No jobs yet"}>
-        <p>{query.value.size > 0 ? <a href={hrefOf("jobs")}>Show all jobs</a> : <a href={hrefOf("submit")}>Submit a job</a>}</p>
+        <p>{query.value.size > 0 ? <a href={hrefOf("jobs")}>Show all jobs</a> : may("submit") && <a href={hrefOf("submit")}>Submit a job</a>}</p>
       </Empty>
     );
   }
@@ -165,9 +167,9 @@ function List({ list }: { list: JobRows }) {
 
 /** Selects all jobs that the list has loaded. */
 function SelectAll({ rows }: { rows: Row[] }) {
-  const ids = rows.filter((row) => !row.isArray).map((row) => row.id);
+  const ids = rows.filter((row) => !row.isArray && may("submit", row.queue)).map((row) => row.id);
   const all = ids.length > 0 && selected.value.size >= ids.length;
-  return <input type="checkbox" checked={all} aria-label="Select all loaded jobs" onChange={() => selectOnly(all ? [] : ids)} />;
+  return <input type="checkbox" checked={all} disabled={!may("submit")} aria-label="Select all loaded jobs" onChange={() => selectOnly(all ? [] : ids)} />;
 }
 
 function Cells({ row }: { row: Row | undefined }) {
@@ -175,7 +177,7 @@ function Cells({ row }: { row: Row | undefined }) {
   if (row.isArray) return <ArrayCells key={row.id} row={row} state={query.value.get("state") ?? ""} />;
   return (
     <>
-      <span role="cell" class="job-select"><input type="checkbox" checked={selected.value.has(row.id)} aria-label={`Select ${row.name}`} onChange={(event) => select(row.id, event.currentTarget.checked)} /></span>
+      <span role="cell" class="job-select"><input type="checkbox" checked={selected.value.has(row.id)} disabled={!may("submit", row.queue)} aria-label={`Select ${row.name}`} onChange={(event) => select(row.id, event.currentTarget.checked)} /></span>
       <span role="cell" class="job-name">
         <a data-main href={hrefOfJob(row.id)}>{row.name}</a>
         <small title={row.id}>{row.index !== null && <b>#{row.index} </b>}{shortId(row.id)}{row.test !== null && <Badge word={row.test} tone="calm" />}{row.call && <span title={row.call}> ({row.call})</span>}</small>

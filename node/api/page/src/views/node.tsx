@@ -11,6 +11,7 @@ import { described } from "../live/rows";
 import { Empty, Loading, Meter, Panel, Progress, Prose, StateBadge, Took, ErrorMessage, DataTable } from "../parts/widgets";
 import { confirmed } from "../parts/dialogs";
 import { HistoryPanel, RangeChoice, useHistory, wholeTick } from "../parts/history";
+import { may } from "../rights";
 import { go, hrefOf, hrefOfJob } from "../router";
 import { NodeActions } from "./nodes";
 
@@ -31,7 +32,7 @@ export function NodeView({ name }: { name: string }) {
       <div class="job-head">
         <p class="job-title">{node.name}</p>
         <p class="job-state" id="node-state" data-state={node.status}><StateBadge state={node.status} />{node.reason && <span><Prose text={node.reason} /></span>}</p>
-        <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a><button type="button" onClick={() => remove(node)}>Remove …</button></div>
+        <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a>{may("admin") && <button type="button" onClick={() => remove(node)}>Remove …</button>}</div>
       </div>
       <div class="columns">
         <Panel title="Resources" id="resources"><Resources node={node} /></Panel>
@@ -96,6 +97,7 @@ function Settings({ node }: { node: NodeRow }) {
       <dl class="facts">
         <Fact name="Role">{node.role}{node.voter ? ", voter" : ""}{node.worker_only ? ", worker-only" : ""}</Fact>
         <Fact name="Slots">{count(node.slots)} <span class="muted">({SLOTS_FROM[node.slots_from]})</span></Fact>
+        <Fact name="Isolated from its jobs">{"relais/isolated" in node.labels ? "yes" : "no"}</Fact>
         <Fact name="Labels">{labels || "none"}</Fact>
         <Fact name="Job kinds">{["exec", "http", "noop", "copy", "sql", ...node.kinds].join(", ")}</Fact>
         <Fact name="Address">{node.http || "–"}</Fact>

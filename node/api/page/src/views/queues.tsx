@@ -8,6 +8,7 @@ import { queuesPath, readQueues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
 import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable, Prose } from "../parts/widgets";
 import { confirmed, Dialog, done, showNotice } from "../parts/dialogs";
+import { may } from "../rights";
 import { hrefOf } from "../router";
 
 function pathOf(queue: Queue, verb = ""): string {
@@ -25,7 +26,7 @@ export function Queues() {
   const { value, error, again } = useResource<QueuePage>(queuesPath(name.value), ["job.", "reset"], POLL_MS, { read, debounceMs: 1_000 });
   if (value.value === null) return error.value === null ? <Loading what="queues" /> : <ErrorMessage what={error.value} onAgain={again} />;
   const { queues, total = queues.length } = value.value;
-  if (queues.length === 0 && name.value === "") return <Empty title="No queues yet"><p>Queues are created on first use. <a href={hrefOf("submit")}>Submit a job</a></p></Empty>;
+  if (queues.length === 0 && name.value === "") return <Empty title="No queues yet"><p>Queues are created on first use. {may("submit") && <a href={hrefOf("submit")}>Submit a job</a>}</p></Empty>;
   const isPart = total > queues.length;
   // Sorted by importance, the rows would move while the user reads them.
   const rows = isPart ? queues : queues.toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -59,13 +60,18 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
   const limits = [
     row.concurrency !== null && `${count(row.concurrency)} at once`,
     row.rate !== null && `${count(row.rate.count)} in ${row.rate.per} (${count(row.rate.started)} now)`,
+    row.per_share?.concurrency && `${count(row.per_share.concurrency)} at once per share`,
+    row.per_share?.rate && `${count(row.per_share.rate.count)} in ${row.per_share.rate.per} per share`,
+    row.user !== undefined && `runs as ${row.user}`,
+    row.trusted === true && "needs no isolation",
+    row.service_slots !== undefined && `${plural(row.service_slots, "slot")} for services`,
     row.retention.age !== null && `kept ${row.retention.age}`,
     row.retention.count !== null && `${count(row.retention.count)} kept`,
-  ].filter((one) => one !== false);
+  ].filter(Boolean);
   const inState = (state: string, number: number) => (number === 0 ? "0" : <a href={hrefOf("jobs", { state, queue: row.name })}>{count(number)}</a>);
   return (
     <tr>
-      <th scope="row"><a href={hrefOf("jobs", { queue: row.name })}>{row.name}</a></th>
+      <th scope="row"><a href={hrefOf("jobs", { queue: row.name })}>{row.name}</a><Shares of={row} /></th>
       <td class="num">{inState("queued", row.queued)}</td>
       <td class="num">{inState("running", row.running)}</td>
       <td class="num">{inState("scheduled", row.scheduled)}</td>
@@ -80,11 +86,21 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
         {row.unschedulable && <><Badge word="can't run" tone="bad" /><small>{plural(row.unschedulable.jobs, "job")}: <Prose text={row.unschedulable.reason} /></small></>}
       </td>
       <td class="acts">
-        <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>
-        <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>Edit …</button>
-        <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>Purge …</button>
+        {may("admin") && <button type="button" onClick={() => void pause(row, onChange)} aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}>{row.paused ? "Resume" : "Pause"}</button>}
+        {may("admin") && <button type="button" onClick={onEdit} aria-label={`Edit limits of ${row.name}`}>Edit …</button>}
+        {may("admin") && <button type="button" onClick={() => purge(row, onChange)} aria-label={`Purge ${row.name}`}>Purge …</button>}
       </td>
     </tr>
+  );
+}
+
+function Shares({ of: { shares = [] } }: { of: Queue }) {
+  if (shares.length === 0) return null;
+  return (
+    <details>
+      <summary>Largest shares</summary>
+      {shares.map((share) => <small key={share.name}>{share.name || "no share"}: {count(share.queued)} queued, {count(share.running)} running</small>)}
+    </details>
   );
 }
 
@@ -112,6 +128,10 @@ function purge(row: Queue, onChange: () => void): void {
   });
 }
 
+/** The fields of a queue that are no settings. */
+const STATUS_FIELDS = new Set([
+  "name", "paused", "queued", "running", "scheduled", "retrying", "oldest_age_ms", "held_by", "opens_at", "unschedulable", "shares", "warnings",
+]);
 const WHOLE = /^[1-9]\d*$/;
 
 function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void; onClose: () => void }) {
@@ -143,9 +163,12 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     if (Object.keys(wrong).length > 0) return;
     const rate = now.rateCount === "" ? null : { count: Number(now.rateCount), per: now.ratePer };
     const retention = { age: now.age || null, count: number(now.keep) };
-    const body = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention, alert: queue.alert };
+    const body = { concurrency: number(now.concurrency), rate, weight: Number(now.weight), retention };
     try {
-      await requestJson(pathOf(queue), { method: "PUT", body });
+      // A PUT replaces all settings, also those that this form does not have.
+      const stored = Object.entries(await requestJson<Queue>(pathOf(queue)));
+      const settings = Object.fromEntries(stored.filter(([name]) => !STATUS_FIELDS.has(name)));
+      await requestJson(pathOf(queue), { method: "PUT", body: { ...settings, ...body } });
       onChange();
       onClose();
       showNotice(`${queue.name} is changed.`);

@@ -8,6 +8,7 @@ import { useResource } from "../live/resource";
 import { confirmed, done, showNotice } from "../parts/dialogs";
 import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { may, mayDescribe } from "../rights";
 import { swap, where } from "../router";
 import { Details } from "./schedules/details";
 import { pathOf, ScheduleForm } from "./schedules/form";
@@ -47,7 +48,7 @@ export function Schedules() {
         <p class="figure">{all.length > 0 && plural(all.length, "schedule")}{troubled > 0 && `, ${count(troubled)} ${troubled === 1 ? "needs" : "need"} attention`}</p>
         <div class="buttons">
           {all.length > 0 && <input type="search" aria-label="Find a schedule" placeholder="Find a schedule" value={name} onInput={(event) => swap(new URLSearchParams(event.currentTarget.value === "" ? {} : { name: event.currentTarget.value }))} />}
-          <button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button>
+          {may("submit") && <button type="button" class="primary" onClick={() => (edited.value = { name: null })}>New schedule</button>}
         </div>
       </div>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
@@ -95,9 +96,9 @@ function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; o
         <td class="when"><Ago at={row.last_success_at} tick={TICK_MS} /></td>
         <td class="when"><Ago at={row.next[0]} tick={TICK_MS} /></td>
         <td class="acts">
-          <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>Run now</button>
-          <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>{verb}</button>
-          <button type="button" aria-label={`Edit ${row.name}`} onClick={onEdit}>Edit</button>
+          {may("submit", row.job.queue) && <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>Run now</button>}
+          {may("submit", row.job.queue) && <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>{verb}</button>}
+          {mayDescribe(row.job) && <button type="button" aria-label={`Edit ${row.name}`} onClick={onEdit}>Edit</button>}
         </td>
       </tr>
       {isOpen.value && <tr class="schedule-details"><td colSpan={6}><Details row={row} onDelete={() => remove(row, onChange)} /></td></tr>}

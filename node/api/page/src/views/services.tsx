@@ -6,6 +6,7 @@ import { useResource } from "../live/resource";
 import { confirmed } from "../parts/dialogs";
 import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading, Prose, type Tone } from "../parts/widgets";
+import { may } from "../rights";
 import { hrefOfJob } from "../router";
 import { DeployHistory, LastDeploy } from "./deploys";
 
@@ -34,14 +35,14 @@ export function Services() {
   if (rows.length === 0) {
     return <Empty title="No services yet"><p>A service is a program that Relais keeps running. <code>relais services set</code> creates one.</p></Empty>;
   }
-  const button = (name: string, verb: keyof typeof EFFECTS) => {
+  const button = ({ name, queue = "default" }: Service, verb: keyof typeof EFFECTS) => {
     const act = async () => {
       await requestJson(`v1/services/${name}:${verb.toLowerCase()}`, { method: "POST" });
       again();
       return `${name} is ${verb === "Stop" ? "stopping" : `${verb.toLowerCase()}ing`}.`;
     };
     const ask = () => confirmed({ title: `${verb} ${name}?`, body: <p>{EFFECTS[verb]}</p>, verb: `${verb} it`, danger: verb === "Stop", act });
-    return <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb}</button>;
+    return may("submit", queue) && <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb}</button>;
   };
   return (
     <>
@@ -55,7 +56,7 @@ export function Services() {
                 <th scope="row">{row.name}<small>{row.command.join(" ").slice(0, 80)}</small></th>
                 <td class="schedule-status"><Badge word={row.status} tone={TONES[row.status]} /><Lacks of={row} /><LastDeploy of={row} /></td>
                 <td><div>{row.instances.map((one) => <InstanceLine key={one.job} one={one} />)}<DeployHistory of={row} onChange={again} /></div></td>
-                <td class="acts">{row.status === "stopped" ? button(row.name, "Start") : <>{button(row.name, "Restart")}{button(row.name, "Stop")}</>}</td>
+                <td class="acts">{row.status === "stopped" ? button(row, "Start") : <>{button(row, "Restart")}{button(row, "Stop")}</>}</td>
               </tr>
             ))}
           </tbody>

@@ -1,16 +1,18 @@
-// What admins set up: the settings of the cluster, secrets, connections, channels and tokens. Each has a tab.
+// What admins set up: the settings of the cluster, secrets, connections, channels, tokens and logins. Each has a tab.
 
 import type { ComponentChildren } from "preact";
 import { requestJson } from "../api/client";
-import type { ChannelTest, Definition, Token } from "../api/types";
+import type { ChannelTest, Definition, Login, Token } from "../api/types";
 import { useResource } from "../live/resource";
 import { confirmed, done } from "../parts/dialogs";
-import { Ago, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { Ago, DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
+import { describeGrants, may } from "../rights";
 import { hrefOf, where } from "../router";
 
 const POLL_MS = 10_000;
 /** The tabs, each with the command that creates such a thing. */
-const TABS: Record<string, string> = { cluster: "cluster set", secrets: "secrets set", connections: "connections set", channels: "channels set", tokens: "token create" };
+const TABS: Record<string, string> = { cluster: "cluster set", secrets: "secrets set", connections: "connections set", channels: "channels set", tokens: "token create", logins: "sign-on set" };
+const ADMIN_TABS = ["cluster", "tokens", "logins"];
 /** The fields of a definition that have a column of their own, or are not worth one. */
 const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_at", "last_used_by"];
 
@@ -18,11 +20,12 @@ const COMMON = ["name", "version", "queues", "nodes", "updated_at", "last_used_a
 type Table = [string[], ComponentChildren[][]];
 
 export function Settings() {
-  const tab = Object.keys(TABS).find((one) => one === where.value.query.get("tab")) ?? "cluster";
+  const tabs = Object.keys(TABS).filter((one) => may("admin") || !ADMIN_TABS.includes(one));
+  const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? tabs[0] ?? "";
   return (
     <>
       <nav class="tabs" aria-label="Kinds of settings">
-        <ul>{Object.keys(TABS).map((one) => <li key={one}><a href={hrefOf("settings", { tab: one })} aria-current={one === tab ? "page" : undefined}>{one}</a></li>)}</ul>
+        <ul>{tabs.map((one) => <li key={one}><a href={hrefOf("settings", { tab: one })} aria-current={one === tab ? "page" : undefined}>{one}</a></li>)}</ul>
       </nav>
       <Tab key={tab} tab={tab} />
       <p class="note"><code>relais {TABS[tab]} --help</code> explains how to set them.</p>
@@ -35,7 +38,7 @@ function Tab({ tab }: { tab: string }) {
   const { value: { value }, error, again } = useResource<Record<string, unknown>>(path, ["reset"], POLL_MS);
   if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
   if (value === null) return <Loading what={tab} />;
-  const [columns, rows] = tab === "cluster" ? ofCluster(value, again) : tab === "tokens" ? ofTokens(value[tab] as Token[], again) : ofDefinitions(tab, value[tab] as Definition[], again);
+  const [columns, rows] = tableOf(tab, value, again);
   if (rows.length === 0) return <Empty title={`No ${tab} yet`} />;
   return (
     <DataTable label={`Table of ${tab}`}>
@@ -51,6 +54,13 @@ function Tab({ tab }: { tab: string }) {
   );
 }
 
+function tableOf(tab: string, value: Record<string, unknown>, again: () => void): Table {
+  if (tab === "cluster") return ofCluster(value, again);
+  if (tab === "tokens") return ofTokens(value[tab] as Token[], again);
+  if (tab === "logins") return ofLogins(value[tab] as Login[], again);
+  return ofDefinitions(tab, value[tab] as Definition[], again);
+}
+
 /** A button that asks before it sends its request. With `input`, it asks for a text, too. */
 function change(verb: string, name: string, effect: string, send: (text: string) => Promise<unknown>, after: () => void, input?: { type: "text" | "password"; value: string }) {
   const ask = () => {
@@ -63,7 +73,7 @@ function change(verb: string, name: string, effect: string, send: (text: string)
     };
     confirmed({ title: `${verb} ${name}?`, body: <><p>{effect}</p>{field}</>, verb: `${verb} it`, danger: input === undefined, act });
   };
-  return <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb} …</button>;
+  return may("admin") && <button type="button" aria-label={`${verb} ${name}`} onClick={ask}>{verb} …</button>;
 }
 
 function ofCluster(settings: Record<string, unknown>, again: () => void): Table {
@@ -79,9 +89,20 @@ function ofTokens(tokens: Token[], again: () => void): Table {
     const [name, send] = [token.name ?? token.id, () => requestJson(`v1/tokens/${token.id}`, { method: "DELETE" })];
     const expires = token.expires_at === null ? "never" : <Ago at={token.expires_at} />;
     const role = token.worker_only ? "join, worker-only" : (token.role ?? token.kind);
-    return [name, role, token.queues?.join(", ") || "all", expires, change("Revoke", name, "It stops working at once.", send, again)];
+    const grants = token.grants?.length ? describeGrants(token.grants) : token.queues?.join(", ");
+    const limits = <div>{grants}{token.isolation_warning && <small><Prose text={token.isolation_warning} /></small>}</div>;
+    return [name, role, limits, expires, change("Revoke", name, "It stops working at once.", send, again)];
   };
-  return [["Name", "Role", "Queues", "Expires"], tokens.map(row)];
+  return [["Name", "Role", "Grants", "Expires"], tokens.map(row)];
+}
+
+function ofLogins(logins: Login[], again: () => void): Table {
+  const row = (login: Login) => {
+    const send = () => requestJson(`v1/logins/${encodeURIComponent(login.name)}`, { method: "DELETE" });
+    const revoke = change("Revoke", login.name, "All their logins end. They can sign in again as long as a rule lets them.", send, again);
+    return [login.name, describeGrants(login.grants), <Ago key="expires" at={login.expires_at} />, revoke];
+  };
+  return [["Person", "Grants", "Expires"], logins.map(row)];
 }
 
 function ofDefinitions(tab: string, all: Definition[], again: () => void): Table {
@@ -96,7 +117,7 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
     };
     const actions = (
       <>
-        {tab === "channels" && <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>Test</button>}
+        {tab === "channels" && may("admin") && <button type="button" aria-label={`Test ${one.name}`} onClick={() => void done(test)}>Test</button>}
         {tab === "secrets" && change("Change", one.name, "Attempts that start from now on get it.", (value) => requestJson(path, { method: "PUT", body: { value } }), again, { type: "password", value: "" })}
         {change("Delete", one.name, "Work that needs it will fail.", () => requestJson(path, { method: "DELETE" }), again)}
       </>

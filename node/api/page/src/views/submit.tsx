@@ -10,6 +10,7 @@ import { queues } from "../live/data";
 import { Panel } from "../parts/widgets";
 import { Command } from "../parts/command";
 import { showNotice } from "../parts/dialogs";
+import { submitLimits } from "../rights";
 import { go, hrefOfJob, where } from "../router";
 import { buildClone, type Original, readOriginal } from "./submit/clone";
 import { BLANK, build, type Errors, type Form, fieldOfPointer } from "./submit/spec";
@@ -166,6 +167,7 @@ export function What(parts: Parts) {
   const { now, change } = parts;
   return (
     <div class="stack">
+      {submitLimits() && <p class="note">You may {submitLimits()}.</p>}
       <Choice {...parts} name="kind" label="Kind">
         <option value="exec">exec: run a command</option><option value="http">http: send a request</option>
         <option value="copy">copy: copy files</option>

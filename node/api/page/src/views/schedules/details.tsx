@@ -7,6 +7,7 @@ import { described } from "../../live/rows";
 import { Ago, Badge, Prose } from "../../parts/widgets";
 import { pathOf } from "./form";
 import { hrefOfRun, toneOfRun } from "./runs";
+import { may } from "../../rights";
 
 const POLL_MS = 5_000;
 
@@ -21,7 +22,7 @@ export function Details({ row, onDelete }: { row: Schedule; onDelete: () => void
         <p>Submits <b>{described({ kind: row.job.kind, payload: row.job.payload })}</b> to queue {row.job.queue}; missed times: {row.missed}; overlap: {row.overlap}.</p>
         <p>{row.channels.length === 0 ? "No channel hears of its trouble." : `Alerts go to ${row.channels.join(", ")}.`}{row.alert?.late && ` It is late after ${row.alert.late}.`}</p>
         <p class="muted">{count(fired)} fired, {count(triggered)} by hand, {count(skipped)} skipped, {count(missed)} missed, {count(refused)} refused</p>
-        <p><button type="button" aria-label={`Delete ${row.name}`} onClick={onDelete}>Delete …</button></p>
+        <p>{may("submit", row.job.queue) && <button type="button" aria-label={`Delete ${row.name}`} onClick={onDelete}>Delete …</button>}</p>
       </div>
       <div>
         <b>Next times, in this browser's time zone</b>

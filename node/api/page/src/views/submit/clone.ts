@@ -19,7 +19,7 @@ export interface Original {
 /** The node keeps these fields by itself. The request has them so that it shows what will run. */
 const COPIED = [
   "kind", "name", "queue", "priority", "payload", "files", "timeout", "grace", "retry", "on_disconnect", "unique",
-  "concurrency", "requires", "placement", "labels", "metadata", "on_complete",
+  "concurrency", "requires", "placement", "labels", "metadata", "on_complete", "share",
 ];
 /** Only these kinds run a process, so only they may have `grace`. */
 const PROCESS_KINDS: unknown[] = ["exec", "copy"];

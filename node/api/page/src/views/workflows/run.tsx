@@ -7,6 +7,7 @@ import { moment, plural, shortId, span } from "../../format";
 import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
 import { Badge, ErrorMessage, Loading, MARKED, Prose, StateBadge } from "../../parts/widgets";
+import { may } from "../../rights";
 import { hrefOf, hrefOfWorkflow, hrefOfWorkflowRun, setInQuery, where } from "../../router";
 import { Graph } from "./graph";
 import { continueRun } from "./continue";
@@ -57,6 +58,7 @@ export function RunView({ id }: { id: string }) {
 function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
   const params = paramsText(run.params);
   const marked = Object.values(run.steps).filter((step) => step.marked_done).length;
+  const mayRun = may("run", ...(run.queues ?? []));
   const cancel = () => confirmed({
     title: "Cancel this run?",
     body: <p>{run.cancel_requested ? "The steps that clean up are stopped, too." : "Its steps are stopped. Those that need `finished` still run."}</p>,
@@ -86,8 +88,8 @@ function Head({ run, onChange }: { run: WorkflowRun; onChange: () => void }) {
       </p>
       <div class="buttons">
         <a class="button" href={hrefOf("output", { run: run.id })}>Search output</a>
-        {RETRIABLE.has(run.state) && <button type="button" onClick={() => continueRun(run, null, onChange)}>Continue</button>}
-        {!ENDED.has(run.state) && <button type="button" onClick={cancel}>Cancel …</button>}
+        {RETRIABLE.has(run.state) && mayRun && <button type="button" onClick={() => continueRun(run, null, onChange)}>Continue</button>}
+        {!ENDED.has(run.state) && mayRun && <button type="button" onClick={cancel}>Cancel …</button>}
       </div>
     </div>
   );

@@ -5,6 +5,7 @@ import { RETRIABLE, type RunSummary } from "../../api/types";
 import { moment, plural, shortId, span } from "../../format";
 import { FilterInput } from "../../parts/filter_input";
 import { DataTable, Empty, ErrorMessage, Loading, Prose, StateBadge } from "../../parts/widgets";
+import { may } from "../../rights";
 import { hrefOfWorkflow, setInQuery, where } from "../../router";
 import { continueMany } from "./continue_many";
 import { hrefOfSummary, paramsText, useHistory } from "./history";
@@ -80,7 +81,7 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
       <div class="bar">
         <span class="buttons">
           {ids.length > 0 && <button type="button" class="primary" onClick={() => continueMany(ids, changed)}>Continue {ids.length} selected …</button>}
-          {ids.length === 0 && RETRIABLE.has(state) && <button type="button" onClick={() => continueMany(matching, changed)}>Continue all {state} …</button>}
+          {ids.length === 0 && RETRIABLE.has(state) && may("run") && <button type="button" onClick={() => continueMany(matching, changed)}>Continue all {state} …</button>}
         </span>
         <Pager cursors={cursors} next={next_cursor} />
       </div>
@@ -95,7 +96,7 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
           <tbody>
             {runs.map((run) => (
               <tr key={run.id}>
-                <td>{canContinue(run) && <input type="checkbox" checked={ids.includes(run.id)} aria-label={`Select the run for ${moment(run.time)}`} onChange={() => toggle(run.id)} />}</td>
+                <td>{canContinue(run) && may("run") && <input type="checkbox" checked={ids.includes(run.id)} aria-label={`Select the run for ${moment(run.time)}`} onChange={() => toggle(run.id)} />}</td>
                 <th scope="row">
                   <a href={hrefOfSummary(run)}>{moment(run.time)}</a>
                   <small>{namesWorkflow ? <a href={hrefOfWorkflow(run.workflow)}>{run.workflow}</a> : shortId(run.id)}{run.backfill && ", backfill"}</small>

@@ -7,6 +7,7 @@ import { useResource } from "../../live/resource";
 import { confirmed } from "../../parts/dialogs";
 import { LogView } from "../../parts/logview";
 import { Badge, Panel, Prose } from "../../parts/widgets";
+import { may, mayAnswer } from "../../rights";
 import { hrefOf, hrefOfJob } from "../../router";
 import { Children } from "./children";
 import { continueRun } from "./continue";
@@ -44,11 +45,15 @@ function Output({ id }: { id: string }) {
 export function StepPanel({ run, name, step, onChange }: { run: WorkflowRun; name: string; step: RunStep; onChange: () => void }) {
   // To name a failed step would repeat its items that have succeeded, too.
   const from = step.state === "succeeded" || run.state === "succeeded" ? name : null;
-  const isAsking = step.kind === "approval" && step.state === "waiting";
+  const { queues = [] } = run;
+  const mayRun = may("run", ...queues);
+  const isWaiting = step.kind === "approval" && step.state === "waiting";
+  const isAsking = isWaiting && mayRun && (!step.approval || mayAnswer(step.approval));
   return (
     <Panel title={`Step ${name}`} id="step" side={<Badge word={stateOf(step)} />}>
       <div class="step">
         {step.approval && <p class="job-title">{step.approval.text}</p>}
+        {isWaiting && !isAsking && <p class="note">Somebody else must answer this step. {step.approval?.by.join(", ")}</p>}
         {step.marked_done && (
           <p class="warning">Relais has not seen this step succeed. {step.marked_done.by ?? "Somebody"} marked it as done at {moment(step.finished_at)}: <b>{step.marked_done.note}</b></p>
         )}
@@ -58,8 +63,8 @@ export function StepPanel({ run, name, step, onChange }: { run: WorkflowRun; nam
         <div class="buttons">
           {isAsking && <button type="button" class="primary" onClick={() => answer(run, name, "Approve", onChange)}>Approve</button>}
           {isAsking && <button type="button" onClick={() => answer(run, name, "Reject", onChange)}>Reject</button>}
-          {ENDED.has(run.state) && <button type="button" class={step.state === "failed" ? "primary" : undefined} onClick={() => continueRun(run, from, onChange)}>Continue from here</button>}
-          {ENDED.has(run.state) && canBeMarked(step) && <button type="button" onClick={() => markDone(run, name, onChange)}>Mark as done …</button>}
+          {ENDED.has(run.state) && mayRun && <button type="button" class={step.state === "failed" ? "primary" : undefined} onClick={() => continueRun(run, from, onChange)}>Continue from here</button>}
+          {ENDED.has(run.state) && canBeMarked(step) && may("submit", ...queues) && <button type="button" onClick={() => markDone(run, name, onChange)}>Mark as done …</button>}
           {step.job && <a href={hrefOfJob(step.job)}>Show the job</a>}
           {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
         </div>

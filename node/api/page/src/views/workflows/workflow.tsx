@@ -6,6 +6,7 @@ import { useResource } from "../../live/resource";
 import { done } from "../../parts/dialogs";
 import { Lacks } from "../../parts/lacks";
 import { Badge, ErrorMessage, Loading, Panel, Prose } from "../../parts/widgets";
+import { may } from "../../rights";
 import { hrefOf, hrefOfJob, where } from "../../router";
 import { STATUS_TONE } from "../schedules/runs";
 import { BackfillForm } from "./backfill";
@@ -31,7 +32,10 @@ export function WorkflowView({ name }: { name: string }) {
     again();
     return `${name} is ${workflow.paused ? "resumed" : "paused"}.`;
   });
-  const tab = TABS.find((one) => one === where.value.query.get("tab")) ?? "grid";
+  const { queues = [] } = workflow;
+  const mayRun = may("run", ...queues);
+  const tabs = TABS.filter((one) => one !== "backfill" || mayRun);
+  const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? "grid";
   return (
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
@@ -44,14 +48,14 @@ export function WorkflowView({ name }: { name: string }) {
         <p class="job-state"><Badge word={workflow.status} tone={STATUS_TONE[workflow.status]} /><Lacks of={workflow} /><span class="muted">Runs {workflow.times}; version {workflow.version}</span></p>
         <div class="buttons">
           <a class="button" href={hrefOf("output", { workflow: name })}>Search output</a>
-          <button type="button" onClick={() => void toggle()}>{workflow.paused ? "Resume" : "Pause"}</button>
+          {may("submit", ...queues) && <button type="button" onClick={() => void toggle()}>{workflow.paused ? "Resume" : "Pause"}</button>}
         </div>
       </div>
       {workflow.failed_scan && <p class="note" role="alert">New files start no runs. <a href={hrefOfJob(workflow.failed_scan.job)}>The last scan</a> has failed: <Prose text={workflow.failed_scan.error} /></p>}
       <nav class="tabs" aria-label="Views of the workflow">
-        <ul>{TABS.map((one) => <li key={one}><a href={hrefOfTab(name, one)} aria-current={one === tab ? "page" : undefined}>{one}</a></li>)}</ul>
+        <ul>{tabs.map((one) => <li key={one}><a href={hrefOfTab(name, one)} aria-current={one === tab ? "page" : undefined}>{one}</a></li>)}</ul>
       </nav>
-      {tab === "grid" && <Panel title="Start a run" id="start"><RunForm path={path} params={workflow.params ?? {}} /></Panel>}
+      {tab === "grid" && mayRun && <Panel title="Start a run" id="start"><RunForm path={path} params={workflow.params ?? {}} /></Panel>}
       {tab === "grid" && <Grid workflow={workflow} />}
       {tab === "runs" && <RunsView workflow={name} />}
       {tab === "calendar" && <Calendar workflow={workflow} />}
