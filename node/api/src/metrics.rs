@@ -213,6 +213,7 @@ mod tests {
         counts[2] = number;
         QueueView {
             unschedulable: None,
+            shares: Vec::new(),
             name: format!("q{number:03}"),
             counts,
             work_counts: counts,

@@ -61,7 +61,7 @@ Examples:
     /// Revoke tokens; they stop working at once
     #[command(after_help = "Example:\n  relais token revoke grafana")]
     Revoke {
-        /// The names or the ids of the tokens, from `relais token ls`
+        /// The names or the ids of the tokens, from `relais token ls`. A person's name ends all their logins
         #[arg(required = true, value_name = "NAME|ID", value_parser = token_id)]
         ids: Vec<String>,
     },
@@ -112,6 +112,9 @@ impl Token {
             Command::Ls => list(printer, access).await?,
             Command::Revoke { ids } => {
                 for id in &ids {
+                    if id.contains('@') && access.end_logins(printer, id).await? {
+                        continue;
+                    }
                     let id = id_of(access, id).await?;
                     revoke(printer, access, &id).await?;
                 }
@@ -124,7 +127,10 @@ impl Token {
 /// Returns whether the cluster has no API token yet.
 async fn is_first(access: &mut Access) -> Result<bool, Failure> {
     match access.send(&Request::get("/v1/tokens")).await {
-        Ok(response) => Ok(response.rows::<types::Token>("tokens")?.iter().all(|token| token.kind == "join")),
+        Ok(response) => {
+            let page: types::TokenPage = response.json()?;
+            Ok(!page.sign_on && page.tokens.iter().all(|token| token.kind == "join"))
+        }
         // The request that creates the token will report this.
         Err(Failure::Refused(_)) => Ok(false),
         Err(failure) => Err(failure),

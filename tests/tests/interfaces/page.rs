@@ -83,7 +83,7 @@ fn browse_by(scheme: &str, part: &str, start: fn() -> Cluster) {
     });
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
     let given = json!({"nodes": nodes.collect::<Vec<_>>(), "out": out, "chromium": chromium, "part": part,
-        "long": tier::is_long(), "program": program()});
+        "long": tier::is_long(), "program": program::program()});
     let mut script = Command::new("node");
     script.args(["tests/browser.mjs", &given.to_string()]).current_dir(home()).env("NODE_EXTRA_CA_CERTS", authority);
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("node runs");

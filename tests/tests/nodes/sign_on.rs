@@ -31,7 +31,7 @@ fn assert_closed(cluster: &Cluster, node: &Node) {
 
 /// Creates an admin token as the owner of the data directory.
 fn token_of_owner(node: &Node) -> Option<Value> {
-    let mut command = Command::new(program());
+    let mut command = Command::new(program::program());
     command.args(["token", "create", "--role", "admin", "-o", "json", "--data-dir"]).arg(&node.data_dir);
     let output = command.output().expect("relais can be run");
     output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("a token"))

@@ -279,3 +279,16 @@ impl RunStep {
         }
     }
 }
+
+/// Returns the last error and the next time of a step that waits for another attempt.
+fn describe_retry(job: &Job, step: &Step) -> Option<String> {
+    let JobState::Retrying { at } = job.state else { return None };
+    let attempt = if step.kind == "wait" { "look" } else { "attempt" };
+    let next = format!("the next {attempt} is at {}", at.rfc3339());
+
+    let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());
+    Some(match error {
+        Some(error) => format!("{}; {next}", error.message),
+        None => next,
+    })
+}

@@ -81,9 +81,19 @@ async fn check_cluster(options: &ClientOptions, client: &Client, data_dir: &Path
     match client.send(&Request::get("/v1/tokens")).await {
         Ok(response) => {
             let tokens: Vec<types::Token> = response.rows("tokens")?;
-            findings.push(check_tokens(&tokens, response.date));
+            let has_sign_on = response.json::<types::TokenPage>()?.sign_on;
+            let has_no_token = tokens.iter().all(|token| token.kind == "join");
+            if has_sign_on && has_no_token {
+                findings.push(Finding::warning(
+                    "tokens",
+                    "there is no admin token for a time when the provider of sign-on is down",
+                    "create one with `relais token create --role admin`",
+                ));
+            } else {
+                findings.push(check_tokens(&tokens, response.date));
+            }
             findings.extend(isolation::check(&tokens, response.date));
-            if tokens.iter().all(|token| token.kind == "join") {
+            if has_no_token && !has_sign_on {
                 findings.extend(check_rows(client, "/v1/nodes", "nodes", check_open_nodes).await);
             }
         }

@@ -16,7 +16,13 @@ impl Ledger {
             dispatcher: self.cluster.head.dispatcher,
             nodes: self.nodes.rows().cloned().collect(),
             // A node without a replica asks another one about a token that it does not know.
-            tokens: self.cluster.tokens.values().filter(|row| row.token.queues().is_empty()).cloned().collect(),
+            tokens: self
+                .cluster
+                .tokens
+                .values()
+                .filter(|row| row.token.queues().is_empty() && row.token.fields.person().is_none())
+                .cloned()
+                .collect(),
             settings: self.state_as_settings().chain(self.cluster.settings.values().cloned()).collect(),
             ..ClusterMetadata::default()
         }

@@ -70,7 +70,9 @@ impl Ledger {
         }
     }
 
-    pub(in crate::ledger) fn setting_row(&self, key: &str) -> Option<&SettingRow> {
+    /// Returns a stored setting. At a node without a replica, the documents of the cluster's state are among them.
+    #[must_use]
+    pub fn setting_row(&self, key: &str) -> Option<&SettingRow> {
         self.cluster.settings.get(key)
     }
 
