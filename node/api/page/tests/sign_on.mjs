@@ -94,7 +94,8 @@ async function rights(world) {
     await page.goto(world.node.url + path);
     await shows(page, "main", words);
     const offered = await page.locator("main button, main a.button").allInnerTexts();
-    assert.deepEqual(offered.filter((label) => !["Copy", "Download"].includes(label)), [], path);
+    const ofOutput = path.startsWith("jobs/") ? ["Copy", "Download", "Pause", "↑", "↓"] : [];
+    assert.deepEqual(offered.filter((label) => !ofOutput.includes(label)), [], path);
   }
 
   const token = await tokenOf(page);

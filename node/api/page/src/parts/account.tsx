@@ -6,7 +6,7 @@ import { dismissToken, errorText, requestJson, setToken, token, tokenPrompt } fr
 import { beginLogin, logOut } from "../api/login";
 import type { LoginOffer, Me } from "../api/types";
 import { moment } from "../format";
-import { connect } from "../live/connection";
+import { connect, link } from "../live/connection";
 import { refresh } from "../live/data";
 import { describeGrants, me } from "../rights";
 import { Dialog } from "./dialogs";
@@ -14,7 +14,8 @@ import { Prose } from "./widgets";
 
 export function AccountButton() {
   const open = () => (tokenPrompt.value = "The token is stored only for this tab.");
-  return <button type="button" class="quiet" id="account" onClick={open}>{me.value?.is_person ? me.value.name : "Token"}</button>;
+  const unnamed = link.value === "denied" ? "Sign in" : "Token";
+  return <button type="button" class="quiet" id="account" onClick={open}>{me.value?.is_person ? me.value.name : unnamed}</button>;
 }
 
 export function AccountDialog() {
@@ -65,7 +66,7 @@ function SignIn({ said }: { said: string }) {
   return (
     <Dialog title={hasSignOn.value ? "Sign in" : "API token"} onClose={dismissToken}>
       <p role="status"><Prose text={said} /></p>
-      {hasSignOn.value && <p><button type="button" class="primary" onClick={() => beginLogin().catch(showFailure)}>Sign in with your account</button></p>}
+      {hasSignOn.value && <p class="sign-in"><button type="button" class="primary" onClick={() => beginLogin().catch(showFailure)}>Sign in with your account</button></p>}
       <form onSubmit={submit}>
         <label>{hasSignOn.value ? "Or use an API token" : "Token"}<input type="password" autoComplete="off" value={text.value} onInput={(event) => (text.value = event.currentTarget.value)} required /></label>
         {!hasSignOn.value && <p class="note">To create a token, run <code>relais token create --role admin</code> on the machine of a node. The roles <code>read</code> and <code>submit</code> allow less.</p>}
