@@ -16,7 +16,7 @@ async fn only_its_own_queue_can_name_a_tied_user() {
     for (method, path, body) in [
         ("POST", "/v1/jobs", job("shop", "eve")),
         ("POST", "/v1/jobs", job("etl", "sam")),
-        ("POST", "/v1/jobs", json!({"kind": "noop", "on_complete": job("shop", "eve")})),
+        ("POST", "/v1/jobs", json!({"kind": "noop", "payload": {}, "on_complete": job("shop", "eve")})),
         ("PUT", "/v1/schedules/nightly", json!({"cron": "0 3 * * *", "job": job("shop", "eve")})),
         ("PUT", "/v1/services/web", json!({"command": ["id"], "user": "eve"})),
     ] {
