@@ -162,7 +162,11 @@ pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Resul
     let Some(before) = api.backend.ledger().schedule(name).map(|(row, _)| row.schedule.clone()) else {
         return links::check_new_name(&api.backend.ledger(), caller, name.as_str()).map(|()| None);
     };
-    queue_access::check_run(caller, &before.job)?;
+    if !caller.may_use_job(&before.job) {
+        let detail =
+            format!("the name `{name}` is taken in a queue that the token may not change; choose another name");
+        return Err(Problem::of_field(ProblemKind::Forbidden, "/workflow", detail));
+    }
     if before.kind() != DefinitionKind::Workflow {
         let detail = format!("a {} has the name `{name}`; delete it, or choose another name", before.kind());
         return Err(Problem::of_field(ProblemKind::Conflict, "/workflow", detail));

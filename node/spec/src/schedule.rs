@@ -271,6 +271,9 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
             "is a fixed time, and all later jobs would expire at once; use `start_deadline`",
         );
     }
+    if valid.spec.fields.debounce().is_some_and(|debounce| debounce.max_wait_ms.is_none()) {
+        push(errors, "/job/debounce", "needs `max_wait` in a schedule, or each job could replace the one before it");
+    }
     if options.idempotency_key.is_some() {
         push(
             errors,
@@ -354,6 +357,7 @@ mod tests {
             (job("priority", json!(101)), "/job/priority"),
             (job("run_at", json!("2027-01-01T00:00:00Z")), "/job/run_at"),
             (job("expires_at", json!("2027-01-01T00:00:00Z")), "/job/expires_at"),
+            (job("debounce", json!({"key": "k", "delay": "1h"})), "/job/debounce"),
             (job("idempotency_key", json!("k")), "/job/idempotency_key"),
         ];
         for (body, pointer) in cases {

@@ -247,4 +247,6 @@ fields! {
     pub ServiceSlots(u32) as service_slots, since Teams, of [QueueConfig];
     /// Of an order, the input of a copy, or requirements during a placement: what the job's queue demands.
     pub Confined(Box<Confinement>) as confinement, since Teams, of [Requires StartOrder AttemptInput];
+    /// Of a run: the token or the person that has last continued it.
+    pub ContinuedBy(String) as continued_by, since Teams, of [JobSpec NextRound];
 }

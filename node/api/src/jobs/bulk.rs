@@ -123,6 +123,13 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     Response::json(&outcome)
 }
 
+fn why_left_out(job: &Job, action: BulkAction) -> Option<&'static str> {
+    if action == BulkAction::Retry && job.replaced_by.is_some() && job.spec.fields.debounce().is_some() {
+        return Some("a newer job with the same debounce key has replaced it");
+    }
+    job.role().left_out_of(action)
+}
+
 /// Returns the matching jobs that the action changes, newest first, and counts the others.
 async fn select(
     api: &Api,
@@ -133,7 +140,7 @@ async fn select(
     let mut jobs = Vec::new();
     let mut left_out = BTreeMap::new();
     let mut runs_to_stop = HashSet::new();
-    let sort = |job: &Job| match job.role().left_out_of(action) {
+    let sort = |job: &Job| match why_left_out(job, action) {
         _ if failure.is_some() && FailureId::of(job) != failure => {}
 
         None => {

@@ -29,13 +29,14 @@ pub(super) struct Approval {
     not_by: Vec<String>,
 }
 
-/// Returns who has started a run, or the runs that have led to it.
+/// Returns who has started or last continued a run, or the runs that have led to it.
 fn starters(ledger: &Ledger, approval: &Job) -> Vec<String> {
     let mut names = BTreeSet::new();
     let mut seen = BTreeSet::new();
     let mut open = Vec::from_iter(approval.workflow_run_id());
     while let Some(id) = open.pop() {
         let Some(run) = ledger.job(id) else { continue };
+        names.extend(run.spec.fields.continued_by().cloned());
         if let Some(origin) = run.spec.fields.started_by() {
             let causes = origin.parent.iter().map(|parent| parent.run).chain(origin.after.iter().copied());
             open.extend(causes.filter(|cause| seen.insert(*cause)));
@@ -64,7 +65,7 @@ impl Approval {
         let refused = |detail: String| Err(Problem::new(ProblemKind::Forbidden, detail));
         if self.not_by.contains(&caller.name) {
             return refused(format!(
-                "whoever has started the run may not answer `{step}`; ask somebody with another token or login"
+                "whoever has started or continued the run may not answer `{step}`; ask somebody with another token or login"
             ));
         }
 
@@ -80,7 +81,7 @@ impl Approval {
         if is_named || self.by.is_empty() {
             Ok(())
         } else {
-            refused(format!("only {} may answer `{step}`", self.by.join(" or ")))
+            refused(format!("only {} may answer `{step}`; ask one of them", self.by.join(" or ")))
         }
     }
 }

@@ -51,3 +51,14 @@ async fn parents_are_retried_before_their_children() {
     let groups = server.get("/v1/jobs:count").await.json()["groups"].clone();
     assert_eq!((groups["queued"].clone(), groups["blocked"].clone()), (json!(1), json!(1)));
 }
+
+#[actix_web::test]
+async fn a_retry_by_filter_does_not_revive_a_debounced_job() {
+    let server = TestServer::current(0);
+    for _ in 0..2 {
+        server.job(r#"{"kind": "noop", "payload": {}, "debounce": {"key": "k", "delay": "1m"}}"#).await;
+    }
+
+    let outcome = server.post("/v1/jobs:retry?state=cancelled", "{}").await.json();
+    assert_eq!([&outcome["changed"], &outcome["left_out"][0]["count"]], [0, 1]);
+}

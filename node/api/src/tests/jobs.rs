@@ -272,7 +272,9 @@ async fn the_end_of_a_job_is_explained() {
 #[actix_web::test]
 async fn the_default_maximum_does_not_cut_the_initial_interval() {
     let server = TestServer::with_slots(1);
-    let job = server.post("/v1/jobs", r#"{"kind":"noop","retry":{"max_attempts":2,"initial_interval":"2h"}}"#).await;
+    let job = server
+        .post("/v1/jobs", r#"{"kind":"noop","payload":{},"retry":{"max_attempts":2,"initial_interval":"2h"}}"#)
+        .await;
     assert_eq!(job.json()["retry"]["maximum_interval"], "2h");
 }
 

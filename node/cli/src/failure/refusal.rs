@@ -45,7 +45,7 @@ fn next_step(problem: &Problem) -> &'static str {
     match problem.status {
         400 | 422 => "correct the request and send it again",
         401 => "set a valid API token in RELAIS_TOKEN or with --token-file",
-        403 => "use an API token whose role allows this (`relais token create --role admin`)",
+        403 => "use an API token whose role allows this; `relais whoami` shows your rights",
         404 => "list what exists with `relais jobs`, `relais nodes`, `relais schedules ls` or `relais token ls`",
         409 if !problem.candidates.is_empty() => "give more characters of the id",
         409 => "check the current state with `relais job ID` or `relais cluster status`",

@@ -52,10 +52,11 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         Some(None) => {}
     }
     let start = start(&raw, errors);
+    let has_parents = !depends_on.is_empty() || raw.depends_on.as_ref().is_some_and(|parents| !parents.is_empty());
     let fields = Fields::default()
         .with_optional(grace(&raw, errors))
         .with_optional(raw.share.as_ref().and_then(|name| key(Some(name), "/share", errors)).map(field::Share))
-        .with_optional(debounce(&raw, errors))
+        .with_optional(debounce(&raw, has_parents, errors))
         .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
     let options = JobOptions {
         start,
@@ -335,11 +336,16 @@ pub(crate) fn unique(raw: &RawUnique<'_>, errors: &mut FieldErrors) -> Option<Un
     Some(Unique { key: key(raw.key.as_ref(), "/unique/key", errors)?, for_ms, on_conflict })
 }
 
-fn debounce(job: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<field::Debounce> {
+fn debounce(job: &RawSpec<'_>, has_parents: bool, errors: &mut FieldErrors) -> Option<field::Debounce> {
     let raw = &job.debounce.as_ref()?.0;
-    for (field, is_given) in
-        [("delay", job.delay.is_some()), ("run_at", job.run_at.is_some()), ("unique", job.unique.is_some())]
-    {
+    for (field, is_given) in [
+        ("delay", job.delay.is_some()),
+        ("run_at", job.run_at.is_some()),
+        ("unique", job.unique.is_some()),
+        // The new job might never run, although it has replaced one that would have.
+        ("expires_at", job.expires_at.is_some()),
+        ("depends_on", has_parents),
+    ] {
         if is_given {
             push(errors, "/debounce", &format!("can't be combined with `{field}`; remove one of them"));
         }

@@ -39,7 +39,8 @@ async fn a_failure_is_continued_under_its_approval_but_a_success_is_not_repeated
     let many = json!({"ids": [run], "from": "order", "despite_warnings": true});
     assert_eq!(ask(&server, "clerk", "POST runs:retry", many).await.json()["refused"], 1);
 
-    assert_eq!(act(&server, "clerk", &run, "retry", json!({"from": "sign"})).await, 200);
+    assert_eq!(act(&server, "boss", &run, "retry", json!({"from": "sign"})).await, 200);
+    assert_eq!(act(&server, "boss", &run, "approve", json!({"step": "sign"})).await, 403);
     let again = ask(&server, "clerk", &format!("GET runs/{run}"), Value::Null).await.json();
     assert_eq!(again["steps"]["sign"]["state"], "waiting");
 }

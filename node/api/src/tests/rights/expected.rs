@@ -27,7 +27,7 @@ const ADMINS: &[&str] = &["admin"];
 pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (ANYBODY, Scope::Cluster, "showAuthority live ready page description docs problems serviceIsHere callHook metrics"),
     (ANYBODY, Scope::Cluster, "showLoginOffer startLogin logIn startDeviceLogin logInDevice"),
-    (ADMINS, Scope::AllQueues, "showSignOn setSignOn removeSignOn listLogins revokeLogins"),
+    (ADMINS, Scope::AllQueues, "showSignOn setSignOn removeSignOn listLogins revokeLogins deleteNode"),
     (ALL, Scope::Cluster, "listNodes version showMe logOut"),
     (READERS, Scope::Cluster, "showNode showCluster showHistory showCertificates showJournal previewSchedule"),
     (READERS, Scope::AllQueues, "listSecrets listConnections showConnection listChannels showChannel"),
@@ -35,13 +35,13 @@ pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
         READERS,
         Scope::Filtered,
         "listAlerts showAlert listSilences listFailovers listEvents listJobs searchLogs countJobs \
-         listFailures listQueues listSchedules listWorkers listServices listWorkflows listRuns listRunHistory",
+         listFailures listQueues listSchedules listWorkers listServices listWorkflows listRuns listRunHistory showWorkflowSource",
     ),
     (
         READERS,
         Scope::Object,
         "showJob showLogs listJobEvents showResult explainJob showGroup showQueue showSchedule listFirings \
-         showService listDeploys showWorkflow showWorkflowSource showRun showRunSource",
+         showService listDeploys showWorkflow showRun showRunSource",
     ),
     (WORKERS, Scope::Filtered, "batchLeases"),
     (WORKERS, Scope::Object, "leaseJobs beatLease completeLease failLease releaseLease"),

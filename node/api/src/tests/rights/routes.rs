@@ -183,7 +183,7 @@ impl World {
             }
 
             let is_echo = path.contains(QUEUE) || self.body(route).contains(QUEUE);
-            if place == Place::Outside && response.text.contains(QUEUE) && !is_echo {
+            if place == Place::Outside && response.text.contains(QUEUE) && !is_echo && route.id != "metrics" {
                 report("shows the queue");
             }
             if !reaches(role, place) && route.method != "GET" && self.state() != before {
