@@ -73,9 +73,7 @@ pub fn named_user(kind: &str, payload: &str) -> Option<String> {
         user: Option<String>,
     }
 
-    // Most payloads need no parser. A key can be written with escapes.
-    let may_name_one = kind == "exec" && (payload.contains("\"user\"") || payload.contains("\\u"));
-    if !may_name_one {
+    if kind != "exec" {
         return None;
     }
     serde_json::from_str::<Payload>(payload).ok()?.user

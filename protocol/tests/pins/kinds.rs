@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("Attempt", "units output_at"),
-    ("AttemptInput", "limits waits_for confinement"),
+    ("AttemptInput", "limits waits_for confined"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project"),
     ("DueSchedule", "time"),
@@ -30,7 +30,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("NodeRow", "deadline worker_only"),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots"),
     ("QueueRow", "set_at"),
-    ("Requires", "resources image task container confinement"),
+    ("Requires", "resources image task container confined"),
     ("Retry", "from_start"),
     ("Schedule", "alert every start_deadline random_delay skip_dates array project watch service healthy_for"),
     ("ScheduleRow", "set_at deploys"),
@@ -38,7 +38,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("SettingRow", "set_at"),
     (
         "StartOrder",
-        "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confinement",
+        "files sealed limits grace alert late_at run parents step watch instance healthy_at units healthy_for confined",
     ),
     ("Token", "queues worker_only grants person"),
     ("Webhook", "url_secret sealed secret_name"),

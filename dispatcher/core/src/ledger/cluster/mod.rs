@@ -4,6 +4,7 @@ mod audit_trail;
 mod clock;
 mod failovers;
 mod head;
+pub(in crate::ledger) mod isolation;
 mod lineage;
 mod metadata;
 mod restore;

@@ -1,7 +1,7 @@
 //! The settings of the cluster.
 
+use super::isolation::queues_to_isolate;
 use crate::ledger::Ledger;
-use crate::ledger::isolation::queues_to_isolate;
 use crate::ledger::merge::ChunkBuilder;
 use crate::ledger::merge::join::join_settings;
 use crate::rows::tables;

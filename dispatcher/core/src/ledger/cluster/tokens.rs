@@ -1,7 +1,7 @@
 //! The tokens of clients and of joining nodes.
 
+use super::isolation::queues_to_isolate;
 use crate::ledger::Ledger;
-use crate::ledger::isolation::queues_to_isolate;
 use crate::ledger::merge::join::join_tokens;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
