@@ -381,6 +381,7 @@ impl Record {
             Self::ScheduleSet(set) if set.schedule.field_that_needs_deploys().is_some() => Some(Feature::Deploys),
             Self::ScheduleSet(set) => (set.schedule.overlap == Overlap::Queue).then_some(Feature::ScheduleRuns),
             Self::BackupOverdue(_) | Self::MajorityWasLost(_) => Some(Feature::Alerts),
+            Self::TokenCreated(token) if token.role == TokenRole::Work => Some(Feature::Teams),
             Self::TokenCreated(token) => (token.role == TokenRole::Run).then_some(Feature::Workflows),
             Self::Run(record) if matches!(record.change, RunChange::Contest(_)) => Some(Feature::StepBases),
             Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),

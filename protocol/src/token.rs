@@ -47,7 +47,7 @@ impl Token {
         if !queues.is_empty() {
             self.fields.set(field::Queues(queues));
         }
-        if grants != self.grants() || self.role == TokenRole::Work {
+        if grants != self.grants() {
             self.fields.set(field::Grants(grants));
         }
     }

@@ -55,6 +55,8 @@ fn spec_fields() -> Vec<(&'static str, Vec<Value>)> {
         "on_disconnect": ["pause", false, ""],
         "idempotency_key": [5, "", "a\nb", "k".repeat(257)],
         "unique": ["k", {}, [], ["k", "1h", "return"]],
+        "share": [[], "", "a\nb", "k".repeat(257)],
+        "debounce": ["k", {}, [], {"key": "k"}],
         "concurrency": [["k", 1], {}, 5, "k"],
         "requires": [[], [1, null, null, {}], 5, "gpu"],
         "placement": ["best", 5, "", []],
@@ -102,6 +104,15 @@ fn parts_of_a_spec(parent: &str) -> Vec<Object> {
                 "key": [5, "", "a\nb", null, "k".repeat(257)],
                 "for": ["soon", "0s", 0, ""],
                 "on_conflict": ["skip", 5, ""],
+            },
+        ),
+        job(
+            "/debounce",
+            json!({"debounce": {"key": "k", "delay": "5s", "max_wait": "1m"}}),
+            wrong! {
+                "key": [5, "", "a\nb", null],
+                "delay": ["soon", "", null],
+                "max_wait": ["long", "", "1s"],
             },
         ),
         job(
@@ -192,6 +203,7 @@ fn payloads() -> Vec<Object> {
                 "url": [5, "", "ftp://x", "http://", "x", null],
                 "headers": [5, ["a"], {"a b": "x"}, {"a": 5}, {"a": "x\ny"}],
                 "body": [],
+                "result": [5, [], {}],
             },
         ),
     ]
@@ -234,7 +246,8 @@ fn others() -> Vec<Object> {
             wrong! {
                 "weight": [0, -1, "two", 1.5, 10_000_000],
                 "user": ["", "a,b", "root", []],
-                "trusted": ["maybe", []],
+                "trusted": ["maybe", [], {}],
+                "per_share": [5, [], {"concurrency": 0}, {"rate": {"count": 1}}],
                 "service_slots": [-1, "two", 1.5, 10_000_000],
                 "concurrency": [0, "0", 1_000_001, []],
                 "rate": [5, "1/s", [1, "1s"], {}, {"count": 1}, {"per": "1s"}],

@@ -228,7 +228,7 @@ async fn create_api_token(
     let secret = new_secret(&*api.backend);
     let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
     token.set_grants(grants);
-    if token.fields.grants().is_some() {
+    if token.fields.grants().is_some() || role == TokenRole::Work {
         check_feature(api, Feature::Teams, "/grants")?;
     }
 
