@@ -127,10 +127,10 @@ fn a_lost_attempt_changes_nothing_twice() {
 fn without_a_receipt_a_person_decides() {
     let database = postgres();
     database.sql(&format!(
-        "CREATE TABLE t (n int); CREATE USER clerk PASSWORD '{KEY}'; GRANT INSERT ON t TO clerk;
+        "CREATE TABLE t (n int); CREATE USER typist PASSWORD '{KEY}'; GRANT INSERT ON t TO typist;
          REVOKE CREATE ON SCHEMA public FROM PUBLIC"
     ));
-    let job = task(&database.end.with("user", "clerk"), json!({"query": "INSERT INTO t VALUES (1)"}));
+    let job = task(&database.end.with("user", "typist"), json!({"query": "INSERT INTO t VALUES (1)"}));
     attempt(&job).ok();
     attempt(&after_loss(&job)).fails(2, "relais_sql");
     assert_eq!(database.sql("SELECT count(*) FROM t"), "1");
