@@ -35,7 +35,7 @@ pub(super) fn read(api: &Api, body: &[u8]) -> Result<(RawSettings, Option<Labels
     Ok((raw, nodes))
 }
 
-/// The part of [`read`] that needs no cluster.
+/// The part of [`read()`] that needs no cluster.
 pub(super) fn read_alone(body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
     let mut raw = RawSettings::read(body)?;
     let whole = raw.settings.clone().into();
