@@ -24,9 +24,9 @@ use relais_workflow::{ValidWorkflow, Workflow, check_scan, data_steps, links, po
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What is wrong with some documents. The pointers begin with `/documents/NUMBER`.
+/// The mistakes in some documents. The pointers begin with `/documents/NUMBER`.
 pub struct Findings {
-    /// What `apply` would refuse.
+    /// The mistakes that `apply` would refuse.
     pub errors: Vec<FieldError>,
     /// Values that may be mistakes.
     pub warnings: Vec<Warning>,

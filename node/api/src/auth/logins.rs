@@ -1,4 +1,4 @@
-//! What a login may do. A login is a token with a person's name and groups.
+//! The rights of a login. A login is a token with a person's name and groups.
 //!
 //! Each request gets its grants from the rules as they are now. So a change of the rules also holds for a login that was made
 //! at the same moment, or on the other side of a split.
