@@ -30,8 +30,6 @@ const TICK_MS: u64 = 20;
 /// The longest one on the dispatcher, whose ticks show that it is not stuck, and on other nodes.
 const DISPATCHER_REST_MS: u64 = 250;
 const OTHER_REST_MS: u64 = 500;
-/// The longest time for which a batch gathers records.
-const GATHER_TIME_MAX: Duration = Duration::from_millis(1);
 /// If no input was handled for this long, the core is told that there was a pause. This is the length of the shortest
 /// lease. A busy machine delays the actor for less.
 const PAUSE_MS: u64 = 2_000;
@@ -86,6 +84,8 @@ pub struct DispatcherActor {
     /// order.
     in_flight: VecDeque<(u64, Option<Input>)>,
     next_batch: u64,
+    /// The batch whose gathering a timer will end.
+    timed_batch: Option<u64>,
     /// When the core last handled an input.
     stepped_at: Mono,
     /// The timer of the next tick, if that is later than [`TICK_MS`].
@@ -108,6 +108,7 @@ pub fn start(parts: DispatcherParts, handle: &DispatcherHandle, exit_guard: Box<
         next_ticket: 0,
         in_flight: VecDeque::new(),
         next_batch: 0,
+        timed_batch: None,
         stepped_at: Mono(u64::MAX),
         rest: None,
         _exit_guard: exit_guard,
@@ -206,11 +207,12 @@ impl DispatcherActor {
                 Item::Explain(cause, suspected, confirmed) => self.core.explain_term(cause, suspected, confirmed),
             }
         }
+        self.end_gathering_later(ctx);
     }
 
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // These inputs arrive all the time. They bring no deadline closer, unless they lead to a commit.
-        if !matches!(input, Input::Report(..) | Input::Clock(_) | Input::MajorityHeard(_)) {
+        if !matches!(input, Input::Report(..) | Input::Clock(_) | Input::MajorityHeard(_) | Input::RoundTrip(_)) {
             self.end_rest(ctx);
         }
         let now = self.parts.context.now();
@@ -301,15 +303,26 @@ impl DispatcherActor {
                 self.step(input, ctx);
             }
         }
-        if self.core.is_gathering() {
-            let gathering = self.next_batch;
-            ctx.run_later(GATHER_TIME_MAX, move |actor, ctx| {
-                actor.handle_queue(ctx);
-                if actor.next_batch == gathering {
-                    actor.step(Input::Tick, ctx);
-                }
-            });
+        self.end_gathering_later(ctx);
+    }
+
+    /// Sets a timer if the next batch waits for more records.
+    fn end_gathering_later(&mut self, ctx: &mut Context<Self>) {
+        let batch = self.next_batch;
+        if self.timed_batch == Some(batch) {
+            return;
         }
+        let Some(wait_ms) = self.core.gathers_for_ms(self.stepped_at) else { return };
+
+        self.timed_batch = Some(batch);
+        ctx.run_later(Duration::from_millis(wait_ms), move |actor, ctx| {
+            actor.handle_queue(ctx);
+            if actor.next_batch == batch {
+                actor.timed_batch = None;
+                actor.step(Input::Tick, ctx);
+                actor.end_gathering_later(ctx);
+            }
+        });
     }
 
     fn publish_status(&self) {

@@ -9,10 +9,12 @@
 //!   Settled attempts are remembered for a while, so that a late or repeated order does not run them again.
 
 mod claims;
+mod flights;
 mod report;
 
 use crate::planted::is_planted;
 use claims::{Claim, claims_of};
+use flights::{Flights, InFlight};
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
@@ -79,6 +81,8 @@ pub enum Input {
     Facts(NodeFacts),
     /// Whether this node is the whole cluster. Then it needs no lease, since no other node can take over its jobs.
     Alone(bool),
+    /// Whether the voters are far away. Then a report does not wait for the answer to the last one.
+    Far(bool),
     /// This node will leave: finish the running attempts and start no new ones.
     Finish,
     /// This node leaves now: kill the running attempts and say goodbye to the dispatcher.
@@ -153,7 +157,7 @@ pub struct Worker {
     unreported: BTreeSet<(JobId, Fence)>,
     settled: BTreeSet<(JobId, Fence)>,
     settled_order: VecDeque<(JobId, Fence)>,
-    in_flight: Option<InFlight>,
+    in_flight: Flights,
     reports: u64,
     reported_at: Mono,
     heartbeat_at: Mono,
@@ -162,12 +166,6 @@ pub struct Worker {
     finishing: bool,
     leaving: Option<Mono>,
     counts: WorkerCounts,
-}
-
-struct InFlight {
-    number: u64,
-    sent_at: Mono,
-    goodbye: bool,
 }
 
 /// How many heartbeats a worker sends in the time of one lease.
@@ -205,7 +203,7 @@ impl Worker {
             unsettled,
             settled: BTreeSet::new(),
             settled_order: VecDeque::new(),
-            in_flight: None,
+            in_flight: Flights::default(),
             reports: 0,
             reported_at: Mono(0),
             heartbeat_at: Mono(0),
@@ -226,12 +224,12 @@ impl Worker {
             Input::Ended(finish) => self.on_ended(now, *finish),
             Input::AllEnded(finishes) => finishes.into_iter().for_each(|finish| self.on_ended(now, finish)),
             Input::Answered(number, answer) => {
-                if let Some(sent) = self.in_flight.take_if(|sent| sent.number == number) {
+                if let Some(sent) = self.in_flight.end(number) {
                     self.on_answered(now, &sent, answer, &mut effects);
                 }
             }
             Input::Unanswered(number) => {
-                if self.in_flight.take_if(|sent| sent.number == number).is_some() {
+                if self.in_flight.end(number).is_some() {
                     self.retry_report(now);
                 }
             }
@@ -240,6 +238,7 @@ impl Worker {
                 self.heartbeat_at = if facts == self.facts { self.heartbeat_at } else { now };
                 self.facts = facts;
             }
+            Input::Far(is_far) => self.in_flight.set_far(is_far),
             Input::Alone(alone) => self.alone = alone,
             Input::Finish => {
                 self.finishing = true;
@@ -316,7 +315,7 @@ impl Worker {
         if slept && !self.running.is_empty() && !self.is_leased(now) {
             self.confirm_until = now.plus(self.config.confirm_ms);
             // The answer to an earlier report would not renew the lease.
-            self.in_flight = None;
+            self.in_flight.forget();
             self.heartbeat_at = now;
             self.no_report_before = now;
         }
@@ -338,7 +337,7 @@ impl Worker {
         if unreported {
             // The new dispatcher must learn at once what runs here and what has ended.
             self.dispatcher = Some(dispatcher);
-            self.in_flight = None;
+            self.in_flight.forget();
             self.heartbeat_at = now;
             self.no_report_before = now;
             self.unreported = self.unsettled.keys().copied().collect();
@@ -436,10 +435,12 @@ impl Worker {
                     return;
                 }
                 self.accept_term(dispatcher_term, effects);
-                let from = if is_planted("lease-from-answer") { now } else { sent.sent_at };
-                // This can shorten it: a pair has longer leases, and the next dispatcher of three won't wait for those.
-                self.lease_until = Some(from.plus(lease_ms));
-                self.config.heartbeat_ms = lease_ms / HEARTBEATS_PER_LEASE;
+                if self.in_flight.note_taken(sent) {
+                    let from = if is_planted("lease-from-answer") { now } else { sent.sent_at };
+                    // This can shorten it: a pair has longer leases, and the next dispatcher of three won't wait for those.
+                    self.lease_until = Some(from.plus(lease_ms));
+                    self.config.heartbeat_ms = lease_ms / HEARTBEATS_PER_LEASE;
+                }
                 for key in settled {
                     self.settle(key);
                 }
@@ -454,6 +455,7 @@ impl Worker {
             ReportAnswer::StaleTerm(dispatcher_term) if dispatcher_term > self.dispatcher_term => {
                 self.accept_term(dispatcher_term, effects);
                 self.heartbeat_at = now;
+                self.in_flight.forget();
                 self.unreported = self.unsettled.keys().copied().collect();
             }
             // The dispatcher has not learned of the newer term yet. An immediate retry would get the same answer.

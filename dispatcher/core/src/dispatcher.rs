@@ -15,6 +15,7 @@ mod external_workers;
 mod failover_recorder;
 mod longer_lease;
 mod majority;
+mod pacing;
 mod pause;
 mod promotion;
 mod retention;
@@ -26,12 +27,14 @@ pub use clock::ClockStatus;
 pub use space::Space;
 
 use crate::ledger::{Event, Ledger};
-use batches::Batches;
+use crate::network::RoundTrip;
+use batches::{Batches, GATHER_MS, Overlap};
 use clock::{ClockTrust, Timestamps};
 use external_workers::ExternalWorkers;
 use failover_recorder::FailoverRecorder;
 use longer_lease::LongerLease;
 use majority::MajorityProof;
+use pacing::Pacing;
 use pause::Pause;
 use relais_protocol::history::Takeover;
 use relais_protocol::ids::{DispatcherTerm, Incarnation, LeaseRequestId, NodeId};
@@ -62,6 +65,8 @@ pub struct DispatcherConfig {
     pub clock_compared: bool,
     /// If at least this many records are waiting, a batch is sent while others are in flight.
     pub overlap_records: usize,
+    /// The longest round trip to a voter. Follows [`Input::RoundTrip`].
+    pub round_trip: RoundTrip,
 }
 
 impl Default for DispatcherConfig {
@@ -74,6 +79,7 @@ impl Default for DispatcherConfig {
             hash_every_ms: 60_000,
             clock_compared: false,
             overlap_records: 512,
+            round_trip: RoundTrip::default(),
         }
     }
 }
@@ -136,6 +142,8 @@ pub enum Input {
     Space(Space),
     /// The number of voters. A pair has longer leases.
     Voters(usize),
+    /// The longest round trip to a voter.
+    RoundTrip(RoundTrip),
     /// The wall clock was compared with those of the other voters.
     Clock(ClockStatus),
     /// An external worker asks for jobs.
@@ -195,6 +203,7 @@ pub struct DispatcherCore {
     /// The extension of leases, as last read from the ledger, in ms.
     lease_extension_ms: u64,
     batches: Batches,
+    pacing: Pacing,
     workers: Workers,
     external_workers: ExternalWorkers,
     pause: Pause,
@@ -234,6 +243,7 @@ impl DispatcherCore {
             longer_lease: LongerLease::default(),
             lease_extension_ms: 0,
             batches: Batches::default(),
+            pacing: Pacing::default(),
             workers: Workers::default(),
             external_workers: ExternalWorkers::default(),
             pause: Pause::default(),
@@ -266,10 +276,14 @@ impl DispatcherCore {
         self.batches.in_flight() || !self.batches.is_empty() && !self.batches.is_stopped()
     }
 
-    /// Returns whether the next batch waits for more records. It does so until the next [`Input::Tick`].
+    /// Returns for how long the next batch waits for more records, in ms, if it does. It needs an [`Input::Tick`] then.
     #[must_use]
-    pub fn is_gathering(&self) -> bool {
-        self.batches.is_gathering()
+    pub fn gathers_for_ms(&self, now: Mono) -> Option<u64> {
+        if self.config.round_trip.is_far() {
+            let has_next = self.batches.may_send(Overlap::Always);
+            return has_next.then(|| self.pacing.wait_ms(now, self.config.round_trip).max(1));
+        }
+        self.batches.is_gathering().then_some(GATHER_MS)
     }
 
     /// Stores why the next dispatcher term starts, for the failover report.
@@ -326,6 +340,7 @@ impl DispatcherCore {
                 self.workers.reject_failed(&mut effects);
                 self.external_workers.reject_failed(&mut effects);
             }
+            Input::RoundTrip(round_trip) => self.config.round_trip = round_trip,
             Input::Voters(voters) => self.voters = voters,
             Input::Clock(status) => self.trust.update(status),
             Input::Ask(ticket, poll) => self.ask(now, ledger, ticket, *poll, &mut effects),

@@ -316,6 +316,11 @@ pub trait Link: Send + Sync + 'static {
         drop(tokio::spawn(self.call(to, request)));
     }
 
+    /// Returns whether the voters are so far apart that entries should not wait for the acknowledgement of earlier ones.
+    fn is_far(&self) -> bool {
+        false
+    }
+
     /// Returns how much longer than on a local network a call with this many bytes may take.
     fn allowance(&self, _to: RaftId, _bytes: usize) -> std::time::Duration {
         std::time::Duration::ZERO

@@ -26,10 +26,13 @@ use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::oneshot;
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, oneshot};
 
 /// The maximum size of the entries that are read for one append to a follower.
 const APPEND_BYTES: usize = 1 << 20;
+/// Their maximum number.
+pub(crate) const APPEND_ENTRIES: u64 = 64;
 
 /// The log. Clones share the same state.
 #[derive(Clone)]
@@ -41,6 +44,7 @@ pub(crate) struct Log {
     vote_state: Arc<Mutex<VoteState>>,
     committed: Arc<AtomicU64>,
     own_id: u64,
+    appended: Arc<Notify>,
 }
 
 impl Log {
@@ -55,7 +59,16 @@ impl Log {
         let committed = Arc::new(AtomicU64::new(memory.committed.map_or(0, |id| id.index + 1)));
         let own_id = vote_state.raft_id;
         let vote_state = Arc::new(Mutex::new(vote_state));
-        Self { memory: Arc::new(Mutex::new(memory)), frames, syncer, writer, vote_state, committed, own_id }
+        Self {
+            memory: Arc::new(Mutex::new(memory)),
+            frames,
+            syncer,
+            writer,
+            vote_state,
+            committed,
+            own_id,
+            appended: Arc::default(),
+        }
     }
 
     /// Returns the vote state.
@@ -140,6 +153,28 @@ impl Log {
             enough
         })?;
         Some(last.id.index)
+    }
+
+    /// Returns the id of the last entry.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.memory.lock().last()
+    }
+
+    /// Completes when this node, as the leader, appends entries after this call.
+    pub(crate) fn appended(&self) -> Notified<'_> {
+        self.appended.notified()
+    }
+
+    /// Returns the entries for one request that directly follow `previous` and are of the same leader. A leader that was replaced
+    /// may have entries of its successor here, which it must not send as its own.
+    pub(crate) fn successors_of(&self, previous: LogId) -> Result<Vec<Entry<TypeConfig>>, StoreError> {
+        let first = previous.index + 1;
+        let mut entries = self.read(first, first + APPEND_ENTRIES, APPEND_BYTES)?;
+
+        let expected = (first..).map(|index| LogId::new(previous.leader_id, index));
+        let own = entries.iter().zip(expected).take_while(|(entry, id)| entry.log_id == *id).count();
+        entries.truncate(own);
+        Ok(entries)
     }
 
     /// Returns the index of the next entry.
@@ -318,6 +353,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.syncer.flush_progress.claim(append.next());
         self.send(LogCommand::Append(append, None)).map_err(write_error)?;
         callback.log_io_completed(Ok(()));
+        self.appended.notify_waiters();
         Ok(())
     }
 

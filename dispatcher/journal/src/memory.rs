@@ -15,6 +15,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct InMemoryNetwork {
     state: Mutex<State>,
+    holds_answers: tokio::sync::watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -54,6 +55,11 @@ impl InMemoryNetwork {
         self.state.lock().delay = one_way;
     }
 
+    /// Starts or stops holding back all answers. Requests still arrive.
+    pub fn hold_answers(&self, holds: bool) {
+        self.holds_answers.send_replace(holds);
+    }
+
     /// Isolates `id` from all others, or connects it again.
     pub fn set_cut(&self, id: RaftId, is_cut: bool) {
         let mut state = self.state.lock();
@@ -89,6 +95,10 @@ impl MemoryLink {
 }
 
 impl Link for MemoryLink {
+    fn is_far(&self) -> bool {
+        !self.network.state.lock().delay.is_zero()
+    }
+
     fn call(&self, to: RaftId, request: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
         let link = Self { network: self.network.clone(), from: self.from };
         async move {
@@ -108,6 +118,8 @@ impl Link for MemoryLink {
             let Some(journal) = journal else { return Err(LinkError("not connected".to_owned())) };
             let answer = journal.handle_rpc(link.from, request).await;
             drop(journal);
+            let mut holds_answers = link.network.holds_answers.subscribe();
+            holds_answers.wait_for(|holds| !holds).await.ok();
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }

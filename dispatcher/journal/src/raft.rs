@@ -4,10 +4,13 @@
 //! [`Journal::heartbeat`] instead. `election_timeout_max` only determines for how long a follower refuses votes after
 //! it has heard from its leader.
 
+mod append_queue;
 mod calls;
 mod instance;
 mod learner_throttle;
 mod network;
+mod peer_link;
+mod pipeline;
 pub(crate) mod restart;
 pub(crate) mod rpc;
 mod rpc_server;
@@ -280,6 +283,7 @@ impl Journal for RaftJournal {
             log: current.store.log.clone(),
             syncer: current.store.syncer.clone(),
             own: instance.id,
+            appends: instance.appends.clone(),
         });
         async move {
             match server {

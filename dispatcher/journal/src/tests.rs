@@ -11,5 +11,6 @@ mod inspect;
 mod load;
 mod membership;
 mod openraft_suite;
+mod pipeline;
 mod power_cuts;
 mod write_cache;

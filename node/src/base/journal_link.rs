@@ -30,6 +30,10 @@ impl Link for JournalLink {
         .boxed()
     }
 
+    fn is_far(&self) -> bool {
+        self.0.upgrade().is_some_and(|node| node.network.round_trip().is_far())
+    }
+
     fn allowance(&self, to: RaftId, bytes: usize) -> Duration {
         self.0.upgrade().map_or(Duration::ZERO, |node| node.limit_to(to.node(), Duration::ZERO, bytes))
     }

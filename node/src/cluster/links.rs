@@ -74,6 +74,8 @@ fn measure(node: &Node, net: &Net, replica: &Replica, meter: &mut Meter) {
 
     if node.network.set_round_trip(round_trip) {
         node.election.input(Input::RoundTrip(round_trip));
+        node.dispatcher.input(relais_core::dispatcher::Input::RoundTrip(round_trip));
+        node.worker.input(relais_worker::core::Input::Far(round_trip.is_far()));
     }
     if let Some(report) = report {
         let datagram = Bytes::from(codec::encode(codec::FORMAT, &Datagram::Links(report)));

@@ -191,6 +191,8 @@ impl Node {
             Worker::new(WorkerConfig::default(), self.id, incarnation, self.disk.dispatcher_term, unsettled);
         let facts = facts(self);
         worker.handle(mono, WorkerInput::Facts(facts));
+        // So reports overlap on local networks, too.
+        worker.handle(mono, WorkerInput::Far(self.id.0 % 2 == 0));
         if self.limited {
             election.handle(mono, ElectionInput::Ready(false));
         }

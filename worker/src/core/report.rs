@@ -28,17 +28,21 @@ impl Worker {
             effects.push(Effect::Left);
             return;
         }
-        let heartbeat = now >= self.heartbeat_at;
-        let Some(dispatcher) = self.dispatcher.filter(|_| self.in_flight.is_none() && !self.facts.name.is_empty())
-        else {
+        let Some(dispatcher) = self.dispatcher else { return };
+        // The news that this node leaves must neither overtake a result, nor be overtaken by a heartbeat.
+        let may_overlap = self.in_flight.allow_overlap() && !self.finishing && self.leaving.is_none();
+        let has_turn = self.in_flight.is_empty() || may_overlap;
+        if !has_turn || self.facts.name.is_empty() {
             return;
-        };
+        }
+
+        let heartbeat = now >= self.heartbeat_at && !self.in_flight.has_heartbeat();
         if now < self.no_report_before
             || !heartbeat && (self.unreported.is_empty() || self.gathers_until(now).is_some())
         {
             return;
         }
-        let finished = self.next_results();
+        let (finished, bytes) = self.next_results();
         // Facts, running attempts and the goodbye come after all results. Otherwise the dispatcher would take attempts
         // whose results are still unreported for lost.
         let heartbeat =
@@ -50,7 +54,15 @@ impl Worker {
         }
         self.reports += 1;
         self.reported_at = now;
-        self.in_flight = Some(InFlight { number: self.reports, sent_at: now, goodbye });
+        let results = finished.iter().map(|finish| (finish.job, finish.fence)).collect();
+        self.in_flight.add(InFlight {
+            number: self.reports,
+            sent_at: now,
+            is_heartbeat: heartbeat,
+            goodbye,
+            results,
+            bytes,
+        });
         effects.push(Effect::Report(
             dispatcher,
             self.reports,
@@ -68,8 +80,8 @@ impl Worker {
         ));
     }
 
-    /// Takes as many unreported results as fit into one report.
-    fn next_results(&mut self) -> Vec<Finish> {
+    /// Takes as many unreported results as fit into one report. Also returns about how many bytes they have.
+    fn next_results(&mut self) -> (Vec<Finish>, usize) {
         let (mut ends, mut bytes) = (Vec::new(), 0);
         while let Some(key) = self.unreported.first().filter(|_| ends.len() < self.config.finished_max) {
             if let Some(end) = self.unsettled.get(key) {
@@ -81,20 +93,21 @@ impl Worker {
             }
             self.unreported.pop_first();
         }
-        ends
+        (ends, bytes)
     }
 
-    /// Queues all unsettled results again. A dispatcher that has no room for them renews the lease, but settles
+    /// Queues the unsettled results again that are in no report. A dispatcher that has no room for them renews the lease, but settles
     /// nothing. They are sent again with the next heartbeat.
     pub(super) fn requeue_unsettled(&mut self, now: Mono) {
         let reported = self.unreported.len();
-        self.unreported.extend(self.unsettled.keys().copied());
+        self.unreported.extend(self.unsettled.keys().filter(|attempt| !self.in_flight.has_result(attempt)));
         if self.unreported.len() > reported {
             self.no_report_before = now.plus(self.config.heartbeat_ms);
         }
     }
 
     pub(super) fn retry_report(&mut self, now: Mono) {
+        self.in_flight.forget();
         self.unreported = self.unsettled.keys().copied().collect();
         self.heartbeat_at = now;
         self.no_report_before = now.plus(self.config.heartbeat_ms / 10);

@@ -345,3 +345,49 @@ fn results_share_a_report_only_while_the_machine_is_busy_and_full() {
     assert_eq!(worker.gathers_until(Mono(11)), Some(Mono(20)));
     assert_eq!(reported(worker.handle(Mono(20), Input::Tick)), 1);
 }
+
+/// Returns a worker with far voters that has reported the ends of two jobs at 100 and 200 ms, and has no answer yet.
+fn with_overlapping_reports() -> Worker {
+    let mut worker = leased();
+    worker.handle(Mono(20), Input::Far(true));
+    worker.handle(Mono(20), orders(5, vec![start(1, 5, OnDisconnect::Stop), start(2, 5, OnDisconnect::Stop)]));
+    for (job, now) in [(1, Mono(100)), (2, Mono(200))] {
+        let effects = worker.handle(now, finish(job, 5));
+        assert!(matches!(&effects[..], [Effect::Report(_, _, report)] if report.finished.len() == 1), "{effects:?}");
+    }
+    worker
+}
+
+fn settles(number: u64, job: u128) -> Input {
+    taken(number, 5, vec![(JobId(job), Fence::new(Epoch(5), 1))])
+}
+
+#[test]
+fn answers_to_overlapping_reports_may_come_in_any_order() {
+    let mut worker = with_overlapping_reports();
+    assert_eq!(worker.handle(Mono(210), settles(3, 2)), []);
+    assert_eq!(worker.handle(Mono(220), settles(2, 1)), []);
+    assert_eq!(worker.unsettled().len(), 0);
+    assert_eq!(worker.lease_left_ms(Mono(200)), 3_000);
+}
+
+#[test]
+fn a_lost_report_is_repeated_although_a_later_one_was_taken() {
+    let mut worker = with_overlapping_reports();
+    worker.handle(Mono(210), settles(3, 2));
+    worker.handle(Mono(220), Input::Unanswered(2));
+
+    let effects = worker.handle(Mono(300), Input::Tick);
+    let [Effect::Report(_, _, report)] = &effects[..] else { panic!("{effects:?}") };
+    assert!(report.finished.iter().map(|finish| finish.job).eq([JobId(1)]));
+}
+
+#[test]
+fn a_goodbye_overtakes_no_result() {
+    let mut worker = with_overlapping_reports();
+    assert_eq!(worker.handle(Mono(210), Input::Leave), []);
+    assert_eq!(worker.handle(Mono(220), settles(3, 2)), []);
+
+    let effects = worker.handle(Mono(230), settles(2, 1));
+    assert!(matches!(&effects[..], [Effect::Report(_, _, report)] if report.goodbye), "{effects:?}");
+}

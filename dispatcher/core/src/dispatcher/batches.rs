@@ -5,6 +5,8 @@
 //!
 //! Callers that a batch has answered often propose again at once. So after a batch with several of them, the next one
 //! gathers records until it is as large, or until the next tick.
+//!
+//! If the voters are far apart, waiting costs more than an entry. Then small batches overlap, too, at a [steady pace](super::pacing).
 
 use super::{DispatcherCore, Effect, Now, Rejection, Space, Ticket};
 use crate::ledger::Ledger;
@@ -18,6 +20,10 @@ use std::collections::VecDeque;
 
 /// The most batches in flight.
 const FLIGHTS_MAX: usize = 3;
+/// The same for far voters, as long as all together are smaller than one full batch.
+const FAR_FLIGHTS_MAX: usize = 48;
+/// The longest time for which a batch gathers records, in ms.
+pub(super) const GATHER_MS: u64 = 1;
 /// After a batch with at least this many proposals, the next one gathers records. A few callers never wait for that.
 const GATHER_FROM: usize = 4;
 /// The most records that [`Batches::next_few`] returns.
@@ -33,8 +39,23 @@ struct Proposal {
     is_checked: bool,
 }
 
-/// The tickets of a batch in flight, and the number of records of each.
-type Flight = Vec<(Option<Ticket>, usize)>;
+/// A batch in flight.
+#[derive(Default)]
+struct Flight {
+    /// Its tickets, and the number of records of each.
+    tickets: Vec<(Option<Ticket>, usize)>,
+    /// The encoded size of its records.
+    bytes: usize,
+}
+
+/// When a batch is sent although others are in flight.
+#[derive(Clone, Copy)]
+pub(super) enum Overlap {
+    /// If at least this many records are waiting.
+    From(usize),
+    /// However small it is.
+    Always,
+}
 
 /// The waiting proposals and the batches in flight.
 #[derive(Default)]
@@ -192,41 +213,48 @@ impl Batches {
         self.awaited_records > 0 && !self.in_flight()
     }
 
-    /// Returns whether a batch is due: none is in flight and no more records are awaited, or at least `overlap` records are
-    /// waiting.
-    fn may_send(&self, overlap: usize) -> bool {
+    /// Returns whether a batch is due: none is in flight and no more records are awaited, or `overlap` allows it.
+    pub(super) fn may_send(&self, overlap: Overlap) -> bool {
         // A `Promote` needs a batch of its own and nothing else in flight: other records would still belong to the old
         // term. Records after a merge would be rejected if the merge raises the epoch. Records after a time correction
         // would have the wrong time.
         if self.in_flight() && (self.promoting || self.blocks_next || self.promote.is_some()) {
             return false;
         }
-        let enough = if self.in_flight() { overlap } else { self.awaited_records.min(overlap) };
-        let has_room = self.flights.len() < FLIGHTS_MAX && self.waiting_records >= enough;
+        let flights = self.flights.len();
+        let has_room = match overlap {
+            Overlap::From(records) if flights == 0 => self.waiting_records >= self.awaited_records.min(records),
+            Overlap::From(records) => flights < FLIGHTS_MAX && self.waiting_records >= records,
+            Overlap::Always => {
+                let bytes: usize = self.flights.iter().map(|flight| flight.bytes).sum();
+                flights < FLIGHTS_MAX || flights < FAR_FLIGHTS_MAX && bytes < BATCH_BYTES_MAX
+            }
+        };
         self.promote.is_some() || self.is_open() && !self.awaits_clock && !self.waiting.is_empty() && has_room
     }
 
     /// Returns the records of the next batch, if one is due.
-    pub(super) fn next(&mut self, overlap: usize) -> Option<Vec<Record>> {
+    pub(super) fn next(&mut self, overlap: Overlap) -> Option<Vec<Record>> {
         if !self.may_send(overlap) {
             return None;
         }
         self.stop_gathering();
         if let Some(records) = self.promote.take() {
             self.promoting = true;
-            self.flights.push_back(vec![(None, records.len())]);
+            self.flights.push_back(Flight { tickets: vec![(None, records.len())], bytes: 0 });
             return Some(records);
         }
-        let (mut records, mut flight, mut bytes) = (Vec::new(), Flight::new(), 0);
+        let mut records = Vec::new();
+        let mut flight = Flight::default();
         while let Some(first) = self.waiting.front() {
             let more = first.bytes;
-            let full = records.len() + first.records.len() > BATCH_RECORDS_MAX || bytes + more > BATCH_BYTES_MAX;
+            let full = records.len() + first.records.len() > BATCH_RECORDS_MAX || flight.bytes + more > BATCH_BYTES_MAX;
             if full && !records.is_empty() {
                 break;
             }
             let Some(proposal) = self.waiting.pop_front() else { break };
-            bytes += more;
-            flight.push((proposal.ticket, proposal.records.len()));
+            flight.bytes += more;
+            flight.tickets.push((proposal.ticket, proposal.records.len()));
             records.extend(proposal.records);
         }
         self.waiting_records -= records.len();
@@ -246,11 +274,11 @@ impl Batches {
     /// Ends the oldest batch in flight as committed. Returns the outcomes for each ticket.
     pub(super) fn commit(&mut self, committed: &Committed) -> Vec<(Ticket, Committed)> {
         self.promoting = false;
-        let shared = self.flights.front().filter(|flight| flight.len() >= GATHER_FROM);
-        self.awaited_records = shared.into_iter().flatten().map(|(_, records)| records).sum();
+        let shared = self.flights.front().filter(|flight| flight.tickets.len() >= GATHER_FROM);
+        self.awaited_records = shared.into_iter().flat_map(|flight| &flight.tickets).map(|(_, records)| records).sum();
         let mut rest = committed.outcomes.each.as_slice();
         let mut replies = Vec::new();
-        for (ticket, count) in self.end_flight() {
+        for (ticket, count) in self.end_flight().tickets {
             let (own, after) = rest.split_at(count.min(rest.len()));
             rest = after;
             if let Some(ticket) = ticket {
@@ -267,7 +295,7 @@ impl Batches {
             self.take_deferred_promote();
             effects.push(Effect::PromoteFailed);
         }
-        for (ticket, _) in self.end_flight() {
+        for (ticket, _) in self.end_flight().tickets {
             effects.extend(ticket.map(|ticket| Effect::Reply(ticket, Err(rejection))));
         }
         self.reject_waiting(effects);
@@ -275,7 +303,7 @@ impl Batches {
 
     /// Forgets a ticket that nobody waits for any more. Its records stay in flight.
     pub(super) fn forget(&mut self, ticket: Ticket) {
-        for (waiting, _) in self.flights.iter_mut().flatten() {
+        for (waiting, _) in self.flights.iter_mut().flat_map(|flight| &mut flight.tickets) {
             *waiting = waiting.filter(|waiting| *waiting != ticket);
         }
     }
@@ -302,17 +330,27 @@ impl DispatcherCore {
         }
     }
 
+    fn overlap(&self, now: Now) -> Overlap {
+        let round_trip = self.config.round_trip;
+        if round_trip.is_far() && self.pacing.wait_ms(now.mono, round_trip) == 0 {
+            Overlap::Always
+        } else {
+            Overlap::From(self.config.overlap_records)
+        }
+    }
+
     pub(super) fn send_batch(&mut self, now: Now, ledger: &Ledger, effects: &mut Vec<Effect>) {
         self.batches.set_awaits_clock(self.awaits_clock(now, ledger));
-        if !self.batches.may_send(self.config.overlap_records) {
+        if !self.batches.may_send(self.overlap(now)) {
             return;
         }
         let rules = ledger.rules();
         if rules < RULES {
             self.batches.reject_too_new(|record| Ledger::allows(rules, record), effects);
         }
-        while let Some(records) = self.batches.next(self.config.overlap_records) {
+        while let Some(records) = self.batches.next(self.overlap(now)) {
             self.proof.batch_proposed(now.mono);
+            self.pacing.sent(now.mono, self.config.round_trip);
             self.counts.batches += 1;
             self.counts.records += records.len() as u64;
             // The empty entry before a `Promote` must not make jobs due.
@@ -346,7 +384,7 @@ mod tests {
     }
 
     fn sent(batches: &mut Batches) -> Option<usize> {
-        batches.next(OVERLAP).map(|records| records.len())
+        batches.next(Overlap::From(OVERLAP)).map(|records| records.len())
     }
 
     fn replies(batches: &mut Batches, outcomes: usize) -> Vec<(u64, usize)> {

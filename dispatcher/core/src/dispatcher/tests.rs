@@ -257,6 +257,26 @@ fn proposals_collect_while_a_batch_is_in_flight() {
 }
 
 #[test]
+fn batches_for_far_voters_overlap_at_a_steady_pace() {
+    let mut fixture = Fixture::new();
+    fixture.input(Input::RoundTrip(RoundTrip::from_ms(200)));
+    let mut now = fixture.now();
+    let Fixture { core, ledger, .. } = &mut fixture;
+
+    let propose = |number| Input::Propose(Ticket(number), vec![Record::Tick]);
+    let effects: Vec<_> = (0..100).flat_map(|number| core.handle(now, ledger, propose(number))).collect();
+    assert!(effects.iter().all(|effect| matches!(effect, Effect::Propose(_))), "nothing is acknowledged");
+    assert!((5..10).contains(&effects.len()), "{} batches left at once", effects.len());
+
+    let wait_ms = core.gathers_for_ms(now.mono).unwrap();
+    assert!(wait_ms <= 10);
+    now.mono = now.mono.plus(wait_ms);
+    let rest = core.handle(now, ledger, Input::Tick);
+    assert!(matches!(&rest[..], [Effect::Propose(batch)] if batch.records.len() >= 100 - effects.len()));
+    assert_eq!(core.gathers_for_ms(now.mono), None);
+}
+
+#[test]
 fn lost_orders_are_repeated_for_the_same_attempt() {
     let mut fixture = Fixture::new();
     fixture.submit(1);

@@ -7,6 +7,8 @@ use relais_protocol::network::Link;
 const ROUND_TRIPS_PER_FAILOVER: u64 = 16;
 /// The bytes that a connection carries in each round trip, even if it loses packets: half of its smallest window.
 const BYTES_PER_ROUND_TRIP: u64 = 32 << 10;
+/// From this round trip on, waiting for an answer costs far more than an entry of the journal, in ms.
+const FAR_MS: u64 = 10;
 /// Longer round trips count as this long, in ms. So one hopeless link can't make the cluster wait for minutes.
 const COUNTED_MS_MAX: u64 = 2_000;
 
@@ -36,6 +38,12 @@ impl RoundTrip {
     #[must_use]
     pub fn ms(self) -> u64 {
         self.ms
+    }
+
+    /// Returns whether entries and reports should leave before the earlier ones are acknowledged.
+    #[must_use]
+    pub fn is_far(self) -> bool {
+        self.ms >= FAR_MS
     }
 
     /// Returns the time that the network adds to a failover at most, in ms. No request between nodes takes more round

@@ -5,7 +5,8 @@ use crate::checkpoints::CheckpointStore;
 use crate::checkpoints::meta::Checkpoint;
 use crate::checkpoints::writer::CheckpointWriterHandle;
 use crate::disk::syncer::Syncer;
-use crate::log::Log;
+use crate::log::{APPEND_ENTRIES, Log};
+use crate::raft::append_queue::AppendQueue;
 use crate::raft::network::PeerFactory;
 use crate::raft::state_machine::{AppliedState, StateMachineAdapter};
 use crate::raft::status::StatusPublisher;
@@ -55,6 +56,8 @@ pub(crate) struct Instance {
     pub(crate) id: RaftId,
     /// Openraft.
     pub(crate) raft: Raft<TypeConfig>,
+    /// The entries of leaders that wait for it.
+    pub(crate) appends: Arc<AppendQueue>,
     tasks: Vec<JoinHandle<()>>,
     is_closing: Arc<AtomicBool>,
     end: Option<oneshot::Receiver<AppliedState>>,
@@ -67,7 +70,7 @@ fn config(kept_entries: u64) -> Config {
         election_timeout_max: 80,
         // This only sets the interval of openraft's clock, which is 1.5 times as long. See `enable_tick`.
         heartbeat_interval: 55,
-        max_payload_entries: 64,
+        max_payload_entries: APPEND_ENTRIES,
         replication_lag_threshold: kept_entries,
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: kept_entries,
@@ -111,7 +114,7 @@ impl Instance {
         let purge_after_checkpoints =
             purge_after_checkpoints(raft.clone(), log.clone(), checkpoints.watch_checkpoints());
         let tasks = vec![tokio::spawn(publish_status), tokio::spawn(purge_after_checkpoints)];
-        Ok(Self { id, raft, tasks, is_closing, end: Some(end) })
+        Ok(Self { id, raft, appends: Arc::default(), tasks, is_closing, end: Some(end) })
     }
 
     /// Stops the instance. It writes and applies nothing after that. Returns the final state of the state machine.

@@ -43,6 +43,11 @@ impl LearnerThrottle {
         Self { to, status, sent_commit: None }
     }
 
+    /// Returns whether the peer votes, and so is never delayed.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.status.borrow().voters.contains(&self.to)
+    }
+
     /// Waits before a request is sent. May be dropped at any time.
     pub(crate) async fn before(&mut self, request: &AppendEntriesRequest<TypeConfig>) {
         let commit = request.leader_commit.map(|at| at.index);

@@ -6,11 +6,12 @@
 use crate::Link;
 use crate::log::Log;
 use crate::raft::learner_throttle::LearnerThrottle;
-use crate::raft::rpc::{self, Envelope, Request, Response};
+use crate::raft::peer_link::{CALL_TIMEOUT, CallError, PeerLink};
+use crate::raft::pipeline::Pipeline;
+use crate::raft::rpc::{Request, Response};
 use crate::raft::status::JournalStatus;
 use crate::type_config::{SnapshotData, TypeConfig};
 use crate::types::{LogId, Vote};
-use bytes::Bytes;
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
@@ -26,35 +27,12 @@ use tokio::time::Instant;
 const BACKOFF: Duration = Duration::from_millis(15);
 /// The delay before the next attempt while the disk of the peer is full. Each attempt sends entries in vain.
 const FULL_BACKOFF: Duration = Duration::from_millis(500);
-/// The timeout for entries and votes. Like the two below, it grows with the distance to the peer.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeouts for one part of a snapshot, and for the start or the installation of a whole one. The start may have to
 /// delete an incomplete snapshot first.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 type RpcError = RPCError<u64, EmptyNode, RaftError<u64>>;
-
-/// Why a request to a peer has failed.
-#[derive(Debug, thiserror::Error)]
-enum CallError {
-    #[error(transparent)]
-    Link(#[from] crate::LinkError),
-    #[error(transparent)]
-    Codec(#[from] relais_protocol::codec::CodecError),
-    #[error("the peer reported an error: {0}")]
-    Peer(String),
-    #[error("the peer sent an unexpected response")]
-    Answer,
-    #[error("no answer within {0:?}")]
-    Late(Duration),
-    #[error("the disk of the peer is full")]
-    Full,
-    #[error("the local log has failed")]
-    Log,
-    #[error("the checkpoint cannot be read: {0}")]
-    Rows(String),
-}
 
 fn unreachable(error: &CallError) -> RpcError {
     RPCError::Unreachable(Unreachable::new(error))
@@ -76,18 +54,21 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Peer {
-        let (link, log, to) = (self.link.clone(), self.log.clone(), RaftId(target));
-        let (throttle, confirmed, sent_commit) = (LearnerThrottle::new(to, self.status.clone()), None, None);
-        Peer { link, log, from: self.id, to, is_full: false, throttle, confirmed, sent_commit }
+        let to = RaftId(target);
+        Peer {
+            peer: PeerLink { link: self.link.clone(), log: self.log.clone(), from: self.id, to },
+            is_full: false,
+            throttle: LearnerThrottle::new(to, self.status.clone()),
+            confirmed: None,
+            sent_commit: None,
+            pipeline: None,
+        }
     }
 }
 
 /// Sends the requests of openraft to one peer.
 pub(crate) struct Peer {
-    link: Arc<dyn Link>,
-    log: Log,
-    from: RaftId,
-    to: RaftId,
+    peer: PeerLink,
     /// Whether the disk of the peer was full at the last request.
     is_full: bool,
     throttle: LearnerThrottle,
@@ -95,14 +76,11 @@ pub(crate) struct Peer {
     confirmed: Option<(Vote, Option<LogId>)>,
     /// The last commit index that was sent to the peer.
     sent_commit: Option<LogId>,
+    /// The requests that are under way behind `confirmed`.
+    pipeline: Option<Pipeline>,
 }
 
 impl Peer {
-    fn envelope(&self, request: Request) -> Bytes {
-        let history = self.log.vote_state().history;
-        rpc::encode(&Envelope { from: self.from.0, to: self.to.0, history, request })
-    }
-
     /// Returns whether a request only tells the peer that more of its entries are committed. This is neither true of a
     /// heartbeat nor of the request that confirms the leadership, because that one is always the first request of a new
     /// [`Peer`].
@@ -111,23 +89,46 @@ impl Peer {
         rpc.entries.is_empty() && is_known && rpc.leader_commit > self.sent_commit
     }
 
-    async fn call_within(&self, limit: Duration, request: Request) -> Result<Response, CallError> {
-        let request = self.envelope(request);
-        let limit = limit + self.link.allowance(self.to, request.len());
-        let answer = tokio::time::timeout(limit, self.link.call(self.to, request)).await;
+    /// Returns the pipeline for a request that continues where a far voter has confirmed an entry of this leader. So the request
+    /// that confirms the leadership is never answered from an earlier one.
+    fn take_pipeline(&mut self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<Pipeline> {
+        let running = self.pipeline.take();
+        let own_entry = rpc.prev_log_id.filter(|previous| previous.leader_id == rpc.vote.leader_id)?;
 
-        match rpc::decode(&answer.map_err(|_| CallError::Late(limit))??)? {
-            Response::Failed(reason) => Err(CallError::Peer(reason)),
-            Response::Full => Err(CallError::Full),
-            response => Ok(response),
+        let continues = self.confirmed == Some((rpc.vote, rpc.prev_log_id));
+        let is_useful = continues && self.peer.link.is_far() && self.throttle.is_voter();
+        is_useful.then(|| running.unwrap_or_else(|| Pipeline::behind(own_entry)))
+    }
+
+    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>) -> Result<AppendEntriesResponse<u64>, CallError> {
+        let pipeline = self.take_pipeline(&rpc);
+        self.confirmed = None;
+
+        if let Some(mut pipeline) = pipeline
+            && let Some(synced) = pipeline.append(&self.peer, &rpc).await?
+        {
+            self.pipeline = Some(pipeline);
+            self.confirmed = Some((rpc.vote, Some(synced)));
+            return Ok(AppendEntriesResponse::PartialSuccess(Some(synced)));
         }
+
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let asked = (rpc.vote, last.or(rpc.prev_log_id));
+        let began = Instant::now();
+        let Response::Append(response) = self.peer.call_within(CALL_TIMEOUT, Request::Append(rpc)).await? else {
+            return Err(CallError::Answer);
+        };
+
+        self.confirmed = (response == AppendEntriesResponse::Success).then_some(asked);
+        self.throttle.after(last.map(|last| last.index), began.elapsed()).await;
+        Ok(response)
     }
 
     async fn send(&self, vote: Vote, snapshot: Snapshot<TypeConfig>) -> Result<Vote, CallError> {
         let SnapshotData::Outgoing(reader) = *snapshot.snapshot else {
             return Err(CallError::Rows("the snapshot has no rows".to_owned()));
         };
-        let stage = match self.call_within(INSTALL_TIMEOUT, Request::BeginSnapshot { vote }).await? {
+        let stage = match self.peer.call_within(INSTALL_TIMEOUT, Request::BeginSnapshot { vote }).await? {
             Response::Begun { stage } => stage,
             Response::Voted { vote } => return Ok(vote),
             _ => return Err(CallError::Answer),
@@ -138,14 +139,14 @@ impl Peer {
             let page = page.map_err(|e| CallError::Rows(e.to_string()))?;
             let Some(rows) = page.map_err(|e| CallError::Rows(e.to_string()))? else { break };
             let request = Request::SnapshotRows { stage, rows: rows.into() };
-            match self.call_within(PART_TIMEOUT, request).await? {
+            match self.peer.call_within(PART_TIMEOUT, request).await? {
                 Response::Taken => {}
                 _ => return Err(CallError::Answer),
             }
         }
         let meta = reader.meta();
         let end = Request::EndSnapshot { stage, vote, meta: snapshot.meta, rows: meta.rows, hash: meta.hash };
-        match self.call_within(INSTALL_TIMEOUT, end).await? {
+        match self.peer.call_within(INSTALL_TIMEOUT, end).await? {
             Response::Voted { vote } => Ok(vote),
             _ => Err(CallError::Answer),
         }
@@ -159,37 +160,27 @@ impl RaftNetwork<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcError> {
         if let Some(committed) = rpc.leader_commit {
-            self.log.wait_committed(committed.index).await.map_err(|_| unreachable(&CallError::Log))?;
+            self.peer.log.wait_committed(committed.index).await.map_err(|_| unreachable(&CallError::Log))?;
         }
         self.throttle.before(&rpc).await;
         let is_commit_notification = self.is_commit_notification(&rpc);
         self.sent_commit = rpc.leader_commit;
         if is_commit_notification {
             // The peer has already confirmed these entries. The next ones need not wait for another answer.
-            self.link.tell(self.to, self.envelope(Request::Append(rpc)));
+            self.peer.tell(Request::Append(rpc));
             return Ok(AppendEntriesResponse::Success);
         }
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        let asked = (rpc.vote, last.or(rpc.prev_log_id));
-        self.confirmed = None;
-        let began = Instant::now();
-        let answer = self.call_within(CALL_TIMEOUT, Request::Append(rpc)).await;
+
+        let answer = self.append(rpc).await;
         self.is_full = matches!(answer, Err(CallError::Full));
-        self.confirmed = matches!(answer, Ok(Response::Append(AppendEntriesResponse::Success))).then_some(asked);
-        match answer {
-            Ok(Response::Append(response)) => {
-                self.throttle.after(last.map(|last| last.index), began.elapsed()).await;
-                Ok(response)
-            }
-            other => {
-                self.throttle.failed();
-                Err(unreachable(&other.err().unwrap_or(CallError::Answer)))
-            }
-        }
+        answer.map_err(|error| {
+            self.throttle.failed();
+            unreachable(&error)
+        })
     }
 
     async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, RpcError> {
-        match self.call_within(CALL_TIMEOUT, Request::Vote(rpc)).await {
+        match self.peer.call_within(CALL_TIMEOUT, Request::Vote(rpc)).await {
             Ok(Response::Vote(response)) => Ok(response),
             Ok(_) => Err(unreachable(&CallError::Answer)),
             Err(e) => Err(unreachable(&e)),

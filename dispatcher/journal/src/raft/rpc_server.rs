@@ -3,6 +3,7 @@
 use crate::checkpoints::writer::{CheckpointCommand, CheckpointWriterHandle};
 use crate::disk::syncer::Syncer;
 use crate::log::Log;
+use crate::raft::append_queue::AppendQueue;
 use crate::raft::rpc::{self, Envelope, Request, Response};
 use crate::type_config::{SnapshotData, TypeConfig};
 use crate::types::{SnapshotMeta, Vote};
@@ -24,6 +25,8 @@ pub(crate) struct RpcServer {
     pub(crate) syncer: Arc<Syncer>,
     /// The raft id of this journal.
     pub(crate) own: RaftId,
+    /// The entries that wait for openraft.
+    pub(crate) appends: Arc<AppendQueue>,
 }
 
 impl RpcServer {
@@ -38,7 +41,7 @@ impl RpcServer {
             }
             Ok(envelope) if self.syncer.is_full() && envelope.request.needs_room() => Response::Full,
             Ok(envelope) => match self.check_history(&envelope).await {
-                Ok(()) => respond(&self.raft, &self.writer, &self.syncer, envelope.request).await,
+                Ok(()) => respond(self, envelope.request).await,
                 Err(why) => Response::Failed(why),
             },
             Err(e) => Response::Failed(format!("cannot decode the request: {e}")),
@@ -70,14 +73,11 @@ fn is_sent_by(envelope: &Envelope, from: RaftId) -> bool {
     is_own_vote && RaftId(envelope.from).node() == from.node()
 }
 
-async fn respond(
-    raft: &Raft<TypeConfig>,
-    writer: &CheckpointWriterHandle,
-    syncer: &Syncer,
-    request: Request,
-) -> Response {
+async fn respond(server: &RpcServer, request: Request) -> Response {
+    let RpcServer { raft, writer, syncer, appends, log, .. } = server;
     let failed = |what: &str| Response::Failed(what.to_owned());
     match request {
+        Request::Append(append) if !append.entries.is_empty() => appends.append(raft, log, append).await,
         Request::Append(append) => match raft.append_entries(append).await {
             Ok(response) => Response::Append(response),
             Err(e) => Response::Failed(e.to_string()),

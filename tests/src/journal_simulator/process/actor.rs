@@ -8,6 +8,7 @@ use relais_core::dispatcher::{
 };
 use relais_core::election::{Effect, Election, ElectionConfig, Input, JournalView};
 use relais_core::ledger::Event;
+use relais_core::network::RoundTrip;
 use relais_journal::{Journal, JournalStatus, ProposeError, Role};
 use relais_protocol::codec;
 use relais_protocol::ids::{DispatcherTerm, Index, NodeId};
@@ -82,7 +83,8 @@ pub(crate) struct Actor {
 impl Actor {
     pub(crate) fn new(simulation: Arc<JournalSimulation>, process: Arc<Process>, seed: u64) -> Self {
         let (me, now) = (process.id.node(), Mono(simulation.observer.now().0));
-        let config = DispatcherConfig { hash_every_ms: COMPARE_INTERVAL_MS, ..DispatcherConfig::default() };
+        let round_trip = RoundTrip::from_ms(if super::network::believes_in_distance(me) { 16 } else { 0 });
+        let config = DispatcherConfig { hash_every_ms: COMPARE_INTERVAL_MS, round_trip, ..DispatcherConfig::default() };
         Self {
             core: DispatcherCore::new(config, me, process.run),
             dispatcher: DispatcherState::new(now),

@@ -133,6 +133,11 @@ impl Network {
     }
 }
 
+/// Returns whether a node acts as if the voters were far apart. So each run has leaders with and without a pipeline.
+pub(crate) fn believes_in_distance(node: NodeId) -> bool {
+    node.0 % 2 == 1
+}
+
 /// The link of one journal to all others.
 pub(crate) struct RaftLink {
     pub(crate) network: Arc<Network>,
@@ -143,6 +148,10 @@ pub(crate) struct RaftLink {
 type Answer = Result<Bytes, LinkError>;
 
 impl Link for RaftLink {
+    fn is_far(&self) -> bool {
+        believes_in_distance(self.from.node())
+    }
+
     fn call(&self, to: RaftId, request: Bytes) -> Pin<Box<dyn Future<Output = Answer> + Send>> {
         let (network, from, alive) = (self.network.clone(), self.from, self.alive.clone());
         Box::pin(async move {

@@ -81,6 +81,8 @@ impl Simulation {
 
         if std::mem::replace(&mut network.round_trip, round_trip) != round_trip {
             self.step_election(id, Input::RoundTrip(round_trip));
+            self.step_dispatcher(id, relais_core::dispatcher::Input::RoundTrip(round_trip));
+            self.step_worker(id, relais_worker::core::Input::Far(round_trip.is_far() || id.0 % 2 == 0), None);
         }
         if let Some(report) = report {
             peers.iter().for_each(|peer| self.send(id, *peer, Message::Links(report.clone())));
