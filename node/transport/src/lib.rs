@@ -381,10 +381,11 @@ impl Net {
     pub fn link_stats(&self) -> Vec<LinkStats> {
         let links: Vec<_> = self.inner.shared.links.read().values().cloned().collect();
         let stats_of = |link: &Arc<link::Link>| {
-            let path = link.connection.stats().path;
+            let stats = link.connection.stats();
+            let path = stats.path;
             LinkStats {
                 node: link.peer,
-                round_trip: path.rtt,
+                round_trip: quic::round_trip(&stats),
                 sent_packets: path.sent_packets,
                 lost_packets: path.lost_packets,
                 has_dialled_in: link.has_dialled_in.load(Ordering::Relaxed),

@@ -38,6 +38,8 @@ const FAR_ACK_PACKETS: u32 = 10;
 const FAR_ACK_DELAY: Duration = Duration::from_millis(150);
 /// The initial estimate of the round-trip time. It decides how soon a lost first packet is sent again.
 const FIRST_RTT: Duration = Duration::from_millis(100);
+/// After this many acknowledgements, the first round trip is about a hundredth of the average.
+const SETTLED_ACKS: u64 = 32;
 /// If more datagrams are queued, the oldest are dropped: an old heartbeat is worth nothing.
 const DATAGRAM_SEND_BYTES: usize = 4 * 1024;
 const DATAGRAM_RECEIVE_BYTES: usize = 64 * 1024;
@@ -134,4 +136,27 @@ pub(super) fn endpoint(key: &NodeKey) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(reset));
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
     config
+}
+
+/// Returns the round trip of a connection. QUIC's average begins with the first packet, which may have waited for seconds in the
+/// socket of a stalled peer. That would look like distance and make all leases longer. So a new connection has its shortest one.
+pub(super) fn round_trip(stats: &quinn::ConnectionStats) -> Duration {
+    if stats.frame_rx.acks < SETTLED_ACKS { stats.path.min_rtt } else { stats.path.rtt }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_handshake_is_no_distance_but_a_later_change_is() {
+        let mut stats = quinn::ConnectionStats::default();
+        stats.path.min_rtt = Duration::from_millis(1);
+        stats.path.rtt = Duration::from_millis(700);
+
+        stats.frame_rx.acks = 3;
+        assert_eq!(round_trip(&stats), Duration::from_millis(1));
+        stats.frame_rx.acks = 100;
+        assert_eq!(round_trip(&stats), Duration::from_millis(700));
+    }
 }
