@@ -3,6 +3,7 @@
 //! No job stores its confinement. It follows from the job's queue whenever an attempt is placed, so it also holds for work
 //! that is older than the setting.
 
+use crate::json_text::may_have_key;
 use serde::{Deserialize, Serialize};
 
 /// The conditions under which the jobs of a queue run.
@@ -73,7 +74,7 @@ pub fn named_user(kind: &str, payload: &str) -> Option<String> {
         user: Option<String>,
     }
 
-    if kind != "exec" {
+    if kind != "exec" || !may_have_key(payload, "user") {
         return None;
     }
     serde_json::from_str::<Payload>(payload).ok()?.user

@@ -91,6 +91,8 @@ pub enum Feature {
     Pipelines,
     /// Tokens have grants, and people sign on. Queues have users and fair shares, and jobs can be debounced.
     Teams,
+    /// One record ends many leases.
+    JointLeaseEnds,
 }
 
 impl Feature {
@@ -135,7 +137,8 @@ impl Feature {
             | Self::AlertsByWork
             | Self::History
             | Self::Pipelines
-            | Self::Teams => 7,
+            | Self::Teams
+            | Self::JointLeaseEnds => 7,
         }
     }
 

@@ -158,34 +158,37 @@ impl JobId {
 #[error("not a job id (36 characters, like 01963a0c-7f1e-7abc-8def-0123456789ab)")]
 pub struct ParseIdError;
 
+/// Where the text of a UUID has its dashes.
+const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
+
 impl FromStr for JobId {
     type Err = ParseIdError;
 
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
-        let dashes_right = text.len() == 36 && [8, 13, 18, 23].iter().all(|i| text.as_bytes()[*i] == b'-');
+        let dashes_right = text.len() == 36 && UUID_DASHES.iter().all(|i| text.as_bytes()[*i] == b'-');
         if !dashes_right {
             return Err(ParseIdError);
         }
-        match Self::prefix_range(text) {
-            Some((low, high)) if low == high => Ok(low),
-            _ => Err(ParseIdError),
+
+        let mut value = 0;
+        for (_, byte) in text.bytes().enumerate().filter(|(at, _)| !UUID_DASHES.contains(at)) {
+            let digit = char::from(byte).to_digit(16).ok_or(ParseIdError)?;
+            value = value << 4 | u128::from(digit);
         }
+        Ok(Self(value))
     }
 }
 
 impl fmt::Display for JobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let v = self.0;
-        let part = |shift: u32, digits: u32| (v >> shift) & ((1u128 << (digits * 4)) - 1);
-        write!(
-            f,
-            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-            part(96, 8),
-            part(80, 4),
-            part(64, 4),
-            part(48, 4),
-            part(0, 12)
-        )
+        // An answer can have thousands of ids, and `write!` takes several times as long.
+        let mut text = [b'-'; 36];
+        let mut rest = self.0;
+        for at in (0..text.len()).rev().filter(|at| !UUID_DASHES.contains(at)) {
+            text[at] = b"0123456789abcdef"[(rest & 0xf) as usize];
+            rest >>= 4;
+        }
+        f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 

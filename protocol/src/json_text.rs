@@ -151,3 +151,10 @@ pub fn flattened(json: &str, depth_max: usize) -> Option<String> {
     }
     (copied > 0).then(|| changed + &json[copied..])
 }
+
+/// Returns `false` if JSON text surely lacks a key of ASCII letters. That is much cheaper than to parse the text.
+#[must_use]
+pub fn may_have_key(text: &str, key: &str) -> bool {
+    // An escape can stand for a letter of the key.
+    text.contains(key) || text.contains("\\u00")
+}

@@ -300,6 +300,8 @@ pub enum Record {
         /// The runs of its followers.
         starts: Vec<crate::link::LinkedRun>,
     },
+    /// Like a `LeaseEnd` for each of them.
+    LeaseEnds(Vec<LeaseEnd>),
 }
 
 /// The value of a secret under two keys.
@@ -387,6 +389,7 @@ impl Record {
             Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
+            Self::LeaseEnds(_) => Some(Feature::JointLeaseEnds),
             Self::Cleanup(_) => Some(Feature::History),
             Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
@@ -542,6 +545,8 @@ pub enum Outcome {
         /// Whether it existed before.
         deduplicated: bool,
     },
+    /// For each lease, the state of its job now; `None` if the lease was over before, so that its end was refused.
+    LeasesEnded(Vec<Option<StateName>>),
 }
 
 /// Why a record had no effect.

@@ -13,6 +13,7 @@ mod batches;
 mod clock;
 mod external_workers;
 mod failover_recorder;
+mod joint_reports;
 mod longer_lease;
 mod majority;
 mod pacing;
@@ -32,6 +33,7 @@ use batches::{Batches, GATHER_MS, Overlap};
 use clock::{ClockTrust, Timestamps};
 use external_workers::ExternalWorkers;
 use failover_recorder::FailoverRecorder;
+use joint_reports::JointReports;
 use longer_lease::LongerLease;
 use majority::MajorityProof;
 use pacing::Pacing;
@@ -206,6 +208,7 @@ pub struct DispatcherCore {
     pacing: Pacing,
     workers: Workers,
     external_workers: ExternalWorkers,
+    joint_reports: JointReports,
     pause: Pause,
     recorder: FailoverRecorder,
     retention: Retention,
@@ -246,6 +249,7 @@ impl DispatcherCore {
             pacing: Pacing::default(),
             workers: Workers::default(),
             external_workers: ExternalWorkers::default(),
+            joint_reports: JointReports::default(),
             pause: Pause::default(),
             recorder: FailoverRecorder::default(),
             retention: Retention::default(),
@@ -283,7 +287,10 @@ impl DispatcherCore {
             let has_next = self.batches.may_send(Overlap::Always);
             return has_next.then(|| self.pacing.wait_ms(now, self.config.round_trip).max(1));
         }
-        self.batches.is_gathering().then_some(GATHER_MS)
+        if self.batches.is_gathering() {
+            return Some(GATHER_MS);
+        }
+        self.joint_reports.holds_back(now, self.batches.next_few()).then(|| self.joint_reports.wait_ms(now))
     }
 
     /// Stores why the next dispatcher term starts, for the failover report.
@@ -350,7 +357,9 @@ impl DispatcherCore {
             }
         }
         self.propose_grants(ledger);
-        self.send_batch(now, ledger, &mut effects);
+        if !self.joint_reports.holds_back(now.mono, self.batches.next_few()) {
+            self.send_batch(now, ledger, &mut effects);
+        }
         // Report this at once instead of at the next tick: all proposals wait until the next term starts.
         if self.dispatcher_term.is_some() && self.batches.newly_drained() {
             effects.push(Effect::Drained);
@@ -379,6 +388,7 @@ impl DispatcherCore {
 
     fn committed(&mut self, now: Now, ledger: &Ledger, committed: &Committed, effects: &mut Vec<Effect>) {
         self.external_workers.retry_if_stale(&committed.outcomes);
+        self.joint_reports.note_commit(now.mono, &committed.outcomes);
         for (ticket, own) in self.batches.commit(committed) {
             if self.pause.is_probe(ticket) {
                 self.end_pause(now, ledger, &own);

@@ -84,7 +84,8 @@ async fn read_complete_body(
         if whole.len() + piece.len() > UNRESERVED_BYTES_MAX && reservation.is_none() && request.method == "GET" {
             reservation = Some(api.response_memory.reserve().await?);
         }
-        whole.extend_from_slice(&piece);
+        // Nearly always there is only one piece, which is taken without a copy.
+        whole.unsplit(piece.into());
     }
     Ok((Body::Complete(whole.freeze()), reservation))
 }

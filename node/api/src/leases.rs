@@ -8,10 +8,10 @@ use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
-use crate::jobs::view::JobView;
+use crate::jobs::view::{BriefJobView, JobView};
 use crate::read::NodeNames;
 use crate::schema::Time;
-use crate::{Api, queue_access, read};
+use crate::{Api, large_work, queue_access, read};
 use relais_protocol::ids::Index;
 use relais_protocol::lease::{Lease, LeaseEnd, LeaseGrant, LeaseOutcome, LeaseRequest};
 use relais_protocol::record::Record;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
 
 pub(crate) mod batch;
+mod ends;
 mod input;
 mod output;
 pub(crate) mod reports;
@@ -40,14 +41,22 @@ pub(crate) struct LeaseView<'a> {
     expires_at: Time,
     /// The time limit of the attempt.
     timeout_ms: Option<u64>,
-    job: JobView<'a>,
+    #[schema(value_type = JobView)]
+    job: LeasedJob<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum LeasedJob<'a> {
+    Whole(Box<JobView<'a>>),
+    Brief(BriefJobView<'a>),
 }
 
 /// `POST /v1/leases`.
 pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
     let (ask, wait) = check_ask(api, &request.caller, json::read_optional(&request.body)?).await?;
     let granted = long_requests::unless_ended(api, &request.caller, api.backend.lease(ask, wait)).await??;
-    hand_out(api, &request.caller, &granted, |leases| Response::json(&leases)).await
+    hand_out(api, request, &granted, |leases| Response::json(&leases)).await
 }
 
 async fn check_ask(api: &Api, caller: &Caller, raw: RawLeaseRequest) -> Result<(LeaseRequest, Duration), Problem> {
@@ -60,12 +69,12 @@ async fn check_ask(api: &Api, caller: &Caller, raw: RawLeaseRequest) -> Result<(
 /// Makes the response that has the granted leases.
 async fn hand_out(
     api: &Api,
-    caller: &Caller,
+    request: &Request,
     granted: &LeaseGrant,
-    respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult,
+    respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult + Send + 'static,
 ) -> HandlerResult {
     wait_until_applied(api, granted.index).await?;
-    let response = show(api, caller, granted, respond).await;
+    let response = show(api, request, granted, respond).await;
     if response.is_err() {
         release(api, granted).await;
     }
@@ -99,10 +108,11 @@ async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
 
 async fn show(
     api: &Api,
-    caller: &Caller,
+    request: &Request,
     granted: &LeaseGrant,
-    respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult,
+    respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult + Send + 'static,
 ) -> HandlerResult {
+    let caller = &request.caller;
     long_requests::check(api, caller)?;
     let (jobs, names): (Vec<_>, NodeNames) = {
         let ledger = api.backend.ledger();
@@ -115,20 +125,34 @@ async fn show(
     if inputs.iter().flatten().any(|input| !input.secrets.is_empty()) {
         read::refresh(api, false).await;
     }
+
+    let bytes = jobs.iter().map(|(_, job)| job.spec.input_bytes()).sum();
+    let is_brief = request.minimal;
+    let backend = api.backend.clone();
+    let render = move || {
+        let mut views = Vec::with_capacity(jobs.len());
+        for ((lease, job), input) in jobs.iter().zip(&inputs) {
+            let Some(input) = input else { continue };
+            let shown = if is_brief {
+                LeasedJob::Brief(BriefJobView::of(job, input, &names))
+            } else {
+                let whole = JobView::of(job, &names, durability).checkpoint(&backend.ledger());
+                LeasedJob::Whole(Box::new(whole.unredacted(job, input)))
+            };
+            views.push(LeaseView {
+                lease_id: id_text(lease),
+                fence: lease.fence.0,
+                expires_at: Time(lease.expires_at),
+                timeout_ms: job.spec.options().timeout_ms,
+                job: shown,
+            });
+        }
+        respond(views)
+    };
+
+    let response = large_work::compute(bytes, render).await;
     long_requests::check(api, caller)?;
-    let views = jobs.iter().zip(&inputs).filter_map(|((lease, job), input)| {
-        let timeout_ms = job.spec.options().timeout_ms;
-        let job =
-            JobView::of(job, &names, durability).checkpoint(&api.backend.ledger()).unredacted(job, input.as_ref()?);
-        Some(LeaseView {
-            lease_id: id_text(lease),
-            fence: lease.fence.0,
-            expires_at: Time(lease.expires_at),
-            timeout_ms,
-            job,
-        })
-    });
-    respond(views.collect())
+    response
 }
 
 fn id_text(lease: &Lease) -> String {

@@ -14,6 +14,7 @@
 //! | `audit` | who changed what |
 //! | `read`, `commit` | access to the ledger for all handlers |
 //! | `jobs`, `queues`, `schedules`, … | the handlers, by the first part of the path |
+//! | `large_work` | the threads for large bodies and answers |
 //! | `forwarding` | requests to nodes without a ledger |
 //! | `routes`, `schema` | the table of all routes with their handlers, and the description of the API |
 //!
@@ -21,6 +22,7 @@
 
 pub mod backend;
 pub mod exposition;
+pub mod large_work;
 pub mod samples;
 
 mod alerts;
@@ -68,6 +70,7 @@ pub use server::CertificateFiles;
 use crate::backend::Backend;
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
+use futures::FutureExt;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -200,6 +203,11 @@ impl Api {
         let plain = self.plain_clients.lock().warning(&node, Instant::now());
         plain.into_iter().chain(auth::proxy_warning(self, &node)).collect()
     }
+}
+
+/// Like [`call_handler`], on a thread for large requests.
+fn call_large_handler(api: Arc<Api>, request: Request) -> impl Future<Output = HandlerResult> {
+    large_work::run(async move { call_handler(&api, request).await }.boxed())
 }
 
 /// Answers a request, or forwards it if it needs a ledger and this node has none. Checks the limits of the caller's token,

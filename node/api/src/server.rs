@@ -19,7 +19,7 @@ use crate::http::route::{Permission, Route, RouteError};
 use crate::http::{body, encoding};
 use crate::jobs::trace;
 use crate::workflows::hooks;
-use crate::{Api, audit, auth, call_handler, page, routes};
+use crate::{Api, audit, auth, call_handler, call_large_handler, large_work, page, routes};
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{ConnectionType, Method, Version};
@@ -47,7 +47,10 @@ async fn serve_request(http: HttpRequest, payload: web::Payload, api: web::Data<
     if response.status.is_server_error() {
         tracing::debug!(request = %id, status = response.status.as_u16(), path = http.path(), "a request failed");
     }
-    let mut response = with_common_headers(&api, encoding::finalize(&http, response));
+
+    let accepted = encoding::Accepted::of(&http, &response);
+    let response = large_work::compute(response.body.known_bytes(), move || accepted.finalize(response)).await;
+    let mut response = with_common_headers(&api, response);
     response.headers.extend(encoding::request_id_header(&id));
     let mut response = response.into_http(guard);
     if http.version() < Version::HTTP_11 && response.body().size() == BodySize::Stream {
@@ -102,11 +105,7 @@ async fn handle(
     if identified_at.elapsed() > auth::long_requests::CHECK_INTERVAL {
         auth::identify(api, peer, token, route).await?;
     }
-    let body = body::decoded(body)?;
-    // The jobs of a batch are parsed one by one.
-    if !route.is_batch {
-        body::check_width(&body)?;
-    }
+    let body = large_work::compute(body.len(), move || body::checked(body, route)).await?;
     let request = Request {
         method: http.method().as_str().to_owned(),
         target: http.uri().path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string),
@@ -123,6 +122,9 @@ async fn handle(
         route,
         object,
     };
+    if large_work::is_large(request.body.len()) {
+        return call_large_handler(api.clone(), request).await;
+    }
     call_handler(api, request).await
 }
 

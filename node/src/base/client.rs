@@ -1,6 +1,7 @@
 //! Sends requests to the dispatcher, wherever it is, and to the next one when it dies: proposals, linearizable reads,
 //! and the leases of external workers.
 
+mod bulk;
 mod leases;
 mod submits;
 mod workers;

@@ -8,10 +8,10 @@ use crate::base::client::{DispatcherClient, PAUSE};
 use crate::base::election::Changes;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
-use relais_api::Api;
 use relais_api::backend::{ForwardedHead, ForwardedRequest, ForwardedResponse};
+use relais_api::{Api, large_work};
 use relais_host::failure::DispatcherUnavailable;
 use relais_protocol::codec;
 use relais_protocol::ids::NodeId;
@@ -98,11 +98,13 @@ async fn write_body(mut send: FrameSender, mut body: stream::BoxStream<'static, 
 
 /// Joins the frames of a stream; `None` if it breaks off.
 async fn read_all(mut recv: FrameReceiver) -> Option<Bytes> {
-    let mut whole = BytesMut::new();
+    let mut pieces = Vec::new();
     while let Some(piece) = recv.next().await.ok()? {
-        whole.extend_from_slice(&piece);
+        pieces.push(piece);
     }
-    Some(whole.freeze())
+
+    let bytes = pieces.iter().map(Bytes::len).sum();
+    Some(large_work::compute(bytes, move || Bytes::from(pieces.concat())).await)
 }
 
 /// Returns the frames of a stream as a body. It fails when the dispatcher changes, so that a client that follows events
@@ -140,13 +142,18 @@ impl Forwarding {
                 "this node has no journal and is forwarding {FORWARDED_MAX} requests already; use another node"
             )));
         };
-        let message = [codec::encode(codec::FORMAT, &request).into(), Bytes::from(request.caller_details.clone())];
+
+        let is_repeatable = request.repeatable;
+        let bytes = request.body.len();
+        let encode = move || [Bytes::from(codec::encode(codec::FORMAT, &request)), Bytes::from(request.caller_details)];
+        let message = large_work::compute(bytes, encode).await;
+
         let deadline = self.client.hold_until();
         loop {
             for node in self.candidates() {
                 match self.forward_to(node, message.clone()).await {
                     ForwardResult::Answered(response) => return Ok(response.with(permit)),
-                    ForwardResult::NotAnswered if !request.repeatable => {
+                    ForwardResult::NotAnswered if !is_repeatable => {
                         let name = self.node.name_of(node);
                         let why = format!(
                             "`{name}` got the request but did not answer; it may have carried it out, so check before \
@@ -241,8 +248,10 @@ impl Forwarding {
         // Nodes before version 0.5.0 send no second frame.
         let Ok(details) = recv.next().await else { return };
         let caller_details = details.map(Vec::from).unwrap_or_default();
-        let message = codec::decode::<ForwardedRequest>(codec::FORMAT, &message, CALL_BYTES_MAX)
-            .map(|request| ForwardedRequest { caller_details, ..request });
+        let bytes = message.len();
+        let decode = move || codec::decode::<ForwardedRequest>(codec::FORMAT, &message, CALL_BYTES_MAX);
+        let message =
+            large_work::compute(bytes, decode).await.map(|request| ForwardedRequest { caller_details, ..request });
         let (Some(api), Ok(request)) = (self.api.get().filter(|_| self.replica.has_ledger()), message) else {
             let nothing = codec::encode(codec::FORMAT, &None::<ForwardedHead>);
             let _ = send.send(nothing.into()).await;

@@ -122,7 +122,7 @@ impl Backend for ApiBackend {
         match <[Record; 1]>::try_from(records) {
             // A single record needs no task on another thread: it is only passed on and waited for.
             Ok([record]) => client.propose_one(record).boxed(),
-            Err(records) => self.try_on_runtime(ProposeFailed::NoDispatcher, client.propose(records)),
+            Err(records) => self.try_on_runtime(ProposeFailed::NoDispatcher, client.propose_many(records)),
         }
     }
 

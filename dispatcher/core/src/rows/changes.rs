@@ -76,7 +76,11 @@ impl Changes {
     pub(crate) fn over<B: AsRef<[u8]>>(mut self, older: impl IntoIterator<Item = (B, Option<B>)>) -> Self {
         let (mut merged, mut taken) = (Vec::with_capacity(self.places.len()), 0);
         for (key, row) in older {
-            let Err(at) = self.search(key.as_ref()) else { continue };
+            // Thousands of rows of another table fall into the same gap, and need no search.
+            let is_same_gap = self.places.get(taken).is_none_or(|next| key.as_ref() < self.buffer.get(*next).0);
+            let found = if is_same_gap { Err(taken) } else { self.search(key.as_ref()) };
+            let Err(at) = found else { continue };
+
             merged.extend_from_slice(&self.places[taken..at]);
             taken = at;
             merged.push(match row {

@@ -135,6 +135,8 @@ pub(crate) async fn read(
                 None => permit = Some(more),
             }
             reserved = total;
+            // A buffer that grows step by step would be copied again and again.
+            whole.reserve(total.saturating_sub(whole.len()));
             started += asked.elapsed();
         }
         // Most small bodies arrive in one piece, which is used without copying.
@@ -150,6 +152,16 @@ pub(crate) async fn read(
         }
     }
     Ok((first.unwrap_or_else(|| whole.freeze()), permit))
+}
+
+/// Returns the body as the handler of `route` may parse it.
+pub(crate) fn checked(body: Bytes, route: &Route) -> Result<Bytes, Problem> {
+    let body = decoded(body)?;
+    // The jobs of a batch are parsed one by one.
+    if !route.is_batch {
+        check_width(&body)?;
+    }
+    Ok(body)
 }
 
 /// Removes a byte order mark and converts UTF-16 to UTF-8, whatever charset the content type names. Other bodies are

@@ -41,22 +41,42 @@ fn new_id() -> String {
     format!("{process:08x}-{}", NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Adds an entity tag and compresses the body, as far as the client supports it.
-pub(crate) fn finalize(http: &HttpRequest, response: Response) -> Response {
-    let read = [Method::GET, Method::HEAD].contains(http.method());
-    let response = if read { add_entity_tag(http, response) } else { response };
-    compress(http, response)
+/// The forms of a response that its client accepts. Unlike the request, this can go to another thread.
+pub(crate) struct Accepted {
+    /// The `If-None-Match` headers; `None` unless the request is a read.
+    known_tags: Option<Vec<HeaderValue>>,
+    encoding: Option<Encoding>,
+}
+
+impl Accepted {
+    pub(crate) fn of(http: &HttpRequest, response: &Response) -> Self {
+        let is_read = [Method::GET, Method::HEAD].contains(http.method());
+        let known_tags = is_read.then(|| http.headers().get_all(header::IF_NONE_MATCH).cloned().collect());
+
+        let may_compress =
+            response.body.known_bytes() >= COMPRESS_BYTES_MIN && http.headers().contains_key(header::ACCEPT_ENCODING);
+        let wanted = if may_compress { AcceptEncoding::parse(http).ok() } else { None };
+        Self { known_tags, encoding: wanted.and_then(|wanted| wanted.negotiate(ENCODINGS.iter())) }
+    }
+
+    /// Adds an entity tag and compresses the body, as far as the client supports it.
+    pub(crate) fn finalize(self, mut response: Response) -> Response {
+        if let Some(known_tags) = &self.known_tags {
+            response = add_entity_tag(known_tags, response);
+        }
+        compress(self.encoding, response)
+    }
 }
 
 /// Adds an `ETag` header. Returns status 304 without a body if the client already has this version. The tag is weak,
 /// because the compressed body differs.
-fn add_entity_tag(http: &HttpRequest, mut response: Response) -> Response {
+fn add_entity_tag(known_tags: &[HeaderValue], mut response: Response) -> Response {
     let Body::Complete(bytes) = &response.body else { return response };
     if response.status != StatusCode::OK || response.headers.iter().any(|(name, _)| *name == header::ETAG) {
         return response;
     }
     let tag = format!("W/\"{:016x}\"", xxh3_64(bytes));
-    if http.headers().get_all(header::IF_NONE_MATCH).any(|value| matches_tag(value, &tag)) {
+    if known_tags.iter().any(|value| matches_tag(value, &tag)) {
         response.status = StatusCode::NOT_MODIFIED;
         response.body = Body::Complete(Bytes::new());
     }
@@ -70,16 +90,12 @@ fn matches_tag(value: &HeaderValue, tag: &str) -> bool {
     known.any(|one| one.trim() == "*" || bare(one) == bare(tag))
 }
 
-fn compress(http: &HttpRequest, mut response: Response) -> Response {
+fn compress(wanted: Option<Encoding>, mut response: Response) -> Response {
     let Body::Complete(bytes) = &response.body else { return response };
     let done_already = response.headers.iter().any(|(name, _)| *name == header::CONTENT_ENCODING);
     if bytes.len() < COMPRESS_BYTES_MIN || done_already || !is_text(&response.content_type) {
         return response;
     }
-    let wanted = match AcceptEncoding::parse(http) {
-        Ok(wanted) if http.headers().contains_key(header::ACCEPT_ENCODING) => wanted.negotiate(ENCODINGS.iter()),
-        _ => None,
-    };
     let compressed_bytes = match wanted {
         Some(encoding) if encoding == Encoding::zstd() => zstd::bulk::compress(bytes, ZSTD_LEVEL).map(|b| ("zstd", b)),
         Some(encoding) if encoding == Encoding::gzip() => gzip(bytes).map(|b| ("gzip", b)),
@@ -115,6 +131,10 @@ mod tests {
     use actix_web::test::TestRequest;
     use flate2::read::GzDecoder;
     use std::io::Read;
+
+    fn finalize(http: &HttpRequest, response: Response) -> Response {
+        Accepted::of(http, &response).finalize(response)
+    }
 
     fn request_with(headers: &[(&'static str, &str)]) -> HttpRequest {
         headers.iter().fold(TestRequest::get(), |request, header| request.insert_header(*header)).to_http_request()

@@ -105,6 +105,11 @@ impl Caller {
 
     /// Takes the role and the queues of the grants that give a permission. Returns whether there are any.
     pub(crate) fn narrow_to(&mut self, permission: Permission) -> bool {
+        // Without grants, the role and the queues are all that the caller has.
+        if self.details.grants.is_empty() {
+            return permission.is_in(self.role);
+        }
+
         let grants = self.grants_with(permission);
         let Some(role) = TokenRole::strongest(&grants) else { return false };
         self.role = role;

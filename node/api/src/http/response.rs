@@ -60,6 +60,14 @@ pub(crate) enum Body {
 }
 
 impl Body {
+    /// Returns the size of a complete body, and 0 for a stream.
+    pub(crate) fn known_bytes(&self) -> usize {
+        match self {
+            Self::Complete(bytes) => bytes.len(),
+            Self::Stream(_) => 0,
+        }
+    }
+
     /// Returns the body with the memory that was reserved for it. Call it last, since a compressed body is another one.
     pub(crate) fn holding(self, reservation: Option<Reservation>) -> Self {
         match (self, reservation) {

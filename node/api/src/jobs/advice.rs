@@ -43,6 +43,11 @@ impl<'a> Reviewer<'a> {
         Self { api, caller, now, ledger: None, queue: None, requires: None, unknown_queues: 0 }
     }
 
+    /// Lets the journal apply entries again, until the next job needs the ledger.
+    pub(crate) fn unlock(&mut self) {
+        self.ledger = None;
+    }
+
     /// Adds the warnings about `spec`.
     pub(crate) fn review(&mut self, spec: &JobSpec, warnings: &mut Vec<Warning>) {
         if spec.queue.as_str() != QueueName::DEFAULT {

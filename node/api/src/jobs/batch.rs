@@ -227,6 +227,7 @@ impl Batch {
             let Ok(record) = item else { continue };
             let Some(Record::Submit(submit)) = self.records.get(*record) else { continue };
             reviewer.review(&submit.spec, &mut found);
+            reviewer.unlock();
             self.notes.warn(index, &mut found);
         }
     }

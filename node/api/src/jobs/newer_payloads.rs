@@ -4,6 +4,7 @@ use crate::Api;
 use crate::commit::check_feature;
 use crate::http::problem::Problem;
 use relais_protocol::feature::Feature;
+use relais_protocol::json_text::may_have_key;
 use relais_protocol::spec::{COPY, JobSpec};
 use relais_spec::json::Json;
 
@@ -14,7 +15,9 @@ pub(super) fn check_payload(api: &Api, spec: &JobSpec) -> Result<(), Problem> {
         COPY => "wait",
         _ => return Ok(()),
     };
-    if Json::parse(&spec.payload).is_ok_and(|payload| payload.member(field).is_some()) {
+    if may_have_key(&spec.payload, field)
+        && Json::parse(&spec.payload).is_ok_and(|payload| payload.member(field).is_some())
+    {
         check_feature(api, Feature::Pipelines, &format!("/payload/{field}"))?;
     }
     Ok(())

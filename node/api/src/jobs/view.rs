@@ -1,9 +1,11 @@
 //! Jobs in responses: the spec with all defaults, and the state of the job.
 
+mod brief;
 mod spec;
 mod template;
 mod webhook;
 
+pub(crate) use brief::BriefJobView;
 pub(crate) use template::{JobTemplateView, has_shards};
 
 use crate::Api;

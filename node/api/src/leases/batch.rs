@@ -3,7 +3,6 @@
 use super::reports::{self, LeaseAction};
 use super::{LeaseView, RawLeaseRequest, check_ask, hand_out};
 use crate::auth::long_requests;
-use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemDocument};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -111,14 +110,17 @@ impl RawReport {
 
 /// Commits the ends together, and returns the result of each.
 async fn commit_ends(api: &Api, ends: Vec<Result<(JobId, Fence, Vec<Record>), Problem>>) -> Vec<ReportResult> {
-    let records: Vec<Record> = ends.iter().flatten().flat_map(|(.., records)| records.clone()).collect();
-    let outcomes = match records.is_empty() {
-        true => Ok(Vec::new()),
-        false => commit_all(api, records).await.map(|committed| committed.outcomes.each),
+    let mut records = Vec::with_capacity(ends.len());
+    let mut take_records = |(job, fence, own): (JobId, Fence, Vec<Record>)| {
+        let count = own.len();
+        records.extend(own);
+        (job, fence, count)
     };
-    let mut outcomes = outcomes.map(Vec::into_iter);
-    let mut answer = |(job, fence, records): (JobId, Fence, Vec<Record>)| {
-        let last = outcomes.as_mut().map_err(|problem| problem.clone())?.take(records.len()).last();
+    let ends: Vec<_> = ends.into_iter().map(|end| end.map(&mut take_records)).collect();
+
+    let mut outcomes = super::ends::commit(api, records).await.map(Vec::into_iter);
+    let mut answer = |(job, fence, count): (JobId, Fence, usize)| {
+        let last = outcomes.as_mut().map_err(|problem| problem.clone())?.take(count).last();
         Ok(ReportResult {
             status: 200,
             state: Some(reports::answer_to_end(job, fence, last)?.state),
@@ -154,6 +156,8 @@ pub(crate) async fn batch(api: &Api, request: &Request) -> HandlerResult {
         _ => ends.next(),
     };
     let results: Vec<ReportResult> = all.iter().filter_map(result).collect();
-    hand_out(api, caller, &granted, |leases| Response::json(&BatchAnswer { results: &results, leases, waited_ms }))
-        .await
+    hand_out(api, request, &granted, move |leases| {
+        Response::json(&BatchAnswer { results: &results, leases, waited_ms })
+    })
+    .await
 }

@@ -6,7 +6,7 @@ use crate::http::query::Query;
 use crate::http::request::{Caller, CallerDetails, Request};
 use crate::http::response::{Body, Response};
 use crate::http::route::RouteError;
-use crate::{Api, routes};
+use crate::{Api, large_work, routes};
 use actix_web::http::header::HeaderValue;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -18,6 +18,9 @@ impl Api {
     pub async fn answer_forwarded(self: &Arc<Self>, forwarded: ForwardedRequest) -> ForwardedResponse {
         let target = forwarded.target.clone();
         let result = match parse_request(forwarded) {
+            Ok(request) if large_work::is_large(request.body.len()) => {
+                crate::call_large_handler(self.clone(), request).await
+            }
             Ok(request) => crate::call_handler(self, request).await,
             Err(problem) => Err(problem),
         };

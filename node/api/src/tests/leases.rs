@@ -269,3 +269,63 @@ async fn one_request_renews_ends_and_takes_leases() {
         assert_eq!((job.state, job.failures), (relais_protocol::state::JobState::Retrying { at }, failures));
     }
 }
+
+#[actix_web::test]
+async fn a_minimal_lease_has_only_the_fields_that_are_set() {
+    let server = TestServer::current(0);
+    let minimal = async || {
+        let request = server.request("POST", "/v1/leases").header("prefer", "return=minimal");
+        server.send(request.body(r#"{"kinds":["external"],"tasks":["resize"]}"#)).await.json()[0].clone()
+    };
+
+    let id = server.job(EXTERNAL).await;
+    let plain = minimal().await;
+    let expected = json!({"id": id.to_string(), "kind": "external", "queue": "default", "payload": {"n": 1},
+        "attempt": 1, "fence": plain["fence"], "checkpoint": null});
+    assert_eq!(plain["job"], expected);
+
+    let spec = json!({"kind": "external", "payload": [7], "name": "photo", "requires": {"task": "resize"},
+        "labels": {"team": "a"}, "metadata": {"by": "b"}, "retry": {"max_attempts": 4}});
+    server.job(&spec.to_string()).await;
+    server.say(&minimal().await, "release", "").await;
+    let second = minimal().await;
+    let whole = server.job_of(&second).await;
+    for field in ["payload", "name", "labels", "metadata", "attempt", "attempts"] {
+        assert_eq!(second["job"][field], whole[field], "{field}");
+    }
+    assert_eq!(second["job"]["requires"], spec["requires"]);
+    assert_eq!(second["job"]["retry"], json!({"max_attempts": 4, "on_lost": "retry"}));
+}
+
+#[actix_web::test]
+async fn each_report_has_its_own_result_whether_or_not_they_share_a_record() {
+    let current = env!("CARGO_PKG_VERSION");
+    for (version, bytes) in [(current, 1), (current, 60_000), ("0.6.0", 1)] {
+        let server = TestServer::with_slots(0);
+        server.node.set_version(version);
+        let text = "x".repeat(bytes);
+        for number in 0..20 {
+            server.job(&json!({"kind": "external", "payload": [number, text]}).to_string()).await;
+        }
+
+        let leases = server.lease(&json!({"max": 20})).await;
+        let echo = |lease: &Value| {
+            let body = json!({"result": lease["job"]["payload"]});
+            json!({"lease_id": lease["lease_id"], "action": "complete", "body": body})
+        };
+        let mut reports: Vec<Value> = leases.iter().map(echo).collect();
+        server.say(&leases[0], "release", "").await;
+        reports[1]["lease_id"] = json!("none");
+        reports[2] = json!({"lease_id": leases[2]["lease_id"], "action": "fail"});
+
+        // A worker repeats its request if the answer is lost.
+        for _ in 0..2 {
+            let answer = server.send_json("POST", "/v1/leases:batch", &json!({"reports": reports})).await.json();
+            assert_eq!(answer["results"][0]["status"], 409);
+            assert_eq!(answer["results"][1]["status"], 404);
+            assert_eq!(answer["results"][2], json!({"status": 200, "state": "failed"}));
+            assert_eq!(answer["results"][19], json!({"status": 200, "state": "succeeded"}));
+        }
+        assert_eq!(server.job_of(&leases[19]).await["result"], json!([19, text]));
+    }
+}

@@ -120,6 +120,7 @@ impl Ledger {
     }
 
     pub(super) fn write_idempotency_key(&mut self, key: &str, row: &KeyRow) {
+        self.jobs.key_filter.add(key.as_bytes(), row.ends_at);
         self.overlay
             .write(tables::key(tables::IDEMPOTENCY_KEY, key.as_bytes()), Some(codec::encode(codec::FORMAT, row)));
         self.overlay.write(expiry_key(row.ends_at, key.as_bytes()), Some(Vec::new()));
@@ -127,6 +128,10 @@ impl Ledger {
 
     /// Returns the row of `key` unless it has expired.
     pub(in crate::ledger) fn idempotency_key_row(&self, key: &str) -> Option<KeyRow> {
+        if !self.jobs.key_filter.may_have(key.as_bytes()) {
+            return None;
+        }
+
         let row_key = tables::key(tables::IDEMPOTENCY_KEY, key.as_bytes());
         let row: KeyRow = tables::decode_row(&row_key, &self.overlay.read(&row_key)?).ok()?;
         (row.ends_at > self.now()).then_some(row)
@@ -135,7 +140,13 @@ impl Ledger {
     /// Removes expired keys, up to the limit of an entry.
     pub(in crate::ledger) fn remove_expired_idempotency_keys(&mut self) {
         self.remove_expired_deleted_jobs();
-        for end in self.expired_key_rows(&[tables::IDEMPOTENCY_KEY_EXPIRY], &expiry_key(self.now().plus(1), &[])) {
+
+        let ends = self.expired_key_rows(&[tables::IDEMPOTENCY_KEY_EXPIRY], &expiry_key(self.now().plus(1), &[]));
+        let oldest = ends.first().and_then(|end| end[1..].first_chunk::<8>());
+        let oldest = oldest.map_or(self.now(), |time| UnixMs(u64::from_be_bytes(*time)));
+        self.jobs.key_filter.forget_before(oldest);
+
+        for end in ends {
             let row_key = tables::key(tables::IDEMPOTENCY_KEY, &end[9..]);
             let row = self.overlay.read(&row_key).and_then(|row| tables::decode_row::<KeyRow>(&row_key, &row).ok());
             if row.is_some_and(|row| row.ends_at <= self.now()) {
@@ -186,7 +197,5 @@ impl Ledger {
 }
 
 fn expiry_key(at: UnixMs, key: &[u8]) -> Vec<u8> {
-    let mut id = at.0.to_be_bytes().to_vec();
-    id.extend_from_slice(key);
-    tables::key(tables::IDEMPOTENCY_KEY_EXPIRY, &id)
+    [&[tables::IDEMPOTENCY_KEY_EXPIRY][..], &at.0.to_be_bytes(), key].concat()
 }

@@ -12,7 +12,7 @@ use relais_protocol::lease::{EXTERNAL, EndDetails, LeaseEnd, LeaseOutcome};
 use relais_protocol::record::{Finish, Outcome, Refusal};
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::{BUILT_IN_KINDS, JobSpec};
-use relais_protocol::state::JobState;
+use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::{UnixMs, duration_text};
 use std::collections::BTreeSet;
 
@@ -99,7 +99,17 @@ impl Ledger {
                 self.finish_with_delay(finish, details.delay_ms);
             }
         }
-        self.jobs.read(&self.overlay, id).map_or(Outcome::Done, |job| Outcome::LeaseEnded(job.state.name()))
+        self.jobs.state(&self.overlay, id).map_or(Outcome::Done, Outcome::LeaseEnded)
+    }
+
+    pub(in crate::ledger) fn end_leases(&mut self, ends: Vec<LeaseEnd>) -> Outcome {
+        let states = ends.into_iter().map(|end| match self.end_lease(end, EndDetails::default()) {
+            Outcome::LeaseEnded(state) => Some(state),
+            // The job was deleted together with its outcome.
+            Outcome::Done => Some(StateName::Succeeded),
+            _ => None,
+        });
+        Outcome::LeasesEnded(states.collect())
     }
 
     pub(in crate::ledger) fn note_output_node(&mut self, id: JobId, fence: Fence, node: NodeId) -> Outcome {

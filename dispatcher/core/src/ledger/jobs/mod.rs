@@ -10,6 +10,7 @@ mod debounce;
 mod filter;
 mod idempotency;
 mod index;
+mod key_filter;
 mod leases;
 mod lifecycle;
 mod merge;
@@ -34,6 +35,7 @@ pub(in crate::ledger) use unique_keys::UniqueRow;
 use crate::ledger::{Ledger, LoadError};
 use crate::rows::{Overlay, Rows, tables};
 use index::JobIndex;
+use key_filter::KeyFilter;
 use leases::Deadlines;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -50,6 +52,7 @@ use webhooks::PendingWebhooks;
 pub(in crate::ledger) struct Jobs {
     table: JobTable,
     index: JobIndex,
+    key_filter: KeyFilter,
     last_runs: LastRuns,
     deadlines: Deadlines,
     replaceable: debounce::Replaceable,
@@ -65,7 +68,7 @@ impl Jobs {
         tables::each_row(rows, tables::JOB_CHECKPOINT, |row: JobCheckpointRow| {
             checkpoints.insert(row.job);
         })?;
-        Ok(Self { table: JobTable::over(rows), checkpoints, ..Self::default() })
+        Ok(Self { table: JobTable::over(rows), key_filter: KeyFilter::load(rows), checkpoints, ..Self::default() })
     }
 
     pub(in crate::ledger) fn write_changed(&mut self, overlay: &mut Overlay) {

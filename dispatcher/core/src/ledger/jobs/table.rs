@@ -19,6 +19,9 @@ const ROW_BYTES: usize = 300;
 const ENCODED_EXTRA: usize = 64;
 /// From this number of queued jobs on, a new one will hardly start before the next checkpoint.
 const LONG_QUEUE: u64 = 25_000;
+/// The same for large jobs. To encode thousands of them at the checkpoint would hold up all requests.
+const LONG_QUEUE_OF_LARGE_JOBS: u64 = 500;
+const LARGE_JOB_BYTES: usize = 512;
 
 /// The [row](super::rows) that the last change of a job writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +85,8 @@ pub(super) struct JobTable {
     recent: BTreeMap<JobId, Slot>,
     /// The encoded rows for the next checkpoint.
     buffer: RowBuffer,
-    is_queue_long: bool,
+    /// The number of queued jobs at the start of the current entry.
+    queued: u64,
     /// Replaces [`LONG_QUEUE`].
     pub(super) long_queue: Option<u64>,
     /// Jobs that were created up to this time have waited. `None` if the current entry may write no state rows.
@@ -107,7 +111,7 @@ impl JobTable {
 
     /// Begins an entry at the time `now`, with `queued` jobs in all queues.
     pub(super) fn begin_entry(&mut self, now: UnixMs, has_state_rows: bool, queued: u64) {
-        self.is_queue_long = queued >= self.long_queue.unwrap_or(LONG_QUEUE);
+        self.queued = queued;
         self.waited_until = now.0.checked_sub(WAITED_MS).filter(|_| has_state_rows).map(UnixMs);
         self.taken.clear();
     }
@@ -177,15 +181,21 @@ impl JobTable {
         Some(self.taken.remove(at))
     }
 
+    fn is_queue_long_for(&self, job: &Job) -> bool {
+        self.queued >= self.long_queue.unwrap_or(LONG_QUEUE)
+            || (self.queued >= LONG_QUEUE_OF_LARGE_JOBS && approximate_bytes(job) >= ROW_BYTES + LARGE_JOB_BYTES)
+    }
+
     /// Stores a new or changed job.
     pub(super) fn put(&mut self, job: Job) {
         let only_state = self.remove_taken(job.id).is_some_and(|before| before.is_part_of(&job));
         self.note_creation(&job);
         self.deleted.remove(&job.id);
+        let will_wait = job.state == JobState::Queued && self.is_queue_long_for(&job);
         let slot = self.recent.entry(job.id).or_default();
         if only_state && !is_running(&job) {
             self.changed_bytes += slot.encode(&mut self.buffer, &job, Changed::State);
-        } else if self.is_queue_long && job.state == JobState::Queued {
+        } else if will_wait {
             self.changed_bytes += slot.encode(&mut self.buffer, &job, Changed::Whole);
         } else {
             let earlier = slot.changed.replace(if only_state { Changed::State } else { Changed::Whole });

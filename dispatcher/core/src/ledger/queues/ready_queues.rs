@@ -149,9 +149,11 @@ impl ReadyQueues {
         let name = &job.spec.queue;
         let key = job.spec.options().concurrency.as_ref();
         let (aging_ms, is_at_limit) = (self.aging_ms, key.is_some_and(|key| self.concurrency_keys.is_at_limit(key)));
-        let new_group = self.queue_mut(name).enqueue(job, is_at_limit, aging_ms);
+        let queue = self.queue_mut(name);
+        let classes_before = queue.class_count();
+        let new_group = queue.enqueue(job, is_at_limit, aging_ms);
         let class = &job.spec.options().requires;
-        if !self.by_class.get(class).is_some_and(|queues| queues.contains(name)) {
+        if queue.class_count() > classes_before {
             self.by_class.entry(class.clone()).or_default().insert(name.clone());
         }
         if let (Some(key), Some(class)) = (key, new_group) {
@@ -164,9 +166,10 @@ impl ReadyQueues {
     fn dequeue(&mut self, job: &Job) {
         let name = &job.spec.queue;
         let Some(queue) = self.queues.get_mut(name) else { return };
+        let classes_before = queue.class_count();
         let emptied = queue.dequeue(job, self.aging_ms);
         let class = &job.spec.options().requires;
-        if !queue.has_class(class)
+        if queue.class_count() < classes_before
             && let Some(queues) = self.by_class.get_mut(class)
         {
             queues.remove(name);

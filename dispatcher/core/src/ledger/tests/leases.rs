@@ -366,3 +366,24 @@ fn queues_whose_jobs_nobody_takes_are_not_visited_and_change_no_order() {
     };
     assert_eq!([leased(0), leased(1_000)], [[1, 4, 7, 2, 5, 8, 3, 6]; 2]);
 }
+
+#[test]
+fn one_record_for_many_ends_writes_the_same_rows_as_one_for_each() {
+    let digest_after = |records_of: fn(Vec<LeaseEnd>) -> Vec<Record>| {
+        let mut fixture = Fixture::new(0);
+        for id in 1..=3 {
+            fixture.apply(job(id));
+        }
+        fixture.grant(asks(3, &[]));
+
+        let reports = [(1, completed("1")), (2, failed("x")), (3, LeaseOutcome::Released), (1, completed("2"))];
+        let ends = reports.map(|(id, how)| LeaseEnd { job: JobId(id), fence: fixture.fence(id), how });
+        let batch = fixture.batch(records_of(ends.to_vec()));
+        fixture.ledger.apply_batch(Index(fixture.index + 1), batch);
+        assert_eq!(fixture.ledger.job(JobId(1)).unwrap().result.as_deref(), Some("1"));
+        fixture.ledger.digest()
+    };
+
+    let apart = digest_after(|ends| ends.into_iter().map(Box::new).map(Record::LeaseEnd).collect());
+    assert_eq!(digest_after(|ends| vec![Record::LeaseEnds(ends)]), apart);
+}

@@ -206,9 +206,9 @@ impl Queue {
         Some((*key, requires.clone()))
     }
 
-    /// Returns whether a queued job has these requirements.
-    pub(super) fn has_class(&self, requires: &Requires) -> bool {
-        self.classes.contains_key(requires)
+    /// Returns the number of different requirements among the queued jobs.
+    pub(super) fn class_count(&self) -> usize {
+        self.classes.len()
     }
 
     /// Returns the jobs of all matching resource classes that can start one.
