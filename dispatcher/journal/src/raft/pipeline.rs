@@ -39,7 +39,7 @@ pub(super) struct Pipeline {
     sent: LogId,
     /// The last entry that the peer has synced.
     acknowledged: LogId,
-    /// The last commit index that was sent.
+    /// The last entry of the peer that it was told is committed.
     sent_commit: Option<LogId>,
 }
 
@@ -57,7 +57,10 @@ impl Pipeline {
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<Option<LogId>, CallError> {
         if Some(self.acknowledged) <= request.prev_log_id {
-            self.send_news(peer, request);
+            if self.under_way.get_mut().is_empty() {
+                self.send(peer, request, request.entries.clone());
+            }
+            self.tell_commit(peer, request);
 
             let answered = self.next_answer(peer, request).await?;
             if !matches!(answered.response?, Response::Append(AppendEntriesResponse::Success)) {
@@ -67,17 +70,18 @@ impl Pipeline {
             self.acknowledged = answered.last;
         }
 
+        self.tell_commit(peer, request);
         let last_asked = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         Ok(last_asked.min(Some(self.acknowledged)))
     }
 
-    /// Sends the part of a request that has not been sent ahead. Afterwards, a request is under way.
-    fn send_news(&mut self, peer: &PeerLink, request: &AppendEntriesRequest<TypeConfig>) {
-        if self.under_way.get_mut().is_empty() {
-            self.send(peer, request, request.entries.clone());
-        } else if request.leader_commit > self.sent_commit {
-            self.sent_commit = request.leader_commit;
-            peer.tell(Request::Append(AppendEntriesRequest { entries: Vec::new(), ..*request }));
+    /// Tells the peer if more of its entries are committed than it knows. They were sent before that.
+    fn tell_commit(&mut self, peer: &PeerLink, request: &AppendEntriesRequest<TypeConfig>) {
+        let prev_log_id = Some(self.acknowledged);
+        let committed = request.leader_commit.min(prev_log_id);
+        if committed > self.sent_commit {
+            self.sent_commit = committed;
+            peer.tell(Request::Append(AppendEntriesRequest { prev_log_id, entries: Vec::new(), ..*request }));
         }
     }
 
@@ -118,6 +122,6 @@ impl Pipeline {
 
         self.bytes_under_way += bytes;
         self.sent = last;
-        self.sent_commit = request.leader_commit;
+        self.sent_commit = request.leader_commit.min(Some(last));
     }
 }

@@ -38,16 +38,16 @@ fn sizes(batches: &[Batch]) -> Vec<usize> {
 #[test]
 fn a_few_callers_never_wait() {
     let mut fixture = after_batch_of(3);
-    assert!(!fixture.core.is_gathering());
+    assert!(!fixture.core.batches.is_gathering());
     assert_eq!(sizes(&propose(&mut fixture, 1)), [1]);
 }
 
 #[test]
 fn the_next_batch_waits_until_it_is_as_large() {
     let mut fixture = after_batch_of(6);
-    assert!(propose(&mut fixture, 5).is_empty() && fixture.core.is_gathering());
+    assert!(propose(&mut fixture, 5).is_empty() && fixture.core.batches.is_gathering());
     assert_eq!(sizes(&propose(&mut fixture, 1)), [6]);
-    assert!(!fixture.core.is_gathering());
+    assert!(!fixture.core.batches.is_gathering());
 }
 
 #[test]
