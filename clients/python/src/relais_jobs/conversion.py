@@ -32,6 +32,8 @@ _SCALARS: dict[object, Reader] = {
     datetime: lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")),
     timedelta: lambda seconds: timedelta(seconds=seconds),
 }
+# JSON holds each value of these types as it is.
+_PLAIN = frozenset({str, int, bool, type(None)})
 _LISTS = (list, Sequence, MutableSequence, Iterable, Collection)
 _MAPS = (dict, Mapping, MutableMapping)
 _WRONG_VALUE = (TypeError, ValueError, AttributeError, ArithmeticError)
@@ -47,7 +49,7 @@ def _fields(value: Any) -> Json:
 
 def to_json(value: Any, place: str, depth: int = 0) -> Any:
     """Raises a TypeError that names the place of what JSON can't hold."""
-    if value is None or type(value) in (str, int, bool):
+    if type(value) in _PLAIN:
         return value
     if depth > DEPTH_MAX:
         check(value, place, depth)
@@ -250,6 +252,9 @@ class Annotations:
 
     def dump(self, args: Sequence[Any], kwargs: Json) -> tuple[list[Any], Json]:
         """Returns the arguments as JSON. Raises TypeError unless `restore` would bring them back."""
+        if not self._readers and _PLAIN.issuperset(map(type, (*args, *kwargs.values()))):
+            return list(args), dict(kwargs)
+
         json_args = to_json(tuple(args), "args")
         json_kwargs = to_json(kwargs, "kwargs")
 

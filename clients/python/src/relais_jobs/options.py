@@ -118,6 +118,9 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
 
 def apply(options: Options, spec: Json) -> Json:
     """Returns `spec` with the options. It is not changed itself."""
+    if not options:
+        return dict(spec)
+
     given: Json = {name: value for name, value in check(options).items() if value is not None}
     fields = given.pop("fields", {})
     for name, value in given.items():

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from .errors import RelaisError, RequestRefused
 from .middleware import Middleware
-from .transport import Transport
+from .transport import HttpTransport, Transport
 from .values import Json, encode
 
 _JOB_ID = re.compile(r"[0-9a-f]{8}-[0-9a-f-]{27}")
@@ -63,19 +63,29 @@ def _id_in(answer: Json) -> str:
     return str(answer.get("id") or answer["group"])
 
 
+def _send(transport: Transport, spec: Json) -> Json:
+    # A batch takes no array, and would let the job of another caller depend on a `ref`.
+    may_share = spec.get("idempotency_key") and "array" not in spec and "ref" not in spec
+    if may_share and isinstance(transport, HttpTransport):
+        return transport.submit(encode(spec))
+
+    answer: Json = transport.send("POST", "jobs", encode(spec))
+    return answer
+
+
 def submit_one(transport: Transport, middleware: Sequence[Middleware], spec: Json) -> str:
     """Returns the id of the job or the group."""
     spec.setdefault("idempotency_key", new_key())
     if not middleware:
-        return _id_in(transport.send("POST", "jobs", encode(spec)))
+        return _id_in(_send(transport, spec))
 
     with _through(middleware, spec):
         try:
-            return _id_in(transport.send("POST", "jobs", encode(spec)))
+            return _id_in(_send(transport, spec))
         except RequestRefused as refused:
             if not _adopt_metadata(transport, spec, refused.problem):
                 raise
-        return _id_in(transport.send("POST", "jobs", encode(spec)))
+        return _id_in(_send(transport, spec))
     raise RelaisError("the submit has failed, and a middleware has swallowed the error")
 
 

@@ -8,11 +8,13 @@ import json
 import os
 import ssl
 import time
+import weakref
 from collections import defaultdict
 from typing import Any, Protocol
 
 from .connection import Connection, Response
 from .errors import RelaisError, RequestRefused, Unreachable
+from .gathering import Gatherer
 from .proxy import Proxy, proxy_for
 from .settings import Address, Settings
 from .values import Json
@@ -55,6 +57,8 @@ class HttpTransport:
         self.current = self.nodes[0]
         self._learn_at = 0.0
         self._idle: defaultdict[tuple[int, Address], list[tuple[float, Connection]]] = defaultdict(list)
+        # By process, because the callers that wait in a parent don't exist in its fork.
+        self._gatherers: dict[int, Gatherer] = {}
         self._headers = {"Content-Type": "application/json", "Prefer": "return=minimal"}
         if settings.token:
             self._headers["Authorization"] = f"Bearer {settings.token}"
@@ -72,6 +76,20 @@ class HttpTransport:
                     if time.monotonic() >= deadline:
                         raise
                     time.sleep(PAUSE)
+
+    def submit(self, job: bytes) -> Json:
+        """Sends a job that has an idempotency key, together with those of other threads."""
+        pid = os.getpid()
+        gatherer = self._gatherers.get(pid)
+        if gatherer is None:
+            # A cycle would keep the connections of a dropped client open.
+            transport = weakref.proxy(self)
+            gatherer = Gatherer(
+                lambda body: transport.send("POST", "jobs", body),
+                lambda body: transport.send_once("POST", "jobs:batch", body, limit=ANSWER_LIMIT),
+            )
+            self._gatherers = {pid: gatherer}
+        return gatherer.submit(job)
 
     def send_once(self, method: str, path: str, body: bytes | None, *, key: str | None = None, limit: float) -> Any:
         """Tries one node. After a failure, the next request goes to the next one."""
