@@ -36,6 +36,7 @@ fn tasks_run_and_end_as_they_should() {
                 "test_definitions.py",
                 "test_chains.py",
                 "test_teams.py",
+                "test_gathering.py",
             ],
         );
     }
@@ -69,7 +70,7 @@ fn the_installed_package_runs_the_example_of_the_manual() {
 #[ignore = "needs Python with pytest"]
 fn the_processes_of_a_worker_behave_like_ordinary_ones() {
     for python in tier::size(&[NEW][..], &[OLD, NEW]) {
-        pytest(python, &["test_processes.py"]);
+        pytest(python, &["test_processes.py", "test_lines.py"]);
     }
 }
 

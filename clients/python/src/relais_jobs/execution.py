@@ -54,12 +54,18 @@ def order_of(job: Json) -> Json:
         "retries": _earlier_failures(job),
         "max_retries": retry.get("max_attempts", 1) - 1,
         "at_most_once": retry.get("on_lost") == "fail",
-        **{field: job[field] for field in ("id", "attempt", "fence", "checkpoint")},
+        "id": job["id"],
+        "attempt": job["attempt"],
+        "fence": job["fence"],
+        "checkpoint": job["checkpoint"],
     }
 
 
 def _earlier_failures(job: Json) -> int:
     """A retry by hand begins to count anew, as the cluster does."""
+    if not job.get("attempts"):
+        return 0
+
     failures = [attempt for attempt in job["attempts"] if attempt["outcome"] in ("failed", "timed_out")]
     if not failures or not job.get("endings"):
         return len(failures)

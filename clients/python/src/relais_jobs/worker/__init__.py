@@ -88,7 +88,8 @@ class Worker:
     def _loop(self) -> None:
         tick_at = 0.0
         while not (self.is_stopping and all(feed.is_done(time.monotonic()) for feed in self.feeds)):
-            for key, events in self.selector.select(max(0, tick_at - time.monotonic())):
+            wake_at = min(tick_at, *[feed.next_step_at() for feed in self.feeds])
+            for key, events in self.selector.select(max(0, wake_at - time.monotonic())):
                 key.data(events)
             while not self.posted.empty():
                 self.posted.get()()

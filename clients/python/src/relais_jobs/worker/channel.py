@@ -10,6 +10,9 @@ It carries lines of JSON. The child gets [lease, order] to start a task, and [le
     used_programs          the task, which has failed, has run other programs
     ending                 the end of a task whose work may go on; it counts once this process is dead
     end                    the end of a task
+    next                   the success of a task, and the time at which the next one in the line begins
+
+The order of a function may have a `line` of further pairs of lease and order.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from . import keeper, signals, work
 from .channel import Channel
 from .coroutines import Coroutines, SharedStream
 from .functions import Functions, flush_output
+from .line import ChildLine
 
 
 def _set_up_log() -> None:
@@ -24,10 +25,12 @@ def _set_up_log() -> None:
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(name)s: %(message)s", handlers=[handler])
 
 
-def main(place: str, descriptor: str, kind: str) -> None:
+def main(place: str, descriptor: str, kind: str, tickets: str | None = None) -> None:
     keeper.split()
     signals.survive_sigterm()
     channel = Channel(int(descriptor))
+    # A worker that has started before an upgrade of the library passes no tickets, and sends no line.
+    line = ChildLine(int(tickets) if tickets else os.open(os.devnull, os.O_RDONLY))
     faulthandler.enable()
     faulthandler.register(signals.PRINT_STACK, all_threads=False)
 
@@ -43,7 +46,7 @@ def main(place: str, descriptor: str, kind: str) -> None:
     _set_up_log()
     flush_output()
 
-    runner = Coroutines(app, channel) if kind == "coroutines" else Functions(app, channel)
+    runner = Coroutines(app, channel) if kind == "coroutines" else Functions(app, channel, line)
     channel.send("", "ready", os.getpid())
     if isinstance(runner, Coroutines):
         asyncio.run(runner.run())

@@ -7,6 +7,7 @@ for jobs. Each has a thread, which passes its answer to the main loop.
 from __future__ import annotations
 
 import logging
+import math
 import queue
 import threading
 import time
@@ -32,6 +33,8 @@ WAIT = 2.0
 # The pause after a failure, and after a refusal such as that of a rate limit, in seconds.
 PAUSE = 0.1
 REFUSAL_PAUSE = 0.3
+# While short tasks wait here, an end waits for theirs for up to so many seconds. Each request costs the cluster a commit.
+GATHER_MAX = 0.01
 
 Post = Callable[[Callable[[], None]], None]
 
@@ -90,9 +93,12 @@ class Feed:
         # Whether the cluster has ever accepted a request, and so the token, the queues and the names of the tasks.
         self.is_accepted = False
         self.error: RelaisError | None = None
-        # Whether the last request has got all the jobs that it asked for. Only then are jobs leased ahead.
+        # Whether the last request has got all the jobs that it asked for, or enough to fill the pool.
+        # Only then are jobs leased ahead.
         self.has_backlog = False
         self.paused_until = 0.0
+        # When the ends that wait for others must be reported.
+        self.report_at = math.inf
 
     def tick(self, now: float) -> None:
         self.pool.tick(now)
@@ -100,19 +106,34 @@ class Feed:
             self.bytes_max = BYTES_MAX
         self.is_due = any(attempt.is_due(now) for attempt in self.attempts.values())
 
+    def next_step_at(self) -> float:
+        """Returns when `step` has work even if nothing happens."""
+        return min([self.report_at] + [process.line.take_back_at for process in self.pool.processes])
+
     def step(self, now: float) -> None:
         if self.pool.is_stopping:
             self.pool.release_waiting()
-        self.pool.start_waiting()
+        self.pool.start_waiting(now)
+        self._gather_ends(now)
         if now < self.paused_until:
             return
-        if (self.is_due or self.pool.has_ends) and not self.reporting.is_busy:
+        if self.is_due and not self.reporting.is_busy:
             self._report(now)
         if not self.is_asking and not self.pool.is_stopping and self.pool.free() > 0:
             self._send(self.polling, [], [], now)
 
+    def _gather_ends(self, now: float) -> None:
+        if not self.pool.has_ends:
+            return
+
+        self.report_at = min(self.report_at, now + GATHER_MAX)
+        if self.is_due or now >= self.report_at or not self.pool.not_begun():
+            self.is_due = True
+            self.pool.has_ends = False
+            self.report_at = math.inf
+
     def _report(self, now: float) -> None:
-        self.is_due = self.pool.has_ends = False
+        self.is_due = False
         reports: list[Report] = []
         texts: list[bytes] = []
         size = 0
@@ -157,7 +178,7 @@ class Feed:
         for report, result in zip(reports, answer["results"], strict=True):
             self._take_result(report, result, sent_at)
         if count:
-            self.has_backlog = len(answer["leases"]) == count and answer["waited_ms"] < 50
+            self.has_backlog = len(answer["leases"]) >= min(count, self.pool.size) and answer["waited_ms"] < 50
         for lease in answer["leases"]:
             # Counted from the request, a lease is never taken for younger than it is, also if this process was frozen.
             attempt = Attempt(lease, sent_at + answer["waited_ms"] / 1000, self.config.lease)

@@ -10,6 +10,7 @@ import signal
 import sys
 import threading
 import time
+from collections import deque
 from typing import NoReturn
 
 from .. import current, execution
@@ -20,13 +21,15 @@ from ..execution import End
 from ..values import Json
 from . import signals, tree
 from .channel import Channel
+from .line import ChildLine
 from .work import runs_again
 
 
 class Functions:
-    def __init__(self, app: Relais, channel: Channel) -> None:
+    def __init__(self, app: Relais, channel: Channel, line: ChildLine) -> None:
         self.app = app
         self.channel = channel
+        self.line = line
         self.asking = threading.Lock()
         self.has_missed_signal = False
         # No further task runs in a process after `Cancelled`, so this is never reset.
@@ -40,10 +43,15 @@ class Functions:
     def run(self) -> None:
         while message := self.channel.receive():
             lease, order = message
-            if order is not None:
-                self._run_task(lease, order)
+            if order is None:
+                continue
 
-    def _run_task(self, lease: str, order: Json) -> None:
+            self.line.orders = deque(order.pop("line", ()))
+            while self._run_task(lease, order):
+                lease, order = self.line.orders.popleft()
+
+    def _run_task(self, lease: str, order: Json) -> bool:
+        """Returns whether the next task in the line must follow."""
         report = functools.partial(self.channel.send, lease)
         job = CurrentJob(order, report, functools.partial(self._is_cancelled, order["id"]))
         threads_before = threading.enumerate()
@@ -65,12 +73,17 @@ class Functions:
             current.of_process.clear()
 
         if end.action == "complete":
+            if self.line.claim_next():
+                report("next", [end, time.monotonic()])
+                return True
             report("end", end)
-            return
+            return False
+
         if resource.getrusage(resource.RUSAGE_CHILDREN) != usage_before:
             report("used_programs", None)
         may_overlap = self.has_raised_timeout or (runs_again(job, end) and self._has_work_left(threads_before))
         report("ending" if may_overlap else "end", end)
+        return False
 
     def _has_work_left(self, threads_before: list[threading.Thread]) -> bool:
         # Libraries start daemon threads at their first use, such as the one that sends an error to Sentry.

@@ -13,7 +13,7 @@ from typing import Any
 
 from ..errors import RelaisError
 from ..execution import RELEASE, End, failure
-from . import signals, tree
+from . import line, signals, tree
 from .attempt import TIMED_OUT, Attempt
 from .config import Config
 from .guard import Guard
@@ -55,6 +55,10 @@ class Pool:
         self.looks_after_sigterm: Counter[Process] = Counter()
         # How long a task takes. It follows a long one at once.
         self.usual_time = 1.0
+        # How many tasks in a row have succeeded without output. Any other task breaks off its line.
+        self.quiet_successes = 0
+        # The memory is checked between two tasks. Only Linux tells the writer of a pipe how much is unread.
+        self.has_lines = kind == "functions" and not config.max_memory and sys.platform == "linux"
 
         self.good_starts = 0
         self.failed_starts = 0
@@ -99,7 +103,10 @@ class Pool:
 
     def free(self) -> int:
         """Returns how many more tasks could start now. It is negative if some wait."""
-        return sum(map(self._room, self.processes)) - len(self.waiting)
+        return sum(map(self._room, self.processes)) - self.not_begun()
+
+    def not_begun(self) -> int:
+        return len(self.waiting) + sum([len(process.line.attempts) for process in self.processes])
 
     def ahead(self) -> int:
         ready = [process for process in self.processes if process.takes_tasks]
@@ -108,37 +115,62 @@ class Pool:
             return min(ahead, sum(self._tasks_left(process) - self._room(process) for process in ready))
         return ahead
 
-    def start_waiting(self) -> None:
+    def start_waiting(self, now: float) -> None:
+        for process in self.processes:
+            if now >= process.line.take_back_at:
+                self._take_back(process)
+
         for process in self.processes:
             while self.waiting and self._room(process) > 0:
                 self._start(process, self.waiting.popleft())
 
     def _start(self, process: Process, attempt: Attempt) -> None:
-        attempt.started_at = time.monotonic()
-        if attempt.started_at >= min(attempt.lease_ends_at, attempt.deadline):
+        now = time.monotonic()
+        if now >= min(attempt.lease_ends_at, attempt.deadline):
             self._end(attempt, RELEASE)
             return
 
-        self.guard.limit(process.pid, attempt.deadline)
-        attempt.has_begun = True
-        process.attempts[attempt.id] = attempt
-        process.wake_at = math.inf
-        process.send(attempt.id, attempt.order)
+        order = attempt.order
+        if followers := self._take_followers(process, now):
+            process.line.offer(followers)
+            order = order | {"line": [(one.id, one.order) for one in followers]}
 
-        process.tasks_started += 1
-        if process.tasks_started == self.config.max_tasks:
-            process.takes_tasks = False
+        self.guard.limit(process.pid, min([one.deadline for one in (attempt, *followers)]))
+        process.begin(attempt, now)
+        process.send(attempt.id, order)
+
+    def _take_followers(self, process: Process, now: float) -> list[Attempt]:
+        """Returns the waiting attempts that an idle process gets together with its next one."""
+        if not (self.waiting and self.has_lines and self.quiet_successes):
+            return []
+
+        fair_share = len(self.waiting) // sum(map(self._room, self.processes))
+        begun_in_time = int(line.WAIT_MAX / self.usual_time)
+        length = min(fair_share, begun_in_time, self.quiet_successes, self._tasks_left(process) - 1, line.LENGTH_MAX)
+
+        followers: list[Attempt] = []
+        while len(followers) < length and line.may_line_up(self.waiting[0], now):
+            followers.append(self.waiting.popleft())
+        return followers
+
+    def _take_back(self, process: Process) -> None:
+        self.waiting.extendleft(process.line.take_back())
 
     def release_waiting(self) -> None:
+        for process in self.processes:
+            self._take_back(process)
         while self.waiting:
             self._end(self.waiting.popleft(), RELEASE)
 
     def stop(self, attempt: Attempt, reason: str, grace: float, end: End = RELEASE) -> None:
         """Tells a task to stop, and kills its process if it has not ended soon after `grace`."""
+        process = self._process_of(attempt)
+        if process:
+            self._take_back(process)
         if attempt in self.waiting:
             self.waiting.remove(attempt)
             self._end(attempt, RELEASE)
-        process = next((process for process in self.processes if attempt.id in process.attempts), None)
+            return
         if process is None:
             return
 
@@ -150,11 +182,24 @@ class Pool:
         if attempt.stop is None:
             attempt.stop = attempt.held_end or end
             attempt.stop_reason = reason
-            process.send(attempt.id, None)
-            if self.kind == "functions" and not attempt.held_end:
-                # An exception at an arbitrary line can leave any library in a broken state.
-                process.takes_tasks = False
-                process.signal(signals.WAKE)
+            self._tell_to_stop(process, attempt)
+
+    def _process_of(self, attempt: Attempt) -> Process | None:
+        for process in self.processes:
+            if attempt.id in process.attempts or attempt in process.line.attempts:
+                return process
+        return None
+
+    def _tell_to_stop(self, process: Process, attempt: Attempt) -> None:
+        # The child has gone on in its line, so this could hit another task. `_on_next` tries again.
+        if process.line.attempts:
+            return
+
+        process.send(attempt.id, None)
+        if self.kind == "functions" and not attempt.held_end:
+            # An exception at an arbitrary line can leave any library in a broken state.
+            process.takes_tasks = False
+            process.signal(signals.WAKE)
 
     def tick(self, now: float) -> None:
         if self.waiting and now - self.waiting[0].leased_at > WAIT_MAX:
@@ -222,7 +267,7 @@ class Pool:
             process.close()
 
     def deadlines(self) -> dict[int, float]:
-        return {one.pid: min((it.deadline for it in one.attempts.values()), default=math.inf) for one in self.processes}
+        return {process.pid: process.deadline for process in self.processes}
 
     def _end(self, attempt: Attempt, end: End) -> None:
         end = attempt.finish(end)
@@ -241,6 +286,9 @@ class Pool:
         attempt = process.attempts.get(lease)
         if attempt and kind in ("end", "ending"):
             self._on_end(process, attempt, End(*value), has_work_left=kind == "ending")
+        elif attempt and kind == "next":
+            end, ended_at = value
+            self._on_next(process, attempt, End(*end), ended_at)
         elif kind == "ready":
             process.runner = value
             process.takes_tasks = True
@@ -257,9 +305,26 @@ class Pool:
         elif attempt:
             attempt.news[kind] = value
 
-    def _on_end(self, process: Process, attempt: Attempt, end: End, *, has_work_left: bool) -> None:
-        took = time.monotonic() - attempt.started_at
+    def _learn_from(self, attempt: Attempt, end: End, ended_at: float) -> None:
+        took = ended_at - attempt.started_at
         self.usual_time = max(took, (self.usual_time + took) / 2, 1e-6)
+
+        is_quiet_success = end.action == "complete" and not attempt.written
+        self.quiet_successes = self.quiet_successes + 1 if is_quiet_success else 0
+
+    def _on_next(self, process: Process, attempt: Attempt, end: End, ended_at: float) -> None:
+        self._learn_from(attempt, end, ended_at)
+        del process.attempts[attempt.id]
+        self._end(attempt, end)
+
+        following = process.line.attempts.popleft()
+        process.begin(following, ended_at)
+        if following.stop:
+            self._tell_to_stop(process, following)
+
+    def _on_end(self, process: Process, attempt: Attempt, end: End, *, has_work_left: bool) -> None:
+        self._learn_from(attempt, end, time.monotonic())
+        self._take_back(process)
 
         if self._is_caused_by_sigterm(process, attempt, end):
             log.warning("%s has ended after %s", attempt, PROGRAMS_TERMINATED)
@@ -295,6 +360,7 @@ class Pool:
         attempts = process.attempts.values()
         # Other coroutines die with one that does not stop. That is no failure of theirs.
         was_stopped = any(now >= min(one.kill_at, one.deadline) for one in attempts)
+        self._take_back(process)
         code = process.kill()
         self.processes.remove(process)
 
@@ -311,6 +377,8 @@ class Pool:
             )
             late = TIMED_OUT if now >= attempt.timeout_at else RELEASE
             self._end(attempt, attempt.held_end or attempt.stop or (late if was_stopped else crash))
+        for attempt in process.line.attempts:
+            self._end(attempt, RELEASE)
         if process.runner is None and not self.is_stopping:
             self._note_failed_start()
 

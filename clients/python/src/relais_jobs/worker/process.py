@@ -20,6 +20,7 @@ from ..values import encode
 from . import tree
 from .attempt import Attempt
 from .config import Config
+from .line import Line
 
 READ_BYTES = 1 << 16
 # The time that a child has for its hooks and exit handlers, in seconds.
@@ -40,6 +41,7 @@ class Process:
         self.on_message = on_message
         self.attempts: dict[str, Attempt] = {}
         self.tasks_started = 0
+        self.max_tasks = config.max_tasks
         # The process that runs the tasks, once it is ready. `pid` is that of its keeper.
         self.runner: int | None = None
         self.takes_tasks = False
@@ -50,16 +52,21 @@ class Process:
         self.unsent = bytearray()
 
         self.channel, theirs = socket.socketpair()
-        with theirs:
+        with theirs, contextlib.ExitStack() as on_failure:
+            self.line = Line()
+            on_failure.callback(self.line.close)
+            arguments = [config.app, str(theirs.fileno()), kind, str(self.line.tickets)]
             self.child = subprocess.Popen(
-                [sys.executable, "-m", "relais_jobs.worker.child", config.app, str(theirs.fileno()), kind],
+                [sys.executable, "-m", "relais_jobs.worker.child", *arguments],
                 cwd=config.folder,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[theirs.fileno(), self.line.tickets],
                 start_new_session=True,
             )
+            on_failure.pop_all()
+
         self.pid = self.child.pid
         self.channel.setblocking(False)
         selector.register(self.channel, selectors.EVENT_READ, self._on_channel)
@@ -70,11 +77,26 @@ class Process:
             os.set_blocking(pipe.fileno(), False)
             self.pipes[stream] = pipe, codecs.getincrementaldecoder("utf-8")("replace")
             self.output.register(pipe, select.POLLIN)
-            selector.register(pipe, selectors.EVENT_READ, lambda _, stream=stream: self._read_pipe(stream))
+            selector.register(pipe, selectors.EVENT_READ, lambda _, stream=stream: self._on_pipe(stream))
 
     @property
     def is_retired(self) -> bool:
         return self.runner is not None and not self.takes_tasks
+
+    @property
+    def deadline(self) -> float:
+        attempts = [*self.attempts.values(), *self.line.attempts]
+        return min((attempt.deadline for attempt in attempts), default=math.inf)
+
+    def begin(self, attempt: Attempt, now: float) -> None:
+        attempt.started_at = now
+        attempt.has_begun = True
+        self.attempts[attempt.id] = attempt
+        self.wake_at = math.inf
+
+        self.tasks_started += 1
+        if self.tasks_started == self.max_tasks:
+            self.takes_tasks = False
 
     def send(self, lease: str, order: object) -> None:
         is_waiting = bool(self.unsent)
@@ -117,6 +139,12 @@ class Process:
             self.on_message(self, "", "closed", None)
         return bool(data)
 
+    def _on_pipe(self, stream: str) -> None:
+        # The messages say whose output this is. The child does not go on in its line until the pipe is read.
+        while self.line.attempts and not self.is_closed and self.read_messages():
+            pass
+        self._read_pipe(stream)
+
     def read_output(self) -> None:
         for stream in list(self.pipes) if self.output.poll(0) else ():
             self._read_pipe(stream)
@@ -157,6 +185,7 @@ class Process:
             self._close_pipe(stream)
         self.selector.unregister(self.channel)
         self.channel.close()
+        self.line.close()
         return code
 
     def close(self) -> None:

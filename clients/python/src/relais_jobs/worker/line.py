@@ -1,0 +1,82 @@
+"""Hands several short functions to a child at once, so that it need not wait for the worker between them.
+
+A pipe has one ticket for each task in the line. The child reads a ticket before it starts the next task, and the worker
+reads the rest to take tasks back. Only one of them can get a ticket, and the worker needs no help from a child that is stuck.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import math
+import os
+import termios
+import time
+from collections import deque
+
+from ..values import Json
+from .attempt import Attempt
+
+LENGTH_MAX = 32
+# The worker takes back the tasks that have not begun after so many seconds.
+WAIT_MAX = 0.01
+# A task whose lease or time limit ends within so many seconds stays with the worker, which checks these at its start.
+TIME_LEFT_MIN = 1.0
+
+
+def may_line_up(attempt: Attempt, now: float) -> bool:
+    """The worker hears late that a task in a line has begun. For a task that runs at most once, it must know."""
+    time_left = min(attempt.lease_ends_at, attempt.timeout_at) - now
+    return time_left > TIME_LEFT_MIN and not attempt.order["at_most_once"]
+
+
+def _take_tickets(pipe: int, count: int) -> int:
+    try:
+        return len(os.read(pipe, count))
+    except BlockingIOError:
+        return 0
+
+
+class Line:
+    """The worker's end."""
+
+    def __init__(self) -> None:
+        self.attempts: deque[Attempt] = deque()
+        self.take_back_at = math.inf
+        self.tickets, self._writer = os.pipe()
+        os.set_blocking(self.tickets, False)
+
+    def offer(self, attempts: list[Attempt]) -> None:
+        self.attempts.extend(attempts)
+        self.take_back_at = time.monotonic() + WAIT_MAX
+        os.write(self._writer, bytes(len(attempts)))
+
+    def take_back(self) -> list[Attempt]:
+        """Returns the attempts that the child will never start, the last one first. It has started those that stay."""
+        self.take_back_at = math.inf
+        if not self.attempts:
+            return []
+        return [self.attempts.pop() for _ in range(_take_tickets(self.tickets, LENGTH_MAX))]
+
+    def close(self) -> None:
+        os.close(self.tickets)
+        os.close(self._writer)
+
+
+class ChildLine:
+    """The child's end. It is made before the app can redirect the output."""
+
+    def __init__(self, tickets: int) -> None:
+        os.set_inheritable(tickets, False)
+        self.orders: deque[tuple[str, Json]] = deque()
+        self._tickets = tickets
+        self._output = [os.dup(1), os.dup(2)]
+
+    def claim_next(self) -> bool:
+        # The worker could not tell the unread output of this task from that of the next one.
+        if not self.orders or any(map(_has_unread_bytes, self._output)):
+            return False
+        return _take_tickets(self._tickets, 1) == 1
+
+
+def _has_unread_bytes(pipe: int) -> bool:
+    return any(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)))
