@@ -1,9 +1,12 @@
 #!/usr/bin/env python3
 """Times the same small Python task in Relais, Celery and Dramatiq.
 
-Usage: RELAIS_BIN=target/release/relais benches/tasks.py [ROUNDS]
+Usage: RELAIS_BIN=target/release/relais benches/tasks.py [ROUNDS [CONTENDER...]]
 
-It needs `pip install ./clients/python 'celery[redis]' 'dramatiq[redis]'`, and `redis-server` on the PATH. Relais has
+The contenders are relais, celery, dramatiq and released. The last one is an earlier Relais: RELEASED_BIN names its program,
+and RELEASED_LIBRARY the folder that has its `relais_jobs`. By default, it only takes part if these are set.
+
+It needs `pip install 'celery[redis]' 'dramatiq[redis]'`, and `redis-server` on the PATH. Relais has
 three nodes. The peers have one Redis with `appendfsync always`, and acknowledge a task after it has run. Each contender has
 two processes for tasks, and stores each result. Eight threads submit the tasks one by one.
 """
@@ -26,9 +29,14 @@ from typing import Any
 
 from servers import free_ports, program, server, start_relais
 
-PROCESSES, THREADS, TASKS, ONE_AT_A_TIME = "2", 8, 4000, 200
+HERE = Path(__file__).resolve().parent
+PROCESSES = 2
+THREADS = 8
+TASKS = 4000
+ONE_AT_A_TIME = 200
 WORKERS = {
     "relais": f"relais_jobs worker tasks:app --concurrency {PROCESSES}",
+    "released": f"relais_jobs worker tasks:app --concurrency {PROCESSES}",
     "celery": f"celery -A tasks:app worker --concurrency {PROCESSES} --loglevel ERROR",
     "dramatiq": f"dramatiq tasks --processes {PROCESSES}",
 }
@@ -42,7 +50,7 @@ def double(number: int) -> int:
 
 
 def define(contender: str) -> tuple[Any, Submit]:
-    if contender == "relais":
+    if contender in ("relais", "released"):
         from relais_jobs import Relais
 
         app = Relais()
@@ -99,8 +107,8 @@ def measure(submit: Submit) -> tuple[float, float]:
     return rate, statistics.median(times) * 1e3
 
 
-def run(contender: str) -> Any:
-    env = {**os.environ, "CONTENDER": contender, "PYTHONPATH": str(Path(__file__).resolve().parent)}
+def run(contender: str, settings: dict[str, str]) -> Any:
+    env = {**os.environ, "CONTENDER": contender, "PYTHONPATH": str(HERE), **settings}
     command = [sys.executable, "-m", *WORKERS[contender].split()]
     with open("worker.log", "a") as log, subprocess.Popen(command, env=env, stdout=log, stderr=log) as worker:
         try:
@@ -109,16 +117,44 @@ def run(contender: str) -> Any:
             worker.terminate()
 
 
-def compare(rounds: int) -> None:
-    binary, (port,) = program(os.environ.get("RELAIS_BIN", "relais")), free_ports(1)
+def start_redis(stack: ExitStack) -> dict[str, str]:
+    (port,) = free_ports(1)
+    redis = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always".split()
+    stack.enter_context(server(redis, ["redis-cli", "-p", str(port), "ping"], signal.SIGTERM))
+    return {"REDIS_URL": f"redis://127.0.0.1:{port}"}
+
+
+def find_versions(contenders: list[str]) -> dict[str, tuple[str, Path]]:
+    """Returns the program and the library of each Relais among the contenders."""
+    versions = {}
+    if "relais" in contenders:
+        versions["relais"] = program(os.environ.get("RELAIS_BIN", "relais")), HERE.parent / "clients/python/src"
+    if "released" in contenders:
+        library = Path(os.environ.get("RELEASED_LIBRARY", "")).resolve()
+        if "RELEASED_BIN" not in os.environ or not (library / "relais_jobs").is_dir():
+            sys.exit("set RELEASED_BIN to the released program, and RELEASED_LIBRARY to its clients/python/src")
+        versions["released"] = program(os.environ["RELEASED_BIN"]), library
+    return versions
+
+
+def run_on_new_servers(contender: str, version: tuple[str, Path] | None) -> Any:
+    """No contender shares the machine with the servers of another."""
     with ExitStack() as stack:
         os.chdir(stack.enter_context(tempfile.TemporaryDirectory()))
-        redis = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always".split()
-        stack.enter_context(server(redis, ["redis-cli", "-p", str(port), "ping"], signal.SIGTERM))
-        os.environ.update(REDIS_URL=f"redis://127.0.0.1:{port}", RELAIS_ADDR=f"127.0.0.1:{start_relais(stack, binary)}")
-        results = [[run(contender) for contender in WORKERS] for _ in range(rounds)]
+        if version is None:
+            return run(contender, start_redis(stack))
+
+        binary, library = version
+        address = f"127.0.0.1:{start_relais(stack, binary)}"
+        return run(contender, {"RELAIS_ADDR": address, "PYTHONPATH": f"{HERE}{os.pathsep}{library}"})
+
+
+def compare(rounds: int, contenders: list[str]) -> None:
+    versions = find_versions(contenders)
+    results = [[run_on_new_servers(name, versions.get(name)) for name in contenders] for _ in range(rounds)]
+
     print(f"medians of {rounds} rounds, with the lowest and the highest")
-    for name, figures in zip(WORKERS, zip(*results)):
+    for name, figures in zip(contenders, zip(*results)):
         rate, once = (f"{statistics.median(of):7.1f} ({min(of):.1f} to {max(of):.1f})" for of in zip(*figures))
         print(f"{name:9} {rate} tasks/s  {once} ms there and back")
 
@@ -129,7 +165,8 @@ if "CONTENDER" in os.environ:
         submit_one(0)()
         print(json.dumps(measure(submit_one)))
 elif __name__ == "__main__":
-    argument = " ".join(sys.argv[1:]) or "3"
-    if not argument.isdigit() or int(argument) == 0:
+    count, *chosen = sys.argv[1:] or ["3"]
+    if not count.isdigit() or int(count) == 0 or not WORKERS.keys() >= set(chosen):
         sys.exit(__doc__)
-    compare(int(argument))
+    usual = [name for name in WORKERS if name != "released" or "RELEASED_BIN" in os.environ]
+    compare(int(count), chosen or usual)
