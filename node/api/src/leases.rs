@@ -56,7 +56,7 @@ enum LeasedJob<'a> {
 pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
     let (ask, wait) = check_ask(api, &request.caller, json::read_optional(&request.body)?).await?;
     let granted = long_requests::unless_ended(api, &request.caller, api.backend.lease(ask, wait)).await??;
-    hand_out(api, request, &granted, |leases| Response::json(&leases)).await
+    hand_out(api, &request.caller, &granted, |leases| Response::json(&leases)).await
 }
 
 async fn check_ask(api: &Api, caller: &Caller, raw: RawLeaseRequest) -> Result<(LeaseRequest, Duration), Problem> {
@@ -69,12 +69,12 @@ async fn check_ask(api: &Api, caller: &Caller, raw: RawLeaseRequest) -> Result<(
 /// Makes the response that has the granted leases.
 async fn hand_out(
     api: &Api,
-    request: &Request,
+    caller: &Caller,
     granted: &LeaseGrant,
     respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult + Send + 'static,
 ) -> HandlerResult {
     wait_until_applied(api, granted.index).await?;
-    let response = show(api, request, granted, respond).await;
+    let response = show(api, caller, granted, respond).await;
     if response.is_err() {
         release(api, granted).await;
     }
@@ -108,11 +108,10 @@ async fn wait_until_applied(api: &Api, index: Index) -> Result<(), Problem> {
 
 async fn show(
     api: &Api,
-    request: &Request,
+    caller: &Caller,
     granted: &LeaseGrant,
     respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult + Send + 'static,
 ) -> HandlerResult {
-    let caller = &request.caller;
     long_requests::check(api, caller)?;
     let (jobs, names): (Vec<_>, NodeNames) = {
         let ledger = api.backend.ledger();
@@ -127,7 +126,7 @@ async fn show(
     }
 
     let bytes = jobs.iter().map(|(_, job)| job.spec.input_bytes()).sum();
-    let is_brief = request.minimal;
+    let is_brief = caller.details.prefers_brief_leases;
     let backend = api.backend.clone();
     let render = move || {
         let mut views = Vec::with_capacity(jobs.len());
@@ -136,8 +135,7 @@ async fn show(
             let shown = if is_brief {
                 LeasedJob::Brief(BriefJobView::of(job, input, &names))
             } else {
-                let whole = JobView::of(job, &names, durability).checkpoint(&backend.ledger());
-                LeasedJob::Whole(Box::new(whole.unredacted(job, input)))
+                LeasedJob::Whole(Box::new(JobView::leased(job, input, &names, durability, &*backend)))
             };
             views.push(LeaseView {
                 lease_id: id_text(lease),

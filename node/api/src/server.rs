@@ -32,6 +32,7 @@ use tokio::time::Instant;
 
 /// The header in which browsers say whether another site caused the request.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const PREFER: HeaderName = HeaderName::from_static("prefer");
 
 /// Handles a request from its head to the complete response.
 async fn serve_request(http: HttpRequest, payload: web::Payload, api: web::Data<Api>) -> HttpResponse {
@@ -91,6 +92,7 @@ async fn handle(
         .or_else(|wrong| if matches!(route.permission, Permission::None) { Ok(None) } else { Err(wrong) })?;
     let peer = auth::Peer::of(peer, headers);
     let mut caller = auth::identify(api, peer, token, route).await?;
+    caller.details.prefers_brief_leases = prefers(headers, "lease=brief");
     if route.id == hooks::ROUTE {
         caller.details.signed = Signed::of(headers).map(Box::new);
     }
@@ -115,8 +117,7 @@ async fn handle(
         id: None,
         key: idempotency_key(headers)?,
         trace: trace::from_headers(headers),
-        minimal: header_text(headers, &HeaderName::from_static("prefer"))
-            .is_some_and(|prefer| prefer.contains("return=minimal")),
+        minimal: prefers(headers, "return=minimal"),
         last_event_id: header_text(headers, &HeaderName::from_static("last-event-id")).map(str::to_owned),
         caller,
         route,
@@ -157,6 +158,10 @@ fn check_origin(api: &Api, method: &Method, headers: &HeaderMap, host: &str) -> 
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
+}
+
+fn prefers(headers: &HeaderMap, preference: &str) -> bool {
+    headers.get_all(PREFER).any(|value| value.to_str().is_ok_and(|text| text.contains(preference)))
 }
 
 /// The token of the `Authorization` header.

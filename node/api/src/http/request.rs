@@ -48,6 +48,9 @@ pub(crate) struct CallerDetails {
     /// The signature of a request to a webhook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) signed: Option<Box<Signed>>,
+    /// Whether the request has `Prefer: lease=brief`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) prefers_brief_leases: bool,
 }
 
 /// The headers with which the sender of a webhook has signed its request.

@@ -9,6 +9,7 @@ pub(crate) use brief::BriefJobView;
 pub(crate) use template::{JobTemplateView, has_shards};
 
 use crate::Api;
+use crate::backend::Backend;
 use crate::jobs::progress::Progress;
 use crate::read::NodeNames;
 use crate::schema::{self, Id, Time};
@@ -299,11 +300,15 @@ impl<'a> JobView<'a> {
 
     /// The view of `job`. `durability` says how many disks hold it now.
     pub(crate) fn of(job: &'a Job, names: &NodeNames, durability: &'static str) -> Self {
+        Self::with_spec(job, SpecView::of(&job.spec), names, durability)
+    }
+
+    fn with_spec(job: &'a Job, spec: SpecView<'a>, names: &NodeNames, durability: &'static str) -> Self {
         let options = job.spec.options();
         let last = job.attempts.last();
         Self {
             id: Id(job.id),
-            spec: SpecView::of(&job.spec),
+            spec,
             run_at: match options.start {
                 StartTime::At(at) => Some(Time(at)),
                 StartTime::Now | StartTime::After(_) => None,
@@ -380,12 +385,20 @@ impl<'a> JobView<'a> {
         self
     }
 
-    /// Includes the whole payload and the checkpoint, for the worker that runs the job.
-    pub(crate) fn unredacted(mut self, job: &'a Job, input: &'a AttemptInput) -> Self {
+    /// The view for the worker that runs the job, with the whole payload and the checkpoint.
+    pub(crate) fn leased(
+        job: &'a Job,
+        input: &'a AttemptInput,
+        names: &NodeNames,
+        durability: &'static str,
+        backend: &dyn Backend,
+    ) -> Self {
         let payload = input.payload.as_ref().map_or(&job.spec.payload, |opened| &opened.0);
-        self.spec.payload = Cow::Borrowed(stored_json(payload));
-        self.checkpoint.clone_from(&input.checkpoint);
-        self
+        let spec = SpecView::with_payload(&job.spec, Cow::Borrowed(stored_json(payload)));
+
+        let mut view = Self::with_spec(job, spec, names, durability).checkpoint(&backend.ledger());
+        view.checkpoint.clone_from(&input.checkpoint);
+        view
     }
 
     /// Sets whether the job already existed, for the response to a submit.

@@ -156,8 +156,6 @@ pub(crate) async fn batch(api: &Api, request: &Request) -> HandlerResult {
         _ => ends.next(),
     };
     let results: Vec<ReportResult> = all.iter().filter_map(result).collect();
-    hand_out(api, request, &granted, move |leases| {
-        Response::json(&BatchAnswer { results: &results, leases, waited_ms })
-    })
-    .await
+    hand_out(api, caller, &granted, move |leases| Response::json(&BatchAnswer { results: &results, leases, waited_ms }))
+        .await
 }

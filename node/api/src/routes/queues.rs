@@ -194,7 +194,7 @@ fn leases() -> Vec<Operation> {
             .waits(Waits::InHandler)
             .details(
                 "For workers in any language. If a worker does not renew a lease in time, another worker gets the job. \
-                 With `Prefer: return=minimal`, here and in a batch, `job` has only the fields that a worker needs.",
+                 With `Prefer: lease=brief`, here and in a batch, `job` has only the fields that a worker needs.",
             )
             .optional_request_body(schema_of::<RawLeaseRequest>())
             .response(

@@ -271,24 +271,28 @@ async fn one_request_renews_ends_and_takes_leases() {
 }
 
 #[actix_web::test]
-async fn a_minimal_lease_has_only_the_fields_that_are_set() {
+async fn a_brief_lease_has_only_the_fields_that_are_set() {
     let server = TestServer::current(0);
-    let minimal = async || {
-        let request = server.request("POST", "/v1/leases").header("prefer", "return=minimal");
+    let lease_with = async |prefer: &str| {
+        let request = server.request("POST", "/v1/leases").header("prefer", prefer);
         server.send(request.body(r#"{"kinds":["external"],"tasks":["resize"]}"#)).await.json()[0].clone()
     };
 
     let id = server.job(EXTERNAL).await;
-    let plain = minimal().await;
+    let plain = lease_with("return=minimal, lease=brief").await;
     let expected = json!({"id": id.to_string(), "kind": "external", "queue": "default", "payload": {"n": 1},
         "attempt": 1, "fence": plain["fence"], "checkpoint": null});
     assert_eq!(plain["job"], expected);
 
+    server.job(EXTERNAL).await;
+    let unchanged = lease_with("return=minimal").await;
+    assert_eq!(unchanged["job"], server.job_of(&unchanged).await);
+
     let spec = json!({"kind": "external", "payload": [7], "name": "photo", "requires": {"task": "resize"},
         "labels": {"team": "a"}, "metadata": {"by": "b"}, "retry": {"max_attempts": 4}});
     server.job(&spec.to_string()).await;
-    server.say(&minimal().await, "release", "").await;
-    let second = minimal().await;
+    server.say(&lease_with("return=minimal, lease=brief").await, "release", "").await;
+    let second = lease_with("return=minimal, lease=brief").await;
     let whole = server.job_of(&second).await;
     for field in ["payload", "name", "labels", "metadata", "attempt", "attempts"] {
         assert_eq!(second["job"][field], whole[field], "{field}");

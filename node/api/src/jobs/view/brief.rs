@@ -1,7 +1,5 @@
-//! The short form of a leased job, for `Prefer: return=minimal`. It has what a worker needs to run the job, and leaves out
+//! The short form of a leased job, for `Prefer: lease=brief`. It has what a worker needs to run the job, and leaves out
 //! the fields that are not set.
-//!
-//! The Python workers of version 0.6.0 send this header, too. They need `fence` and `checkpoint` in every job.
 
 use super::{
     ArrayView, AttemptView, CompletesView, DependencyView, EndingView, attempt, dependency, ending, non_empty,

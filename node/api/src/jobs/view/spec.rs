@@ -51,13 +51,17 @@ pub(super) struct SpecView<'a> {
 
 impl<'a> SpecView<'a> {
     pub(super) fn of(spec: &'a JobSpec) -> Self {
+        Self::with_payload(spec, redacted(&spec.payload))
+    }
+
+    pub(super) fn with_payload(spec: &'a JobSpec, payload: Cow<'a, RawValue>) -> Self {
         let options = spec.options();
         Self {
             kind: &spec.kind,
             name: non_empty(&spec.name),
             queue: spec.queue.as_str(),
             priority: spec.priority,
-            payload: redacted(&spec.payload),
+            payload,
             files: spec.files().iter().filter(|file| !file.is_folder()).map(FileView::of).collect(),
             delay: match options.start {
                 StartTime::After(_) if spec.fields.debounce().is_some() => None,
