@@ -59,7 +59,8 @@ class HttpTransport:
         self._idle: defaultdict[tuple[int, Address], list[tuple[float, Connection]]] = defaultdict(list)
         # By process, because the callers that wait in a parent don't exist in its fork.
         self._gatherers: dict[int, Gatherer] = {}
-        self._headers = {"Content-Type": "application/json", "Prefer": "return=minimal"}
+        # A node that does not know brief leases sends whole ones.
+        self._headers = {"Content-Type": "application/json", "Prefer": "return=minimal, lease=brief"}
         if settings.token:
             self._headers["Authorization"] = f"Bearer {settings.token}"
 
