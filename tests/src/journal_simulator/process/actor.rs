@@ -83,7 +83,7 @@ pub(crate) struct Actor {
 impl Actor {
     pub(crate) fn new(simulation: Arc<JournalSimulation>, process: Arc<Process>, seed: u64) -> Self {
         let (me, now) = (process.id.node(), Mono(simulation.observer.now().0));
-        let round_trip = RoundTrip::from_ms(if super::network::believes_in_distance(me) { 16 } else { 0 });
+        let round_trip = RoundTrip::from_ms(if believes_in_distance(me) { 16 } else { 0 });
         let config = DispatcherConfig { hash_every_ms: COMPARE_INTERVAL_MS, round_trip, ..DispatcherConfig::default() };
         Self {
             core: DispatcherCore::new(config, me, process.run),
@@ -392,4 +392,9 @@ impl Actor {
             process.send_to_actor(ActorMessage::Unhold);
         });
     }
+}
+
+/// Returns whether a node acts as if the voters were far apart. So each run has leaders with and without a pipeline.
+pub(super) fn believes_in_distance(node: NodeId) -> bool {
+    node.0 % 2 == 1
 }

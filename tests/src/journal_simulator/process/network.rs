@@ -2,7 +2,7 @@
 //! duplicated and reordered, and each direction of a link can be cut by itself.
 
 use super::Process;
-use super::actor::ActorMessage;
+use super::actor::{ActorMessage, believes_in_distance};
 use crate::rng::Rng;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -131,11 +131,6 @@ impl Network {
             }
         }
     }
-}
-
-/// Returns whether a node acts as if the voters were far apart. So each run has leaders with and without a pipeline.
-pub(crate) fn believes_in_distance(node: NodeId) -> bool {
-    node.0 % 2 == 1
 }
 
 /// The link of one journal to all others.
