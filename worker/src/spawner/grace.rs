@@ -11,6 +11,8 @@ struct Stray {
     pid: i32,
     /// Tells it from a later process with the same id.
     start_time: u64,
+    /// Whether it gets no SIGTERM, like the tasks that a Python worker lets finish.
+    is_spared: bool,
 }
 
 impl Stray {
@@ -27,14 +29,19 @@ pub(super) struct GracePeriod {
 }
 
 impl GracePeriod {
-    /// Sends one SIGTERM to each process in the group of `leader`, to the `orphans`, and to all their descendants.
+    /// Sends one SIGTERM to each process in the group of `leader`, to the `orphans`, and to all their descendants. Outside
+    /// of that group, it leaves out the processes that are marked to be spared, and their descendants.
     pub(super) fn begin(leader: i32, mut orphans: Vec<i32>) -> Self {
         // Before the signal, while each process still has its parent.
         orphans.push(leader);
-        let strays = processes::with_descendants(orphans)
-            .into_iter()
-            .filter(|pid| !processes::belongs_to(*pid, leader, None))
-            .filter_map(|pid| Some(Stray { pid, start_time: processes::start_time(pid)? }));
+        let mut outside = processes::with_descendants(orphans);
+        outside.retain(|pid| !processes::belongs_to(*pid, leader, None));
+
+        let marked = outside.iter().copied().filter(|pid| processes::is_marked_to_spare(*pid));
+        let spared = processes::with_descendants(marked.collect());
+        let strays = outside.into_iter().filter_map(|pid| {
+            Some(Stray { pid, start_time: processes::start_time(pid)?, is_spared: spared.contains(&pid) })
+        });
 
         let period = Self { group: Some(leader), strays: strays.collect() };
         period.signal(Signal::TERM);
@@ -47,7 +54,9 @@ impl GracePeriod {
             processes::signal_group(group, signal.as_raw());
         }
         for stray in self.strays.iter().filter(|stray| stray.exists()) {
-            processes::signal_process(stray.pid, signal);
+            if !(stray.is_spared && signal == Signal::TERM) {
+                processes::signal_process(stray.pid, signal);
+            }
         }
     }
 

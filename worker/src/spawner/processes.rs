@@ -20,6 +20,8 @@ const FENCE_KEY: &str = "RELAIS_FENCE";
 /// The variable that marks the processes of a job that may go on after its end, and its value. It is in their own
 /// environment, so that nothing else has to remember them.
 pub const KEEP_VARIABLE: (&str, &str) = ("RELAIS_BACKGROUND", "keep");
+/// The variable that marks a process whose parent decides when it stops, and its value.
+const SPARE_VARIABLE: (&str, &str) = ("RELAIS_SIGTERM", "spare");
 /// The most characters of a command line that are shown.
 const COMMAND_LINE_CHARS: usize = 80;
 /// How long to wait for a process that starts another program. It is short, because the spawner also enforces leases.
@@ -54,6 +56,11 @@ impl AttemptTag {
 /// Returns whether a process was started with [`KEEP_VARIABLE`].
 pub(super) fn is_marked_to_keep(pid: i32) -> bool {
     variables(&environment(pid)).any(|variable| variable == KEEP_VARIABLE)
+}
+
+/// Returns whether a process was started with [`SPARE_VARIABLE`].
+pub(super) fn is_marked_to_spare(pid: i32) -> bool {
+    variables(&environment(pid)).any(|variable| variable == SPARE_VARIABLE)
 }
 
 /// Reads the environment that a process was started with. It is empty if that is not possible.

@@ -59,6 +59,8 @@ class Process:
             self.child = subprocess.Popen(
                 [sys.executable, "-m", "relais_jobs.worker.child", *arguments],
                 cwd=config.folder,
+                # A node that stops this worker then sends no SIGTERM to the programs of its tasks.
+                env={**os.environ, "RELAIS_SIGTERM": "spare"},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
