@@ -32,6 +32,7 @@ use supervisor::{Status, Supervisor};
 The nodes are called n1, n2, …; each is a process. Their HTTP ports count up from --http, their
 QUIC ports from --listen. The data directory keeps the cluster: the next `relais dev` continues it.
 Ctrl-C stops all nodes. They print only warnings and errors, unless you set RELAIS_LOG=info.
+A node that is killed starts again after a second. To keep one away, use `kill -STOP`.
 
 Examples:
   relais dev

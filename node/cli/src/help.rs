@@ -7,7 +7,7 @@ use std::fmt::Write;
 const COMMANDS: [(&str, &str); 6] = [
     ("Jobs", "submit jobs job logs grep result explain wait cancel failures retry delete copy queues workers"),
     ("Workflows, schedules and services", "run runs approve reject backfill workflows schedules services"),
-    ("Files in git", "check apply diff export import schema"),
+    ("Files in git", "init check apply diff export import schema"),
     ("Alerts and access", "alerts channels secrets connections token sign-on login logout whoami context audit"),
     ("Run a cluster", "dev start nodes node cluster leave backup restore config journal"),
     ("Check a cluster, and more", "doctor top events drill bench completion man"),

@@ -1,4 +1,4 @@
-//! The YAML files of a project, and the commands that work on them: `check`, `apply`, `diff`, `export`, `schema` and `import`.
+//! The YAML files of a project, and the commands that work on them: `init`, `check`, `apply`, `diff`, `export`, `schema` and `import`.
 
 pub(crate) mod apply;
 mod changes;
@@ -8,6 +8,7 @@ pub(crate) mod documents;
 pub(crate) mod export;
 mod ignored;
 pub(crate) mod import;
+pub(crate) mod init;
 mod numbers;
 mod positions;
 pub mod readers;

@@ -138,6 +138,7 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
     let mut names = Names::new(machine.node(), machine.schedules());
     let mut lines_done = 0;
     let mut documents = Vec::new();
+    let mut mail_addresses = std::collections::HashSet::new();
 
     let entries = crontab::read(text, has_users)?;
     warn_of_passwords(&lines, machine);
@@ -151,14 +152,16 @@ pub fn convert(text: &str, has_users: bool, machine: &impl Machine) -> Result<Ve
         };
         let Some(cron) = &entry.cron else {
             warn(
-                "not imported, because a cluster has no `@reboot`; leave this line in cron, or make it a systemd unit",
+                "not imported, because a cluster has no `@reboot`; make it a service (`relais services set`), or leave it in cron",
             );
             documents.push(document);
             continue;
         };
-        if let Some(address) = entry.variables.get("MAILTO").filter(|address| !address.is_empty()) {
+        if let Some(address) = entry.variables.get("MAILTO").filter(|address| !address.is_empty())
+            && mail_addresses.insert(address.clone())
+        {
             warn(&format!(
-                "cron mails the output to {address}; to hear of failures, add a channel, and `alert: {{to: [CHANNEL]}}`"
+                "cron mails the output to {address}; to hear of failures, add a channel, and run `relais cluster set alert_to=CHANNEL`"
             ));
         }
 

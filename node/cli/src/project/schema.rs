@@ -32,7 +32,7 @@ impl Schema {
     }
 }
 
-fn schema() -> Value {
+pub(super) fn schema() -> Value {
     let mut known = serde_json::from_str::<Value>(DESCRIPTION).unwrap_or_default()["components"]["schemas"].take();
     known["JobSpec"]["properties"]["files"] = known["StepSpec"]["properties"]["files"].clone();
     known["ServiceSpec"]["properties"]["files"] = known["StepSpec"]["properties"]["files"].clone();

@@ -1,0 +1,116 @@
+//! `relais init`: writes a small project that works.
+
+use super::documents::PROJECT_FILE;
+use super::schema::schema;
+use crate::failure::Failure;
+use crate::output::{Format, Printer};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// The files, in which `NAME` stands for the name of the project.
+const TEMPLATES: [(&str, &str); 3] = [
+    (PROJECT_FILE, include_str!("init/project.yaml")),
+    ("report.yaml", include_str!("init/report.yaml")),
+    ("report.sh", include_str!("init/report.sh")),
+];
+const SCHEMA_FILE: &str = "relais.schema.json";
+/// Leaves room for the rest of the workflow's name.
+const NAME_LENGTH_MAX: usize = 40;
+
+/// Write a small project: a workflow, its script, and the schema for editors
+#[derive(clap::Args)]
+#[command(after_help = "\
+The project is named after its folder. The command needs no cluster, and replaces no file.
+
+Example:
+  relais init shop")]
+pub(crate) struct Init {
+    /// The folder for the project; it is created if it does not exist
+    #[arg(default_value = ".")]
+    folder: PathBuf,
+}
+
+impl Init {
+    pub(crate) fn run(self) -> Result<u8, Failure> {
+        let name = write_project(&self.folder)?;
+
+        let printer = Printer::new(Format::Table);
+        printer.line(&format!("created the project {name} in {}", self.folder.display()))?;
+        printer.line("With a cluster, such as that of `relais dev`, go on in that folder:")?;
+        printer.line("  relais run report.yaml --follow    # try the workflow")?;
+        printer.line("  relais apply .                     # store it in the cluster")?;
+        Ok(0)
+    }
+}
+
+/// Writes all files or none. Returns the name of the project.
+fn write_project(folder: &Path) -> Result<String, Failure> {
+    let whole_path = fs::create_dir_all(folder).and_then(|()| folder.canonicalize());
+    let name = project_name(&whole_path.map_err(|error| not_created(folder, &error))?);
+
+    let mut files = TEMPLATES.map(|(file, text)| (folder.join(file), text.replace("NAME", &name))).to_vec();
+    files.push((folder.join(SCHEMA_FILE), format!("{:#}\n", schema())));
+
+    let mut created = Vec::new();
+    for (path, text) in &files {
+        let written = File::create_new(path).and_then(|mut file| {
+            created.push(path);
+            file.write_all(text.as_bytes())
+        });
+        if let Err(error) = written {
+            for own in created {
+                let _ = fs::remove_file(own);
+            }
+            return Err(not_created(path, &error));
+        }
+    }
+    Ok(name)
+}
+
+fn not_created(path: &Path, error: &io::Error) -> Failure {
+    let path = path.display();
+    if error.kind() == io::ErrorKind::AlreadyExists {
+        Failure::Usage(format!("{path} exists already, so nothing was changed; name a new folder: relais init FOLDER"))
+    } else {
+        Failure::Local(format!("can't create {path}: {error}; name another folder: relais init FOLDER"))
+    }
+}
+
+fn project_name(folder: &Path) -> String {
+    let own = folder.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    let words: Vec<&str> = own.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    if words.is_empty() {
+        return "project".to_owned();
+    }
+
+    let mut name = words.join("-");
+    name.truncate(NAME_LENGTH_MAX);
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_folder_gives_a_valid_name() {
+        for (folder, name) in
+            [("/srv/My Shop (2)", "my-shop-2"), ("/.etl", "etl"), ("/数据", "project"), ("/", "project")]
+        {
+            assert_eq!(project_name(Path::new(folder)), name);
+        }
+    }
+
+    #[test]
+    fn a_file_in_the_way_leaves_the_folder_as_it_was() {
+        let folder = tempfile::tempdir().unwrap();
+        let script = folder.path().join("report.sh");
+        fs::write(&script, "mine").unwrap();
+
+        let refusal = write_project(folder.path()).unwrap_err().to_string();
+        assert!(refusal.contains("report.sh exists already"), "{refusal}");
+        assert_eq!(fs::read_to_string(script).unwrap(), "mine");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,9 @@
+# yaml-language-server: $schema=relais.schema.json
+project: "NAME"
+
+# All YAML files of this folder can read these values.
+vars:
+  greeting: Hello
+
+# List the YAML files of other tools here, so that `relais apply` skips them.
+# ignore: [compose.yaml]

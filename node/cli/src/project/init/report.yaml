@@ -1,0 +1,18 @@
+# yaml-language-server: $schema=relais.schema.json
+workflow: NAME-report
+
+# To run it each night, uncomment these lines, and run `relais apply .` again.
+# on:
+#   schedule: {cron: "30 2 * * *"}
+
+steps:
+  measure:
+    # The script is sent to the node that runs the step.
+    files: [report.sh]
+    command: [sh, report.sh]
+    retry: {max_attempts: 3}
+    timeout: 10m
+
+  print:
+    needs: [measure]
+    command: [echo, "${{ vars.greeting }}, the disk has ${{ steps.measure.result.free_mb }} MB free"]
