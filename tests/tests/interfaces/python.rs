@@ -63,7 +63,7 @@ fn django_enqueues_a_task_and_reads_its_result() {
 #[test]
 #[ignore = "needs Python with pytest, and an index of packages"]
 fn the_installed_package_runs_the_example_of_the_manual() {
-    pytest(NEW, &["test_install.py"]);
+    pytest(NEW, &["test_install.py", "test_fixture.py"]);
 }
 
 #[test]
@@ -90,4 +90,11 @@ fn errors_and_traces_reach_their_receivers() {
 #[ignore = "needs Python with pytest and Django, and PostgreSQL"]
 fn the_example_project_runs_on_postgres() {
     pytest(NEW, &["test_bookshop.py"]);
+}
+
+#[test]
+#[ignore = "long: load; needs Python with pytest, and the released programs"]
+fn runs_services_and_old_workers_go_through_an_upgrade_and_back() {
+    let _turn = relais_tests::cluster::TestPermit::exclusive();
+    pytest(NEW, &["test_upgrade.py"]);
 }

@@ -6,6 +6,7 @@ import functools
 import inspect
 import os
 import sys
+import weakref
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, overload
 from urllib.parse import quote
@@ -27,6 +28,9 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+# All clients of this process, so that a test can point them at its own node.
+CLIENTS: weakref.WeakSet[Relais] = weakref.WeakSet()
 
 
 class Decorator(Protocol):
@@ -55,6 +59,7 @@ class Relais:
         self.middleware: list[Middleware] = []
         self._start_hooks: list[Callable[[], object]] = []
         self.connect: Callable[[], HttpTransport] = lambda: HttpTransport(Settings.find(addr, token, ca), retry_for)
+        CLIENTS.add(self)
 
     @functools.cached_property
     def transport(self) -> Transport:

@@ -1,0 +1,128 @@
+"""The fixture `relais_node`, which gives a test a real node of its own."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import sysconfig
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from .app import CLIENTS, Relais
+from .errors import RelaisError
+from .loading import load_app
+from .settings import Address
+
+# In seconds.
+START_LIMIT = 60
+STOP_LIMIT = 10
+
+
+def _find_program() -> str:
+    # An editor often runs pytest without its virtual environment on the PATH.
+    folders = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
+    name = os.environ.get("RELAIS_BIN") or "relais"
+    program = shutil.which(name, path=folders)
+    if program is None:
+        pytest.fail(f"the program {name} was not found; install its wheel, or name it in RELAIS_BIN", pytrace=False)
+    return os.path.abspath(program)
+
+
+def _free_address(kind: socket.SocketKind) -> str:
+    with socket.socket(type=kind) as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    try:
+        process.communicate(timeout=STOP_LIMIT)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
+
+
+def _await_start(what: str, process: subprocess.Popen[bytes], is_ready: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + START_LIMIT
+    while process.poll() is None and time.monotonic() < deadline:
+        try:
+            if is_ready():
+                return
+        except RelaisError:
+            pass
+        time.sleep(0.02)
+    pytest.fail(f"{what} has not started; its captured output says why", pytrace=False)
+
+
+class Node:
+    """A node on loopback. `addr` is the address of its API, and `client` is connected to it."""
+
+    def __init__(self, folder: Path, cleanup: ExitStack) -> None:
+        self.addr = _free_address(socket.SOCK_STREAM)
+        self.client = Relais(self.addr)
+        self._program = _find_program()
+        self._cleanup = cleanup
+        self._workers = 0
+
+        command = [self._program, "start", "--exit-with-stdin", "--name", "test", "--data-dir", str(folder / "data")]
+        command += ["--http", self.addr, "--listen", _free_address(socket.SOCK_DGRAM), "--stop-timeout", "0s"]
+        # A setting such as RELAIS_JOIN would make it a node of a real cluster.
+        env = {name: value for name, value in os.environ.items() if not name.startswith("RELAIS_")}
+        process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+        cleanup.callback(_stop, process)
+
+        probe = Relais(self.addr, retry_for=0).transport
+        _await_start("the node", process, lambda: probe.send("GET", "cluster")["nodes"]["online"] == 1)
+
+    def run(self, *arguments: str | os.PathLike[str], input: str = "") -> str:
+        """Runs `relais` with these arguments, and returns its output. The test fails unless it exits with 0."""
+        ended = subprocess.run([self._program, *arguments], input=input, capture_output=True, text=True, check=False)
+        if ended.returncode != 0:
+            command = " ".join(map(str, arguments))
+            pytest.fail(f"`relais {command}` has exited with {ended.returncode}:\n{ended.stdout}{ended.stderr}")
+        return ended.stdout
+
+    def start_worker(self, app: str, *options: str) -> None:
+        """Starts `relais-jobs worker` for MODULE:APP, and waits until it asks for tasks."""
+        if load_app(app).connect().settings.addresses != [Address.parse(self.addr)]:
+            reason = f"{app} has an address of its own, so its worker would take the tasks of that cluster"
+            pytest.fail(f"{reason}; write Relais(), which reads RELAIS_ADDR", pytrace=False)
+
+        self._workers += 1
+        name = f"test-{self._workers}"
+        command = [sys.executable, "-m", "relais_jobs", "worker", app, "--concurrency", "2", *options, "--name", name]
+        process = subprocess.Popen(command, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)})
+        self._cleanup.callback(_stop, process)
+
+        def is_known() -> bool:
+            return any(worker["name"] == name for worker in self.client.transport.send("GET", "workers")["workers"])
+
+        _await_start(f"the worker of {app}", process, is_known)
+
+
+def _disconnect_clients() -> None:
+    for client in CLIENTS:
+        vars(client).pop("transport", None)
+
+
+@pytest.fixture
+def relais_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    """A new node of Relais. During the test, RELAIS_ADDR and all clients of this process lead to it."""
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as cleanup:
+        patch.delenv("RELAIS_TOKEN", raising=False)
+        node = Node(tmp_path_factory.mktemp("relais"), cleanup)
+
+        patch.setenv("RELAIS_ADDR", node.addr)
+        cleanup.callback(_disconnect_clients)
+        for client in CLIENTS:
+            patch.setitem(vars(client), "transport", node.client.transport)
+
+        yield node
