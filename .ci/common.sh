@@ -7,7 +7,7 @@ export CARGO_INCREMENTAL=0
 export RELAIS_RELEASED=${RELAIS_RELEASED:-$PWD/../shared/released}
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/relais-ci
-export PATH=$PATH:$cache/servers/bin:$cache/python/bin
+export PATH=$PATH:$cache/servers/bin:$cache/python/bin:$cache/tools/bin
 
 # The only skips that are allowed. No script can install these parts, so a test that needs one is listed as not run on
 # a machine that lacks it. Each entry has the words of the test's reason, and a command that finds the part.
@@ -31,6 +31,14 @@ install() {
 # Installs a Python package that has a program of the same name.
 install_python() {
     [ -x "$cache/python/bin/$1" ] || { python3 -m venv "$cache/python" && "$cache/python/bin/pip" install --quiet "$1"; }
+}
+
+# Installs the program $1 from the package $2 of conda-forge.
+install_from_conda() {
+    [ ! -x "$cache/tools/bin/$1" ] || return 0
+    micromamba create --yes --quiet --prefix "$cache/tools/$2" --channel conda-forge "$2"
+    mkdir -p "$cache/tools/bin"
+    ln -sf "$cache/tools/$2/bin/$1" "$cache/tools/bin"
 }
 
 # Installs Python of the version $2 with some packages, as the program $1. A link would not find those packages.

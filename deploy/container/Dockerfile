@@ -6,9 +6,9 @@ RUN cargo build --profile dist -p relais-node
 
 FROM debian:bookworm-slim
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates \
+    && apt-get install --yes --no-install-recommends ca-certificates curl jq \
     && rm -rf /var/lib/apt/lists/* \
-    && useradd --system --create-home --home-dir /var/lib/relais relais
+    && useradd --system --uid 999 --create-home --home-dir /var/lib/relais relais
 COPY --from=build /src/target/dist/relais /usr/bin/relais
 USER relais
 WORKDIR /var/lib/relais

@@ -80,6 +80,10 @@ pages! {
     pipelines: "docs/pipelines.md",
     sql: "docs/sql.md",
     kept_files: "docs/kept-files.md",
+    install: "docs/install.md",
+    kubernetes: "docs/kubernetes.md",
+    on_call: "docs/on-call.md",
+    glossary: "docs/glossary.md",
 }
 
 /// The parts of a page that a test can check.

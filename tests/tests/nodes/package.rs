@@ -1,6 +1,7 @@
 //! The Debian package, on machines with systemd: it is built, installed, started, upgraded and removed.
 
 mod containers;
+mod release_files;
 mod upkeep;
 
 use relais_tests::cluster::TestPermit;

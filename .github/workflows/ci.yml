@@ -1,0 +1,63 @@
+# Runs the tests for each change. For a tag, it also makes the files of the release, but does not publish them.
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+  RUSTUP_TOOLCHAIN: "1.95"
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: cargo fmt --check
+      - run: cargo test --locked --workspace --no-fail-fast
+      - run: cargo clippy --workspace --all-targets -- --deny warnings
+
+  release-files:
+    if: github.ref_type == 'tag'
+    needs: test
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag names the version
+        run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Install the tools
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          sudo apt-get update
+          sudo apt-get install --yes dpkg-dev python3-pytest python3-venv rpm
+          cargo install --locked cargo-deb
+      - run: deploy/release
+      - name: Try the files
+        run: python3 -m pytest tests/deploy/test_release.py
+        env:
+          RELAIS_RELEASE_FILES: target/release-files
+      - uses: actions/upload-artifact@v5
+        with:
+          name: relais-${{ runner.arch }}
+          path: target/release-files
+          if-no-files-found: error

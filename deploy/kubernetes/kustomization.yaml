@@ -1,0 +1,16 @@
+# A cluster of three nodes. docs/kubernetes.md has the steps.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+namespace: relais
+
+resources: [access.yaml, services.yaml, nodes.yaml]
+
+configMapGenerator:
+  - name: relais-prepare
+    files: [prepare.sh]
+
+# Build deploy/container/Dockerfile, and name your own registry here.
+images:
+  - name: relais
+    newName: registry.example.com/relais
+    newTag: 0.7.0
