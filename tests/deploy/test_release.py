@@ -51,6 +51,11 @@ def test_the_program_is_stripped_and_needs_only_the_c_library(shell):
     assert {"c"} <= libraries <= {"c", "dl", "gcc_s", "m", "pthread"}
 
 
+def test_the_debian_package_asks_for_the_same_glibc_as_the_wheel(shell):
+    [minor] = re.findall(r"manylinux_2_(\d+)", shell('ls "$FILES"'))
+    assert f"libc6 (>= 2.{minor})" in shell('dpkg --field "$FILES"/*.deb Depends')
+
+
 def test_each_copy_of_the_program_comes_with_the_notices(shell, files):
     notices = (files / "NOTICES.txt").read_text()
     for part in ("actix-web v", "Mozilla Public License", "jemalloc", "Zstandard", "Preact"):
