@@ -59,10 +59,7 @@ const HINTS: [(&[&str], &str); 8] = [
     ),
     (&["drain", "undrain"], "use `relais node drain NAME` or `relais node undrain NAME`"),
     (&["join"], "`relais start --join ADDRESS --token TOKEN` adds this machine to a cluster"),
-    (
-        &["server", "agent", "up", "init"],
-        "`relais start` runs a node; `relais dev` runs a whole cluster on this machine",
-    ),
+    (&["server", "agent", "up"], "`relais start` runs a node; `relais dev` runs a whole cluster on this machine"),
     (
         &["cron", "crontab"],
         "`relais schedules set NAME --cron EXPRESSION -- COMMAND` runs a job at regular times; `relais import crontab` takes over a crontab",

@@ -286,7 +286,10 @@ async fn a_brief_lease_has_only_the_fields_that_are_set() {
 
     server.job(EXTERNAL).await;
     let unchanged = lease_with("return=minimal").await;
-    assert_eq!(unchanged["job"], server.job_of(&unchanged).await);
+    let mut stored = server.job_of(&unchanged).await;
+    // The test server makes up a progress for each read of a running job.
+    stored["progress"].take();
+    assert_eq!(unchanged["job"], stored);
 
     let spec = json!({"kind": "external", "payload": [7], "name": "photo", "requires": {"task": "resize"},
         "labels": {"team": "a"}, "metadata": {"by": "b"}, "retry": {"max_attempts": 4}});
