@@ -7,6 +7,7 @@
 //! There is one exception, so that nobody is locked out permanently: the owner of the node's data directory may manage
 //! tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
 
+mod catch_up;
 mod invalid_tokens;
 pub(crate) mod logins;
 pub(crate) mod long_requests;
@@ -14,6 +15,7 @@ mod origin;
 mod peer;
 mod plain_http;
 
+pub(crate) use catch_up::CatchUp;
 pub(crate) use invalid_tokens::InvalidTokens;
 pub(crate) use origin::{allowed_host, allowed_origin};
 pub(crate) use peer::Peer;
@@ -149,6 +151,7 @@ fn token_status_in(tokens: &[Token], hash: Option<[u8; 32]>, now: UnixMs) -> Tok
 /// The status of the token, required of another node if this one has no ledger.
 async fn token_status(api: &Api, hash: Option<[u8; 32]>) -> Result<TokenStatus, Problem> {
     if api.backend.has_ledger() {
+        api.catch_up.wait(&*api.backend).await;
         let status = local_token_status(api, hash);
         if hash.is_none() || status.token.is_some() {
             return Ok(status);

@@ -92,8 +92,8 @@ async fn read_complete_body(
 
 impl Api {
     /// The status of a token as JSON text, for nodes without a ledger. `hex` is the hash of the token in hex.
-    #[must_use]
-    pub fn token_status_json(&self, hex: &[u8]) -> Vec<u8> {
+    pub async fn token_status_json(&self, hex: &[u8]) -> Vec<u8> {
+        self.catch_up.wait(&*self.backend).await;
         serde_json::to_vec(&local_token_status(self, parse_hash(hex))).unwrap_or_default()
     }
 }

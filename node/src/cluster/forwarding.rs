@@ -232,10 +232,10 @@ impl Forwarding {
     }
 
     /// Answers a token lookup of another node.
-    pub(crate) fn token_reply(&self, hex: &[u8]) -> Reply {
-        match self.api.get().filter(|_| self.replica.has_ledger()) {
+    pub(crate) async fn token_reply(&self, hex: &[u8]) -> Reply {
+        match self.api.get().and_then(Weak::upgrade).filter(|_| self.replica.has_ledger()) {
             Some(api) => {
-                let body = api.upgrade().map(|api| api.token_status_json(hex)).unwrap_or_default();
+                let body = api.token_status_json(hex).await;
                 Reply::TokenLookup { status: 200, content_type: "application/json".to_owned(), body }
             }
             None => Reply::Failed("this node has no ledger either".to_owned()),

@@ -218,7 +218,7 @@ impl Services {
                 Reply::Withdrawn
             }
             Call::Heartbeat(heartbeat) => Reply::HeartbeatReply(self.node.dispatcher.heartbeat(heartbeat).await),
-            Call::TokenLookup { body, .. } => self.forwarding.token_reply(&body),
+            Call::TokenLookup { body, .. } => self.forwarding.token_reply(&body).await,
             Call::Progress(attempts) => Reply::Progress(self.progress.of_own(&attempts).await),
             Call::Deliveries(jobs) => Reply::Deliveries(self.progress.of_own_deliveries(&jobs)),
             Call::Actors => self.status.actors_reply(),

@@ -189,7 +189,7 @@ pub(super) async fn start(
     election_thread::start(&services, seed)
         .map_err(|e| StartFailed(format!("cannot start the election thread: {e}")))?;
     let join_line = if is_new_cluster { Some(first_join_line(&services).await?) } else { None };
-    wait_for_tokens(&config, &node).await;
+    wait_for_tokens(&config, &services).await;
     if !config.http.ip().is_loopback() {
         services.certificates.wait_for_http().await;
     }
@@ -385,18 +385,27 @@ fn start_dispatcher(services: &Arc<Services>, arbiter: ArbiterHandle, journal: A
     );
 }
 
-/// Waits until a node that has just joined knows the cluster's tokens. They decide whether HTTP may be served to other
-/// machines.
-async fn wait_for_tokens(config: &StartConfig, node: &Node) {
-    let metadata_arrives = async {
-        while lacks_metadata(node) {
+/// Waits until this node knows the cluster's tokens. They decide whether HTTP may be served to other machines.
+async fn wait_for_tokens(config: &StartConfig, services: &Services) {
+    let tokens_arrive = async {
+        while !knows_tokens(services).await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     if !config.http.ip().is_loopback() && !config.insecure_http {
         // If no token is known by then, the HTTP address is refused, with the reason.
-        let _ = tokio::time::timeout(BOOTSTRAP_LIMIT, metadata_arrives).await;
+        let _ = tokio::time::timeout(BOOTSTRAP_LIMIT, tokens_arrive).await;
     }
+}
+
+/// The first token may be in the last entry of the journal, which is applied only after an election.
+async fn knows_tokens(services: &Services) -> bool {
+    if lacks_metadata(&services.node) {
+        return false;
+    }
+
+    let is_closed = relais_api::is_closed(&services.node.ledger.read());
+    is_closed || !services.replica.has_ledger() || services.client.clone().wait_until_fresh().await.is_ok()
 }
 
 /// Whether this node has no cluster metadata yet.

@@ -4,11 +4,12 @@ use super::NOOP;
 use super::harness::{TestResponse, TestServer, config};
 use crate::auth::{Peer, check_plain_http, hash_of, identify};
 use crate::http::route::Route;
-use crate::{may_bind, routes};
+use crate::{Api, may_bind, routes};
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -93,6 +94,31 @@ async fn a_new_token_has_its_role_at_a_node_that_lags() {
         let token = Token { id, name, role, hash, created_at: UnixMs(1), expires_at: None, fields };
         server.node.unapplied.lock().push(Record::TokenCreated(Box::new(token)));
         assert_eq!(with(&server, role.as_str(), "POST", "/v1/jobs", NOOP).await.status, status, "{role:?}");
+    }
+}
+
+#[actix_web::test]
+async fn a_node_that_has_just_started_knows_the_last_change_of_its_tokens() {
+    let server = TestServer::with_slots(0);
+    let node = &server.node;
+    let created = |id, name: &str| {
+        let (name, hash, fields) = (name.to_owned(), hash_of(name), Default::default());
+        let token = Token { id, name, role: TokenRole::Admin, hash, created_at: UnixMs(1), expires_at: None, fields };
+        Record::TokenCreated(Box::new(token))
+    };
+    let closing = vec![created(1, "leaked"), created(2, "other")];
+    let revoking = vec![Record::TokenRevoked { id: 1 }];
+
+    for (last_records, token) in [(closing, None), (revoking, Some("leaked"))] {
+        node.has_dispatcher.store(false, Ordering::SeqCst);
+        let restarted = Api::new(config("127.0.0.1:0".parse().unwrap()), node.clone());
+        let request = identify(&restarted, direct(IpAddr::from([127, 0, 0, 1])), token, route("makeToken"));
+        let mut request = std::pin::pin!(request);
+        assert!(futures::FutureExt::now_or_never(&mut request).is_none(), "{token:?} was checked before the election");
+
+        node.unapplied.lock().extend(last_records);
+        node.has_dispatcher.store(true, Ordering::SeqCst);
+        assert!(request.await.is_err_and(|problem| problem.status() == 401), "{token:?} was accepted");
     }
 }
 

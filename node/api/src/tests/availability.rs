@@ -114,7 +114,7 @@ async fn forwarded_requests_are_handled() {
         let head = server.api.answer_forwarded(asked(method, target, "")).await.head;
         assert_eq!((head.status, head.content_type.as_str()), (expected, "application/problem+json"), "{target}");
     }
-    let standing = server.api.token_status_json(b"");
+    let standing = server.api.token_status_json(b"").await;
     assert_eq!(standing, br#"{"any_token":false,"any_admin":false,"shown":null}"#);
     // A stream lasts only as long as its token.
     server.post("/v1/tokens", r#"{"role":"admin","name":"boss"}"#).await;

@@ -72,6 +72,7 @@ impl TestServer {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let node = TestNode::new(slots);
         let api = Api::new(config("127.0.0.1:0".parse().unwrap()), node.clone());
+        api.catch_up.skip();
         let (server, addr) = api.serve().unwrap();
         let handle = server.handle();
         actix_rt::spawn(server);

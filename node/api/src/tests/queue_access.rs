@@ -243,7 +243,8 @@ async fn other_nodes_keep_the_limits() {
     let node = &limited.server.node;
     node.has_ledger.store(false, std::sync::atomic::Ordering::SeqCst);
     // The node asks another one for the status of the token, which knows its limits.
-    *node.remote_token.lock() = limited.server.api.token_status_json(hex(&limited.token).as_bytes());
+    let status = limited.server.api.token_status_json(hex(&limited.token).as_bytes()).await;
+    *node.remote_token.lock() = status;
     for (method, path) in [("GET", "/v1/jobs"), ("POST", "/v1/jobs:batch"), ("GET", "/v1/audit")] {
         limited.ask(method, path, &json!([external("hush")])).await;
     }
