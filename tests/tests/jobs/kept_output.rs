@@ -1,9 +1,10 @@
 //! Output stays as long as its job is kept, and goes with it: on a node without a replica, and in the copy.
 
-use crate::grep::{await_copy, shell};
+use crate::grep::shell;
 use crate::workflows::{get, relais, send};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::json;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 const MAX_OUTPUT: u64 = 2 << 20;
@@ -29,6 +30,11 @@ fn flood(cluster: &Cluster) -> String {
     jobs[0].clone()
 }
 
+fn is_protected(output: &Path) -> bool {
+    const STICKY: u32 = 0o1000;
+    output.metadata().is_ok_and(|meta| meta.mode() & STICKY != 0)
+}
+
 fn bytes_in(path: &Path) -> u64 {
     match std::fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),
@@ -44,7 +50,9 @@ fn the_last_run_keeps_its_output_beside_a_busy_queue_until_it_is_deleted() {
     let run = send(&cluster, "POST", "workflows/monthly:run", &json!({}))["id"].as_str().unwrap().to_owned();
     cluster.await_state(&run, "succeeded");
     let step = get(&cluster, &format!("runs/{run}"))["steps"]["close"]["job"].as_str().unwrap().to_owned();
-    await_copy(&cluster, &step);
+    let original = cluster.nodes[WORKER].data_dir.join(format!("output/{step}"));
+    let copy = cluster.nodes[0].data_dir.join(format!("output/copies/{step}.1"));
+    cluster.until("both nodes to look up the step", |_| (is_protected(&original) && is_protected(&copy)).then_some(()));
 
     let first = flood(&cluster);
     cluster.nodes.iter_mut().for_each(|node| node.kill());
@@ -59,14 +67,14 @@ fn the_last_run_keeps_its_output_beside_a_busy_queue_until_it_is_deleted() {
     });
 
     let whole: String = (1..=20_000).map(|number| format!("{number}\n")).collect();
-    assert!(relais(&cluster, 0, &["logs", &step]) == whole, "the worker has the original");
+    assert!(original.exists(), "the worker has deleted the original");
+    // While the worker is slow to answer, the copy is printed, with a note.
+    cluster.until("the original", |cluster| (relais(cluster, 0, &["logs", &step]) == whole).then_some(()));
     relais(&cluster, 0, &["grep", "^7$", "--workflow", "monthly"]);
     cluster.nodes[WORKER].kill();
     assert!(relais(&cluster, 0, &["logs", &step]).starts_with(&whole), "the voter has the copy");
 
     relais(&cluster, 0, &["delete", &run]);
     cluster.nodes[WORKER].start();
-    let original = cluster.nodes[WORKER].data_dir.join(format!("output/{step}"));
-    let copy = cluster.nodes[0].data_dir.join(format!("output/copies/{step}.1"));
     cluster.until("the output to go", |_| (!original.exists() && !copy.exists()).then_some(()));
 }
