@@ -39,6 +39,8 @@ pub(crate) struct Alerts {
 #[derive(clap::Subcommand)]
 enum Command {
     /// List the open alerts, and the messages that their channels have not taken
+    ///
+    /// `-o quiet` prints their summaries.
     #[command(alias = "list", after_help = "Example:\n  relais alerts ls --queue etl")]
     #[command(group(ArgGroup::new("which").args(TARGETS)))]
     Ls {

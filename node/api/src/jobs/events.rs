@@ -13,6 +13,7 @@ use crate::schema::{self, Id, Time};
 use actix_web::http::StatusCode;
 use bytes::Bytes;
 use relais_protocol::job::{Attempt, Job};
+use relais_protocol::role::JobRole;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use serde::Serialize;
@@ -166,8 +167,14 @@ pub(crate) async fn result(api: &Api, request: &Request, text: &str) -> HandlerR
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let (job, _) = read::find_job(api, text, freshness)?;
     let state = job.state.name();
+    let is_run = matches!(job.role(), JobRole::Run(_));
     let Some(result) = job.result else {
-        let why = if state.is_terminal() {
+        let why = if is_run {
+            format!(
+                "this is a run. `relais runs show {0} -o json` and GET /v1/runs/{0} have the results of its steps",
+                job.id
+            )
+        } else if state.is_terminal() {
             "the job has ended without one. To return a result, a job writes JSON to the file in RELAIS_RESULT_FILE"
                 .to_owned()
         } else {

@@ -32,11 +32,15 @@ impl<'a> Names<'a> {
 
     /// Returns the name for a line whose job has this payload.
     pub(super) fn add(&mut self, entry: &Entry, payload: &Value) -> String {
-        let base = format!("{:.28}.{}", self.node, program_of(&entry.command));
-        let short_base = format!("{base:.50}");
+        let base_of = |lock_file| format!("{:.28}.{}", self.node, program_of(&entry.command, lock_file));
+        let short_base = format!("{:.50}", base_of(LockFile::Skipped));
+        // Relais 0.6.0 named a line with `flock` after its lock file.
+        let old_base = base_of(LockFile::GivesName);
+        let old_short_base = format!("{old_base:.50}");
+        let has_base = |name: &str| name.starts_with(&short_base) || name.starts_with(&old_short_base);
         let shown: Value = serde_json::from_str(&redacted(&payload.to_string())).unwrap_or_default();
 
-        for stored in self.stored.iter().filter(|stored| stored.name.starts_with(&short_base)) {
+        for stored in self.stored.iter().filter(|stored| has_base(&stored.name)) {
             let has_same = |field: &str| stored.job.payload[field] == shown[field];
             let has_same_times = entry.cron.as_ref() == Some(&stored.cron);
             if has_same("user") && (has_same_times || has_same("command")) {
@@ -44,7 +48,7 @@ impl<'a> Names<'a> {
             }
 
             // Relais 0.6.0 put at most a number after the program. Under a new name, such a line would run twice.
-            let has_no_hash = stored.name.len() <= base.len() + "-999".len() && !ends_with_hash(&stored.name);
+            let has_no_hash = stored.name.len() <= old_base.len() + "-999".len() && !ends_with_hash(&stored.name);
             let is_same = has_same_times && ["user", "command", "stdin", "env"].into_iter().all(has_same);
             if has_no_hash && is_same && !self.taken.contains_key(&stored.name) {
                 return self.take(stored.name.clone());
@@ -90,7 +94,14 @@ fn hash_of(entry: &Entry, shown: &Value) -> String {
     hash.as_ref()[..HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn program_of(command: &str) -> String {
+/// What the file after `flock` means for a name.
+#[derive(Clone, Copy, PartialEq)]
+enum LockFile {
+    Skipped,
+    GivesName,
+}
+
+fn program_of(command: &str, lock_file: LockFile) -> String {
     let mut words = command
         .split([' ', '\t', ';', '&', '|', '('])
         .filter(|word| !word.is_empty() && !word.contains('=') && !word.starts_with('-'));
@@ -100,10 +111,27 @@ fn program_of(command: &str) -> String {
     {
         let name = word.rsplit('/').next().unwrap_or_default().split('.').next().unwrap_or_default().to_lowercase();
         match name.as_str() {
+            // A number is the value of an option, as in `flock -w 10 FILE`.
+            "flock" if lock_file == LockFile::Skipped => drop(words.find(|word| word.parse::<f64>().is_err())),
             "cd" => drop(words.next()),
             plain if PLAIN_WORDS.contains(&plain) => {}
             _ => program = name.chars().filter(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).take(28).collect(),
         }
     }
     if program.is_empty() { "cron".to_owned() } else { program }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_named_after_its_program_and_not_its_lock_file() {
+        for command in
+            ["flock -n /run/nightly.lock /opt/backup.sh", "cd /opt && /bin/flock -w 10 x.lock -c './backup all'"]
+        {
+            assert_eq!(program_of(command, LockFile::Skipped), "backup", "{command}");
+        }
+        assert_eq!(program_of("flock -n /run/nightly.lock /opt/backup.sh", LockFile::GivesName), "nightly");
+    }
 }
