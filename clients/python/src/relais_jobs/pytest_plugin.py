@@ -17,8 +17,7 @@ import pytest
 
 from .app import CLIENTS, Relais
 from .errors import RelaisError
-from .loading import load_app
-from .settings import Address
+from .settings import TEST_ADDR
 
 # In seconds.
 START_LIMIT = 60
@@ -26,12 +25,15 @@ STOP_LIMIT = 10
 
 
 def _find_program() -> str:
-    # An editor often runs pytest without its virtual environment on the PATH.
-    folders = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
-    name = os.environ.get("RELAIS_BIN") or "relais"
-    program = shutil.which(name, path=folders)
+    # An editor often runs pytest without its virtual environment on the PATH. `pip install --target` has its own bin.
+    folders = [sysconfig.get_path("scripts"), str(Path(__file__).parents[1] / "bin"), *os.get_exec_path()]
+    named = os.environ.get("RELAIS_BIN")
+    program = shutil.which(named or "relais", path=os.pathsep.join(folders))
+
+    if program is None and named:
+        pytest.fail(f"RELAIS_BIN is {named}, which is no program; correct or unset it", pytrace=False)
     if program is None:
-        pytest.fail(f"the program {name} was not found; install its wheel, or name it in RELAIS_BIN", pytrace=False)
+        pytest.fail("the program relais was not found; install its wheel, or name it in RELAIS_BIN", pytrace=False)
     return os.path.abspath(program)
 
 
@@ -76,6 +78,8 @@ class Node:
         command += ["--http", self.addr, "--listen", _free_address(socket.SOCK_DGRAM), "--stop-timeout", "0s"]
         # A setting such as RELAIS_JOIN would make it a node of a real cluster.
         env = {name: value for name, value in os.environ.items() if not name.startswith("RELAIS_")}
+        # Jobs get the Python of the tests.
+        env["PATH"] = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
         process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         cleanup.callback(_stop, process)
 
@@ -84,7 +88,11 @@ class Node:
 
     def run(self, *arguments: str | os.PathLike[str], input: str = "") -> str:
         """Runs `relais` with these arguments, and returns its output. The test fails unless it exits with 0."""
-        ended = subprocess.run([self._program, *arguments], input=input, capture_output=True, text=True, check=False)
+        # The application may have loaded another address from a .env file.
+        env = {**os.environ, "RELAIS_ADDR": self.addr}
+        ended = subprocess.run(
+            [self._program, *arguments], input=input, env=env, capture_output=True, text=True, check=False
+        )
         if ended.returncode != 0:
             command = " ".join(map(str, arguments))
             pytest.fail(f"`relais {command}` has exited with {ended.returncode}:\n{ended.stdout}{ended.stderr}")
@@ -92,15 +100,16 @@ class Node:
 
     def start_worker(self, app: str, *options: str) -> None:
         """Starts `relais-jobs worker` for MODULE:APP, and waits until it asks for tasks."""
-        if load_app(app).connect().settings.addresses != [Address.parse(self.addr)]:
-            reason = f"{app} has an address of its own, so its worker would take the tasks of that cluster"
-            pytest.fail(f"{reason}; write Relais(), which reads RELAIS_ADDR", pytrace=False)
-
         self._workers += 1
         name = f"test-{self._workers}"
         command = [sys.executable, "-m", "relais_jobs", "worker", app, "--concurrency", "2", *options, "--name", name]
         process = subprocess.Popen(command, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)})
         self._cleanup.callback(_stop, process)
+
+        # If pytest is killed, this pipe closes.
+        kill_at_end_of_input = ["sh", "-c", 'read -r _; kill -KILL "$0"', str(process.pid)]
+        watcher = self._cleanup.enter_context(subprocess.Popen(kill_at_end_of_input, stdin=subprocess.PIPE))
+        self._cleanup.callback(watcher.kill)
 
         def is_known() -> bool:
             return any(worker["name"] == name for worker in self.client.transport.send("GET", "workers")["workers"])
@@ -115,12 +124,14 @@ def _disconnect_clients() -> None:
 
 @pytest.fixture
 def relais_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """A new node of Relais. During the test, RELAIS_ADDR and all clients of this process lead to it."""
+    """A new node of Relais. During the test, RELAIS_ADDR and all clients lead to it."""
     with pytest.MonkeyPatch.context() as patch, ExitStack() as cleanup:
         patch.delenv("RELAIS_TOKEN", raising=False)
+        patch.delenv(TEST_ADDR, raising=False)
         node = Node(tmp_path_factory.mktemp("relais"), cleanup)
 
         patch.setenv("RELAIS_ADDR", node.addr)
+        patch.setenv(TEST_ADDR, node.addr)
         cleanup.callback(_disconnect_clients)
         for client in CLIENTS:
             patch.setitem(vars(client), "transport", node.client.transport)

@@ -14,6 +14,8 @@ from .errors import RelaisError
 from .values import Json
 
 DEFAULT_PORT = 7700
+# The fixture `relais_node` sets this variable. It wins over all other addresses, also in child processes.
+TEST_ADDR = "RELAIS_TEST_ADDR"
 
 
 @dataclass(frozen=True)
@@ -52,6 +54,9 @@ class Settings:
 
     @classmethod
     def find(cls, addr: str | Sequence[str] | None, token: str | None, ca: str | os.PathLike[str] | None) -> Settings:
+        if test_node := os.environ.get(TEST_ADDR):
+            return cls([Address.parse(test_node)], token or None, None)
+
         addr = addr or os.environ.get("RELAIS_ADDR", "").strip()
         # With another address, the context does not count, so its token goes to no other server.
         context = {} if addr else _context_in_use()
