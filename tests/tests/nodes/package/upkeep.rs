@@ -21,6 +21,22 @@ fn an_upgrade_ends_a_job_that_takes_too_long_and_starts_the_new_version() {
 
 #[test]
 #[ignore = "needs the guest"]
+fn an_upgrade_fails_if_the_new_version_does_not_start() {
+    let node = Packaged::install();
+    node.start();
+    node.set("unknown_setting = 1");
+
+    let said = node.run("! dpkg --install $GUEST_PACKAGES/relais_2.deb 2>&1");
+    assert!(said.contains("has NOT started"), "{said}");
+
+    node.run(
+        "sed -i /unknown_setting/d /etc/relais/relais.toml; systemctl reset-failed relais; dpkg --configure relais",
+    );
+    node.start();
+}
+
+#[test]
+#[ignore = "needs the guest"]
 fn the_unit_opens_what_root_has_restored_and_verified() {
     let node = Packaged::install();
     node.start();
