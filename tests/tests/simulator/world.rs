@@ -41,7 +41,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("rank-without-term", "election, and model of the journal's vote", Profile::Any, 54),
     // The network.
     ("round-of-fixed-length", "election: 150 ms at any distance", Profile::Networks, 6),
-    ("promise-ignores-links", "survival", Profile::Networks, 41),
+    ("promise-ignores-links", "survival", Profile::Networks, 42),
     ("any-node-votes", "voters' core", Profile::Networks, 3),
     ("stored-address-wins", "address book", Profile::Networks, 34),
     ("lease-of-fixed-length", "extension of leases", Profile::Networks, 8),
@@ -60,7 +60,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("memory-ignored", "ledger", Profile::Any, 1),
     ("no-node-kept-free", "ledger", Profile::Any, 6),
     ("cancel-not-kept", "ledger", Profile::Any, 22),
-    ("late-report-accepted", "ledger", Profile::Any, 11),
+    ("late-report-accepted", "ledger", Profile::Any, 28),
     ("terminal-overwritten", "ledger", Profile::Any, 287),
     ("failure-counted-twice", "ledger", Profile::Any, 1),
     ("losses-not-counted", "ledger", Profile::Any, 452),
@@ -78,11 +78,11 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("forgets-keyed", "ledger's retention", Profile::Any, 8),
     ("forgets-members", "ledger's retention", Profile::Any, 43),
     ("forgets-too-soon", "dispatcher's core", Profile::Any, 1),
-    ("surplus-miscounted", "ledger's retention", Profile::Any, 63),
+    ("surplus-miscounted", "ledger's retention", Profile::Any, 263),
     // The worker.
     ("worker-ignores-epoch", "worker's core", Profile::Any, 169),
-    ("order-without-incarnation", "worker's core", Profile::Any, 291),
-    ("settled-forgotten", "worker's core", Profile::Any, 9),
+    ("order-without-incarnation", "worker's core", Profile::Any, 425),
+    ("settled-forgotten", "worker's core", Profile::Any, 11),
     ("fenced-not-reported", "worker's core", Profile::Any, 21),
     ("lease-from-answer", "worker's core", Profile::Leases, 1),
     // Voters, removal and the replacement of the authority.
@@ -94,7 +94,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     // Workflows.
     ("step-starts-early", "rules of runs", Profile::Workflows, 1),
     ("step-decided-twice", "driver of runs", Profile::Workflows, 2),
-    ("open-runs-forgotten", "driver of runs", Profile::Workflows, 6),
+    ("open-runs-forgotten", "driver of runs", Profile::Workflows, 12),
     ("continued-run-forgets", "ledger's runs", Profile::Workflows, 2),
     ("basis-ignored", "driver of runs", Profile::PairWorkflows, 62),
     ("child-not-awaited", "driver of runs", Profile::Workflows, 4),
@@ -104,7 +104,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("file-taken-before-its-run", "model of scans", Profile::Workflows, 3),
     ("kept-files-not-listed", "model of the worker", Profile::Workflows, 1),
     // Alerts.
-    ("refused-alert-removed", "model of the sender", Profile::Services, 1),
+    ("refused-alert-removed", "model of the sender", Profile::Services, 2),
     ("later-failures-untold", "ledger's alerts", Profile::Workflows, 1),
     ("any-success-mends", "ledger's alerts", Profile::Workflows, 1),
     // Services and units.
