@@ -23,7 +23,7 @@ use crate::signals::StopSignals;
 use plan::Plan;
 use startup::StartedCluster;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use supervisor::{Status, Supervisor};
 
 /// Run a cluster on this machine, for development and tests
@@ -66,6 +66,8 @@ impl Dev {
         })?;
         let plan = Plan::new(self.nodes, self.http, self.listen, &self.data_dir, self.slots)?;
         plan.check_ports()?;
+        create_ignored_folder(&self.data_dir);
+
         let printer = Printer::new(Format::Table);
         let options = ClientOptions {
             addr: plan.nodes.iter().filter_map(|node| node.http.to_string().parse().ok()).collect(),
@@ -80,6 +82,14 @@ impl Dev {
         let result = run_cluster(&mut supervisor, &options, printer, &mut signals).await;
         supervisor.stop(signals.recv()).await;
         result.map(|()| 0)
+    }
+}
+
+/// The folder is often inside a project, and gets private keys. One that exists may have the user's own files, and stays as it is.
+fn create_ignored_folder(folder: &Path) {
+    // If this fails, the first node fails too, and says why.
+    if !folder.exists() && std::fs::create_dir_all(folder).is_ok() {
+        let _ = std::fs::write(folder.join(".gitignore"), "*\n");
     }
 }
 

@@ -307,6 +307,8 @@ fn dev_continues_when_a_token_is_created_during_its_start() {
         .expect("the nodes go on");
     assert_eq!(nodes.json()["nodes"].as_array().map(Vec::len), Some(2), "{}", nodes.text());
     assert!(dev.try_wait().expect("a child can be waited for").is_none(), "dev goes on");
+    let ignored = std::fs::read_to_string(folder.path().join("data/.gitignore"));
+    assert_eq!(ignored.expect("git must not take the keys"), "*\n");
     kill(Pid::from_raw(i32::try_from(dev.id()).expect("a pid")), Signal::SIGINT).expect("it can be told to end");
     assert!(dev.wait().expect("its end").success());
 }

@@ -1,4 +1,6 @@
 # yaml-language-server: $schema=relais.schema.json
+
+# No other project of the cluster may have this name, or `relais apply --prune` deletes its workflows.
 project: "NAME"
 
 # All YAML files of this folder can read these values.
