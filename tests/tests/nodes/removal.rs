@@ -247,6 +247,8 @@ fn a_stopped_node_gives_its_name_to_a_new_machine() {
     assert!(early.log().contains("it is online") && early.log().contains(&command), "{}", early.log());
     assert!(cluster.nodes[stopped].stop(SOON).success());
     early.start();
+    // For a moment, the cluster still looks complete with the old node.
+    cluster.until("the new machine to join", |_| early.cluster());
     await_mode(&cluster, dispatcher, "quorum", &["n1", "n2", "n3"]);
     must_stay_out(&mut cluster.nodes[stopped]);
 }
