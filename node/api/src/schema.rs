@@ -41,6 +41,8 @@ schemas! {
     ServiceChanges = json!({"type": "object", "example": {"count": 3, "health": {"every": "2s"}},
         "description": "Some fields of a `ServiceSpec`. `null` gives a field its default again."});
     AlertEvent = one_of("What an alert says of its subject.", &["failed", "late", "recovered", "test", "waiting", "closed"]);
+    AlertTarget = json!({"type": "string", "pattern": "^(workflow|schedule|service|queue|node)/", "example": "queue/etl",
+        "description": "The kind and the name of something that can have alerts."});
     AlertWork = one_of("The kind of work that an alert is about.", &relais_protocol::alert_state::WorkKind::NAMES);
     Durability = one_of("The disks that hold acknowledged data: those of a `majority` of the voters, or a `single` \
                          one.",

@@ -24,6 +24,7 @@ const IDS_PER_ENTRY: usize = 1_000;
 pub(crate) struct DismissRequest {
     ids: Option<Vec<String>>,
     /// All open alerts of a workflow, schedule, service, queue or node, like `queue/etl`.
+    #[schema(value_type = Option<crate::schema::AlertTarget>)]
     target: Option<String>,
     /// Why, in one line of at most 500 characters.
     note: Option<String>,

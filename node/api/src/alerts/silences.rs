@@ -25,6 +25,7 @@ const SILENCES_MAX: usize = 1_000;
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct SilenceRequest {
     /// A workflow, schedule, service, queue or node, like `queue/etl`.
+    #[schema(value_type = schema::AlertTarget)]
     target: String,
     /// From 1s to 30d.
     #[schema(value_type = schema::Duration)]
@@ -37,6 +38,7 @@ pub(crate) struct SilenceRequest {
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct LiftRequest {
     /// The target of the silence.
+    #[schema(value_type = schema::AlertTarget)]
     target: String,
 }
 

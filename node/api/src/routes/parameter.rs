@@ -235,7 +235,9 @@ pub(crate) const TYPES: Parameter = parameter(
 pub(crate) const JOB: Parameter = parameter("job", "Only events of this job.", || named("Id"));
 
 pub(crate) const ALERT_FILTER: [Parameter; 3] = [
-    parameter("target", "The alerts of a workflow, schedule, service, queue or node, like `queue/etl`.", any_text),
+    parameter("target", "The alerts of a workflow, schedule, service, queue or node, like `queue/etl`.", || {
+        named("AlertTarget")
+    }),
     parameter("dismissed", "The dismissed alerts instead of the open ones.", switch),
     parameter("limit", "The maximum length of each list.", || number(1, crate::alerts::LISTED_MAX as u64)),
 ];

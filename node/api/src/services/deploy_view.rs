@@ -25,6 +25,7 @@ pub(crate) struct DeployView {
     /// The job of that instance.
     job: Option<Id>,
     /// Only in the history: its `ServiceSpec`, with `(left out)` for hidden values.
+    #[schema(nullable = false, value_type = Option<Object>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     definition: Option<Value>,
 }
