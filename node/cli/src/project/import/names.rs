@@ -94,7 +94,7 @@ fn hash_of(entry: &Entry, shown: &Value) -> String {
     hash.as_ref()[..HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What the file after `flock` means for a name.
+/// Says whether a line with `flock` is named after its lock file.
 #[derive(Clone, Copy, PartialEq)]
 enum LockFile {
     Skipped,
