@@ -233,12 +233,13 @@ impl Forwarding {
 
     /// Answers a token lookup of another node.
     pub(crate) async fn token_reply(&self, hex: &[u8]) -> Reply {
-        match self.api.get().and_then(Weak::upgrade).filter(|_| self.replica.has_ledger()) {
-            Some(api) => {
+        let api = self.api.get().and_then(Weak::upgrade);
+        match api {
+            Some(api) if self.replica.has_ledger() => {
                 let body = api.token_status_json(hex).await;
                 Reply::TokenLookup { status: 200, content_type: "application/json".to_owned(), body }
             }
-            None => Reply::Failed("this node has no ledger either".to_owned()),
+            _ => Reply::Failed("this node has no ledger either".to_owned()),
         }
     }
 

@@ -102,8 +102,15 @@ async fn a_node_that_has_just_started_knows_the_last_change_of_its_tokens() {
     let server = TestServer::with_slots(0);
     let node = &server.node;
     let created = |id, name: &str| {
-        let (name, hash, fields) = (name.to_owned(), hash_of(name), Default::default());
-        let token = Token { id, name, role: TokenRole::Admin, hash, created_at: UnixMs(1), expires_at: None, fields };
+        let token = Token {
+            id,
+            name: name.to_owned(),
+            role: TokenRole::Admin,
+            hash: hash_of(name),
+            created_at: UnixMs(1),
+            expires_at: None,
+            fields: Default::default(),
+        };
         Record::TokenCreated(Box::new(token))
     };
     let closing = vec![created(1, "leaked"), created(2, "other")];
