@@ -2,14 +2,14 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist -p relais-node
+RUN cargo build --release -p relais-node
 
 FROM debian:bookworm-slim
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates curl jq \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --system --uid 999 --create-home --home-dir /var/lib/relais relais
-COPY --from=build /src/target/dist/relais /usr/bin/relais
+COPY --from=build /src/target/release/relais /usr/bin/relais
 USER relais
 WORKDIR /var/lib/relais
 VOLUME /var/lib/relais
