@@ -1,10 +1,12 @@
 //! Two nodes and a witness. The witness votes and stores the journal, runs no jobs, uses little memory and never
 //! dispatches. It passes on entries that only it has.
 
+use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,12 +16,20 @@ const W: usize = 2;
 /// The limit for the resident memory of a witness. It holds for the optimized build of the long run.
 const RESIDENT_KIB_MAX: u64 = 30 << 10;
 
+/// Returns the program of the witness. The long run measures `relais` itself, which `cargo test --workspace` builds:
+/// the copy that other tests start is linked without `node/function_order.ld`.
+fn witness_program() -> PathBuf {
+    let usual = program();
+    if tier::is_long() && usual.ends_with("relais-tests") { usual.with_file_name("relais") } else { usual }
+}
+
 /// Starts two nodes and a witness, all of them voters.
 fn cluster() -> Cluster {
     let mut cluster = Cluster::start(2, Options::default());
     let mut witness = cluster.plan(W);
     witness.name = "w1".to_owned();
     witness.witness = true;
+    witness.program = Some(witness_program());
     witness.start();
     cluster.nodes.push(witness);
     cluster.until("the mode `witness` at all nodes", |cluster| {
