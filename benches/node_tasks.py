@@ -3,7 +3,7 @@
 
 Usage: RELAIS_BIN=target/release/relais [RELAIS_RELEASED=RELEASES] NODE_PATH=FOLDER/node_modules benches/node_tasks.py [ROUNDS]
 
-With RELEASES, the program RELEASES/0.6.0/relais is measured, too.
+With RELEASES, the program RELEASES/0.7.0/relais is measured, too.
 
 It needs `npm install bullmq ioredis` in FOLDER, and `redis-server` on the PATH. Relais has three nodes, and BullMQ has one
 Redis with `appendfsync always`. One process has 32 callers and works on up to 100 tasks at once. Both store each result.

@@ -69,7 +69,7 @@ pub enum Datagram {
         /// The gossip message.
         bytes: Vec<u8>,
     },
-    /// The links of the sender. Version 0.6.0 drops this datagram.
+    /// The links of the sender.
     Links(Vec<Link>),
 }
 

@@ -205,12 +205,6 @@ impl NodeRow {
         self.fields.worker_only().is_some()
     }
 
-    /// Returns whether the node tells the others its addresses and its links. Version 0.6.0 does not.
-    #[must_use]
-    pub fn reports_links(&self) -> bool {
-        Feature::NetworkReports.is_in(rules_of(&self.facts.version))
-    }
-
     /// Returns whether the node gets new jobs.
     #[must_use]
     pub fn accepts_work(&self) -> bool {

@@ -1,4 +1,4 @@
-"""A cluster of 0.6.0 with open runs, a service and workers of 0.6.0 upgrades under load, goes back, and upgrades again."""
+"""A cluster of 0.7.0 with open runs, a service and old workers upgrades under load, goes back, and upgrades again."""
 
 import json
 import os
@@ -9,8 +9,9 @@ import sys
 import pytest
 from conftest import HERE, Cluster, is_alive, until
 
-RELEASE = "0.6.0"
-RELEASE_COMMIT = "f0495e71"
+RELEASE = "0.7.0"
+# The workers of each release must keep working, however old their library is.
+LIBRARY_COMMITS = {"0.6.0": "f0495e71", RELEASE: "b913efa2"}
 
 PROJECT = """
 workflow: held
@@ -61,10 +62,11 @@ def programs():
     return f"{os.environ['RELAIS_RELEASED']}/{RELEASE}/relais", os.environ["RELAIS_BIN"]
 
 
-@pytest.fixture
-def old_cluster(programs, tmp_path, monkeypatch):
+@pytest.fixture(params=list(LIBRARY_COMMITS))
+def old_cluster(request, programs, tmp_path, monkeypatch):
     old, new = programs
-    library = subprocess.check_output(["git", "archive", f"{RELEASE_COMMIT}:clients/python/src"], cwd=HERE.parents[2])
+    commit = LIBRARY_COMMITS[request.param]
+    library = subprocess.check_output(["git", "archive", f"{commit}:clients/python/src"], cwd=HERE.parents[2])
     subprocess.run(["tar", "x"], input=library, cwd=tmp_path, check=True)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
 

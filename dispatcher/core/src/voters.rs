@@ -60,8 +60,6 @@ pub struct NodeView {
     pub witness: bool,
     /// Whether the ledger says that it is online.
     pub is_online: bool,
-    /// Whether it reports its links.
-    pub reports_links: bool,
 }
 
 /// What the dispatcher knows of its cluster at one moment.
@@ -98,7 +96,6 @@ impl Facts {
             domain: domain_of(row).to_owned(),
             witness: row.facts.witness,
             is_online: row.node_state == NodeState::Online,
-            reports_links: row.reports_links(),
         };
         let nodes = ledger.nodes().filter(|row| row.facts.journal > 0 && !row.is_worker_only()).map(view).collect();
         let rules = Rules { voters: ledger.settings().voters, replace_after_ms: ledger.settings().replace_after_ms };

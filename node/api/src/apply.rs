@@ -9,7 +9,7 @@ mod objects;
 pub(crate) mod offline;
 mod pruned;
 
-use crate::commit::{check_feature, wait_until_applied};
+use crate::commit::wait_until_applied;
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -23,7 +23,6 @@ use environment::Environments;
 use objects::{Kind, Object, Planner};
 use relais_protocol::codec;
 use relais_protocol::document::check_name;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record};
 use relais_spec::{Warning, json};
 use relais_workflow::Workflow;
@@ -106,7 +105,6 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     if let Some(name) = &body.environment {
         check_name(name).map_err(|why| Problem::invalid_field("/environment", why))?;
-        check_feature(api, Feature::Pipelines, "/environment")?;
     }
 
     let mut problems = Vec::new();

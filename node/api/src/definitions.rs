@@ -172,8 +172,8 @@ impl RawSettings {
 pub(crate) fn plan(api: &Api, id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
     let (raw, nodes) = match id.kind {
-        DocumentKind::Channel => (channels::read(api, body, &id.name)?, None),
-        _ => connections::read(api, body)?,
+        DocumentKind::Channel => (channels::read(body, &id.name)?, None),
+        _ => connections::read(body)?,
     };
     raw.check_secrets(api)?;
     let before = api.backend.ledger().document(id).map(|(_, before)| before.clone()).unwrap_or_default();
@@ -194,8 +194,8 @@ pub(crate) fn plan(api: &Api, id: &DocumentId, body: &[u8]) -> Result<Document, 
 pub(crate) fn read_alone(id: &DocumentId, body: &[u8]) -> Result<Document, Problem> {
     check_name(&id.name).map_err(|why| Problem::invalid_field(format!("/{}", id.kind.as_str()), why))?;
     let (raw, nodes) = match id.kind {
-        DocumentKind::Channel => (channels::read_alone(body, &id.name)?, None),
-        _ => connections::read_alone(body)?,
+        DocumentKind::Channel => (channels::read(body, &id.name)?, None),
+        _ => connections::read(body)?,
     };
     Ok(raw.into_document(nodes))
 }

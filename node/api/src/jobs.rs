@@ -15,7 +15,6 @@ pub(crate) mod groups;
 pub(crate) mod hidden;
 pub(crate) mod logs;
 pub(crate) mod members;
-mod newer_payloads;
 pub(crate) mod progress;
 mod relatives;
 pub(crate) mod resets;

@@ -315,10 +315,6 @@ pub(crate) async fn purge(api: &Api, request: &Request, name: &str) -> HandlerRe
 }
 
 async fn change(api: &Api, queue: QueueName, act: QueueCommand, warnings: Vec<Warning>) -> HandlerResult {
-    if matches!(&act, QueueCommand::Set(config) if config.fields.per_share().is_some()) {
-        crate::commit::check_feature(api, relais_protocol::feature::Feature::Teams, "/per_share")?;
-    }
-
     let record = Record::Queue(Box::new(QueueChange { queue: queue.clone(), act }));
     commit_and_wait(api, record).await?;
     match api.backend.ledger().queue(&queue) {

@@ -6,7 +6,7 @@ pub(crate) mod grants;
 use crate::auth::hash_of;
 use crate::auth::logins;
 use crate::backend::Backend;
-use crate::commit::{check_feature, commit, commit_and_wait};
+use crate::commit::{commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -16,7 +16,6 @@ use crate::{Api, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use grants::GrantSpec;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
@@ -228,9 +227,6 @@ async fn create_api_token(
     let secret = new_secret(&*api.backend);
     let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
     token.set_grants(grants);
-    if token.fields.grants().is_some() || role == TokenRole::Work {
-        check_feature(api, Feature::Teams, "/grants")?;
-    }
 
     let is_first = !logins::is_closed(&api.backend.ledger());
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
@@ -242,9 +238,6 @@ async fn create_api_token(
 }
 
 async fn create_join_token(api: &Api, name: String, ttl_ms: u64, worker_only: bool) -> HandlerResult {
-    if worker_only {
-        check_feature(api, Feature::WorkerOnlyNodes, "/worker_only")?;
-    }
     if ttl_ms > JOIN_TTL_MS_MAX {
         return Err(Problem::invalid_field("/ttl", "is longer than 30d, the maximum for a join token"));
     }

@@ -9,7 +9,7 @@ pub(crate) mod reloads;
 pub(crate) mod start;
 pub(crate) mod view;
 
-use crate::commit::{check_feature, commit_and_wait, only_outcome, wait_until_applied};
+use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
@@ -20,7 +20,6 @@ use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow, ScheduleSet};
@@ -28,7 +27,7 @@ use relais_spec::Warning;
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
-use relais_workflow::{NewerParts, ValidWorkflow, Workflow, check_scan, data_steps, possible_jobs};
+use relais_workflow::{ValidWorkflow, Workflow, check_scan, data_steps, possible_jobs};
 use view::{WorkflowPage, WorkflowView};
 
 /// Returns a stored workflow that the caller may use. The ledger should be current.
@@ -89,7 +88,7 @@ pub(crate) fn check(
     planned: &Planned,
 ) -> Result<ValidWorkflow, Problem> {
     let mut workflow = relais_workflow::check(text, name)?;
-    let mut warnings = check_upgrade(api, &workflow.newer)?;
+    let mut warnings: Vec<Warning> = Vec::new();
     links::authorize(&api.backend.ledger(), caller, &workflow.definition, &mut workflow.schedule.job)?;
     let mut problems = Vec::new();
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
@@ -139,22 +138,6 @@ pub(crate) fn check(
     workflow.warnings.sort_by(|one, other| (&one.pointer, &one.detail).cmp(&(&other.pointer, &other.detail)));
     workflow.warnings.dedup_by(|one, other| (&one.pointer, &one.detail) == (&other.pointer, &other.detail));
     Ok(workflow)
-}
-
-/// Refuses what some nodes don't know yet. A script with `#!` gets only a warning, because those nodes have accepted it.
-fn check_upgrade(api: &Api, newer: &NewerParts) -> Result<Vec<Warning>, Problem> {
-    if let Some(pointer) = &newer.of_pipelines {
-        check_feature(api, Feature::Pipelines, pointer)?;
-    }
-    match check_feature(api, Feature::WorkflowOptions, newer.field.as_deref().unwrap_or_default()) {
-        Ok(()) => Ok(Vec::new()),
-        Err(problem) if newer.field.is_some() => Err(problem),
-        Err(_) => {
-            let detail =
-                "until the upgrade of the cluster is finished, this script may run in `sh` despite its first line";
-            Ok(newer.scripts.iter().map(|pointer| Warning::new(pointer, detail)).collect())
-        }
-    }
 }
 
 /// Returns the stored workflow that a new one replaces.

@@ -11,7 +11,6 @@ use crate::base::replica::Replica;
 use parking_lot::Mutex;
 use peers::Situation;
 use relais_core::network::AddressBook;
-use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::{Incarnation, NodeId};
 use relais_protocol::message::Control;
 use relais_protocol::network::NodeAddress;
@@ -156,7 +155,7 @@ impl Addresses {
         let addresses = Arc::new(addresses);
         let process = |node| {
             let peer = net.peer(node)?;
-            Feature::NetworkReports.is_in(rules_of(&peer.software)).then_some((node, peer.incarnation))
+            Some((node, peer.incarnation))
         };
         let processes: BTreeSet<(NodeId, Incarnation)> = net.connected().into_iter().filter_map(process).collect();
 

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use relais_copy_spec::LargeFile;
-use relais_protocol::feature::Feature;
 use relais_protocol::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::message::{Call, Reply};
@@ -41,10 +40,6 @@ pub(crate) fn own_piece(node: &Node, file: FileHash, index: u32) -> Option<Bytes
 }
 
 impl JobFiles {
-    fn check_upgrade(&self) -> Result<(), String> {
-        self.node.ledger.read().check_feature(Feature::Pipelines, self.node.clock.unix())
-    }
-
     async fn find(&self, file: FileHash, index: u32) -> Result<Bytes, String> {
         let deadline = Instant::now() + SEARCH_LIMIT;
         loop {
@@ -87,11 +82,7 @@ impl FileStore for JobFiles {
         folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
         let own = self.clone();
-        async move {
-            own.check_upgrade().map_err(|why| format!("the files have more than 16 MiB, and {why}"))?;
-            kept_transfers::put(&own.node, &own.inputs, attempt, files, folder).await
-        }
-        .boxed()
+        async move { kept_transfers::put(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
     }
 
     fn fetch(
@@ -104,11 +95,7 @@ impl FileStore for JobFiles {
         async move { kept_transfers::fetch(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
     }
 
-    fn keep(&self, job: JobId, fence: Fence, mut files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
-        if self.check_upgrade().is_err() {
-            files.retain(|(file, _)| !file.is_folder());
-        }
-
+    fn keep(&self, job: JobId, fence: Fence, files: KeptFiles) -> BoxFuture<'static, Result<(), String>> {
         let pieces = files.iter().flat_map(|(file, content)| cut(file.sha256, content));
         let mut records: Vec<Record> = pieces.map(|piece| Record::FilePiece(Box::new(piece))).collect();
         records.push(Record::FilesKept(job, fence, files.into_iter().map(|(file, _)| file).collect()));

@@ -6,7 +6,6 @@ use crate::jobs::copy_tasks::{ENGINE_COMMAND, engine_env};
 use crate::jobs::inputs::JobInputs;
 use relais_copy_spec::{KeptAction, KeptStore, KeptTask, LargeFile, Task};
 use relais_protocol::document::{DocumentChange, DocumentKind};
-use relais_protocol::feature::Feature;
 use relais_protocol::file::JobFile;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::kept::StoreUse;
@@ -89,7 +88,7 @@ fn may_have_work(node: &Node) -> bool {
     let has_dispatcher = node.election.view().dispatcher.is_some();
     let ledger = node.ledger.read();
     let has_stores = has_no_replica || ledger.documents(DocumentKind::KeptStore).next().is_some();
-    has_stores && has_dispatcher && ledger.check_feature(Feature::Pipelines, node.clock.unix()).is_ok()
+    has_stores && has_dispatcher
 }
 
 async fn delete_all(node: &Node, inputs: &JobInputs, client: &Arc<DispatcherClient>) -> Result<(), String> {

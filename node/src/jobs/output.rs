@@ -89,7 +89,7 @@ impl JobOutput {
         if node == self.node.id {
             return self.read_here(query).await.map_err(OutputFailed::Gone);
         }
-        if query.with_times && self.knows_requests(node) {
+        if query.with_times {
             let read = self.read_with_times(node, Source::Original, query).await;
             return read.map(|read| read.chunk).ok_or_else(|| OutputFailed::OutOfReach(self.node.name_of(node)));
         }

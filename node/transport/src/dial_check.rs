@@ -14,7 +14,6 @@ use crate::tls;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, VarInt};
-use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::NodeId;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -31,10 +30,7 @@ pub(super) async fn keep_checked(dialler: Dialler, peer: NodeId, mut settings: w
     let mut checked = Weak::<Link>::new();
     let mut pause = FIRST_PAUSE;
     loop {
-        let needs_check = |link: &Arc<Link>| {
-            let knows_checks = Feature::NetworkReports.is_in(rules_of(&link.detail.software));
-            link.dialled_by == peer && knows_checks && !checked.ptr_eq(&Arc::downgrade(link))
-        };
+        let needs_check = |link: &Arc<Link>| link.dialled_by == peer && !checked.ptr_eq(&Arc::downgrade(link));
         let link = Arc::downgrade(&dialler.shared.wait_for_link(peer, needs_check).await);
         let Ok(addrs) = settings.wait_for(|now| now.is_checked).await.map(|now| now.addrs.clone()) else { return };
 

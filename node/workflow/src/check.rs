@@ -19,13 +19,11 @@ mod shell_code;
 mod starts;
 mod steps;
 mod truth;
-mod upgrade;
 mod variables;
 mod watch;
 
 pub use reloads::WatchedFolder;
 pub use steps::{possible_jobs, sample_job};
-pub use upgrade::NewerParts;
 pub use watch::check_scan;
 
 use crate::definition::{Step, Workflow, Written, data};
@@ -75,8 +73,6 @@ pub struct ValidWorkflow {
     pub files: Vec<NewFile>,
     /// Values that may be mistakes.
     pub warnings: Vec<Warning>,
-    /// What nodes of the last release don't know.
-    pub newer: NewerParts,
 }
 
 /// Checks a new definition. `name` is the name that it must have, if there is one. [`possible_jobs`] checks the jobs.
@@ -134,8 +130,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     schedule.job = JobSpec { kind, queue, name: name.to_string(), payload: "{}".to_owned(), ..schedule.job };
     schedule.name = name;
     let warnings = warnings(&definition, &written);
-    let newer = NewerParts::of(&definition, &written);
-    Ok(ValidWorkflow { definition, schedule, text, files, warnings, newer })
+    Ok(ValidWorkflow { definition, schedule, text, files, warnings })
 }
 
 fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {

@@ -45,7 +45,7 @@ mod wait_job;
 mod waits;
 mod work;
 
-pub use check::{NewerParts, ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
+pub use check::{ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
 pub use definition::links::Wait;
 pub use definition::{Expectation, FileHistory, Hook, Need, Step, Workflow};
 pub use driver::Driver;

@@ -8,9 +8,8 @@
 //!
 //! Version 0.6.0 keeps the fence of services and the list of scans in marks of copies.
 
-use crate::document::{BACKUP_STATE, CA_ROTATION, DocumentChange, DocumentId, DocumentKind, SECRET_KEY, VOTER_IDS};
-use crate::fields::{Owner, field};
-use crate::ids::JobId;
+use crate::document::{BACKUP_STATE, CA_ROTATION, DocumentId, DocumentKind, SECRET_KEY, VOTER_IDS};
+use crate::fields::field;
 use crate::schedule::{ScheduleName, ScheduleRow};
 use crate::token::{LimitedToken, LimitedTokenRow, Token, TokenRow};
 use serde_json::Value;
@@ -41,12 +40,10 @@ pub fn service_fence_mark() -> DocumentId {
     DocumentKind::CopyMark.named("service_fence")
 }
 
-/// Returns the change that tells nodes of version 0.6.0 the scans of a workflow, newest first.
+/// Returns the mark in which version 0.6.0 has listed the scans of a workflow.
 #[must_use]
-pub fn scan_list(workflow: &ScheduleName, scans: impl Iterator<Item = JobId>) -> DocumentChange {
-    let id = DocumentKind::CopyMark.named(&format!("scans_{workflow}"));
-    let numbers: Vec<String> = scans.map(|id| id.0.to_string()).collect();
-    DocumentChange::put(id, numbers.join(" "), Some(Owner::Schedule(workflow.to_string())))
+pub fn scan_list(workflow: &ScheduleName) -> DocumentId {
+    DocumentKind::CopyMark.named(&format!("scans_{workflow}"))
 }
 
 impl Token {

@@ -1,9 +1,11 @@
 //! `relais logs --timestamps`, from other nodes, from copies, and beside the last release.
 
-use crate::grep::{await_copy, run_on};
-use crate::workflows::{one_node, relais, send};
+use crate::jobs::grep::{await_copy, run_on};
+use crate::jobs::workflows::{one_node, relais, send};
+use relais_tests::cluster::program::released;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::json;
+use std::time::Duration;
 
 const SLOW_LINES: &str = "echo one; sleep 0.5; printf tw; sleep 0.1; echo o";
 
@@ -41,7 +43,21 @@ fn a_followed_run_and_the_last_array_show_each_line_once() {
 
 #[test]
 #[ignore = "needs the released programs"]
-fn the_last_release_reads_output_with_times_and_its_own_has_none() {
+fn output_that_0_6_0_has_stored_has_no_times() {
+    let options = Options { programs: vec![(0, released("0.6.0"))], ..Options::labelled(1, 4) };
+    let mut cluster = Cluster::start(1, options);
+    let old = run_on(&cluster, 0, "echo early; seq 3000");
+
+    assert!(cluster.nodes[0].stop(Duration::from_secs(60)).success());
+    cluster.nodes[0].program = None;
+    cluster.nodes[0].start();
+    cluster.await_whole();
+    assert!(relais(&cluster, 0, &["logs", "-t", &old]).starts_with(&format!("{:25}early\n", "-")));
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn the_last_release_and_this_version_read_the_output_of_each_other() {
     let mut cluster = Cluster::in_upgrade(Options::labelled(3, 4));
     cluster.nodes[0].set(&json!({"output_copies": 3}));
     let new = run_on(&cluster, 0, SLOW_LINES);
@@ -53,8 +69,8 @@ fn the_last_release_reads_output_with_times_and_its_own_has_none() {
     std::fs::remove_file(&copies[0]).unwrap();
 
     let old = run_on(&cluster, 2, "echo early; seq 3000");
-    assert!(relais(&cluster, 0, &["logs", "-t", &old]).starts_with(&format!("{:25}early\n", "-")));
-    assert!(relais(&cluster, 2, &["grep", "early"]).contains("until it is upgraded"));
+    assert!(relais(&cluster, 0, &["logs", "-t", &old]).contains("Z early\n"));
+    assert!(relais(&cluster, 0, &["grep", "earl[y]"]).contains("early"));
 
     cluster.nodes[0].kill();
     let path = format!("/v1/jobs/{new}/logs?offset=1");

@@ -94,6 +94,12 @@ fn data_of_0_5_0_opens() {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn data_of_0_6_0_opens() {
+    data_opens("0.6.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn data_of_the_last_release_opens() {
     data_opens(LAST_RELEASE);
 }
@@ -173,6 +179,12 @@ fn data_opens(version: &str) {
 #[ignore = "needs the released programs"]
 fn work_of_0_5_0_continues_after_the_upgrade_and_after_a_restore() {
     work_continues("0.5.0");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn work_of_0_6_0_continues_after_the_upgrade_and_after_a_restore() {
+    work_continues("0.6.0");
 }
 
 #[test]

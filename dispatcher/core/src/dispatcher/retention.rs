@@ -4,10 +4,8 @@
 use super::{DispatcherCore, Now};
 use crate::ledger::{Ledger, RetentionPass};
 use relais_protocol::feature::Feature;
-
-use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Outcomes, Record};
-use relais_protocol::time::{Mono, UnixMs};
+use relais_protocol::time::Mono;
 
 /// The longest interval between two passes, in ms. It is a tenth of the retention time if that is shorter.
 const PASS_EVERY_MS: u64 = 60_000;
@@ -15,22 +13,13 @@ const PASS_EVERY_MS: u64 = 60_000;
 const PASS_EVERY_MIN_MS: u64 = 1_000;
 /// The interval between two steps of a pass, in ms.
 const STEP_EVERY_MS: u64 = 50;
-/// The most jobs that one step deletes because there are too many. Expired ones are not limited by it.
-const SURPLUS_PER_STEP: u64 = 1_000;
 
 /// The progress of the current pass.
+#[derive(Default)]
 pub(super) struct Retention {
     /// When the next step is due; `None` while a step is in flight.
     next_at: Option<Mono>,
     pass: Option<RetentionPass>,
-    /// Where a pass goes on by the rules of 0.6.0.
-    from: JobId,
-}
-
-impl Default for Retention {
-    fn default() -> Self {
-        Self { next_at: None, pass: None, from: JobId(0) }
-    }
 }
 
 impl Retention {
@@ -65,7 +54,8 @@ impl DispatcherCore {
         if Feature::History.is_in(ledger.rules()) {
             self.propose_cleanup(now, ledger);
         } else {
-            self.propose_step_by_id(now, ledger);
+            // These rules are left over from an older upgrade, and would refuse the record.
+            self.retention.next_at = Some(now.mono.plus(PASS_EVERY_MIN_MS));
         }
     }
 
@@ -87,29 +77,14 @@ impl DispatcherCore {
         }
     }
 
-    fn propose_step_by_id(&mut self, now: Now, ledger: &Ledger) {
-        self.retention.pass = None;
-        let settings = ledger.settings();
-        let stamp = self.stamp(now, ledger);
-        let before = UnixMs(stamp.0.saturating_sub(settings.retention_ms));
-        let surplus = ledger.surplus().min(SURPLUS_PER_STEP) as u32;
-        if self.retention.from == JobId(0) && surplus == 0 && !ledger.needs_retention_step(stamp, before) {
-            self.retention.next_at = Some(now.mono.plus(pass_every_ms(ledger)));
-            return;
-        }
-        self.retention.next_at = None;
-        self.batches.add_own(vec![Record::Forget { from: self.retention.from, before, surplus }]);
-    }
-
     /// Schedules the next step after one was applied.
     pub(super) fn retention_step_applied(&mut self, now: Now, ledger: &Ledger, outcomes: &Outcomes) {
         for outcome in &outcomes.each {
-            let Outcome::Forgot { count, next } = outcome else { continue };
-            let is_in_pass = next.is_some() || self.retention.pass.is_some();
+            let Outcome::Forgot { count, .. } = outcome else { continue };
+            let is_in_pass = self.retention.pass.is_some();
             let has_more = is_in_pass || *count > 0 || ledger.has_removable_keys(ledger.now());
             let wait = if has_more { STEP_EVERY_MS } else { pass_every_ms(ledger) };
             self.retention.next_at = Some(now.mono.plus(wait));
-            self.retention.from = next.unwrap_or(JobId(0));
         }
     }
 

@@ -46,7 +46,7 @@ pub fn problems(links: &Links, up: &[NodeRow], voters: &BTreeSet<NodeId>) -> BTr
             }
 
             let is_dialled = links.link(node.id, voter.id).is_none_or(|link| link.has_dialled_in);
-            if !is_dialled && voter.reports_links() && !node.is_worker_only() {
+            if !is_dialled && !node.is_worker_only() {
                 found.insert(Problem::NotDialled(node.id, voter.id));
             }
         }
@@ -102,8 +102,7 @@ impl Problem {
                 address(other)
             ),
             Self::VotersUnknown(one, other) => format!(
-                "it is not known whether the voters `{}` and `{}` reach each other, because neither reports its links; \
-                 nodes do so from version 0.7.0 on",
+                "it is not known whether the voters `{}` and `{}` reach each other, because neither reports its links",
                 name(one),
                 name(other)
             ),

@@ -26,8 +26,7 @@ pub(super) fn unfit(facts: &Facts, links: &Links) -> BTreeSet<NodeId> {
         let reaches_learners =
             !is_learner || fit_learners.iter().all(|other| links.between(node, *other) != Reach::Cut);
 
-        // Of a node of version 0.6.0 nothing is known. To refuse it would leave a cluster short of voters during an upgrade.
-        let is_fit = !view.reports_links || (reaches_voters && reaches_learners) || is_planted("any-node-votes");
+        let is_fit = (reaches_voters && reaches_learners) || is_planted("any-node-votes");
         if !is_fit {
             unfit.insert(node);
         } else if is_learner {
@@ -41,8 +40,7 @@ fn is_dialled_by(links: &Links, node: NodeId, voter: &NodeView) -> bool {
     let Some(link) = links.link(node, voter.raft.node()) else { return false };
     let is_near_enough = RoundTrip::of(&link) <= RoundTrip::SUPPORTED;
 
-    // A voter of version 0.6.0 does not try to dial a node that has dialled first.
-    is_near_enough && (link.has_dialled_in || !voter.reports_links)
+    is_near_enough && link.has_dialled_in
 }
 
 #[cfg(test)]
@@ -84,15 +82,5 @@ mod tests {
         let facts = cluster(3, &[1], &[2, 3]);
         assert_eq!(unfit_ids(&facts, &connected(&[(1, 2, 1), (1, 3, 1)])), [3]);
         assert_eq!(unfit_ids(&facts, &connected(&[(1, 2, 1), (1, 3, 1), (2, 3, 1)])), [0; 0]);
-    }
-
-    #[test]
-    fn nodes_of_the_last_release_become_voters_as_before() {
-        let mut facts = cluster(3, &[1], &[]);
-        facts.nodes[0].reports_links = false;
-        facts.nodes[1].reports_links = false;
-        let mut links = Links::default();
-        links.reported(Mono(0), NodeId(3), vec![Link { has_dialled_in: false, ..link(1, 1) }]);
-        assert_eq!(unfit_ids(&facts, &links), [0; 0]);
     }
 }

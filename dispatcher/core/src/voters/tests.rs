@@ -18,7 +18,6 @@ pub(crate) fn cluster(nodes: u32, voters: &[u32], learners: &[u32]) -> Facts {
         domain: format!("m{node}"),
         witness: false,
         is_online: true,
-        reports_links: true,
     };
     Facts {
         now: Mono(0),

@@ -1,14 +1,13 @@
 //! `POST /v1/alerts:dismiss`: closes alerts whose work nobody is going to mend.
 
 use super::{access, checked_note, no_such_alert, target};
-use crate::commit::{check_feature, commit_and_wait};
+use crate::commit::commit_and_wait;
 use crate::http::problem::Problem;
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::Subject;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
@@ -74,7 +73,6 @@ pub(crate) async fn dismiss(api: &Api, request: &Request) -> HandlerResult {
     };
 
     read::refresh(api, false).await.require_current()?;
-    check_feature(api, Feature::AlertsByWork, "")?;
     let dismissed = open_ids(&api.backend.ledger(), &request.caller, &selection)?;
     if dismissed.is_empty() {
         audit::nothing_changed();

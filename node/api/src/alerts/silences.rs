@@ -1,13 +1,12 @@
 //! Sets, lists and lifts silences.
 
 use super::{access, checked_note, target};
-use crate::commit::{check_feature, commit_and_wait};
+use crate::commit::commit_and_wait;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Time};
 use crate::{Api, audit, read};
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::silence::Silence;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
@@ -86,7 +85,6 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let caller = &request.caller;
     access::check_role(caller, &target)?;
     read::refresh(api, false).await.require_current()?;
-    check_feature(api, Feature::AlertsByWork, "")?;
     target::check_exists(&api.backend.ledger(), caller, &target)?;
     if in_force(api, caller).iter().filter(|other| other.target != target).count() >= SILENCES_MAX {
         let detail = format!("there are {SILENCES_MAX} silences already; lift some, and silence their queue instead");

@@ -1,12 +1,11 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{check_feature, commit_or_fail, wait_until_applied};
+use crate::commit::{commit_or_fail, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::settings::{SettingError, Settings};
 use relais_spec::access::{check_store, missing};
@@ -50,16 +49,9 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     if keys.contains(&"alert_to") {
         check_channels(api, &settings.alert_to)?;
     }
-    if keys.contains(&"isolation") && settings.requires_isolation {
-        check_feature(api, Feature::Teams, "/isolation")?;
-    }
-    if keys.contains(&"service_slots") && settings.service_slots.is_some() {
-        check_feature(api, Feature::Teams, "/service_slots")?;
-    }
     if keys.contains(&"keep_in")
         && let Some(keep_in) = &settings.keep_in
     {
-        check_feature(api, Feature::Pipelines, "/keep_in")?;
         let ledger = api.backend.ledger();
         let id = DocumentKind::Connection.named(&keep_in.connection);
         let (_, connection) =

@@ -1,7 +1,7 @@
 //! `/v1/channels`: sets, lists, tests and deletes the places where alerts go.
 
 use super::{Change, RawSettings, SettingsView, missing, uses};
-use crate::commit::{check_feature, commit};
+use crate::commit::commit;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -9,7 +9,6 @@ use crate::{Api, read, schema};
 use relais_protocol::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alert_message::AlertMessage;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_spec::channel::Channel;
 use relais_spec::json::{self, EmptyBody};
 use serde::Serialize;
@@ -42,16 +41,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     Ok(Response::json(&ChannelPage { channels })?.with_staleness(freshness.stale_ms))
 }
 
-pub(super) fn read(api: &Api, body: &[u8], name: &str) -> Result<RawSettings, Problem> {
-    let raw = read_alone(body, name)?;
-    if matches!(Channel::parse(&raw.settings)?, Channel::PagerDuty { .. }) {
-        check_feature(api, Feature::AlertsByWork, "/type")?;
-    }
-    Ok(raw)
-}
-
-/// The part of [`read()`] that needs no cluster.
-pub(super) fn read_alone(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
+pub(super) fn read(body: &[u8], name: &str) -> Result<RawSettings, Problem> {
     let mut raw = RawSettings::read(body)?;
     // Responses have this field of all definitions. The dispatcher sends the alerts, whatever its labels are.
     raw.settings.retain(|field, value| field != "nodes" || *value != json!({}));
@@ -64,7 +54,7 @@ pub(super) fn read_alone(body: &[u8], name: &str) -> Result<RawSettings, Problem
 
 /// `PUT /v1/channels/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let raw = read(api, &request.body, name)?;
+    let raw = read(&request.body, name)?;
     let change = Change::begin(api, DocumentKind::Channel.named(name)).await?;
     raw.store(api, change, None).await
 }

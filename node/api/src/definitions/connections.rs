@@ -1,14 +1,12 @@
 //! `/v1/connections`: sets and lists the stores that copy jobs read and write.
 
 use super::{Change, RawSettings, SettingsView, check_nodes};
-use crate::commit::check_feature;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_copy_spec::Connection;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_protocol::spec::Labels;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -27,16 +25,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 }
 
 /// Returns the settings in a body, and the labels of its nodes.
-pub(super) fn read(api: &Api, body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
-    let (raw, nodes) = read_alone(body)?;
-    if raw.settings.contains_key("sql") {
-        check_feature(api, Feature::Pipelines, "/sql")?;
-    }
-    Ok((raw, nodes))
-}
-
-/// The part of [`read()`] that needs no cluster.
-pub(super) fn read_alone(body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
+pub(super) fn read(body: &[u8]) -> Result<(RawSettings, Option<Labels>), Problem> {
     let mut raw = RawSettings::read(body)?;
     let whole = raw.settings.clone().into();
     let connection = Connection::parse(&whole).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))?;
@@ -47,7 +36,7 @@ pub(super) fn read_alone(body: &[u8]) -> Result<(RawSettings, Option<Labels>), P
 
 /// `PUT /v1/connections/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let (raw, nodes) = read(api, &request.body)?;
+    let (raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, DocumentKind::Connection.named(name)).await?;
     raw.store(api, change, nodes).await
 }

@@ -1,15 +1,13 @@
 //! Secrets in submitted jobs: has their use [authorized](access) by a current ledger, and seals the private values before the
 //! journal gets them.
 
-use super::newer_payloads::check_payload;
 use crate::Api;
-use crate::commit::{check_feature, unexpected_reply};
+use crate::commit::unexpected_reply;
 use crate::http::problem::Problem;
 use crate::http::request::Caller;
 use crate::queue_access::check_sql;
 use crate::read::{self, Freshness};
 use relais_protocol::confinement::named_user;
-use relais_protocol::feature::Feature;
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::SealedFor;
@@ -29,7 +27,6 @@ pub(crate) struct Authorizer {
 impl Authorizer {
     /// Refuses a job that may not use what it names. The first job that names anything waits until the ledger is current.
     pub(crate) async fn check(&mut self, api: &Api, caller: &Caller, spec: &mut JobSpec) -> Result<(), Problem> {
-        spec.with_follow_up().try_for_each(|job| check_payload(api, job))?;
         let names_user = spec.with_follow_up().any(|job| named_user(&job.kind, &job.payload).is_some());
         let needs_check = access::names_any(spec) || (names_user && api.backend.has_ledger());
         if !needs_check {
@@ -47,12 +44,7 @@ impl Authorizer {
                 Err(freshness.not_found(error.into()))
             }
             Err(error) => Err(error.into()),
-            Ok(()) => {
-                if spec.with_follow_up().any(JobSpec::is_sql) {
-                    check_feature(api, Feature::Pipelines, "/kind")?;
-                }
-                check_sql(api, caller, spec)
-            }
+            Ok(()) => check_sql(api, caller, spec),
         }
     }
 }

@@ -31,6 +31,7 @@ pub(super) async fn commit(api: &Api, records: Vec<Record>) -> Result<Vec<Outcom
         .collect())
 }
 
+/// Workers must be able to report also under rules that are left over from an older upgrade.
 fn can_be_joined(api: &Api, records: &[Record]) -> bool {
     records.len() > 1
         && records.iter().all(|record| matches!(record, Record::LeaseEnd(_)))

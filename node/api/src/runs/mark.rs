@@ -2,13 +2,12 @@
 
 use super::retry::{self, ContinueBody, RetryPreview};
 use super::{changed, conflict, definition, find};
-use crate::commit::{check_feature, commit};
+use crate::commit::commit;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, schema};
 use actix_web::http::StatusCode;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::workflow::{Mark, Marks};
 use relais_spec::json::{self, Json, Object};
@@ -77,7 +76,6 @@ pub(crate) async fn mark_done(api: &Api, request: &Request) -> HandlerResult {
     let body: MarkBody = json::read(&request.body)?;
     let dry_run = request.query.boolean("dry_run")?;
     let run = find(api, request).await?;
-    check_feature(api, Feature::History, "/steps")?;
 
     let workflow = definition(api, &run.spec)?;
     let positions = body.positions(&workflow)?;

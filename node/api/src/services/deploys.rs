@@ -3,7 +3,7 @@
 use super::deploy_view::DeployView;
 use super::view::definition;
 use super::{edit, find, result};
-use crate::commit::{check_feature, commit_and_wait};
+use crate::commit::commit_and_wait;
 use crate::definitions::uses;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -11,7 +11,6 @@ use crate::http::response::{HandlerResult, Response};
 use crate::{Api, queue_access};
 use actix_web::http::StatusCode;
 use relais_protocol::deploy::{Deploy, DeployCause, DeployState, last_good};
-use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::ScheduleRow;
 use relais_spec::{Warning, json};
@@ -63,7 +62,6 @@ pub(crate) async fn roll_back(api: &Api, request: &Request) -> HandlerResult {
     let RollbackRequest { to } = json::read_optional(&request.body)?;
     let (row, freshness) = find(api, request).await?;
     freshness.require_current()?;
-    check_feature(api, Feature::Deploys, "")?;
 
     let name = &row.schedule.name;
     let refused =

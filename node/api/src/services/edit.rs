@@ -1,7 +1,7 @@
 //! Checks the definition of a service, and stores it. `PUT` and `apply` share the checks.
 
 use super::view::definition;
-use crate::commit::{check_feature, only_outcome, wait_until_applied};
+use crate::commit::{only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
@@ -14,7 +14,6 @@ use crate::{Api, audit, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
@@ -127,9 +126,6 @@ pub(crate) async fn check(
     let mut valid = raw.check(name, &job).map_err(Problem::from)?;
     let schedule = &mut valid.set.schedule;
     queue_access::check_spec(api, caller, &schedule.job)?;
-    if let Some(pointer) = schedule.field_that_needs_deploys() {
-        check_feature(api, Feature::Deploys, pointer)?;
-    }
     {
         let ledger = api.backend.ledger();
         let access = Access { ledger: &ledger, suggests: true, planned };

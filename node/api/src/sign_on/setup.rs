@@ -3,13 +3,12 @@
 use super::settings::{Settings, Stored};
 use super::{not_set_up, provider};
 use crate::auth::logins::{DOCUMENT, is_login};
-use crate::commit::{check_feature, commit_all, wait_until_applied};
+use crate::commit::{commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
-use relais_protocol::feature::Feature;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::token::{Token, TokenRole};
 use relais_spec::access::missing;
@@ -37,7 +36,6 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let settings: Settings = json::read(&request.body)?;
     let new = settings.check()?;
     read::refresh(api, false).await.require_current()?;
-    check_feature(api, Feature::Teams, "/issuer")?;
     check_secrets(&api.backend.ledger(), &new.settings)?;
 
     // The rules must stay changeable while the provider is down.

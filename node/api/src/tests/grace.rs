@@ -16,6 +16,4 @@ async fn grace_is_checked_shown_and_cloned() {
     for wrong in [job("exec", "61m"), job("exec", "soon"), job("noop", "1s")] {
         assert_eq!(server.post("/v1/jobs", &wrong).await.problem(400)["errors"][0]["pointer"], "/grace", "{wrong}");
     }
-    server.node.add_nodes_of(&["0.5.0", "0.6.0"]);
-    assert_eq!(server.post("/v1/jobs", &job("exec", "1s")).await.problem(409)["errors"][0]["pointer"], "/grace");
 }

@@ -277,13 +277,3 @@ async fn the_default_maximum_does_not_cut_the_initial_interval() {
         .await;
     assert_eq!(job.json()["retry"]["maximum_interval"], "2h");
 }
-
-#[actix_web::test]
-async fn a_payload_that_an_earlier_version_lacks_waits_for_the_upgrade() {
-    let server = TestServer::current(1);
-    server.node.add_nodes_of(&["0.6.0"]);
-
-    let job = json!({"kind": "http", "payload": {"url": "http://a.test/", "result": "text"}});
-    let problem = server.send_json("POST", "/v1/jobs", &job).await.problem(409);
-    assert_eq!(problem["errors"][0]["pointer"], "/payload/result");
-}

@@ -113,14 +113,6 @@ async fn the_items_that_have_succeeded_stay() {
 }
 
 #[actix_web::test]
-async fn a_mark_waits_for_the_end_of_an_upgrade() {
-    let server = TestServer::with_slots(4);
-    server.node.set_version("0.6.0");
-    let run = failed_run(&server, json!({"a": {"run": ":"}})).await;
-    assert_refused(&server, &run, "a", "0.7.0").await;
-}
-
-#[actix_web::test]
 async fn a_failed_step_is_marked_together_with_the_one_before_it() {
     let server = TestServer::current(1);
     let path =

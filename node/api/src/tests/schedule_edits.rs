@@ -93,14 +93,14 @@ async fn a_failing_schedule_shows_in_lists_and_metrics() {
 async fn fields_wait_until_all_nodes_know_them() {
     let server = TestServer::with_slots(0);
     let noop = json!({"kind": "noop", "payload": {}});
-    let interval = json!({"every": "1h", "job": noop});
-    server.node.add_nodes_of(&["0.6.0"]);
-    assert_eq!(server.send_json("PUT", PATH, &interval).await.status, 201);
+    let with_share = json!({"every": "1h", "job": {"kind": "noop", "payload": {}, "share": "a"}});
+    server.node.add_nodes_of(&["0.7.0"]);
+    assert_eq!(server.send_json("PUT", PATH, &with_share).await.status, 201);
 
-    // The node of version 0.6.0 lets this one in.
-    server.node.add_nodes_of(&["0.5.0"]);
-    let problem = server.send_json("PUT", PATH, &interval).await.problem(409);
-    assert_eq!(problem["errors"][0]["pointer"], "/every");
-    assert!(problem["detail"].as_str().unwrap().contains("all nodes must run version 0.6.0"), "{problem}");
+    // The node of version 0.7.0 lets this one in.
+    server.node.add_nodes_of(&["0.6.0"]);
+    let problem = server.send_json("PUT", PATH, &with_share).await.problem(409);
+    assert_eq!(problem["errors"][0]["pointer"], "/job/share");
+    assert!(problem["detail"].as_str().unwrap().contains("all nodes must run version 0.7.0"), "{problem}");
     assert_eq!(server.send_json("PUT", PATH, &json!({"cron": "@daily", "job": noop})).await.status, 200);
 }

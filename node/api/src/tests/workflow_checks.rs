@@ -32,26 +32,6 @@ async fn overlap_needs_no_schedule_and_survives_a_round_trip() {
 }
 
 #[actix_web::test]
-async fn what_an_earlier_version_would_ignore_waits_for_the_upgrade() {
-    let server = TestServer::current(1);
-    server.node.add_nodes_of(&["0.6.0"]);
-    for (pointer, definition) in [
-        ("/overlap", json!({"overlap": "queue"})),
-        ("/vars", json!({"vars": {"a": 1}})),
-        ("/steps/a", json!({"steps": {"a": {"command": ["echo", "${{ run.date | add('1d') }}"]}}})),
-        ("/steps/a", json!({"steps": {"a": {"http": {"url": "http://a.test/", "result": "json"}}}})),
-        ("/defaults/shell", json!({"defaults": {"shell": "bash"}})),
-        ("/on/webhook/if", json!({"on": {"webhook": {"secret": {"secret": "s"}, "if": "${{ body.ok }}"}}})),
-        ("/steps/b/needs", json!({"steps": {"a": {"run": "true"}, "b": {"run": "true", "needs": {"a": "ran"}}}})),
-    ] {
-        assert_eq!(put(&server, "w", definition).await.problem(409)["errors"][0]["pointer"], pointer);
-    }
-
-    let old = put(&server, "w", json!({"steps": {"a": {"run": "#!/bin/bash\ntrue"}}})).await;
-    assert!(old.status == 201 && old.text.contains("until the upgrade"), "{}", old.text);
-}
-
-#[actix_web::test]
 async fn a_file_that_can_start_a_second_run_gets_a_warning() {
     let server = TestServer::current(1);
     for (name, path) in [("nas", "/data"), ("alias", "/data/"), ("inner", "/data/drop")] {

@@ -3,7 +3,6 @@
 use crate::http::request::Caller;
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::feature::Feature;
 use relais_spec::Warning;
 use relais_spec::access::Planned;
 use relais_spec::json::Json;
@@ -29,10 +28,8 @@ pub(super) fn warnings(ledger: &Ledger, caller: &Caller, workflow: &ValidWorkflo
     let visible = ledger.schedules().map(|(row, _)| &row.schedule).filter(|schedule| caller.may_use_job(&schedule.job));
     let stored: Vec<_> = visible.filter_map(|schedule| schedule.definition().watch()).collect();
     if let Some(before) = stored.iter().find(|other| other.workflow == watch.workflow) {
-        // A node of an earlier version reads only the list of taken files that has the name of the connection.
-        let keeps_list = Feature::WorkflowOptions.is_in(ledger.rules());
         let before = WatchedFolder::of(before, &stored_roots);
-        warnings.extend(before.and_then(|before| folder.warning_of_change(&before, keeps_list)));
+        warnings.extend(before.and_then(|before| folder.warning_of_change(&before)));
     } else {
         let mut others = stored.iter().filter_map(|other| WatchedFolder::of(other, &stored_roots));
         warnings.extend(others.find_map(|other| folder.warning_of_twin(&other)));

@@ -9,8 +9,8 @@ use relais_core::election::Cause;
 use relais_host::failure::OperationFailed;
 use relais_journal::Journal;
 use relais_protocol::history::{Side, TakeoverCause};
-use relais_protocol::ids::{NodeId, RaftId};
-use relais_protocol::message::{Call, JournalSummary, LogPosition, Reply};
+use relais_protocol::ids::NodeId;
+use relais_protocol::message::{Call, JournalSummary, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,10 +37,7 @@ const TERM_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the most complete journal: the highest history, then the latest log, then the lowest node id.
 fn best(holdings: &[JournalSummary]) -> Option<&JournalSummary> {
-    // Just after its start, a node of version 0.6.0 does not say which leader wrote its last entry.
-    let have_leaders = holdings.iter().all(|held| held.last_log.leader != RaftId(0) || held.last_log.index == 0);
-    let end = |at: LogPosition| if have_leaders { at } else { LogPosition::new(at.term, at.index) };
-    holdings.iter().max_by_key(|held| (held.history, end(held.last_log), std::cmp::Reverse(held.node)))
+    holdings.iter().max_by_key(|held| (held.history, held.last_log, std::cmp::Reverse(held.node)))
 }
 
 impl Recovery {
@@ -181,6 +178,8 @@ impl Recovery {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use relais_protocol::ids::RaftId;
+    use relais_protocol::message::LogPosition;
 
     #[test]
     fn the_entries_of_the_later_leader_of_a_term_are_the_most_complete() {
@@ -197,6 +196,5 @@ mod tests {
             dispatcher_term: Default::default(),
         };
         assert_eq!(best(&[held(1, 1, 12), held(3, 2, 11)]).unwrap().node, NodeId(3));
-        assert_eq!(best(&[held(1, 0, 12), held(3, 2, 11)]).unwrap().node, NodeId(1));
     }
 }

@@ -151,7 +151,7 @@ impl JobOutput {
         for holder in rank(query.job, &holders).into_iter().take(HOLDERS_ASKED) {
             let copied = if holder == self.node.id {
                 self.read_copy_here(query).await.ok().flatten()
-            } else if query.with_times && self.knows_requests(holder) {
+            } else if query.with_times {
                 self.read_with_times(holder, Source::Copy, query).await
             } else {
                 match self.request_copies(holder, &CopyRequest::Read(query), OUTPUT_LIMIT).await {

@@ -158,9 +158,6 @@ impl JobOutput {
         }
 
         let dispatcher = self.node.election.view().dispatcher?;
-        if !self.knows_requests(dispatcher) {
-            return None;
-        }
         self.ask::<Option<Sorting>>(dispatcher, Request::Sort(jobs), ANSWER_LIMIT).await.ok()?
     }
 

@@ -1,10 +1,9 @@
-//! The requests about output that nodes know since version 0.7.0.
+//! The requests with which nodes read output with its times, search it, and ask where it belongs.
 
 use super::{JobOutput, OUTPUT_BYTES_MAX, OUTPUT_LIMIT};
 use bytes::Bytes;
 use relais_api::backend::OutputQuery;
 use relais_protocol::codec;
-use relais_protocol::feature::{Feature, rules_of};
 use relais_protocol::ids::{JobId, NodeId};
 use relais_transport::{CallError, Purpose};
 use relais_worker::output::{CopiedChunk, Search, Shelf, Source, TimeMark};
@@ -39,10 +38,6 @@ pub(super) struct Sorting {
 }
 
 impl JobOutput {
-    pub(super) fn knows_requests(&self, node: NodeId) -> bool {
-        self.node.ledger.read().node(node).is_none_or(|row| Feature::History.is_in(rules_of(&row.facts.version)))
-    }
-
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         node: NodeId,

@@ -72,14 +72,12 @@ impl JobOutput {
         let count = search.targets.len();
         let answer = if node == self.node.id {
             self.store.search(source, search).await.map_err(|error| format!("can't search: {error}"))
-        } else if self.knows_requests(node) {
+        } else {
             self.ask(node, Request::Search(source, search), SEARCH_LIMIT).await.map_err(|error| match error {
                 CallError::Refused(why) => format!("can't search: {why}"),
                 CallError::TimedOut(_) => "did not answer in time".to_owned(),
                 _ => "can't be reached".to_owned(),
             })
-        } else {
-            Err("can't search until it is upgraded to relais 0.7.0".to_owned())
         };
 
         answer.unwrap_or_else(|why| {

@@ -21,8 +21,6 @@ pub(super) struct JobPlaces {
     /// For each position in the command and for the one after it: whether an argument there would be a program or code.
     is_code_at: Vec<bool>,
     has_json_text: bool,
-    /// Whether a parameter with `choices` stands where a free value would be code.
-    pub(super) has_chosen_argument: bool,
 }
 
 impl JobPlaces {
@@ -38,8 +36,7 @@ impl JobPlaces {
                 *is_code &= !choices::is_one_choice(word, step);
             }
         }
-        let has_chosen_argument = is_code_at != code_positions(&command);
-        Self { kind: step.kind, is_code_at, has_json_text, has_chosen_argument }
+        Self { kind: step.kind, is_code_at, has_json_text }
     }
 
     /// Returns the kind of a place in the job, or why it can't have an expression.

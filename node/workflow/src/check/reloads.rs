@@ -64,7 +64,7 @@ impl<'a> WatchedFolder<'a> {
 
     /// Warns if it has files that the stored version of its workflow has known under another path, or has left out.
     #[must_use]
-    pub fn warning_of_change(&self, before: &WatchedFolder<'_>, keeps_list: bool) -> Option<Warning> {
+    pub fn warning_of_change(&self, before: &WatchedFolder<'_>) -> Option<Warning> {
         if self.scan.since > before.scan.since {
             return None;
         }
@@ -73,16 +73,15 @@ impl<'a> WatchedFolder<'a> {
         let mut folders_left_out = excluded_before.items().filter_map(|pattern| Some(sample_name(&pattern.as_str()?)));
         let is_taken_now = |folder: String| !self.scan.filter.excludes_folder(folder.trim_matches('/'));
 
-        let (field, cause) =
-            if self.root != before.root || self.scan.connection != before.scan.connection && !keeps_list {
-                ("/connection", "with this connection, the files that are there may count as new")
-            } else if self.place != before.place && before.place.starts_with(&self.place) {
-                ("/path", "this folder has more files than the one before, also those that were moved there")
-            } else if self.place == before.place && folders_left_out.any(is_taken_now) {
-                ("", "files that were left out count from now on, also those that were moved away after their run")
-            } else {
-                return None;
-            };
+        let (field, cause) = if self.root != before.root {
+            ("/connection", "with this connection, the files that are there may count as new")
+        } else if self.place != before.place && before.place.starts_with(&self.place) {
+            ("/path", "this folder has more files than the one before, also those that were moved there")
+        } else if self.place == before.place && folders_left_out.any(is_taken_now) {
+            ("", "files that were left out count from now on, also those that were moved away after their run")
+        } else {
+            return None;
+        };
         Some(Warning::new(
             &format!("/on/files{field}"),
             format!("{cause}, and each starts a run; {LEAVE_OUT_OLD_FILES}"),

@@ -1,7 +1,7 @@
 //! What is special about the steps that work with data: `copy`, `sql`, and those that keep files.
 
 use crate::template::{OPEN, Place};
-use relais_copy_spec::{KeepPattern, Payload, increments_identity};
+use relais_copy_spec::{KeepPattern, Payload};
 use relais_protocol::kept::KeepIn;
 use relais_protocol::spec::{COPY, SQL};
 use relais_spec::job::{ValidSpec, sql};
@@ -93,21 +93,4 @@ pub(crate) fn keep_in(written: &Json) -> Result<Option<KeepIn>, String> {
 
     let parts = ["connection", "path"].map(|name| written.get(name).as_str().unwrap_or_default().into_owned());
     KeepIn::parse(&parts.join(":")).map(Some)
-}
-
-/// Returns the field of a step that version 0.6.0 would refuse, or would take for something else.
-pub(crate) fn newer_field(step: &Json) -> Option<&'static str> {
-    let copy = step.get(COPY);
-    let from = copy.get("from");
-    let is_date =
-        |value: Json| value.as_str().is_some_and(|text| text.len() == "2026-12-31".len() && text.contains('-'));
-    let is_newer_copy = delivers(step)
-        || reads_kept_files(step)
-        || from.given("params").is_some()
-        || from.get("modified").members().any(|(_, value)| value.text().contains(OPEN) || is_date(value))
-        || increments_identity(copy.text()).is_some();
-
-    let fields =
-        [(SQL, step.given(SQL).is_some()), (COPY, is_newer_copy), ("keep", step.get("keep").text().contains('*'))];
-    fields.into_iter().find(|(_, is_used)| *is_used).map(|(field, _)| field)
 }

@@ -1,6 +1,6 @@
 //! What starts a workflow without a person: the field `on`.
 
-use crate::expression::{Expr, Fuel, Scope, Type};
+use crate::expression::{Fuel, Scope, Type};
 use crate::template::Template;
 use relais_core::timetable::Timetable;
 use relais_protocol::document::SecretRef;
@@ -51,16 +51,6 @@ impl Hook {
     /// Says which expression fails.
     pub fn params(&self, body: &Json, headers: &Json) -> Result<Json, String> {
         render(self, &self.params, body, headers)
-    }
-
-    /// Returns whether a parameter depends on a header.
-    pub(crate) fn reads_headers(&self) -> bool {
-        let Ok(template) = Template::of_json(self.params.clone()) else { return false };
-        let mut is_read = false;
-        for expression in template.expressions() {
-            expression.walk(&mut |inner| is_read |= matches!(inner, Expr::Name(name) if name == "headers"));
-        }
-        is_read
     }
 }
 

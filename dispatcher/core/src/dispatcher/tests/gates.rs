@@ -68,8 +68,20 @@ fn variants<T: DeserializeOwned>(first: u32) -> Vec<T> {
     (first..).take_while(exists).map(value).collect()
 }
 
-/// Returns each record that version 0.6.0 lacks, and a record with each field and each value that it lacks.
-fn new_records() -> Vec<Record> {
+/// How many variants of each enum a release knows.
+struct Known {
+    records: usize,
+    fields: u32,
+    document_kinds: u32,
+    roles: u32,
+    overlaps: u32,
+}
+
+const LAST_RELEASE: Known = Known { records: 65, fields: 78, document_kinds: 11, roles: 6, overlaps: 4 };
+const RELEASE_BEFORE_LAST: Known = Known { records: 55, fields: 51, document_kinds: 7, roles: 5, overlaps: 4 };
+
+/// Returns each record that a release lacks, and a record with each field and each value that it lacks.
+fn new_records(known: &Known) -> Vec<Record> {
     let with_field = |field: relais_protocol::fields::StoredField| {
         let fields = serde_json::from_value(serde_json::json!([field])).unwrap();
         Record::JobCheckpoint(Box::new(JobCheckpoint {
@@ -83,18 +95,17 @@ fn new_records() -> Vec<Record> {
     let of_kind = |kind: DocumentKind| {
         Record::DocumentChanged(Box::new(DocumentChange::put(kind.named("a"), String::new(), None)))
     };
-    // Version 0.6.0 has 55 records, 51 fields, 7 kinds of documents, 5 roles and 4 rules for runs that overlap.
     let mut old = variants(0);
-    let mut records = old.split_off(55);
-    records.extend(variants(51).into_iter().map(with_field));
-    records.extend(variants(7).into_iter().map(of_kind));
+    let mut records = old.split_off(known.records);
+    records.extend(variants(known.fields).into_iter().map(with_field));
+    records.extend(variants(known.document_kinds).into_iter().map(of_kind));
     for record in old {
         match record {
             Record::TokenCreated(token) => {
                 let with_role = |role| Record::TokenCreated(Box::new(Token { role, ..*token.clone() }));
-                records.extend(variants(5).into_iter().map(with_role));
+                records.extend(variants(known.roles).into_iter().map(with_role));
             }
-            Record::ScheduleSet(mut set) => records.extend(variants(4).into_iter().map(|overlap| {
+            Record::ScheduleSet(mut set) => records.extend(variants(known.overlaps).into_iter().map(|overlap| {
                 set.schedule.overlap = overlap;
                 Record::ScheduleSet(set.clone())
             })),
@@ -107,11 +118,10 @@ fn new_records() -> Vec<Record> {
 #[test]
 fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     let mut fixture = Fixture::new();
-    assert!(fixture.lease_of_version("0.6.0").is_some());
+    assert!(fixture.lease_of_version("0.7.0").is_some());
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
-    let records = new_records();
-    assert!(!records.is_empty());
+    let records = new_records(&LAST_RELEASE);
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;
@@ -122,10 +132,39 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
         );
     }
     assert_eq!(fixture.rejection_of(Record::ScheduleRemoved(ScheduleName::parse("a").unwrap())), None);
-    assert!(fixture.lease_of_version("0.6.0").is_some(), "the cluster can still go back");
+    assert!(fixture.lease_of_version("0.7.0").is_some(), "the cluster can still go back");
 
     fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
     fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
     assert!(records.into_iter().all(|record| fixture.rejection_of(record).is_none()));
-    assert_eq!(fixture.lease_of_version("0.6.0"), None, "a node that is too old gets no jobs");
+    assert_eq!(fixture.lease_of_version("0.7.0"), None, "a node that is too old gets no jobs");
+}
+
+#[test]
+fn records_of_the_last_release_are_refused_while_it_lets_an_older_node_in() {
+    let second_node_runs = |version: &str| {
+        let facts = NodeFacts { name: "n2".into(), version: version.into(), ..NodeFacts::default() };
+        Record::NodeUp { node: NodeId(2), incarnation: Incarnation(1), facts: Box::new(facts) }
+    };
+    let token = serde_json::json!({"id": 1, "name": "join", "role": "Join", "hash": vec![9; 32], "created_at": 1});
+    let join = serde_json::json!({"name": "n2", "secret_hash": vec![9; 32], "key_hash": vec![2; 32]});
+
+    let mut fixture = Fixture::new();
+    assert!(fixture.lease_of_version("0.7.0").is_some());
+    fixture.rejection_of(Record::TokenCreated(serde_json::from_value(token).unwrap()));
+    fixture.rejection_of(Record::Join(serde_json::from_value(join).unwrap()));
+    fixture.rejection_of(second_node_runs("0.6.0"));
+    assert_eq!(fixture.ledger.rules(), 6);
+
+    let records = new_records(&RELEASE_BEFORE_LAST);
+    assert!(!records.is_empty());
+    let index = fixture.index;
+    for record in &records {
+        assert_eq!(fixture.rejection_of(record.clone()), Some(Rejection::TooNew), "{record:?}");
+    }
+    assert_eq!(fixture.index, index);
+
+    fixture.rejection_of(second_node_runs(env!("CARGO_PKG_VERSION")));
+    fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
+    assert!(records.into_iter().all(|record| fixture.rejection_of(record).is_none()));
 }

@@ -1,4 +1,4 @@
-//! Alerts by the rules of 0.6.0, which hold until an upgrade is finished: one *incident* for each subject, which any success
+//! Alerts by the rules of 0.6.0, which old journal entries still name: one *incident* for each subject, which any success
 //! there closes. [`upgrade`](super::upgrade) then turns the incidents into alerts.
 
 use crate::ledger::Ledger;

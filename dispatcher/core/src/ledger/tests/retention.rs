@@ -41,11 +41,9 @@ fn forget(fixture: &mut Fixture, from: u128, before: u64, surplus: u32) -> (u32,
 #[test]
 fn old_jobs_are_deleted() {
     let mut fixture = ended(10);
-    assert!(fixture.ledger.needs_retention_step(UnixMs(fixture.now), UnixMs(5_500)));
     // The clock began at 1,000, so job n ended at 1,000 + n × 1,000.
     assert_eq!(forget(&mut fixture, 0, 5_500, 0), (4, None));
     assert_eq!(remaining_jobs(&fixture), [5, 6, 7, 8, 9, 10]);
-    assert!(!fixture.ledger.needs_retention_step(UnixMs(fixture.now), UnixMs(5_500)));
     assert_eq!((forget(&mut fixture, 0, 0, 2), remaining_jobs(&fixture)), ((2, None), vec![7, 8, 9, 10]));
     assert_eq!(fixture.ledger.ended_count(), 4);
 }
@@ -60,7 +58,6 @@ fn jobs_with_future_ids_are_deleted_on_time() {
     assert_eq!(forget(&mut fixture, 0, 5_500, 0), (4, None));
     fixture.now += 20_000;
     fixture.apply(submit(1_000, JobOptions::default()));
-    assert!(fixture.ledger.needs_retention_step(UnixMs(fixture.now), UnixMs(before)));
     assert_eq!(forget(&mut fixture, 0, before, 0), (7, None));
     assert_eq!(remaining_jobs(&fixture), [1_000]);
 }
@@ -115,14 +112,11 @@ fn replicas_delete_the_same_jobs() {
 #[test]
 fn queues_can_have_their_own_retention() {
     let mut fixture = ended(10);
-    let all = fixture.now;
     // No job is too old by the cluster's setting, but two thirds are by the queue's.
     fixture.apply(super::queues::set("default", |config| config.retention.age_ms = Some(23_500)));
-    assert!(fixture.ledger.needs_retention_step(UnixMs(all), UnixMs(0)));
     assert_eq!((forget(&mut fixture, 0, 0, 0), remaining_jobs(&fixture)), ((6, None), vec![7, 8, 9, 10]));
     fixture.apply(super::queues::set("default", |config| config.retention.count = Some(1)));
     assert_eq!((forget(&mut fixture, 0, 0, 0), remaining_jobs(&fixture)), ((3, None), vec![10]));
-    assert!(!fixture.ledger.needs_retention_step(UnixMs(all), UnixMs(0)));
 }
 
 #[test]
@@ -176,7 +170,6 @@ fn recent_jobs_are_kept_for_repeated_submits() {
     let again = fixture.apply(submit(2, JobOptions::default()));
     assert!(matches!(again, Outcome::Submitted { deduplicated: true, .. }), "{again:?}");
     fixture.now += 10_000;
-    assert!(fixture.ledger.needs_retention_step(UnixMs(fixture.now), UnixMs(u64::MAX)));
     assert_eq!(forget(&mut fixture, 0, u64::MAX, 0), (1, None));
 }
 

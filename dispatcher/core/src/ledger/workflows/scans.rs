@@ -3,7 +3,7 @@
 
 use crate::ledger::Ledger;
 use relais_protocol::document::DocumentChange;
-use relais_protocol::feature::Feature;
+use relais_protocol::fields::Owner;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
@@ -65,16 +65,17 @@ impl Ledger {
     /// Returns the records that submit a scan, and delete those before the last.
     #[must_use]
     pub fn next_scan(&self, schedule: &Schedule, scan: Submit) -> Vec<Record> {
-        let mut earlier = self.scans(schedule).map(|job| job.id);
-        let old_list = scan_list(&schedule.name, [scan.id].into_iter().chain(earlier.next()));
-
         let mut records = vec![Record::Submit(Box::new(scan))];
-        if !Feature::JobRoles.is_in(self.rules()) {
-            records.push(Record::DocumentChanged(Box::new(old_list)));
-        } else if self.document(&old_list.id).is_some() {
-            records.push(Record::DocumentChanged(Box::new(DocumentChange { content: None, ..old_list })));
+
+        // Nothing reads the list that version 0.6.0 has left behind.
+        let old_list = scan_list(&schedule.name);
+        if self.document(&old_list).is_some() {
+            let owner = Owner::Schedule(schedule.name.to_string());
+            let removal = DocumentChange { content: None, ..DocumentChange::put(old_list, String::new(), Some(owner)) };
+            records.push(Record::DocumentChanged(Box::new(removal)));
         }
-        records.extend(earlier.map(|job| Record::Delete { job }));
+
+        records.extend(self.scans(schedule).skip(1).map(|job| Record::Delete { job: job.id }));
         records
     }
 }

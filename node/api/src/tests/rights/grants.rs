@@ -64,16 +64,11 @@ async fn the_role_run_in_one_queue_and_submit_in_another_cancel_no_job_of_the_fi
 }
 
 #[actix_web::test]
-async fn new_rights_and_shares_wait_for_the_end_of_an_upgrade() {
+async fn a_share_waits_until_all_nodes_know_it() {
     let server = TestServer::with_slots(0);
-    server.node.set_version("0.6.0");
-    let requests = [
-        ("POST tokens", json!({"role": "work"})),
-        ("POST tokens", json!({"role": "submit", "kinds": ["external"]})),
-        ("POST jobs", json!({"kind": "noop", "payload": {}, "share": "a"})),
-        ("PUT queues/q", json!({"per_share": {"concurrency": 1}})),
-    ];
-    for (request, body) in requests {
-        ask(&server, "", request, body).await.problem(409);
-    }
+    server.node.add_nodes_of(&["0.6.0", "0.7.0"]);
+
+    let job = json!({"kind": "noop", "payload": {}, "share": "a"});
+    let problem = ask(&server, "", "POST jobs", job).await.problem(409);
+    assert_eq!(problem["errors"][0]["pointer"], "/share");
 }

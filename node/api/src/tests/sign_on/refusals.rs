@@ -3,7 +3,6 @@
 use super::provider::{DISCOVERY, MockProvider, jwt, signed};
 use super::{CLIENT_SECRET, World, assert_refused, token_of, with};
 use crate::backend::Backend;
-use crate::tests::harness::TestServer;
 use ring::hmac;
 use serde_json::json;
 
@@ -146,15 +145,4 @@ async fn invalid_settings_change_nothing() {
         assert_eq!(world.try_change(changes).await.problem(400)["errors"][0]["pointer"], pointer);
     }
     world.login().await;
-}
-
-#[actix_web::test]
-async fn sign_on_waits_for_the_end_of_an_upgrade() {
-    let server = TestServer::with_slots(0);
-    server.node.set_version("0.6.0");
-    let provider = MockProvider::start();
-
-    let settings = json!({"issuer": provider.issuer, "client_id": "relais", "rules": []});
-    server.send_json("PUT", "/v1/sign-on", &settings).await.problem(409);
-    assert_eq!(server.get("/v1/me").await.json()["grants"], json!([{"role": "admin"}]));
 }

@@ -1,6 +1,6 @@
-//! Retention by the rules up to 0.6.0: in the order of the ids. It applies old journals, and serves until an upgrade is finished.
+//! Retention by the rules up to 0.6.0: in the order of the ids. It only applies entries that earlier versions have written.
 //!
-//! The dispatcher proposes each step with a cutoff time. Applying it reads a limited number of rows and deletes the
+//! The record of each step has a cutoff time. Applying it reads a limited number of rows and deletes the
 //! same jobs on every replica. No index is needed: ids begin with the time of the submit, and a job that was submitted
 //! after the cutoff can't have ended before it. So a step reads the oldest ids first and stops at the cutoff. Ids from
 //! a node whose clock is ahead lie in the future. They are a second range that is read separately.
@@ -151,34 +151,6 @@ impl Ledger {
             self.remove_expired_unique_keys();
         }
         Outcome::Forgot { count: candidates.len() as u32, next }
-    }
-
-    /// Returns whether a step at `now` may delete something because of its age, or because there are too many jobs in
-    /// its queue.
-    #[must_use]
-    pub fn needs_retention_step(&self, now: UnixMs, before: UnixMs) -> bool {
-        if self.has_removable_keys(now) {
-            return true;
-        }
-        let mut limits = self.retention_limits(now, before, 0);
-        let (mut rows_read, mut found) = (0, false);
-        for (first, last) in id_ranges(now, self.can_correct_clock()) {
-            if found {
-                break;
-            }
-            self.jobs.oldest_first(&self.overlay, first, last, |job| {
-                if !may_be_newer_than_id(job) && limits.can_stop_at(job.created_at) {
-                    return false;
-                }
-                rows_read += job.weight();
-                let is_over = self.is_removable(job, now)
-                    && (limits.is_old(&job.spec.queue, self.groups.retention_start(job))
-                        || limits.take_surplus(&job.spec.queue));
-                found = is_over || rows_read >= ROWS_PER_STEP;
-                !found
-            });
-        }
-        found
     }
 
     /// Returns whether nothing but the retention limits keeps the job.
