@@ -1,12 +1,22 @@
 //! What a released program has stored opens whole: a data directory and a backup with every kind of object, and with work
 //! that is half done. `stored/make.py` has made the archives, so these tests need no released program.
 
+mod alerts;
 mod carry_on;
+mod deploys;
+mod history;
+mod pipelines;
+mod receiver;
 mod replay;
+mod requests;
+mod teams;
+mod timers;
 
 use super::backup;
 use super::released::difference;
+use receiver::Receiver;
 use relais_host::clock::{Clock, TEST_SKEW_ENV};
+use relais_protocol::feature::{Feature, rules_of};
 use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::look_for;
 use relais_tests::cluster::{Cluster, Options};
@@ -23,6 +33,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// An unpacked archive.
 struct Archive {
     folder: TempDir,
+    /// The rules of the version that has written it.
+    rules: u16,
     /// The content of `stored.json`.
     stored: Value,
 }
@@ -36,11 +48,22 @@ impl Archive {
         assert!(tar.status().expect("tar can be run").success(), "{} can't be unpacked", file.display());
 
         let stored = fs::read(folder.path().join("stored.json")).expect("its description");
-        Self { folder, stored: serde_json::from_slice(&stored).expect("JSON") }
+        Self { folder, rules: rules_of(version), stored: serde_json::from_slice(&stored).expect("JSON") }
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.rules)
+    }
+
+    /// Writes a new file below the root of the connection `disk`.
+    fn add_file(&self, name: &str) {
+        let file = self.path("files").join(name);
+        fs::create_dir_all(file.parent().expect("its folder")).expect("a folder");
+        fs::write(file, "new\n").expect("a file");
     }
 
     fn id(&self, name: &str) -> &str {
@@ -62,6 +85,7 @@ impl Archive {
 struct Opened {
     cluster: Cluster,
     archive: Archive,
+    receiver: Receiver,
 }
 
 impl Opened {
@@ -75,25 +99,15 @@ impl Opened {
         node.env.push(("RELAIS_RESOURCES".to_owned(), "gpu=0,1".to_owned()));
         node.start();
 
-        cluster.until("a node that serves", |cluster| {
+        let opened = Self { cluster, archive, receiver: Receiver::start() };
+        opened.await_ready();
+        opened
+    }
+
+    fn await_ready(&self) {
+        self.cluster.until("a node that serves", |cluster| {
             cluster.nodes[0].ask("GET", "/readyz", "").filter(|answer| answer.status == 200)
         });
-        Self { cluster, archive }
-    }
-
-    /// Sends a request as the admin, and returns the JSON of the answer, or else its text.
-    fn call(&self, method: &str, target: &str, body: &Value) -> Value {
-        let bearer = format!("Bearer {}", self.archive.token("admin"));
-        let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let answer = self.cluster.nodes[0].client().send(method, target, &headers, body.as_bytes()).expect("an answer");
-
-        assert!(answer.status < 300, "{method} {target}: {} {}", answer.status, answer.text());
-        serde_json::from_str(&answer.text()).unwrap_or_else(|_| Value::from(answer.text()))
-    }
-
-    fn get(&self, target: &str) -> Value {
-        self.call("GET", target, &Value::Null)
     }
 
     /// Like [`Opened::get`], but adds runs, approvals and skipped steps to the figures of a queue. Version 0.6.0 counted them.
@@ -124,10 +138,13 @@ impl Opened {
     fn assert_shows(&self, part: &str) {
         let answers = self.archive.stored[part].as_object().expect("answers");
         assert!(answers.len() > 80, "the archive has the answers for all objects");
+
+        let is_of_0_6_0 = self.archive.rules == rules_of("0.6.0");
         for (target, shown) in answers {
             let mut found = None;
             look_for(LIMIT, || {
-                found = difference(&self.as_counted_before(target), shown);
+                let answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };
+                found = difference(&answer, shown);
                 found.is_none().then_some(())
             });
             assert_eq!(found, None, "{target}");
@@ -141,21 +158,19 @@ impl Opened {
     }
 }
 
-#[test]
-fn the_data_directory_of_0_6_0_opens_whole_and_its_work_ends() {
-    let archive = Archive::of("0.6.0");
+fn check_data_directory(version: &str) {
+    let archive = Archive::of(version);
     let data_dir = archive.path("data");
     let clock_skew = archive.clock_skew();
 
-    let opened = Opened::start(archive, data_dir, clock_skew);
+    let mut opened = Opened::start(archive, data_dir, clock_skew);
     opened.assert_shows("reopened");
     assert!(!opened.cluster.nodes[0].log().contains("damaged"), "the journal is taken as it is");
     opened.carry_on();
 }
 
-#[test]
-fn the_backup_of_0_6_0_is_restored_whole_and_its_work_ends() {
-    let archive = Archive::of("0.6.0");
+fn check_backup(version: &str) {
+    let archive = Archive::of(version);
     let data_dir = archive.path("restored");
     let clock_skew = archive.clock_skew();
 
@@ -165,7 +180,27 @@ fn the_backup_of_0_6_0_is_restored_whole_and_its_work_ends() {
     let restored = restore.env(TEST_SKEW_ENV, &clock_skew).output().expect("relais can be run");
     assert!(restored.status.success(), "{restored:?}");
 
-    let opened = Opened::start(archive, data_dir, clock_skew);
+    let mut opened = Opened::start(archive, data_dir, clock_skew);
     opened.assert_shows("restored");
     opened.carry_on();
+}
+
+#[test]
+fn the_data_directory_of_0_6_0_opens_whole_and_its_work_ends() {
+    check_data_directory("0.6.0");
+}
+
+#[test]
+fn the_backup_of_0_6_0_is_restored_whole_and_its_work_ends() {
+    check_backup("0.6.0");
+}
+
+#[test]
+fn the_data_directory_of_0_7_0_opens_whole_and_its_work_ends() {
+    check_data_directory("0.7.0");
+}
+
+#[test]
+fn the_backup_of_0_7_0_is_restored_whole_and_its_work_ends() {
+    check_backup("0.7.0");
 }

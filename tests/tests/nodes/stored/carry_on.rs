@@ -1,35 +1,42 @@
-//! Brings the work that `objects.py` has left half done to its end.
+//! Ends the work that `objects.py` has left half done, and then that of the subjects which later versions have added.
 
-use super::{Opened, backup};
-use serde_json::{Value, json};
-use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-
-/// Starts a receiver that takes every webhook, and returns its URL.
-fn start_receiver() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("http://{}/", listener.local_addr().expect("its address"));
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(take_request(&stream))));
-    url
-}
-
-fn take_request(mut stream: &TcpStream) -> std::io::Result<()> {
-    let mut reader = BufReader::new(stream);
-    let head = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
-    let length = head.filter_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok()).last();
-
-    reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;
-    stream.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
-}
+use super::Opened;
+use relais_protocol::feature::Feature;
+use serde_json::json;
 
 impl Opened {
-    pub(super) fn carry_on(&self) {
-        // The receiver and the folder of the released program are gone, so they are replaced before anything starts.
-        self.call("PUT", "/v1/secrets/receiver", &json!({"value": start_receiver()}));
-        self.call("PUT", "/v1/connections/disk", &json!({"type": "file", "path": self.archive.path("files")}));
-        self.call("PATCH", "/v1/cluster/settings", &json!({"paused": false}));
+    pub(super) fn carry_on(&mut self) {
+        self.unpause();
+        self.end_the_work_of_0_6_0();
+        if self.archive.has(Feature::Pipelines) {
+            self.end_the_work_of_0_7_0();
+        }
+    }
 
+    fn unpause(&self) {
+        // The receiver and the folder of the released program are gone, so they are replaced before anything starts.
+        self.call("PUT", "/v1/secrets/receiver", &json!({"value": self.receiver.url}));
+        self.call("PUT", "/v1/connections/disk", &json!({"type": "file", "path": self.archive.path("files")}));
+        if self.archive.has(Feature::Pipelines) {
+            let database = json!({"type": "sqlite", "path": self.archive.path("files/shop.db"), "sql": true});
+            let pager = json!({"type": "pagerduty", "routing_key": {"secret": "pager-key"}, "url": self.receiver.url});
+            self.call("PUT", "/v1/connections/shop", &database);
+            self.call("PUT", "/v1/channels/pager", &pager);
+        }
+
+        self.call("PATCH", "/v1/cluster/settings", &json!({"paused": false}));
+    }
+
+    fn end_the_work_of_0_7_0(&mut self) {
+        self.end_pipelines();
+        self.use_the_history();
+        self.end_the_work_of_teams();
+        self.end_deploys();
+        self.resolve_alerts();
+        self.end_timers();
+    }
+
+    fn end_the_work_of_0_6_0(&self) {
         self.check_tokens();
         self.end_jobs();
         self.end_the_run_in_its_for_each();
@@ -39,28 +46,11 @@ impl Opened {
         self.await_services_and_messages();
     }
 
-    fn post(&self, target: &str, body: &Value) -> Value {
-        self.call("POST", target, body)
-    }
-
-    fn await_answer(&self, what: &str, target: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-        self.cluster.until(what, |_| Some(self.get(target)).filter(&is_wanted))
-    }
-
-    /// Waits for the end of a job or run, checks that it has succeeded, and returns it.
-    fn await_success(&self, id: &str) -> Value {
-        let ended =
-            self.await_answer("the end of a job", &format!("/v1/jobs/{id}"), |job| job["finished_at"].is_string());
-        assert_eq!(ended["state"], "succeeded", "{ended}");
-        ended
-    }
-
     fn check_tokens(&self) {
         for (token, queue, status) in [("limited", "etl-a", 201), ("limited", "other", 403), ("revoked", "etl-a", 401)]
         {
             let job = json!({"kind": "noop", "payload": {}, "queue": queue});
-            let answer = backup::ask(&self.cluster.nodes[0], self.archive.token(token), "POST", "/v1/jobs", &job);
-            assert_eq!(answer.expect("an answer").0, status, "the {token} token in {queue}");
+            assert_eq!(self.post_as(token, "/v1/jobs", &job).0, status, "the {token} token in {queue}");
         }
     }
 
@@ -92,13 +82,8 @@ impl Opened {
     /// Its last step needs the kept file, the result from before, and the script of the workflow's first version.
     fn end_the_run_in_its_for_each(&self) {
         for item in [2, 3] {
-            let leases = self.cluster.until("the next item", |_| {
-                let leases = self.post("/v1/leases", &json!({"tasks": ["square"], "wait": "1s", "lease": "1h"}));
-                leases[0].is_object().then_some(leases)
-            });
-            assert_eq!(leases[0]["job"]["payload"]["args"], json!([item]));
-            let lease = leases[0]["lease_id"].as_str().expect("a lease");
-            self.post(&format!("/v1/leases/{lease}:complete"), &json!({"result": item * item}));
+            let job = self.complete_task("square", &json!(item * item));
+            assert_eq!(job["payload"]["args"], json!([item]));
         }
 
         let run = self.archive.id("for_each");
@@ -133,7 +118,7 @@ impl Opened {
     fn take_only_new_files(&self) {
         let files = self.archive.path("files");
         for name in ["from/new", "inbox/new.csv"] {
-            fs::write(files.join(name), "new\n").expect("a file");
+            self.archive.add_file(name);
         }
 
         let copy = self.post("/v1/schedules/increments:trigger", &json!({}));

@@ -1,36 +1,50 @@
 #!/usr/bin/env python3
 """Has a released program store every kind of object, and packs what it wrote and what it showed.
 
-    tests/tests/nodes/stored/make.py PROGRAM
+    unshare --map-root-user --uts --net tests/tests/nodes/stored/make.py PROGRAM
 
 It writes VERSION.tar.gz beside this file. Run it once for each release, and never replace an archive. The archive has:
 
     data/           the data directory of a node that was killed
     cluster.backup  a backup from just before that, with the passphrase `secret`
-    files/          what the connection `disk` reads
+    files/          what the connections `disk` and `shop` read
     stored.json     the time, the tokens, the ids of the open work, and the answers of the API
+
+It needs `ip` and `openssl`, and takes two minutes. Each module that it calls has the objects of one subject.
 """
 
 import json
 import shutil
+import socket
+import subprocess
 import sys
 import tarfile
 import time
 from pathlib import Path
 from typing import Any
 
+import alerts
+import deploys
+import history
 import objects
-from released_node import ROOT, Node, receiver, until
+import pipelines
+import teams
+from released_node import ROOT, Node, Receiver, serve, until
 
 # These members of an answer change with the time alone.
 MOVING = {"oldest_age_ms"}
 # The lists whose items are also read one by one, with the member that identifies an item.
 LISTS = {
     "jobs": "id", "runs": "id", "queues": "name", "schedules": "name", "workflows": "name", "services": "name",
-    "connections": "name", "channels": "name",
+    "connections": "name", "channels": "name", "alerts": "id",
 }
-OTHER_TARGETS = ["/v1/alerts", "/v1/secrets", "/v1/tokens", "/v1/cluster/settings", "/v1/export"]
+OTHER_TARGETS = [
+    "/v1/alerts", "/v1/secrets", "/v1/tokens", "/v1/cluster/settings", "/v1/export", "/v1/alerts?dismissed=true",
+    "/v1/silences", "/v1/sign-on", "/v1/logins", "/v1/runs:history?workflow=summarized",
+]
 DIFFERENT = object()
+# Linux gives this number to the namespace with the real host name.
+MACHINE_UTS_NAMESPACE = 0xEFFFFFFE
 
 
 def targets(node: Node, ids: dict[str, str]) -> list[str]:
@@ -40,6 +54,8 @@ def targets(node: Node, ids: dict[str, str]) -> list[str]:
         query = "?limit=200" if member == "id" else ""
         found += [f"/v1/{kind}/{item[member]}" for item in node.get(f"/v1/{kind}{query}")[kind]]
     found += [f"{target}/firings" for target in found if target.startswith("/v1/schedules/")]
+    found += [f"{target}/deploys" for target in found if target.startswith("/v1/services/")]
+    found += [f"{target}/source" for target in found if target.startswith("/v1/workflows/")]
     return found
 
 
@@ -79,20 +95,46 @@ def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return member.replace(uid=0, gid=0, uname="", gname="", deep=False)
 
 
+def hide_machine() -> None:
+    """A node writes the host name and all addresses into its certificate, so it runs in namespaces that have neither."""
+    shares_name = Path("/proc/self/ns/uts").stat().st_ino == MACHINE_UTS_NAMESPACE
+    if shares_name or subprocess.check_output(["ip", "-oneline", "address"]):
+        sys.exit(__doc__)
+
+    socket.sethostname("localhost")
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+
+
 def forget_machine(data: Path) -> None:
     """Removes the machine's identity from the marker. The tests start the directory as a moved one."""
     marker = {"format": 1, "machine": None, "boot": None, "device": 0, "inode": 0}
     (data / "relais").write_text(json.dumps(marker))
 
 
-def make(program: Path) -> None:
+def create_and_pause(node: Node, url: str) -> tuple[objects.Ids, dict[str, str]]:
+    """Returns the ids of the open work, and the tokens, when nothing changes any more."""
+    ids, tokens = objects.create_all(node, url)
+    ids |= history.create_all(node)
+    ids |= pipelines.create_all(node)
+    ids |= alerts.create_all(node, url)
+    ids |= teams.create_all(node)
+    tokens |= teams.create_tokens(node)
+    deploys.create_all(node)
+
+    history.await_retention(node, ids)
+    alerts.await_late_work(node)
+    node.call("PATCH", "/v1/cluster/settings", {"paused": True})
+
+    pipelines.await_rest(node, ids)
+    until("the end of the last scan", lambda: not objects.running(node, "copy"))
+    return ids, tokens
+
+
+def make(program: Path, url: str) -> None:
     node = Node(program, "n1", ROOT / "data")
     node.start()
-    with receiver() as url:
-        ids, tokens = objects.create_all(node, url)
-        node.call("PATCH", "/v1/cluster/settings", {"paused": True})
+    ids, tokens = create_and_pause(node, url)
 
-    until("the end of the last scan", lambda: not objects.running(node, "copy"))
     (ROOT / "passphrase").write_text("secret\n")
     passphrase = ["--passphrase-file", str(ROOT / "passphrase")]
     audit = node.get("/v1/audit?limit=500")["entries"]
@@ -121,9 +163,11 @@ def make(program: Path) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
+    hide_machine()
     ROOT.mkdir()
     try:
-        make(Path(sys.argv[1]).resolve())
+        with serve(Receiver) as receiver:
+            make(Path(sys.argv[1]).resolve(), receiver)
     finally:
         Node.kill_all()
         shutil.rmtree(ROOT)

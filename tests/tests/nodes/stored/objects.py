@@ -1,4 +1,4 @@
-"""Creates every kind of object on a node, and leaves work half done. `carry_on.rs` brings that work to its end."""
+"""Creates nodes, jobs, schedules, runs and services, and leaves work half done. `carry_on.rs` ends that work."""
 
 import os
 import shutil
@@ -64,6 +64,16 @@ def create_history(node: Node) -> None:
     node.call("PATCH", "/v1/nodes/n1", {"labels": {"rack": "r7"}})
 
 
+def create_worker_only_node(node: Node) -> None:
+    """It joins and stops, but stays a member."""
+    token = node.post("/v1/tokens", {"kind": "join", "worker_only": True})["token"]
+    worker = Node(node.program, "n3", ROOT / "n3", node.token)
+    worker.start("--worker-only", "--join", node.quic, "--token", token)
+
+    node.post("/v1/nodes/n3:drain")
+    worker.kill()
+
+
 def create_tokens(node: Node) -> dict[str, str]:
     node.token = node.post("/v1/tokens", {"role": "admin", "name": "admin"})["token"]
     limited = node.post("/v1/tokens", {"role": "submit", "name": "limited", "queues": ["etl-*"], "ttl": "300d"})
@@ -83,8 +93,9 @@ def create_definitions(node: Node, url: str) -> None:
     node.post("/v1/secrets:rotate-key")
 
     write_old_file("inbox/old.csv")
+    (ROOT / "files/expected").mkdir()
     shutil.copytree(Path(__file__).with_name("project"), ROOT / "project")
-    node.run("apply", str(ROOT / "project"))
+    node.run("apply", str(ROOT / "project"), "--env", "prod")
     node.call("PUT", "/v1/channels/chat", {"type": "slack", "url": {"secret": "receiver"}, "queues": ["etl-*"]})
     node.call("PATCH", "/v1/cluster/settings", {"name": "pins", "retention": "30d", "resources": "licence=2"})
 
@@ -140,6 +151,8 @@ def create_open_jobs(node: Node) -> Ids:
 
     submit(node, delay="300d", alert={"to": ["ops"], "late": "1d"})
     submit(node, kind="exec", queue="parked", payload={"command": ["true"], "image": "example/tool"}, delay="300d")
+    container = {"image": "example/tool", "mounts": ["/srv/models:/model:ro"], "shm_size": "1GiB"}
+    submit(node, kind="exec", queue="parked", payload=container, delay="300d")
     retry = {"max_attempts": 2, "initial_interval": "1d", "maximum_interval": "1d", "jitter": "none"}
     retrying = submit(node, payload={"fail_times": 1}, retry=retry)
     await_state(node, retrying, "retrying")
@@ -188,7 +201,7 @@ def create_runs(node: Node) -> Ids:
     (project / "report.sh").write_text("exit 1\n")
     workflows = project / "workflows.yaml"
     workflows.write_text(workflows.read_text().replace("The first version.", "The second version."))
-    node.run("apply", str(project))
+    node.run("apply", str(project), "--env", "prod")
 
     waiting, continued, rejected, approved, cancelled = (start("release") for _ in range(5))
     for run in [waiting, continued, rejected, approved, cancelled]:
@@ -224,6 +237,7 @@ def create_all(node: Node, url: str) -> tuple[Ids, dict[str, str]]:
     """Returns the ids of the open work, and the tokens, by their names. `url` is that of a receiver."""
     tokens = create_tokens(node)
     create_history(node)
+    create_worker_only_node(node)
     create_definitions(node, url)
     create_schedules(node)
     ids = create_ended_jobs(node, url) | create_open_jobs(node) | create_runs(node)

@@ -16,7 +16,8 @@ from typing import Any, ClassVar
 
 # The stored data names this folder, so it is the same on every machine.
 ROOT = Path("/tmp/relais-stored")
-LIMIT_SECONDS = 60
+# Retention looks only once a minute, and spares the newest jobs.
+LIMIT_SECONDS = 150
 
 
 def until(what: str, look: Callable[[], Any]) -> Any:
@@ -111,8 +112,11 @@ class Node:
 class Receiver(BaseHTTPRequestHandler):
     """Takes what is sent to /takes, and puts off everything else."""
 
+    bodies: ClassVar[list[Any]] = []
+
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.bodies.append(json.loads(body))
         self.send_response(204 if self.path == "/takes" else 503)
         self.end_headers()
 
@@ -121,9 +125,9 @@ class Receiver(BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def receiver() -> Iterator[str]:
-    """Runs a receiver, and yields its URL."""
-    with HTTPServer(("127.0.0.1", 0), Receiver) as server:
+def serve(handler: type[BaseHTTPRequestHandler]) -> Iterator[str]:
+    """Runs a server on loopback, and yields its URL."""
+    with HTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()

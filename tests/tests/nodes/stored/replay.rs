@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 /// The first bytes of the keys in the archive: each stands for a table. The others need a split pair, a wrong clock or the
 /// rules of 0.5.0.
-const TABLES: &str = "ACDNSabcdefghijkmnpqrstuvxyz";
+const TABLES_OF_0_6_0: &str = "ACDNSabcdefghijkmnpqrstuvxyz";
+/// Of the new tables, only `X` is missing. It has a row only while a large run is being deleted.
+const TABLES_OF_0_7_0: &str = "ACDHKNRSYabcdefghijkmnpqrstuvxyz";
 
 fn all_of(rows: &dyn Rows) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut all = BTreeMap::new();
@@ -24,7 +26,16 @@ fn all_of(rows: &dyn Rows) -> BTreeMap<Vec<u8>, Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_entries_of_0_6_0_give_the_rows_that_it_has_stored() {
-    let archive = Archive::of("0.6.0");
+    assert_replays("0.6.0", TABLES_OF_0_6_0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_entries_of_0_7_0_give_the_rows_that_it_has_stored() {
+    assert_replays("0.7.0", TABLES_OF_0_7_0).await;
+}
+
+async fn assert_replays(version: &str, expected_tables: &str) {
+    let archive = Archive::of(version);
     let journal = Inspection::of(&archive.path("data/journal/current"), &archive.path("copy")).await.unwrap();
     let checkpoint = journal.verify().await.unwrap().checkpoint.expect("the checkpoint of the backup");
 
@@ -49,7 +60,7 @@ async fn the_entries_of_0_6_0_give_the_rows_that_it_has_stored() {
         assert_eq!(replayed.get(key), stored.get(key), "the row {}", key.escape_ascii());
     }
     let tables: BTreeSet<char> = stored.keys().map(|key| char::from(key[0])).collect();
-    assert_eq!(String::from_iter(tables), TABLES);
+    assert_eq!(String::from_iter(tables), expected_tables);
 }
 
 /// Only a wrong clock writes this row, so no archive has it.

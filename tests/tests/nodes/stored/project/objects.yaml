@@ -32,3 +32,4 @@ alert: {to: [ops], late: 1d}
 service: companion
 command: [sleep, "100000"]
 with: sleeper
+alert: {to: [ops], late: 1d}

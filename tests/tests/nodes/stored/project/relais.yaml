@@ -1,1 +1,5 @@
 project: pins
+vars: {regions: [test]}
+environments:
+  prod:
+    vars: {regions: [north, west, south]}
