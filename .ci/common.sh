@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # What .ci/run and .ci/long share: phases with their times, the real parts that tests need, and the ignored tests.
 
-# Nothing here is built twice, so the data for that would only cost time.
-export CARGO_INCREMENTAL=0
+# A CI service builds nothing twice, so the data for that would only cost time.
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 # The folder with the released programs. docs/contributing.md says how to build them.
 export RELAIS_RELEASED=${RELAIS_RELEASED:-$PWD/../shared/released}
 
@@ -108,14 +108,13 @@ timed() {
     env "CARGO_TARGET_${host}_RUNNER=$PWD/.ci/timed" "$@" 2>&1 | tee -a target/tests.log
 }
 
-# Sorts the ignored tests into the arrays `needing`, `long`, `guest_only` and `lacking`, by their reasons. The arguments go
-# to cargo.
+# Sorts the ignored tests into the arrays `needing`, `long`, `guest_only` and `lacking`, by their reasons.
 sort_ignored_tests() {
     local listed names name reason part
-    listed=$(cargo test --quiet --workspace --tests "$@" -- --list --ignored)
+    listed=$(cargo test --quiet --workspace --tests -- --list --ignored)
     mapfile -t names < <(sed -n 's/: test$//p' <<<"$listed")
     # Only a run prints the reasons. These tests are ignored, so it runs none of them.
-    listed=$(cargo test --workspace --tests "$@" -- --exact "${names[@]}" 2>/dev/null)
+    listed=$(cargo test --workspace --tests -- --exact "${names[@]}" 2>/dev/null)
     needing=() long=() guest_only=() lacking=() not_run=()
     while read -r name reason; do
         for part in "${!may_lack[@]}"; do

@@ -66,7 +66,7 @@ impl Program {
             Some(crate::jobs::copy_tasks::ENGINE_COMMAND) => relais_copy::main(),
             Some(crate::operations::drill::RESTART_COMMAND) => crate::operations::drill::restart_main(),
             Some(crate::operations::drill::RESUME_COMMAND) => crate::operations::drill::resume_main(),
-            _ => relais_cli::main(|config| crate::run::run(config, &self.handlers)),
+            _ => relais_cli::main(|config| crate::run::run(config, &self.handlers), relais_api::check_documents),
         }
     }
 }

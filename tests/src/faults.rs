@@ -13,7 +13,7 @@
 //! - As tests: `tests/nodes/faults.rs`. Outside the long run, the first variant of each fault runs under a light load,
 //!   and is judged on safety alone. The long run has all variants, the full load and the time limits. Each variant runs
 //!   once, or `RELAIS_FAULT_RUNS` times.
-//! - `cargo run --release -p relais-tests -- faults [F7 F8 …] [--runs 5]` prints the table, with at least that many
+//! - `cargo run -p relais-tests -- faults [F7 F8 …] [--runs 5]` prints the table, with at least that many
 //!   runs of each fault, its variants in turn, each as in the long run. It exits with 1 if a fault fails.
 //!   `--rounds 300` instead kills one or two random nodes with kill -9, 300 times in one run.
 //!

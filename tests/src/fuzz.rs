@@ -3,7 +3,7 @@
 //! Each target takes any bytes and panics if a property does not hold: a value that was read must survive writing and
 //! reading, and no data may be lost silently.
 //!
-//! Two drivers share the targets: `cargo fuzz` with `tests/fuzz`, and the plain test `tests/tests/simulator/fuzz.rs`,
+//! Two drivers share the targets: `cargo fuzz` with `tests/fuzz`, and the plain test `tests/tests/fuzz.rs`,
 //! which runs the corpus and seeded mutations of it on any toolchain. The driver limits memory: see
 //! [`Target::allocation_max`]. Both run a target on a stack of the size that its reader has in a node.
 

@@ -12,9 +12,9 @@ mod claims;
 mod flights;
 mod report;
 
-use crate::planted::is_planted;
 use claims::{Claim, claims_of};
 use flights::{Flights, InFlight};
+use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};

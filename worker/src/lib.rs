@@ -14,5 +14,4 @@ pub mod http_client;
 pub mod mask;
 pub mod output;
 #[doc(hidden)]
-pub mod planted;
 pub mod spawner;

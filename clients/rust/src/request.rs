@@ -6,7 +6,6 @@ use relais_protocol::json_text;
 use relais_protocol::time::UnixMs;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use std::time::Duration;
 
 /// The time that a long poll asks the server to wait.
@@ -155,13 +154,7 @@ impl Response {
     /// # Errors
     /// If it is not a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        const DEPTH_MAX: usize = 100;
-        serde_json::from_slice(&self.body)
-            .or_else(|error| {
-                let flat = str::from_utf8(&self.body).ok().and_then(|body| json_text::flattened(body, DEPTH_MAX));
-                flat.map_or(Err(error), |flat| serde_json::from_str(&flat))
-            })
-            .map_err(Error::from)
+        parse(self.json_text()?)
     }
 
     /// Parses the array under `key`, or a body that is an array itself.
@@ -169,17 +162,35 @@ impl Response {
     /// # Errors
     /// If its items are not of the type `T`.
     pub fn rows<T: DeserializeOwned>(&self, key: &str) -> Result<Vec<T>, Error> {
-        let rows = match self.json::<Value>()? {
-            Value::Object(mut object) => object.remove(key).unwrap_or_else(|| Value::Array(Vec::new())),
-            other => other,
-        };
-        serde_json::from_value(rows).map_err(Error::from)
+        let body = self.json_text()?;
+        let Some(fields) = json_text::fields_of(body) else { return parse(body) };
+
+        match fields.into_iter().find(|(name, _)| name == key) {
+            Some((_, rows)) => parse(rows),
+            None => Ok(Vec::new()),
+        }
     }
+
+    fn json_text(&self) -> serde_json::Result<&str> {
+        str::from_utf8(&self.body).map_err(serde::de::Error::custom)
+    }
+}
+
+/// Reads only from a `str`, because each other kind of input would compile the decoder of `T` once more.
+fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
+    const DEPTH_MAX: usize = 100;
+
+    let parsed = serde_json::from_str(json).or_else(|error| match json_text::flattened(json, DEPTH_MAX) {
+        Some(flat) => serde_json::from_str(&flat),
+        None => Err(error),
+    });
+    Ok(parsed?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
 
     #[test]
     fn a_large_body_gets_more_time() {

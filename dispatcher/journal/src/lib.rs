@@ -42,7 +42,6 @@ mod types;
 pub mod backup;
 pub mod inspect;
 pub mod memory;
-#[cfg(any(test, feature = "planted"))]
 pub mod power;
 
 pub use checkpoints::meta::Checkpoint;

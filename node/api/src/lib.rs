@@ -59,8 +59,7 @@ mod waiters;
 mod workers;
 mod workflows;
 
-pub use apply::environment::DEFAULT_ENVIRONMENT;
-pub use apply::offline::{Findings, check_documents};
+pub use apply::offline::check_documents;
 pub use auth::logins::is_closed;
 pub use jobs::batch::{parse_job_spec, parse_job_specs};
 pub use jobs::webhook::message as webhook_message;

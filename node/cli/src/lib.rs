@@ -69,6 +69,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
 use jobs::{actions, delete, explain, list, result, show, wait};
 use relais_host::config::StartConfig;
+use relais_spec::project::CheckDocuments;
 use std::process::ExitCode;
 
 /// Run jobs on a cluster of machines, with automatic failover
@@ -170,15 +171,18 @@ enum Command {
 /// Runs the command in the process's arguments and returns its exit code, as in `docs/jobs.md#exit-codes`.
 /// For `relais start`, it checks the settings and calls `run_node`.
 ///
+/// The node and the API are given as functions, so that a change to them does not compile this package again.
+///
 /// Must be called outside of any async runtime, because commands start their own.
 #[must_use]
-pub fn main(run_node: impl FnOnce(StartConfig) -> ExitCode) -> ExitCode {
+pub fn main(run_node: impl FnOnce(StartConfig) -> ExitCode, check_documents: CheckDocuments) -> ExitCode {
     let command = typed::translate(std::env::args_os().collect()).map(|words| {
         let matches = help::with_groups(Cli::command()).try_get_matches_from(words);
         matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| help::exit(&error)).command
     });
     let result = match command {
         Ok(Command::Start(start)) => return start.run(run_node),
+        Ok(Command::Check(check)) => check.run(check_documents),
         Ok(other) => with_runtime(other),
         Err(failure) => Err(failure),
     };
@@ -204,7 +208,7 @@ fn with_runtime(command: Command) -> Result<u8, Failure> {
 async fn run(command: Command) -> Result<u8, Failure> {
     match command {
         Command::Dev(dev) => dev.run().await,
-        Command::Start(_) => unreachable!("`main` runs this command without a runtime"),
+        Command::Start(_) | Command::Check(_) => unreachable!("`main` runs this command without a runtime"),
         Command::Submit(submit) => submit.run().await,
         Command::Jobs(jobs) => jobs.run().await,
         Command::Job(job) => job.run().await,
@@ -222,7 +226,6 @@ async fn run(command: Command) -> Result<u8, Failure> {
         Command::Services(services) => services.run().await,
         Command::Workers(workers) => workers.run().await,
         Command::Init(init) => init.run(),
-        Command::Check(check) => check.run(),
         Command::Apply(apply) => apply.run().await,
         Command::Diff(diff) => diff.run().await,
         Command::Export(export) => export.run().await,

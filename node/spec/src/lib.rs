@@ -12,6 +12,7 @@ pub mod fields;
 pub mod job;
 pub mod json;
 pub mod number;
+pub mod project;
 pub mod schedule;
 pub mod schema;
 pub mod service;

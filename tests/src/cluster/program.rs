@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// The only released version whose nodes work in one cluster with those of this version.
-pub const LAST_RELEASE: &str = "0.6.0";
+pub const LAST_RELEASE: &str = "0.7.0";
 /// The released versions, with their commits.
-const RELEASES: [(&str, &str); 3] = [("0.1.0", "95774ad"), ("0.5.0", "68172c1"), (LAST_RELEASE, "f0495e71")];
+const RELEASES: [(&str, &str); 4] =
+    [("0.1.0", "95774ad"), ("0.5.0", "68172c1"), ("0.6.0", "f0495e71"), (LAST_RELEASE, "b913efa2")];
 
 /// Returns the program under test: `RELAIS_BIN`, or the one that was built with the tests.
 ///
@@ -50,8 +51,8 @@ fn built(name: &str) -> PathBuf {
     })
 }
 
-/// Returns whether the program has the switches for planted bugs. It has them if it was built with the tests of the
-/// whole workspace; a shipped program has none.
+/// Returns whether the program has the switches for planted bugs. An optimized build has them only with the feature
+/// `planted`.
 #[must_use]
 pub fn has_planted_bugs() -> bool {
     static HAS: OnceLock<bool> = OnceLock::new();

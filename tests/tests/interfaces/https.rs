@@ -2,7 +2,7 @@
 //!
 //! A request to one of this machine's own addresses other than loopback counts as one from another machine.
 
-use crate::certificates::{Authority, own_addresses};
+use crate::interfaces::certificates::{Authority, own_addresses};
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, NodeLocation, Options, free_address, program};
 use std::fs;

@@ -1,7 +1,7 @@
 //! The list of alerts on real nodes: its commands, a flood, and the upgrade from 0.6.0.
 
-use crate::webhook_receiver::Receiver;
-use crate::workflows::{get, one_node, relais, send, write};
+use crate::jobs::webhook_receiver::Receiver;
+use crate::jobs::workflows::{get, one_node, relais, send, write};
 use relais_tests::cluster::program::released;
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;

@@ -1,6 +1,6 @@
 //! The receivers of alerts: a real mail server, and checks of what Slack and Teams document for their webhooks.
 
-use crate::webhook_receiver::{Message, SECRET};
+use crate::jobs::webhook_receiver::{Message, SECRET};
 use relais_spec::webhook_signature::SigningKey;
 use relais_tests::cluster::free_address;
 use relais_tests::cluster::wait::until;

@@ -1,7 +1,7 @@
 //! A receiver that refuses an address or a text still gets all that it would take.
 
-use crate::webhook_receiver::Receiver;
-use crate::workflows::{get, one_node, relais, send};
+use crate::jobs::webhook_receiver::Receiver;
+use crate::jobs::workflows::{get, one_node, relais, send};
 use relais_tests::cluster::Cluster;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};

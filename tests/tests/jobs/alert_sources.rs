@@ -1,7 +1,7 @@
 //! What channels hear of steps, approvals, missing files, missing workers and outages.
 
-use crate::webhook_receiver::Receiver;
-use crate::workflows::{get, one_node, relais, send, write};
+use crate::jobs::webhook_receiver::Receiver;
+use crate::jobs::workflows::{get, one_node, relais, send, write};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::time::Duration;

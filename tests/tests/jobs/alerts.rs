@@ -1,7 +1,7 @@
 //! Alerts reach their channels once, through failovers and outages.
 
-use crate::alert_receivers::{MailServer, self_signed, slack, teams, webhook};
-use crate::webhook_receiver::{Message, Receiver, SECRET};
+use crate::jobs::alert_receivers::{MailServer, self_signed, slack, teams, webhook};
+use crate::jobs::webhook_receiver::{Message, Receiver, SECRET};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ mod engine;
 mod folders;
 mod lifetime;
 
-use crate::workflows::{get, one_node, relais, send};
+use crate::jobs::workflows::{get, one_node, relais, send};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::process::Command;

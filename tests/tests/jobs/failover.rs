@@ -3,7 +3,7 @@
 //!
 //! The tests of `relais-core` check each feature across a failover under a simulated clock.
 
-use crate::webhook_receiver::{Receiver, told};
+use crate::jobs::webhook_receiver::{Receiver, told};
 use relais_protocol::time::UnixMs;
 use relais_tests::cluster::http::Answer;
 use relais_tests::cluster::jobs::{Job, most_at_once};

@@ -1,6 +1,6 @@
 //! `relais grep` on real nodes.
 
-use crate::workflows::{get, one_node, relais, send};
+use crate::jobs::workflows::{get, one_node, relais, send};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 

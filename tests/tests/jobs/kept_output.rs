@@ -1,7 +1,7 @@
 //! Output stays as long as its job is kept, and goes with it: on a node without a replica, and in the copy.
 
-use crate::grep::shell;
-use crate::workflows::{get, relais, send};
+use crate::jobs::grep::shell;
+use crate::jobs::workflows::{get, relais, send};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;

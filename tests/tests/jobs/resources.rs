@@ -1,6 +1,6 @@
 //! Jobs share units, and no unit is used twice.
 
-use crate::workflows::{get, relais, send};
+use crate::jobs::workflows::{get, relais, send};
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;
 use serde_json::{Value, json};

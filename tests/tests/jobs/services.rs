@@ -8,7 +8,7 @@ mod haproxy;
 mod health;
 mod stopping_node;
 
-use crate::workflows::{get, send};
+use crate::jobs::workflows::{get, send};
 use relais_tests::cluster::Cluster;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Webhooks: each end is delivered and signed, also if the dispatcher dies before the receiver answers. A receiver that
 //! never answers delays no other.
 
-use crate::webhook_receiver::{Receiver, SECRET, told};
+use crate::jobs::webhook_receiver::{Receiver, SECRET, told};
 use relais_protocol::time::UnixMs;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! A cluster with sign-on stays closed without any token, and the owner of a data directory can still get in.
 
-use crate::backup::{ask, back_up, restored};
+use crate::nodes::backup::{ask, back_up, restored};
 use relais_tests::cluster::{Cluster, Node, Options, program};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};

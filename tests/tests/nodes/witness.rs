@@ -1,27 +1,19 @@
 //! Two nodes and a witness. The witness votes and stores the journal, runs no jobs, uses little memory and never
 //! dispatches. It passes on entries that only it has.
 
-use relais_tests::cluster::program::program;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options};
 use relais_tests::tier;
 use serde_json::{Value, json};
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
 const SOON: Duration = Duration::from_secs(60);
 /// The number of the witness.
 const W: usize = 2;
-/// The limit for the resident memory of a witness. It holds for the optimized build of the long run.
-const RESIDENT_KIB_MAX: u64 = 30 << 10;
-
-/// Returns the program of the witness. The long run measures `relais` itself, which `cargo test --workspace` builds:
-/// the copy that other tests start is linked without `node/function_order.ld`.
-fn witness_program() -> PathBuf {
-    let usual = program();
-    if tier::is_long() && usual.ends_with("relais-tests") { usual.with_file_name("relais") } else { usual }
-}
+/// The limit for the anonymous memory of a witness, in the optimized build of the long run. Pages of the program's file
+/// don't count: processes share them, and the kernel can drop them.
+const ANONYMOUS_KIB_MAX: u64 = 10 << 10;
 
 /// Starts two nodes and a witness, all of them voters.
 fn cluster() -> Cluster {
@@ -29,7 +21,6 @@ fn cluster() -> Cluster {
     let mut witness = cluster.plan(W);
     witness.name = "w1".to_owned();
     witness.witness = true;
-    witness.program = Some(witness_program());
     witness.start();
     cluster.nodes.push(witness);
     cluster.until("the mode `witness` at all nodes", |cluster| {
@@ -47,9 +38,9 @@ fn row(cluster: &Cluster, name: &str) -> Option<Value> {
     rows["nodes"].as_array()?.iter().find(|row| row["name"] == name).cloned()
 }
 
-fn resident_kib(pid: u32) -> u64 {
+fn anonymous_kib(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("its size");
+    let line = status.lines().find(|line| line.starts_with("RssAnon:")).expect("its size");
     line.split_whitespace().nth(1).and_then(|kib| kib.parse().ok()).expect("a number")
 }
 
@@ -76,9 +67,9 @@ fn a_witness_votes_and_runs_no_jobs() {
     }
     let pid = cluster.nodes[W].pid();
     assert_eq!(children(pid), 0, "a witness has no process that starts jobs");
-    let resident = resident_kib(pid);
-    println!("resident: the witness {resident} KiB, a node {} KiB", resident_kib(cluster.nodes[0].pid()));
-    assert!(!tier::is_long() || resident < RESIDENT_KIB_MAX, "{resident} KiB");
+    let anonymous = anonymous_kib(pid);
+    println!("anonymous: the witness {anonymous} KiB, a node {} KiB", anonymous_kib(cluster.nodes[0].pid()));
+    assert!(!tier::is_long() || anonymous < ANONYMOUS_KIB_MAX, "{anonymous} KiB");
 
     let refused = cluster.nodes[0].ask("POST", "/v1/cluster:handover", r#"{"to":"w1"}"#).expect("an answer");
     assert_eq!(refused.status, 409, "{}", refused.text());

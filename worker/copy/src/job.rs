@@ -12,7 +12,7 @@ use crate::survey::Survey;
 use crate::transfer::Transfer;
 use futures::{StreamExt, TryStreamExt, stream};
 use relais_copy_spec::{CopySpec, CopyTask, Existing, Layout, Mode, SEEN_VARIABLE, Verify, check_name};
-use relais_worker::planted::is_planted;
+use relais_planted::is_planted;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};

@@ -5,9 +5,7 @@ use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::record::Record;
 use relais_spec::Warning;
-
-/// The name for the values of a project without those of any environment.
-pub const DEFAULT_ENVIRONMENT: &str = "default";
+use relais_spec::project::DEFAULT_ENVIRONMENT;
 
 /// The environment of a project in the cluster, and that of a request.
 pub(super) struct Environments<'a> {

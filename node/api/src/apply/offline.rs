@@ -5,7 +5,7 @@
 use super::documents::{self, Document};
 use super::objects::{Kind, body_of};
 use crate::definitions::{self, uses};
-use crate::http::problem::{FieldError, Problem};
+use crate::http::problem::Problem;
 use crate::schedules::view::warnings_of;
 use crate::{queues, workflows};
 use relais_core::ledger::Ledger;
@@ -17,22 +17,13 @@ use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
 use relais_spec::access::{Access, Planned};
+use relais_spec::project::Findings;
 use relais_spec::service::{RawService, pointer_in_service};
 use relais_spec::spelling::nearest;
 use relais_spec::{Cause, SpecError, Warning, json};
 use relais_workflow::{ValidWorkflow, Workflow, check_scan, data_steps, links, possible_jobs};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The mistakes in some documents. The pointers begin with `/documents/NUMBER`.
-pub struct Findings {
-    /// The mistakes that `apply` would refuse.
-    pub errors: Vec<FieldError>,
-    /// Values that may be mistakes.
-    pub warnings: Vec<Warning>,
-    /// The secrets, connections and channels that the cluster must have already.
-    pub assumed: BTreeSet<DocumentId>,
-}
 
 /// Checks the JSON texts of documents.
 #[must_use]

@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use crate::output::humanize::plural;
 use crate::output::{Format, Printer};
 use relais_host::clock::Clock;
+use relais_spec::project::CheckDocuments;
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
@@ -61,7 +62,7 @@ impl<'a> Messages<'a> {
 }
 
 impl Check {
-    pub(crate) fn run(self) -> Result<u8, Failure> {
+    pub(crate) fn run(self, check_documents: CheckDocuments) -> Result<u8, Failure> {
         let environments = match self.env {
             Some(name) => vec![name],
             None => documents::environments_of(&self.path)?,
@@ -74,7 +75,7 @@ impl Check {
         for environment in &environments {
             let documents = Documents::read_all(&self.path, Some(environment))?;
             let texts: Vec<&str> = documents.all.iter().map(|document| document.json.as_str()).collect();
-            let found = relais_api::check_documents(&texts, Clock::from_env().unix());
+            let found = check_documents(&texts, Clock::from_env().unix());
             count = texts.len();
             assumed.extend(found.assumed);
 

@@ -8,7 +8,7 @@ use crate::failure::{Failure, one_line};
 use crate::submit::files::JobFiles;
 use crate::submit::input::tree::Node;
 use crate::submit::input::{pitfalls, yaml};
-use relais_api::DEFAULT_ENVIRONMENT;
+use relais_spec::project::DEFAULT_ENVIRONMENT;
 use serde_json::Value;
 use std::fs;
 use std::path::{Component, Path, PathBuf};

@@ -6,9 +6,9 @@
 use super::numbers;
 use crate::submit::input::tree::Node;
 use crate::submit::input::yaml;
-use relais_api::DEFAULT_ENVIRONMENT;
 use relais_protocol::document::check_name;
 use relais_spec::json::{Json, escaped};
+use relais_spec::project::DEFAULT_ENVIRONMENT;
 use relais_spec::spelling::nearest;
 use relais_workflow::vars::{self, Filler};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,8 @@
 //! The program under test: all of `relais`, built together with the tests, so that it is never older than they are.
 //!
-//! It has two more commands: `faults` runs the fault tests and prints a table, `sweep` runs the simulator.
+//! It has one more command: `faults` runs the fault tests and prints a table.
 
 mod faults;
-mod sweep;
 
 use relais_node::program::Program;
 use std::process::ExitCode;
@@ -15,7 +14,6 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     match std::env::args_os().nth(1).as_deref().and_then(|word| word.to_str()) {
         Some("faults") => faults::main(),
-        Some("sweep") => sweep::main(),
         _ => Program::new().main(),
     }
 }

@@ -4,9 +4,9 @@
 //! with its last mark: it may have lived a little longer, never shorter.
 
 use crate::cluster::Gate;
-use crate::history::{At, Execution};
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
+use relais_checkers::history::{At, Execution};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

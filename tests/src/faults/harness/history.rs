@@ -3,8 +3,10 @@
 use super::execution_marks::ExecutionMarks;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::{Attempt, Job};
-use crate::history::{At, Digest, Execution, FinalJob, History, Recovery, StateChange, SubmittedJob, TermStart};
 use crate::load_generator::{Outage, SentJob};
+use relais_checkers::history::{
+    At, Digest, Execution, FinalJob, History, Recovery, StateChange, SubmittedJob, TermStart,
+};
 use relais_protocol::ids::{DispatcherTerm, Epoch, Generation, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
 use relais_protocol::state::StateName;

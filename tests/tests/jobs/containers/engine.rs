@@ -1,7 +1,7 @@
 //! Engines that are broken, slow or untruthful. A script plays the engine.
 
 use super::{assert_failed, in_container, run};
-use crate::workflows::{get, relais};
+use crate::jobs::workflows::{get, relais};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;

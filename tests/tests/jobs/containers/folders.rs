@@ -1,7 +1,7 @@
 //! What a container gets from its node and from its image.
 
 use super::{IMAGE, Podman, assert_failed, in_container, run};
-use crate::workflows::{get, relais, send};
+use crate::jobs::workflows::{get, relais, send};
 use serde_json::json;
 
 #[test]

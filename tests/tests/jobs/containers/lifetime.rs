@@ -1,7 +1,7 @@
 //! When the processes in a container end.
 
 use super::{IMAGE, Podman, in_container};
-use crate::workflows::{get, relais};
+use crate::jobs::workflows::{get, relais};
 use relais_tests::cluster::Cluster;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use super::haproxy::{HaProxy, Instance};
 use super::lines;
-use crate::workflows::send;
+use crate::jobs::workflows::send;
 use nix::sys::signal::{Signal, kill};
 use relais_tests::cluster::{Cluster, Options, free_address};
 use relais_tests::network_proxy::Rule;

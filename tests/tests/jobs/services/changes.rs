@@ -1,7 +1,7 @@
 //! Changes of services, and drains of their nodes.
 
 use super::{await_service, await_status, healthy, lines, node_of, set, successor};
-use crate::workflows::{get, one_node, relais, send, write};
+use crate::jobs::workflows::{get, one_node, relais, send, write};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use super::haproxy::HaProxy;
 use super::{await_status, healthy, set};
-use crate::workflows::{get, one_node, relais, send, write};
+use crate::jobs::workflows::{get, one_node, relais, send, write};
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::{Cluster, Options, free_address};
 use relais_tests::tier;

@@ -1,8 +1,8 @@
 //! Instances that end or become unhealthy, and nodes that do.
 
 use super::{await_service, await_status, healthy, lines, node_of, set, successor};
-use crate::webhook_receiver::Receiver;
-use crate::workflows::{get, one_node, relais, send, write};
+use crate::jobs::webhook_receiver::Receiver;
+use crate::jobs::workflows::{get, one_node, relais, send, write};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! HAProxy in front of the service `web`, set up as the manual says.
 
-use crate::workflows::write;
+use crate::jobs::workflows::write;
 use nix::unistd::Pid;
 use relais_tests::cluster::http::Http;
 use relais_tests::cluster::{Cluster, free_address};

@@ -1,7 +1,7 @@
 //! What counts as healthy: a program's own report, answers from its own port, and only what a node can know.
 
 use super::{await_service, healthy, lines, node_of, set, successor};
-use crate::workflows::{get, one_node, relais, write};
+use crate::jobs::workflows::{get, one_node, relais, write};
 use relais_tests::cluster::{Cluster, Options, free_address};
 use relais_tests::network_proxy::Rule;
 use serde_json::json;

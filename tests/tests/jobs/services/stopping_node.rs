@@ -1,7 +1,7 @@
 //! Services on a node that waits for a long job before it stops.
 
 use super::{healthy, lines, node_of, set, successor};
-use crate::workflows::{get, one_node};
+use crate::jobs::workflows::{get, one_node};
 use nix::sys::signal::Signal;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::json;

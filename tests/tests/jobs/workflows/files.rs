@@ -1,7 +1,7 @@
 //! New files start runs.
 
 use super::{get, one_node, relais, send, write};
-use crate::webhook_receiver::Receiver;
+use crate::jobs::webhook_receiver::Receiver;
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 

@@ -1,9 +1,9 @@
 //! Steps that send a message, and steps that read the answer of a request.
 
 use super::{ended, get, one_node, send, start, states};
-use crate::alert_receivers::{slack, teams};
-use crate::alert_refusals::serve_mail;
-use crate::webhook_receiver::Receiver;
+use crate::jobs::alert_receivers::{slack, teams};
+use crate::jobs::alert_refusals::serve_mail;
+use crate::jobs::webhook_receiver::Receiver;
 use serde_json::json;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};

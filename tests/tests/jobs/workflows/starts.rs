@@ -1,7 +1,7 @@
 //! Schedules, backfills and webhooks start runs, and tokens limit who may.
 
 use super::{ended, get, id_of, one_node, relais, send};
-use crate::webhook_receiver::{Receiver, SECRET};
+use crate::jobs::webhook_receiver::{Receiver, SECRET};
 use relais_tests::cluster::Cluster;
 use serde_json::{Value, json};
 use std::process::Command;

@@ -42,7 +42,8 @@ impl Node {
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
-        let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("relais");
+        let built = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("relais");
+        let program = std::env::var_os("RELAIS_BIN").map_or(built, Into::into);
         assert!(program.is_file(), "`cargo test --workspace` builds {}", program.display());
         let mut command = Command::new(program);
         command

@@ -1,0 +1,22 @@
+//! The parts of a project's check that the command line and the API share.
+
+use crate::{FieldError, Warning};
+use relais_protocol::document::DocumentId;
+use relais_protocol::time::UnixMs;
+use std::collections::BTreeSet;
+
+/// The name for the values of a project without those of any environment.
+pub const DEFAULT_ENVIRONMENT: &str = "default";
+
+/// A function that checks the JSON texts of a project's documents without a cluster.
+pub type CheckDocuments = fn(texts: &[&str], now: UnixMs) -> Findings;
+
+/// The mistakes in some documents. The pointers begin with `/documents/NUMBER`.
+pub struct Findings {
+    /// The mistakes that `apply` would refuse.
+    pub errors: Vec<FieldError>,
+    /// Values that may be mistakes.
+    pub warnings: Vec<Warning>,
+    /// The secrets, connections and channels that the cluster must have already.
+    pub assumed: BTreeSet<DocumentId>,
+}
