@@ -135,6 +135,8 @@ fn prepare(spawner_signalled: &Arc<AtomicBool>) -> io::Result<UnixStream> {
     for signal in [SIGHUP, SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(spawner_signalled))?;
     }
+    // Child processes also inherit the signals that the starter of the node has blocked.
+    nix::sys::signal::SigSet::empty().thread_set_mask()?;
     Ok(wakeups)
 }
 
