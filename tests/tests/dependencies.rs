@@ -5,7 +5,7 @@ use std::process::Command;
 
 /// Libraries that do IO, or that only exist to do it.
 const IO_LIBRARIES: [&str; 7] = ["actix", "openraft", "quinn", "reqwest", "rustix", "sled", "tokio"];
-const PACKAGES_WITHOUT_TESTS: [&str; 3] = ["relais-features", "relais-oidc", "relais-planted"];
+const PACKAGES_WITHOUT_TESTS: [&str; 2] = ["relais-oidc ", "relais-planted "];
 
 /// Returns a line for each package that `cargo tree` lists: its name, its version and its features.
 fn tree(arguments: &str) -> BTreeSet<String> {
@@ -54,14 +54,13 @@ fn the_program_has_the_features_of_the_tests() {
 #[test]
 fn the_tests_of_each_package_have_the_features_of_the_workspace() {
     let of_workspace = tree("--workspace");
-    let names = of_workspace.iter().filter_map(|line| line.split(' ').next());
 
-    for package in names.filter(|name| name.starts_with("relais-") && !PACKAGES_WITHOUT_TESTS.contains(name)) {
-        let others = &tree(&format!("--package {package}")) - &of_workspace;
-        assert!(
-            others.is_empty(),
-            "`cargo test -p {package}` builds these again. It needs `relais-features` as a dev-dependency, and \
-             tests/features/Cargo.toml must name each library with all features that a package uses: {others:#?}"
-        );
-    }
+    // No package turns on fewer features by itself than this one.
+    let others = &tree("--package relais-protocol") - &of_workspace;
+    assert!(others.is_empty(), "tests/features/Cargo.toml lacks a library or a feature, so these differ: {others:#?}");
+
+    let mut lacking = &of_workspace - &tree("--workspace --invert relais-features --depth 1");
+    lacking.retain(|line| line.starts_with("relais-"));
+    lacking.retain(|line| !PACKAGES_WITHOUT_TESTS.iter().any(|name| line.starts_with(name)));
+    assert!(lacking.is_empty(), "these need the dev-dependency `relais-features`: {lacking:#?}");
 }

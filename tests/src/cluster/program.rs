@@ -61,5 +61,5 @@ pub fn has_planted_bugs() -> bool {
 
 fn holds(file: &Path, text: &[u8]) -> bool {
     let bytes = std::fs::read(file).unwrap_or_else(|error| panic!("{} can't be read: {error}", file.display()));
-    bytes.windows(text.len()).any(|window| window == text)
+    memchr::memmem::Finder::new(text).find(&bytes).is_some()
 }

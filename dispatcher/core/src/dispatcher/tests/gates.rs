@@ -137,6 +137,9 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     fixture.lease_of_version(env!("CARGO_PKG_VERSION"));
     fixture.rejection_of(fixture.ledger.finish_upgrade().unwrap());
     assert!(records.into_iter().all(|record| fixture.rejection_of(record).is_none()));
+
+    // Only an entry with the new rules shuts the last release out.
+    fixture.rejection_of(Record::Tick);
     assert_eq!(fixture.lease_of_version("0.7.0"), None, "a node that is too old gets no jobs");
 }
 
