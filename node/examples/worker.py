@@ -18,6 +18,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+import uuid
 from multiprocessing.connection import Connection
 from typing import Any
 
@@ -32,7 +33,7 @@ def work(payload: Any) -> Any:
 
 def call(path: str, body: object, deadline: float = math.inf) -> tuple[int, Any]:
     """Asks the nodes in turn. After the deadline it answers like a lease that has ended."""
-    headers = {"Content-Type": "application/json"}
+    headers = {"Content-Type": "application/json", "Idempotency-Key": str(uuid.uuid4())}
     if token := os.environ.get("RELAIS_TOKEN"):
         headers["Authorization"] = f"Bearer {token}"
     while time.monotonic() < deadline:
@@ -62,7 +63,7 @@ def run(payload: Any, pipe: Connection, timeout: float) -> None:
     try:
         pipe.send((":complete", {"result": json.loads(json.dumps(work(payload), allow_nan=False))}))
     except Exception as error:  # noqa: BLE001 - whatever the work raises is its outcome
-        pipe.send((":fail", {"error": {"message": f"{type(error).__name__}: {error}"[:4000]}}))
+        pipe.send((":fail", {"error": {"type": type(error).__name__, "message": str(error)}}))
 
 
 def attend(lease: Any, asked_at: float) -> None:
@@ -90,7 +91,7 @@ def attend(lease: Any, asked_at: float) -> None:
     child.join()
     status, answer = call(path + report[0], report[1], end)
     if status not in (200, 409):
-        call(f"{path}:fail", {"error": {"message": f"the result was refused: {answer}"[:4000]}, "retryable": False}, end)
+        call(f"{path}:fail", {"error": {"message": f"the result was refused: {answer}"}, "retryable": False}, end)
 
 
 if __name__ == "__main__":
@@ -101,7 +102,7 @@ if __name__ == "__main__":
     ask = {"worker": socket.gethostname(), "queues": [sys.argv[2]], "wait": f"{WAIT}s", "lease": f"{LEASE}s"}
     while not stopping.is_set():
         now = time.monotonic()
-        code, leases = call("", ask, now + WAIT)
+        code, leases = call("", ask, now + 3 * WAIT)
         if code not in (200, 409):
             sys.exit(leases)
         for one in leases if code == 200 else []:

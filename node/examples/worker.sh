@@ -3,10 +3,12 @@
 # COMMAND gets each lease on standard input, as JSON; what it prints is the job's result, JSON as well.
 IFS=, read -ra nodes <<<"$1"; queue=$2; shift 2
 call() {  # PATH BODY: any node will do; fails when the lease is over: then nothing of the work counts
-  local node answer
+  local node answer key
+  read -r key </proc/sys/kernel/random/uuid  # with it, a lost answer loses no job
   while :; do
     for node in "${nodes[@]}"; do
-      answer=$(curl -s -m 60 -w '\n%{http_code}' -H 'Content-Type: application/json' -d "$2" "$node/v1/leases$1")
+      answer=$(curl -s -m 60 -w '\n%{http_code}' -H 'Content-Type: application/json' -H "Idempotency-Key: $key" \
+        -d "$2" "$node/v1/leases$1")
       case ${answer##*$'\n'} in
         2*) echo "${answer%$'\n'*}"; return 0 ;;
         4*) echo "${answer%$'\n'*}" >&2; return 1 ;;

@@ -93,6 +93,10 @@ pub enum Feature {
     Teams,
     /// One record ends many leases.
     JointLeaseEnds,
+    /// A failure that an external worker reports at the timeout of its attempt counts as that timeout.
+    ReportedTimeouts,
+    /// The dispatcher keeps the leases of a request with an idempotency key for its repetition.
+    RepeatedLeaseRequests,
 }
 
 impl Feature {
@@ -139,6 +143,7 @@ impl Feature {
             | Self::Pipelines
             | Self::Teams
             | Self::JointLeaseEnds => 7,
+            Self::ReportedTimeouts | Self::RepeatedLeaseRequests => 8,
         }
     }
 

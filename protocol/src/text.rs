@@ -52,6 +52,34 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, InvalidText> {
     }
 }
 
+/// Replaces each escape of half a surrogate pair in JSON text by U+FFFD. Use it only for text that people read.
+///
+/// Python writes such an escape for a file name that is not UTF-8, and JavaScript for a text that was cut inside an emoji.
+#[must_use]
+pub fn without_lone_surrogates(json: &str) -> String {
+    const ESCAPE_BYTES: usize = r"\ud800".len();
+    let unit_at = |at: usize| u16::from_str_radix(json.get(at..at + ESCAPE_BYTES)?.strip_prefix(r"\u")?, 16).ok();
+
+    let mut mended = json.to_owned();
+    let mut at = 0;
+    while at < json.len() {
+        if json.as_bytes()[at] != b'\\' {
+            at += 1;
+            continue;
+        }
+        match (unit_at(at), unit_at(at + ESCAPE_BYTES)) {
+            (Some(0xD800..=0xDBFF), Some(0xDC00..=0xDFFF)) => at += 2 * ESCAPE_BYTES,
+            (Some(0xD800..=0xDFFF), _) => {
+                mended.replace_range(at..at + ESCAPE_BYTES, r"\ufffd");
+                at += ESCAPE_BYTES;
+            }
+            // The escaped character can be another backslash.
+            _ => at += 2,
+        }
+    }
+    mended
+}
+
 fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, InvalidText> {
     std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
         let valid = &bytes[..error.valid_up_to()];

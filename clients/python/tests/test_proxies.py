@@ -32,10 +32,16 @@ class Handler(BaseHTTPRequestHandler):
 
         with contextlib.closing(http.client.HTTPConnection(*self.server.node)) as node:
             headers = {"Content-Type": "application/json"}
+            if key := self.headers["Idempotency-Key"]:
+                headers["Idempotency-Key"] = key
             node.request(self.command, self.path[self.path.index("/v1") :], body, headers)
             response = node.getresponse()
             kept = [(name, response.headers[name]) for name in ("Content-Type", "Relais-Node")]
-            return self.answer(response.status, kept, response.read())
+            content = response.read()
+            if self.server.loses_a_lease and b'"lease_id"' in content:
+                self.server.loses_a_lease = False
+                return self.answer(502)
+            return self.answer(response.status, kept, content)
 
     do_GET = do_POST
 
@@ -75,6 +81,7 @@ def proxy(cluster):
         server.address = f"127.0.0.1:{server.server_port}"
         server.seen = []
         server.statuses = []
+        server.loses_a_lease = False
         server.bytes_max = 1 << 30
         threading.Thread(target=server.serve_forever, args=(0.02,)).start()
         yield server
@@ -90,6 +97,14 @@ def test_no_answer_of_a_proxy_ends_a_worker(cluster, proxy, worker):
     proxy.statuses = [200, 302, 400, 401, 403, 413, 429]
     (cluster.folder / "gate").touch()
     assert job.result(90) == "done"
+
+
+def test_a_lost_answer_loses_no_job(proxy, worker):
+    proxy.loses_a_lease = True
+    job = add.options(at_most_once=True).submit(2)
+    worker("shop:app", "--concurrency", "1", RELAIS_ADDR=proxy.address)
+    assert job.result(90) == 2
+    assert not proxy.loses_a_lease
 
 
 def test_reports_shrink_to_the_limit_of_a_proxy(proxy, worker):

@@ -13,8 +13,10 @@ use crate::read::NodeNames;
 use crate::schema::Time;
 use crate::{Api, large_work, queue_access, read};
 use relais_protocol::ids::Index;
+use relais_protocol::job::Job;
 use relais_protocol::lease::{Lease, LeaseEnd, LeaseGrant, LeaseOutcome, LeaseRequest};
 use relais_protocol::record::Record;
+use relais_protocol::time::UnixMs;
 use relais_spec::json;
 use serde::Serialize;
 use std::time::Duration;
@@ -23,8 +25,10 @@ use utoipa::ToSchema;
 
 pub(crate) mod batch;
 mod ends;
+mod failure;
 mod input;
 mod output;
+mod repeats;
 pub(crate) mod reports;
 mod request;
 
@@ -32,6 +36,8 @@ pub(crate) use request::RawLeaseRequest;
 
 /// How long to wait until this node has applied the new leases.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
+/// If a worker gets an attempt so many ms after its start, the time that has passed is taken off `timeout_ms`.
+const LATE_MS: u64 = 250;
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Lease)]
@@ -39,7 +45,7 @@ pub(crate) struct LeaseView<'a> {
     lease_id: String,
     fence: u64,
     expires_at: Time,
-    /// The time limit of the attempt.
+    /// The time limit of the attempt. In the answer to a repeated request, it is the time that is left.
     timeout_ms: Option<u64>,
     #[schema(value_type = JobView)]
     job: LeasedJob<'a>,
@@ -54,15 +60,17 @@ enum LeasedJob<'a> {
 
 /// `POST /v1/leases`.
 pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
-    let (ask, wait) = check_ask(api, &request.caller, json::read_optional(&request.body)?).await?;
+    let (ask, wait) = check_ask(api, request, json::read_optional(&request.body)?).await?;
+    let is_repeatable = ask.id.is_repeatable();
     let granted = long_requests::unless_ended(api, &request.caller, api.backend.lease(ask, wait)).await??;
-    hand_out(api, &request.caller, &granted, |leases| Response::json(&leases)).await
+    hand_out(api, &request.caller, &granted, is_repeatable, |leases| Response::json(&leases)).await
 }
 
-async fn check_ask(api: &Api, caller: &Caller, raw: RawLeaseRequest) -> Result<(LeaseRequest, Duration), Problem> {
+async fn check_ask(api: &Api, request: &Request, raw: RawLeaseRequest) -> Result<(LeaseRequest, Duration), Problem> {
     let (mut ask, wait) = request::check(raw, api.backend.random())?;
-    queue_access::limit_lease(caller, &mut ask)?;
+    queue_access::limit_lease(&request.caller, &mut ask)?;
     request::check_kinds(api, &ask).await?;
+    ask.id = repeats::id(api, request, &ask).unwrap_or(ask.id);
     Ok((ask, wait))
 }
 
@@ -71,11 +79,15 @@ async fn hand_out(
     api: &Api,
     caller: &Caller,
     granted: &LeaseGrant,
+    is_repeatable: bool,
     respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult + Send + 'static,
 ) -> HandlerResult {
     wait_until_applied(api, granted.index).await?;
-    let response = show(api, caller, granted, respond).await;
-    if response.is_err() {
+    let response = show(api, caller, granted, is_repeatable, respond).await;
+
+    // After an error of the node, the worker repeats its request, and may already have the leases from another node.
+    let is_final = |problem: &Problem| !is_repeatable || problem.status() < 500;
+    if response.as_ref().is_err_and(is_final) {
         release(api, granted).await;
     }
     response
@@ -110,6 +122,7 @@ async fn show(
     api: &Api,
     caller: &Caller,
     granted: &LeaseGrant,
+    is_repeatable: bool,
     respond: impl FnOnce(Vec<LeaseView<'_>>) -> HandlerResult + Send + 'static,
 ) -> HandlerResult {
     long_requests::check(api, caller)?;
@@ -119,7 +132,9 @@ async fn show(
         (granted.leases.iter().filter_map(seen).collect(), NodeNames::of(&ledger))
     };
     let durability = api.backend.durability();
-    let inputs = futures::future::join_all(jobs.iter().map(|(lease, job)| input::of(api, job, lease.fence))).await;
+    let late_at = if is_repeatable { time_if_late(api, &jobs).await? } else { None };
+    let inputs = jobs.iter().map(|(lease, job)| input::of(api, job, lease.fence, is_repeatable));
+    let inputs = futures::future::try_join_all(inputs).await?;
     // The dispatcher has opened the secrets, and it may know of a revocation that this node has not applied yet.
     if inputs.iter().flatten().any(|input| !input.secrets.is_empty()) {
         read::refresh(api, false).await;
@@ -141,7 +156,7 @@ async fn show(
                 lease_id: id_text(lease),
                 fence: lease.fence.0,
                 expires_at: Time(lease.expires_at),
-                timeout_ms: job.spec.options().timeout_ms,
+                timeout_ms: time_left_ms(job, late_at),
                 job: shown,
             });
         }
@@ -151,6 +166,29 @@ async fn show(
     let response = large_work::compute(bytes, render).await;
     long_requests::check(api, caller)?;
     response
+}
+
+fn age_ms(job: &Job, now: UnixMs) -> u64 {
+    job.attempts.last().map_or(0, |attempt| now.since(attempt.started_at))
+}
+
+/// Returns the ledger's time, if an attempt with a timeout has begun a while ago.
+async fn time_if_late(api: &Api, jobs: &[(Lease, Job)]) -> Result<Option<UnixMs>, Problem> {
+    let now = api.backend.now();
+    if !jobs.iter().any(|(_, job)| job.spec.options().timeout_ms.is_some() && age_ms(job, now) > LATE_MS) {
+        return Ok(None);
+    }
+
+    // The clock of this node may be wrong. Timeouts go by the ledger's time, which only an entry advances.
+    let committed = commit_all(api, vec![Record::Tick]).await?;
+    wait_until_applied(api, committed.index).await?;
+    Ok(Some(api.backend.ledger().now()))
+}
+
+fn time_left_ms(job: &Job, late_at: Option<UnixMs>) -> Option<u64> {
+    let passed_ms = late_at.map_or(0, |now| age_ms(job, now));
+    // Workers take 0 for no limit.
+    Some(job.spec.options().timeout_ms?.saturating_sub(passed_ms).max(1))
 }
 
 fn id_text(lease: &Lease) -> String {

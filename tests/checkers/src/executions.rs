@@ -1,7 +1,7 @@
 //! Properties of executions: they are bounded, and the record tells how each one really ended.
 
 use crate::history::{Execution, FinalJob, History};
-use relais_protocol::ids::{Fence, JobId};
+use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome::{self, *};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,6 +88,10 @@ pub fn recorded_outcomes_are_true(history: &History) -> Vec<String> {
     for execution in &history.executions {
         if let Some(outcome) = execution.outcome {
             ends.entry((execution.job, execution.fence)).or_default().insert(outcome);
+        }
+        // The failure of an external worker counts as a timeout if its report arrives that late.
+        if execution.node == NodeId::EXTERNAL_WORKER && execution.outcome == Some(Failed) {
+            ends.entry((execution.job, execution.fence)).or_default().insert(TimedOut);
         }
     }
     let mut seen = Vec::new();

@@ -102,6 +102,25 @@ fn leases_survive_a_failover_end_once_and_expire() {
 }
 
 #[test]
+fn a_repeated_request_gets_the_same_lease_at_every_node_after_a_failover() {
+    let mut cluster = Cluster::start(3, Options::default());
+    let _ = cluster.submit_all(&vec![external("jobs", &json!({})); 4]);
+    let lease_at = |node: SocketAddr| {
+        until("a lease", LIMIT, || {
+            let headers = [("Idempotency-Key", "first")];
+            let answer = Http::new(node, LIMIT).send("POST", "/v1/leases", &headers, br#"{"lease":"1h"}"#).ok()?;
+            answer.json()[0]["lease_id"].as_str().map(str::to_owned)
+        })
+    };
+
+    let first = lease_at(cluster.nodes[0].http);
+    cluster.fail_over();
+    for node in cluster.running() {
+        assert_eq!(lease_at(cluster.nodes[node].http), first);
+    }
+}
+
+#[test]
 fn waiting_workers_get_new_jobs_and_disconnected_ones_get_none() {
     let cluster = Cluster::start(3, Options::default());
     let all = addresses(&cluster);

@@ -136,8 +136,9 @@ pub(crate) async fn batch(api: &Api, request: &Request) -> HandlerResult {
     if all.len() > REPORTS_MAX {
         return Err(Problem::invalid_field("/reports", format!("has more than {REPORTS_MAX} reports")));
     }
-    let ask = OptionFuture::from(raw.lease.map(|raw| check_ask(api, caller, raw.0))).await.transpose();
+    let ask = OptionFuture::from(raw.lease.map(|raw| check_ask(api, request, raw.0))).await.transpose();
     let ask = ask.map_err(|problem| problem.with_pointer_prefix("/lease"))?;
+    let is_repeatable = ask.as_ref().is_some_and(|(ask, _)| ask.id.is_repeatable());
     let (heartbeats, ends): (Vec<_>, Vec<_>) = all.iter().partition(|report| report.action == LeaseAction::Heartbeat);
     let heartbeats = join_all(heartbeats.iter().map(|report| report.heartbeat(api, caller))).await;
     let ends = join_all(ends.iter().map(|report| report.end(api, caller))).await;
@@ -148,14 +149,21 @@ pub(crate) async fn batch(api: &Api, request: &Request) -> HandlerResult {
         Ok::<_, Problem>((granted, began.elapsed().as_millis() as u64))
     };
     let (ends, granted) = futures::join!(commit_ends(api, ends), lease);
-    // The results must arrive, also if no jobs can be leased now.
-    let (granted, waited_ms) = if all.is_empty() { granted? } else { granted.unwrap_or_default() };
+    let (granted, waited_ms) = match granted {
+        Ok(granted) => granted,
+        // After a 503, jobs may have been leased, and only a repetition brings them.
+        Err(problem) if all.is_empty() || (is_repeatable && problem.status() == 503) => return Err(problem),
+        // The results must arrive, also if no jobs can be leased now.
+        Err(_) => Default::default(),
+    };
     let (mut heartbeats, mut ends) = (heartbeats.into_iter(), ends.into_iter());
     let result = |report: &RawReport| match report.action {
         LeaseAction::Heartbeat => Some(heartbeats.next()?.unwrap_or_else(ReportResult::from)),
         _ => ends.next(),
     };
     let results: Vec<ReportResult> = all.iter().filter_map(result).collect();
-    hand_out(api, caller, &granted, move |leases| Response::json(&BatchAnswer { results: &results, leases, waited_ms }))
-        .await
+    hand_out(api, caller, &granted, is_repeatable, move |leases| {
+        Response::json(&BatchAnswer { results: &results, leases, waited_ms })
+    })
+    .await
 }

@@ -1,7 +1,7 @@
 //! The secrets and checkpoints of jobs that run on external workers.
 
 use crate::commit::{commit_all, unexpected_reply};
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, ProblemKind};
 use crate::{Api, read};
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId};
@@ -14,20 +14,30 @@ use relais_protocol::secret::{Plaintext, SealedFor};
 use relais_worker::executor::NewCheckpoint;
 
 /// Returns the input of a leased attempt. Without one, the attempt is ended, and its worker must not get the job.
-pub(super) async fn of(api: &Api, job: &Job, fence: Fence) -> Option<AttemptInput> {
+pub(super) async fn of(
+    api: &Api,
+    job: &Job,
+    fence: Fence,
+    is_repeatable: bool,
+) -> Result<Option<AttemptInput>, Problem> {
     let may_resume = fence.number() > 1;
     let is_complete = job.spec.fields.sealed().is_none() && !api.backend.ledger().names_secrets(&job.spec);
     if !may_resume && is_complete {
-        return Some(AttemptInput::default());
+        return Ok(Some(AttemptInput::default()));
     }
     let how = match api.backend.ask_dispatcher(Call::AttemptInput(job.id, fence)).await {
-        Ok(Reply::AttemptInput(Ok(input))) => return Some(*input),
+        Ok(Reply::AttemptInput(Ok(input))) => return Ok(Some(*input)),
         Ok(Reply::AttemptInput(Err(message))) => LeaseOutcome::Failed(JobError { kind: ErrorKind::Spawn, message }),
+        // A repetition at another node may have brought the job to the worker, so it must not be released.
+        _ if is_repeatable => {
+            let detail = "the dispatcher has not sent the input of a job; repeat the request with its Idempotency-Key";
+            return Err(Problem::new(ProblemKind::NotReady, detail));
+        }
         _ => LeaseOutcome::Released,
     };
     // If this fails, the lease expires.
     drop(commit_all(api, vec![Record::LeaseEnd(Box::new(LeaseEnd { job: job.id, fence, how }))]).await);
-    None
+    Ok(None)
 }
 
 /// Masks the secrets of a job in a text of its worker.
@@ -52,31 +62,15 @@ pub(super) async fn masked(
     }
 }
 
-/// Masks the secrets of a job in its result or error.
-pub(super) async fn masked_outcome(
-    api: &Api,
-    job: JobId,
-    fence: Fence,
-    how: LeaseOutcome,
-) -> Result<LeaseOutcome, Problem> {
-    Ok(match how {
-        LeaseOutcome::Completed { result } => {
-            LeaseOutcome::Completed { result: masked(api, job, fence, result).await? }
-        }
-        LeaseOutcome::Failed(JobError { kind, message }) => LeaseOutcome::Failed(JobError {
-            kind,
-            message: masked(api, job, fence, Some(message)).await?.unwrap_or_default(),
-        }),
-        LeaseOutcome::Released | LeaseOutcome::Expired => how,
-    })
-}
-
-/// Checks the checkpoint of a heartbeat.
-pub(super) fn check_checkpoint(text: &str) -> Result<(), Problem> {
+/// Checks the checkpoint of a heartbeat, and returns the text that the next attempt gets.
+pub(super) fn check_checkpoint(json: &str) -> Result<String, Problem> {
+    let not_unicode = |_| Problem::invalid_field("/checkpoint", "is not valid Unicode; send other data in base64");
+    let text: String =
+        if json.starts_with('"') { serde_json::from_str(json).map_err(not_unicode)? } else { json.to_owned() };
     if text.len() > CHECKPOINT_BYTES_MAX {
         return Err(Problem::invalid_field("/checkpoint", "is longer than 4 KiB; send only the position of the work"));
     }
-    Ok(())
+    Ok(text)
 }
 
 /// Passes the checkpoint of a heartbeat to the dispatcher.

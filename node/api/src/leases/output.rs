@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 /// The most text in one report, in bytes, and the most pieces.
 const BYTES_MAX: usize = 256 << 10;
 const PIECES_MAX: usize = 1_000;
+const CUT_NOTE: &str = "\nrelais: the rest is missing, because one report carries at most 256 KiB in 1,000 pieces\n";
 
 /// What the attempt has written since the last report: up to 256 KiB.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -22,7 +23,7 @@ pub(super) struct RawOutput {
     /// How many bytes of UTF-8 the worker has sent before, in both streams. With it, a repeated report adds nothing.
     #[schema(maximum = 9_007_199_254_740_991_u64)]
     offset: Option<u64>,
-    #[schema(value_type = Vec<RawPiece>, max_items = 1000)]
+    #[schema(value_type = Vec<RawPiece>)]
     pieces: Vec<Object<RawPiece>>,
 }
 
@@ -43,13 +44,45 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn check(raw: Option<Object<RawOutput>>) -> Result<Self, Problem> {
+        let output = Self::read(raw)?;
+        if output.is_too_long() {
+            let detail = "has more than 256 KiB or 1,000 pieces; send the first part in a heartbeat";
+            return Err(Problem::invalid_field("/output/pieces", detail));
+        }
+        Ok(output)
+    }
+
+    /// Like [`Output::check`], but keeps the beginning of what is too long, and says so in the output.
+    pub(super) fn shortened(raw: Option<Object<RawOutput>>) -> Result<Self, Problem> {
+        let mut output = Self::read(raw)?;
+        if !output.is_too_long() {
+            return Ok(output);
+        }
+
+        output.pieces.truncate(PIECES_MAX);
+        let mut room = BYTES_MAX;
+        for (_, Plaintext(text)) in &mut output.pieces {
+            let length = text.len();
+            if length > room {
+                // A cut inside a line could leave a part of a secret, which the mask would miss.
+                let last_break = text.as_bytes()[..room].iter().rposition(|byte| *byte == b'\n');
+                text.truncate(last_break.unwrap_or(0));
+            }
+            room = room.saturating_sub(length);
+        }
+        output.pieces.push((true, Plaintext(CUT_NOTE.to_owned())));
+        Ok(output)
+    }
+
+    fn is_too_long(&self) -> bool {
+        let bytes: usize = self.pieces.iter().map(|(_, text)| text.0.len()).sum();
+        self.pieces.len() > PIECES_MAX || bytes > BYTES_MAX
+    }
+
+    fn read(raw: Option<Object<RawOutput>>) -> Result<Self, Problem> {
         let RawOutput { offset, pieces } = raw.map(|raw| raw.0).unwrap_or_default();
         if let Some(index) = pieces.iter().position(|piece| !["stdout", "stderr"].contains(&piece.0.stream.as_str())) {
             return Err(Problem::invalid_field(format!("/output/pieces/{index}/stream"), "must be stdout or stderr"));
-        }
-        if pieces.len() > PIECES_MAX || pieces.iter().map(|piece| piece.0.text.len()).sum::<usize>() > BYTES_MAX {
-            let detail = "has more than 256 KiB or 1,000 pieces; send the first part in a heartbeat";
-            return Err(Problem::invalid_field("/output/pieces", detail));
         }
         let pieces = pieces.into_iter().map(|Object(piece)| (piece.stream == "stderr", Plaintext(piece.text)));
         Ok(Self { offset, pieces: pieces.collect() })
@@ -83,5 +116,21 @@ impl Output {
         let (node, tail) =
             stored.map_err(|why| Problem::new(ProblemKind::NotReady, format!("the output was not stored: {why}")))?;
         Ok(((at != Some(node)).then_some(Record::LeaseOutputAt(job, fence, node)), tail))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_output_of_a_failure_is_cut_at_the_end_of_a_line() {
+        let piece = RawPiece { stream: "stderr".to_owned(), text: "a line\n".repeat(50_000) };
+        let raw = RawOutput { offset: None, pieces: vec![Object(piece)] };
+        let pieces = Output::shortened(Some(Object(raw))).unwrap().pieces;
+
+        let [(_, kept), (_, note)] = &pieces[..] else { panic!("{} pieces", pieces.len()) };
+        assert!(kept.0.len() <= BYTES_MAX && kept.0.ends_with("a line"));
+        assert_eq!(note.0, CUT_NOTE);
     }
 }

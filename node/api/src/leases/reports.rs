@@ -1,5 +1,6 @@
 //! What a worker reports about a lease: a heartbeat, or its end.
 
+use super::failure::RawError;
 use super::output::{Output, RawOutput};
 use super::{input, request};
 use crate::Api;
@@ -15,13 +16,12 @@ use relais_protocol::lease::{
 };
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::state::StateName;
-use relais_spec::job::is_error_type;
+use relais_protocol::text::without_lone_surrogates;
 use relais_spec::json;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-const MESSAGE_CHARS_MAX: usize = 4_096;
 const DELAY_MS_MAX: u64 = 366 * 86_400_000;
 
 fn parse_id(text: &str) -> Option<(JobId, Fence)> {
@@ -118,17 +118,6 @@ pub(crate) struct RawFail {
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-#[schema(as = FailureError)]
-struct RawError {
-    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
-    #[serde(rename = "type")]
-    kind: Option<String>,
-    #[schema(max_length = 4096)]
-    message: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, expecting = "an object")]
 #[schema(as = Release)]
 pub(crate) struct RawRelease {
     /// The time until the next attempt.
@@ -153,9 +142,7 @@ pub(super) async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) 
     if progress.as_ref().is_some_and(|text| text.len() > PROGRESS_BYTES_MAX) {
         return Err(Problem::invalid_field("/progress", "is longer than 1 KiB"));
     }
-    let checkpoint =
-        raw.checkpoint.map(|json| serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()));
-    checkpoint.iter().try_for_each(|text| input::check_checkpoint(text))?;
+    let checkpoint = raw.checkpoint.map(|json| input::check_checkpoint(json.get())).transpose()?;
     let output = Output::check(raw.output)?;
     let progress = input::masked(api, job, fence, progress).await?;
     match api.backend.heartbeat(LeaseHeartbeat { job, fence, progress }).await? {
@@ -178,17 +165,17 @@ struct End {
 }
 
 impl End {
-    fn new(how: LeaseOutcome, delay: Option<String>, output: Option<json::Object<RawOutput>>) -> Result<Self, Problem> {
+    fn new(how: LeaseOutcome, delay: Option<String>, output: Output) -> Result<Self, Problem> {
         let mut errors = Vec::new();
         let delay_ms = delay.map(|text| request::duration(Some(&text), "/delay", 0, 0, DELAY_MS_MAX, &mut errors));
         if !errors.is_empty() {
             return Err(Problem::invalid_fields(errors));
         }
-        Ok(Self { how, delay_ms, output: Output::check(output)? })
+        Ok(Self { how, delay_ms, output })
     }
 }
 
-fn completed(body: &[u8], fence: Fence) -> Result<End, Problem> {
+async fn completed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End, Problem> {
     let raw: RawComplete<'_> = json::read_optional(body)?;
     check_fence(raw.fence, fence)?;
     let result = raw.result.map(|result| result.get().to_owned());
@@ -198,29 +185,25 @@ fn completed(body: &[u8], fence: Fence) -> Result<End, Problem> {
             "is longer than 64 KiB; store the data elsewhere and put its location into the result",
         ));
     }
-    End::new(LeaseOutcome::Completed { result }, None, raw.output)
+    let result = input::masked(api, job, fence, result).await?;
+    End::new(LeaseOutcome::Completed { result }, None, Output::check(raw.output)?)
 }
 
-fn failed(body: &[u8], fence: Fence) -> Result<End, Problem> {
-    let raw: RawFail = json::read_optional(body)?;
+async fn failed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End, Problem> {
+    // An error often quotes the very text that could not be decoded.
+    let readable = without_lone_surrogates(&String::from_utf8_lossy(body));
+    let raw: RawFail = json::read_optional(readable.as_bytes())?;
     check_fence(raw.fence, fence)?;
-    let error = raw.error.unwrap_or_default();
-    if error.kind.as_ref().is_some_and(|kind| !is_error_type(kind)) {
-        return Err(Problem::invalid_field("/error/type", "must have 1 to 64 letters, digits, `_`, `-` or `.`"));
-    }
-    let message = error.message.unwrap_or_else(|| "the worker reported a failure without a message".to_owned());
-    if message.chars().count() > MESSAGE_CHARS_MAX {
-        return Err(Problem::invalid_field("/error/message", "is longer than 4096 characters"));
-    }
-    let message = error.kind.map_or(message.clone(), |kind| format!("{kind}: {message}"));
+
+    let message = raw.error.unwrap_or_default().into_message(api, job, fence).await?;
     let kind = if raw.retryable == Some(false) { ErrorKind::WorkerFinal } else { ErrorKind::Worker };
-    End::new(LeaseOutcome::Failed(JobError { kind, message }), raw.delay, raw.output)
+    End::new(LeaseOutcome::Failed(JobError { kind, message }), raw.delay, Output::shortened(raw.output)?)
 }
 
 fn released(body: &[u8], fence: Fence) -> Result<End, Problem> {
     let raw: RawRelease = json::read_optional(body)?;
     check_fence(raw.fence, fence)?;
-    End::new(LeaseOutcome::Released, raw.delay, raw.output)
+    End::new(LeaseOutcome::Released, raw.delay, Output::check(raw.output)?)
 }
 
 #[derive(Serialize, ToSchema)]
@@ -241,11 +224,11 @@ pub(super) async fn records_of_end(
     body: &[u8],
 ) -> Result<Vec<Record>, Problem> {
     let End { how, delay_ms, output } = match verb {
-        LeaseAction::Complete => completed(body, fence)?,
-        LeaseAction::Fail => failed(body, fence)?,
+        LeaseAction::Complete => completed(api, job, fence, body).await?,
+        LeaseAction::Fail => failed(api, job, fence, body).await?,
         _ => released(body, fence)?,
     };
-    let end = Box::new(LeaseEnd { job, fence, how: input::masked_outcome(api, job, fence, how).await? });
+    let end = Box::new(LeaseEnd { job, fence, how });
     let (place, output_tail) = output.store(api, job, fence, true).await?;
     let details = EndDetails { output_tail, delay_ms };
     let end = if details == EndDetails::default() {

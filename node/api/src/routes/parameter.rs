@@ -270,6 +270,11 @@ pub(crate) const IDEMPOTENCY_KEY: Parameter = parameter(
      the key may have at maximum 250 characters, and item *i* gets the key `KEY/i`.",
     || json!({"type": "string", "minLength": 1, "maxLength": 256}),
 );
+pub(crate) const LEASE_KEY: Parameter = parameter(
+    "Idempotency-Key",
+    "A new random key for each request. If the answer is lost, a request with the same key gets the same leases.",
+    || json!({"type": "string", "minLength": 1, "maxLength": 256}),
+);
 pub(crate) const PREFER: Parameter =
     parameter("Prefer", "`return=minimal` requests a response with only the id and state of the job.", || {
         one_of(&["return=minimal"])

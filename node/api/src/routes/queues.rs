@@ -12,7 +12,7 @@ use crate::leases::{LeaseView, RawLeaseRequest};
 use crate::queues::{PurgedView, QueuePage, QueueRow, RawQueue};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
-    CONSISTENCY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
+    CONSISTENCY, LEASE_KEY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
 };
 use crate::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 use crate::schedules::{TriggerBody, edit};
@@ -196,6 +196,7 @@ fn leases() -> Vec<Operation> {
                 "For workers in any language. If a worker does not renew a lease in time, another worker gets the job. \
                  With `Prefer: lease=brief`, here and in a batch, `job` has only the fields that a worker needs.",
             )
+            .header(&[LEASE_KEY])
             .optional_request_body(schema_of::<RawLeaseRequest>())
             .response(
                 200,
@@ -207,6 +208,7 @@ fn leases() -> Vec<Operation> {
             .not_audited()
             .waits(Waits::InHandler)
             .body_bytes_max(BATCH_BODY_BYTES_MAX)
+            .header(&[LEASE_KEY])
             .optional_request_body(schema_of::<RawBatch>())
             .response(200, json(schema_of::<BatchAnswer<'_>>()), "The result of each report, and the new leases."),
         operation("GET", "/v1/workers", "listWorkers", "List the live external workers")

@@ -184,10 +184,7 @@ async fn invalid_actions_on_a_lease_do_not_end_it() {
         ("complete", json!({"fence": -1}), "/fence"),
         ("complete", json!([1, 2]), ""),
         ("fail", json!({"error": "no"}), "/error"),
-        ("fail", json!({"error": {"type": "a b"}}), "/error/type"),
-        ("fail", json!({"error": {"type": ""}}), "/error/type"),
         ("fail", json!({"error": {"type": 5}}), "/error/type"),
-        ("fail", json!({"error": {"message": long(4_097)}}), "/error/message"),
         ("fail", json!({"error": {"message": 5}}), "/error/message"),
         ("fail", json!({"error": {"kind": "x"}}), "/error/kind"),
         ("fail", json!({"retryable": "no"}), "/retryable"),
@@ -199,6 +196,7 @@ async fn invalid_actions_on_a_lease_do_not_end_it() {
         let response = server.post(&format!("/v1/leases/{id}:{verb}"), &body.to_string()).await;
         assert_eq!(response.problem(400)["errors"][0]["pointer"], pointer, "{verb} {body}");
     }
+    server.say(&lease, "heartbeat", r#"{"checkpoint":"s\udcfcd.csv"}"#).await.problem(400);
     let (job, fence) = id.split_once('.').unwrap();
     for verb in ["heartbeat", "complete", "fail", "release"] {
         for wrong in ["x", job, &format!("{job}."), &format!("{job}.+1"), &format!("{job}.1.2"), "1.1"] {
@@ -339,4 +337,47 @@ async fn each_report_has_its_own_result_whether_or_not_they_share_a_record() {
         }
         assert_eq!(server.job_of(&leases[19]).await["result"], json!([19, text]));
     }
+}
+
+#[actix_web::test]
+async fn a_failure_is_never_refused_for_its_text() {
+    let server = TestServer::current(0);
+    let stored_message = async |error: &[u8]| {
+        server.job(EXTERNAL).await;
+        let lease = server.lease(&json!({})).await.remove(0);
+        let path = format!("/v1/leases/{}:fail", lease["lease_id"].as_str().unwrap());
+        let body = [br#"{"error":"#.as_slice(), error, b"}".as_slice()].concat();
+        let answer = server.send(server.request("POST", &path).body(body)).await;
+        assert_eq!(answer.status, 200, "{}", answer.text);
+        server.job_of(&lease).await["error"]["message"].as_str().unwrap().to_owned()
+    };
+
+    assert_eq!(stored_message(br#"{"type":"Billing::Declined","message":"no"}"#).await, "Billing.Declined: no");
+    assert_eq!(stored_message(b"{\"type\":\"\",\"message\":\"s\xFCd\"}").await, "s\u{fffd}d");
+    assert_eq!(stored_message(br#"{"message":"\ud83d\ude00 \\ud83d \ud83d"}"#).await, "\u{1f600} \\ud83d \u{fffd}");
+
+    let trace = json!({"message": format!("top{}bottom", "é".repeat(9_000))});
+    let short = stored_message(trace.to_string().as_bytes()).await;
+    assert!(short.starts_with("top") && short.ends_with("bottom") && short.chars().count() <= 4_096, "{short}");
+}
+
+#[actix_web::test]
+async fn a_repeated_request_gets_its_own_lease_with_the_time_that_is_left() {
+    let server = TestServer::current(0);
+    for _ in 0..3 {
+        server.job(r#"{"kind":"external","payload":{},"timeout":"60s"}"#).await;
+    }
+    let lease_with = async |key: &str, worker: &str| {
+        let request = server.request("POST", "/v1/leases").header("idempotency-key", key);
+        server.send(request.body(json!({"worker": worker}).to_string())).await.json()[0].clone()
+    };
+
+    let first = lease_with("a", "till").await;
+    server.node.pass(5_000);
+    let repeated = lease_with("a", "till").await;
+    assert_eq!(repeated["lease_id"], first["lease_id"]);
+    assert!(repeated["timeout_ms"].as_u64().unwrap() <= 55_000, "{repeated}");
+
+    assert_ne!(lease_with("a", "depot").await["lease_id"], first["lease_id"]);
+    assert_ne!(lease_with("b", "till").await["lease_id"], first["lease_id"]);
 }

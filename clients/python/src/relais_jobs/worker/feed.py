@@ -11,6 +11,7 @@ import math
 import queue
 import threading
 import time
+import uuid
 from collections.abc import Callable
 
 from ..errors import RelaisError, RequestRefused, Unreachable
@@ -37,6 +38,7 @@ REFUSAL_PAUSE = 0.3
 GATHER_MAX = 0.01
 
 Post = Callable[[Callable[[], None]], None]
+Then = Callable[[Json | Exception], None]
 
 
 class Lane:
@@ -44,21 +46,21 @@ class Lane:
 
     def __init__(self, transport: HttpTransport, post: Post) -> None:
         self.transport, self.post, self.is_busy = transport, post, False
-        self.requests: queue.SimpleQueue[tuple[bytes, float, Callable[[Json | Exception], None]]] = queue.SimpleQueue()
+        self.requests: queue.SimpleQueue[tuple[bytes, str | None, float, Then]] = queue.SimpleQueue()
         threading.Thread(target=self._run, daemon=True).start()
 
-    def send(self, body: bytes, limit: float, then: Callable[[Json | Exception], None]) -> None:
+    def send(self, body: bytes, key: str | None, limit: float, then: Then) -> None:
         self.is_busy = True
-        self.requests.put((body, limit, then))
+        self.requests.put((body, key, limit, then))
 
     def _run(self) -> None:
         while True:
             self._exchange(*self.requests.get())
 
-    def _exchange(self, body: bytes, limit: float, then: Callable[[Json | Exception], None]) -> None:
+    def _exchange(self, body: bytes, key: str | None, limit: float, then: Then) -> None:
         answer: Json | Exception
         try:
-            answer = self.transport.send_once("POST", "leases:batch", body, limit=limit)
+            answer = self.transport.send_once("POST", "leases:batch", body, key=key, limit=limit)
         except Exception as error:  # noqa: BLE001 - the main loop gets it
             answer = error
 
@@ -87,6 +89,8 @@ class Feed:
         self.bytes_max = BYTES_MAX
         self.shrunk_until = 0.0
 
+        # It changes only after an answer, so the next request brings the jobs of an answer that was lost.
+        self.lease_key = uuid.uuid4().hex
         self.is_asking = False
         self.is_due = False
         self.is_cut_off = False
@@ -167,7 +171,7 @@ class Feed:
             else:
                 self._answered(answer, reports, count, now)
 
-        lane.send(body, wait + self.limit, then)
+        lane.send(body, self.lease_key if count else None, wait + self.limit, then)
 
     def _answered(self, answer: Json, reports: list[Report], count: int, sent_at: float) -> None:
         if self.is_cut_off:
@@ -178,6 +182,7 @@ class Feed:
         for report, result in zip(reports, answer["results"], strict=True):
             self._take_result(report, result, sent_at)
         if count:
+            self.lease_key = uuid.uuid4().hex
             self.has_backlog = len(answer["leases"]) >= min(count, self.pool.size) and answer["waited_ms"] < 50
         for lease in answer["leases"]:
             # Counted from the request, a lease is never taken for younger than it is, also if this process was frozen.

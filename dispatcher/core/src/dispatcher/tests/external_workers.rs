@@ -193,6 +193,30 @@ fn a_new_dispatcher_renews_all_leases_and_repeats_lost_replies() {
 }
 
 #[test]
+fn a_request_with_a_key_keeps_its_lease_through_a_failover_and_a_late_disconnect() {
+    let id = LeaseRequestId::of_key(u128::MAX);
+    let mut fixture = Fixture::new();
+    fixture.ask(1, id.0, 60_000, false);
+    fixture.input(Input::Withdraw(id));
+    fixture.external(1);
+    fixture.external(2);
+    assert_eq!(fixture.state(1), StateName::Queued, "a worker that has gone gets no job");
+
+    fixture.ask(2, id.0, 0, false);
+    fixture.input(Input::Deposed(fixture.ledger.dispatcher_term()));
+    fixture.input(Input::Promote(NodeId(1), Incarnation(1)));
+    fixture.wait(LEASE_MS / 2);
+    fixture.effects.clear();
+
+    fixture.ask(3, id.0, 0, false);
+    let renewed = fixture.lease(1);
+    assert_eq!(fixture.granted(), [(3, Ok(vec![renewed]))]);
+
+    fixture.input(Input::Withdraw(id));
+    assert_eq!([fixture.state(1), fixture.state(2)], [StateName::Running, StateName::Queued]);
+}
+
+#[test]
 fn leases_of_disconnected_clients_are_released() {
     let mut fixture = Fixture::new();
     fixture.ask(1, 1, 60_000, false);

@@ -152,7 +152,8 @@ impl Ledger {
             self.end_cancelled(job);
             return;
         }
-        if job.failures >= policy.max_attempts || end.as_ref().is_some_and(|end| is_final(&policy, end)) {
+        let ends_job = end.as_ref().is_some_and(|end| is_final(&policy, end.error.as_ref(), end.exit_code));
+        if job.failures >= policy.max_attempts || ends_job {
             let error = end.and_then(|end| end.error);
             let error = error.unwrap_or(JobError { kind: ErrorKind::Exit, message: "it failed".into() });
             job.ended_by = job.attempts.last().map(|attempt| attempt.fence);
@@ -230,8 +231,7 @@ impl Ledger {
     }
 }
 
-fn is_final(policy: &RetryPolicy, end: &AttemptEnd) -> bool {
-    let says = end.error.as_ref();
+pub(super) fn is_final(policy: &RetryPolicy, says: Option<&JobError>, exit_code: Option<i32>) -> bool {
     if is_planted("final-end-retried") {
         return false;
     }
@@ -239,7 +239,7 @@ fn is_final(policy: &RetryPolicy, end: &AttemptEnd) -> bool {
         return true;
     }
     policy.non_retryable.iter().any(|rule| match rule.strip_prefix("exit:") {
-        Some(code) => end.exit_code.is_some_and(|exit| code == exit.to_string()),
+        Some(code) => exit_code.is_some_and(|exit| code == exit.to_string()),
         None => says.is_some_and(|error| match rule.strip_prefix("worker:") {
             Some(name) => error.kind == ErrorKind::Worker && error.message.split(": ").next() == Some(name),
             None => error.kind.as_str() == rule,

@@ -290,6 +290,32 @@ fn if_the_clock_jumps_past_a_timeout_the_next_attempt_waits_for_the_end_of_the_l
 }
 
 #[test]
+fn a_failure_at_the_timeout_counts_as_the_timeout() {
+    for (rules, after_ms, non_retryable, state, kind) in [
+        (8, 500, "timeout", StateName::Failed, ErrorKind::Timeout),
+        (8, 400, "timeout", StateName::Retrying, ErrorKind::Worker),
+        (8, 500, "worker:Aborted", StateName::Failed, ErrorKind::Worker),
+        (7, 500, "timeout", StateName::Retrying, ErrorKind::Worker),
+    ] {
+        let mut fixture = Fixture::new(1);
+        let retry = RetryPolicy { max_attempts: 2, non_retryable: vec![non_retryable.into()], ..Default::default() };
+        fixture.apply(external("default", 50, 1, JobOptions { timeout_ms: Some(500), retry, ..JobOptions::default() }));
+        fixture.grant(asks(1, &[]));
+
+        fixture.now += after_ms;
+        fixture.index += 1;
+        let report = ended(1, fixture.fence(1), failed("Aborted: too slow"));
+        let sent_twice = Batch { rules, ..fixture.batch(vec![report.clone(), report]) };
+        let applied = fixture.ledger.apply_batch(Index(fixture.index), sent_twice);
+        assert_eq!(applied.outcomes.each, [Outcome::LeaseEnded(state), Outcome::LeaseEnded(state)]);
+
+        let error = fixture.ledger.job(JobId(1)).unwrap().attempts.remove(0).end.unwrap().error.unwrap();
+        assert_eq!(error.kind, kind);
+        assert!(error.message.ends_with("Aborted: too slow"), "{error:?}");
+    }
+}
+
+#[test]
 fn leases_survive_a_restart() {
     let mut fixture = Fixture::new(1);
     let timed = JobOptions { timeout_ms: Some(5_000), ..JobOptions::default() };

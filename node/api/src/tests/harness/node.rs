@@ -273,6 +273,13 @@ impl Backend for TestNode {
         _: std::time::Duration,
     ) -> BoxFuture<'static, Result<LeaseGrant, ProposeFailed>> {
         let expires_at = self.now().plus(ask.lease_ms);
+        let earlier = self.ledger.read().granted_to(ask.id);
+        if ask.id.is_repeatable() && !earlier.is_empty() {
+            let leases = earlier.into_iter().map(|(job, fence)| Lease { job, fence, expires_at }).collect();
+            let granted = LeaseGrant { index: self.ledger.read().applied(), leases };
+            return async move { Ok(granted) }.boxed();
+        }
+
         let answer = self.no_dispatcher().map_or_else(
             || {
                 let after = std::mem::take(&mut *self.after_grant.lock());
