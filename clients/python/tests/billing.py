@@ -44,3 +44,8 @@ def charge(is_declined: bool):
 @app.task
 def impatient() -> Decimal:
     return price.submit(Decimal(1)).result(60)
+
+
+@app.task(secrets={"DATABASE": "database"})
+def table(name: str) -> str:
+    return name

@@ -4,7 +4,7 @@ from datetime import date, timedelta
 from decimal import Decimal
 
 import pytest
-from billing import app, charge, impatient, listed, price
+from billing import app, charge, impatient, listed, price, table
 
 from relais_jobs import JobFailed, Relais, RelaisError, RequestRefused, Schedule, chain, chord, schedules
 from relais_jobs.testing import local
@@ -34,6 +34,13 @@ def test_results_pass_through_chains_and_chords_in_their_order(anywhere):
     assert chord(price.map([Decimal(3), ONE]), listed.bind()).submit().result(60) == "3.0 1.0"
     assert chain(price.submit(ONE), price.bind(ONE)).submit().result(60) == Decimal(2)
     assert chord([], listed.bind()).submit().result(60) == ""
+
+
+def test_a_masked_result_is_not_passed_on(cluster):
+    cluster.relais("secrets", "set", "database", input="warehouse")
+    assert chain(table.bind("orders"), table.bind()).submit().result(60) == "orders"
+    with pytest.raises(JobFailed, match="a secret is masked"):
+        chain(table.bind("warehouse_orders"), table.bind()).submit().result(60)
 
 
 def test_a_failure_stops_its_chain_and_is_its_result(anywhere):

@@ -2,7 +2,8 @@
 
 use crate::error::Error;
 use bytes::Bytes;
-use relais_protocol::json_text;
+use relais_protocol::json_text::{self, Token};
+use relais_protocol::text::without_lone_surrogates;
 use relais_protocol::time::UnixMs;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -178,13 +179,20 @@ impl Response {
 
 /// Reads only from a `str`, because each other kind of input would compile the decoder of `T` once more.
 fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
+    Ok(serde_json::from_str(json).or_else(|_| serde_json::from_str(&readable(json)))?)
+}
+
+/// One job whose result the parser refuses must not spoil a whole list. The route of that result has its true text.
+fn readable(json: &str) -> String {
     const DEPTH_MAX: usize = 100;
 
-    let parsed = serde_json::from_str(json).or_else(|error| match json_text::flattened(json, DEPTH_MAX) {
-        Some(flat) => serde_json::from_str(&flat),
-        None => Err(error),
+    let json = without_lone_surrogates(json);
+    let json = json_text::flattened(&json, DEPTH_MAX).unwrap_or(json);
+    let quoted = json_text::replace(&json, |token| match token {
+        Token::Number(digits) if digits.parse::<f64>().is_ok_and(f64::is_infinite) => Some(digits.to_owned().into()),
+        _ => None,
     });
-    Ok(parsed?)
+    quoted.unwrap_or(json)
 }
 
 #[cfg(test)]
@@ -196,6 +204,12 @@ mod tests {
     fn a_large_body_gets_more_time() {
         assert_eq!(Request::post("/v1/jobs", "{}").time_limit(), RESPONSE_TIMEOUT);
         assert_eq!(Request::post("/v1/jobs", vec![0; 10 << 20]).time_limit(), Duration::from_secs(340));
+    }
+
+    #[test]
+    fn odd_text_and_huge_numbers_do_not_spoil_a_list() {
+        let results: Vec<String> = parse(r#"["s\udcfcd", 1e999]"#).unwrap();
+        assert_eq!(results, ["s\u{fffd}d", "1e999"]);
     }
 
     #[test]

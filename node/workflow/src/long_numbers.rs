@@ -3,7 +3,7 @@
 use relais_spec::json::Json;
 
 /// Parses the result of a job. Such numbers become strings.
-pub(crate) fn parse_result(text: &str) -> Option<Json> {
+pub(crate) fn parse_result(text: &str) -> serde_json::Result<Json> {
     let mut quoted = String::new();
     let mut copied = 0;
     let mut at = 0;
@@ -19,10 +19,10 @@ pub(crate) fn parse_result(text: &str) -> Option<Json> {
     }
 
     if quoted.is_empty() {
-        return Json::parse(text).ok();
+        return Json::parse(text);
     }
     quoted.push_str(&text[copied..]);
-    Json::parse(&quoted).ok()
+    Json::parse(&quoted)
 }
 
 /// Returns the length of the string or number at the start, or else 1.

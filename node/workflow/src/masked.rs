@@ -1,49 +1,154 @@
-//! Keeps a masked result from deciding what runs.
+//! Keeps a masked result from being taken for data.
 //!
 //! If a secret is `warehouse`, the result `warehouse_orders` is stored as `***_orders`. An `if` that compares it would skip its
-//! step, and a `for_each` would work on the wrong item, both in a run that succeeds.
+//! step, and a command would work on the wrong table, both in a run that succeeds.
 
-use crate::expression::{Expr, Scope, StepField};
-use crate::template::Template;
-use relais_spec::json::Json;
+use crate::definition::{Step, Workflow};
+use crate::expression::{Expr, Operator, Scope};
+use crate::state::{Source, StepState, groups_of};
+use relais_protocol::job::Job;
+use relais_protocol::secret::references;
+use relais_protocol::spec::JobSpec;
+use std::collections::BTreeSet;
 
 const MASK: &str = "***";
+/// These filters choose or count the items of a list, whatever text the items have.
+const SELECTING_FILTERS: [&str; 9] =
+    ["length", "list", "first", "last", "map", "selectattr", "rejectattr", "batch", "[:]"];
 
-fn is_masked(value: &Json) -> bool {
-    let is_masked_text = |value: &Json| value.is_string() && value.text().contains(MASK);
-    is_masked_text(value) || value.items().any(|item| is_masked_text(&item))
+/// The steps whose results have a mask. Nothing stored tells a mask from real stars, so all stars of a step with secrets count.
+pub(crate) struct Masked(BTreeSet<String>);
+
+/// How much of a value an expression needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Use {
+    Whole,
+    /// As `result` in `result.rows`. Its other parts may be masked.
+    Part,
 }
 
-/// Returns the step and the value for an expression like `steps.list.result.tables`.
-fn value_read_by(expression: &Expr, scope: Scope<'_>) -> Option<(String, Json)> {
-    let path = expression.path()?;
-    let [root, step, field, members @ ..] = &path[..] else { return None };
-    if root != "steps" {
-        return None;
+impl Masked {
+    /// Finds those steps among the steps of a scope.
+    pub(crate) fn of(source: &impl Source, workflow: &Workflow, run: &Job, scope: Scope<'_>) -> Self {
+        let with_stars = scope.steps.iter().filter(|(_, value)| value.text().contains(MASK));
+        let steps = with_stars.filter_map(|(of, _)| workflow.steps.iter().find(|step| step.name == of.step));
+        Self(steps.filter(|step| has_mask(source, workflow, run, step)).map(|step| step.name.clone()).collect())
     }
 
-    let whole = scope.steps.get(&StepField { step: step.clone(), field: field.clone() })?;
-    Some((step.clone(), members.iter().fold(whole.clone(), |value, member| value.get(member))))
+    /// Refuses expressions that use a masked value. Parts without a value pass: rendering reports them. So an expression
+    /// that reads `item` or `index` must be checked again for each item.
+    pub(crate) fn check<'a>(
+        &self,
+        expressions: impl IntoIterator<Item = &'a Expr>,
+        scope: Scope<'_>,
+    ) -> Result<(), String> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        expressions.into_iter().try_for_each(|expression| self.visit(expression, Use::Whole, scope))
+    }
+
+    fn step_read_by(&self, expression: &Expr) -> Option<&String> {
+        self.0.iter().find(|step| expression.has(|inner| matches!(inner, Expr::Step(of) if of.step == **step)))
+    }
+
+    fn visit(&self, expression: &Expr, usage: Use, scope: Scope<'_>) -> Result<(), String> {
+        let Some(step) = self.step_read_by(expression) else { return Ok(()) };
+        let value_of = |inner: &Expr| inner.peek(scope);
+        let whole = |inner: &Expr| self.visit(inner, Use::Whole, scope);
+        let part = |inner: &Expr| self.visit(inner, Use::Part, scope);
+        let check_own_value = || match usage {
+            Use::Whole => value_of(expression).map_or(Ok(()), |value| refuse_mask(value.text(), step)),
+            Use::Part => Ok(()),
+        };
+
+        match expression {
+            Expr::Const(_) | Expr::Name(_) => Ok(()),
+            Expr::Step(_) => check_own_value(),
+            Expr::Field(of, key) => {
+                whole(key)?;
+                part(of)?;
+                check_lookup(of, key, step, scope)?;
+                check_own_value()
+            }
+            Expr::Call(function, arguments) => {
+                let Some((first, others)) = arguments.split_first() else { return Ok(()) };
+                others.iter().try_for_each(whole)?;
+
+                // An author who replaces the stars knows of them.
+                if function.name == "replace" && others.first().and_then(Expr::as_string).as_deref() == Some(MASK) {
+                    return part(first);
+                }
+                if !SELECTING_FILTERS.contains(&function.name) || first.peek(scope).is_some_and(|of| of.is_string()) {
+                    return whole(first);
+                }
+                part(first)?;
+                check_own_value()
+            }
+            Expr::Binary(Operator::Equal, left, right) if is_null(right) => part(left),
+            Expr::Binary(Operator::In, name, map) if value_of(map).is_some_and(|map| map.is_map()) => {
+                whole(name)?;
+                part(map)?;
+                check_lookup(map, name, step, scope)
+            }
+            Expr::Binary(_, left, right) => whole(left).and_then(|()| whole(right)),
+            Expr::If(parts) => {
+                let [condition, if_true, if_false] = &**parts;
+                whole(condition)?;
+                match value_of(condition).and_then(|value| value.as_bool()) {
+                    Some(true) => self.visit(if_true, usage, scope),
+                    Some(false) => self.visit(if_false, usage, scope),
+                    None => Ok(()),
+                }
+            }
+            Expr::Default(first, other) => {
+                self.visit(first, usage, scope)?;
+                self.visit(other, usage, scope)
+            }
+            Expr::IsDefined(inner) => part(inner),
+            Expr::List(items) => items.iter().try_for_each(whole),
+            Expr::Map(entries) => entries.iter().try_for_each(|(_, value)| whole(value)),
+        }
+    }
 }
 
-/// Refuses an `if` or a `for_each` that reads a masked text, or a list with one, from a step that has secrets.
-pub(crate) fn check(template: &Template, scope: Scope<'_>, has_secrets: impl Fn(&str) -> bool) -> Result<(), String> {
-    if !scope.steps.iter().any(|(of, value)| value.text().contains(MASK) && has_secrets(&of.step)) {
+fn is_null(expression: &Expr) -> bool {
+    matches!(expression, Expr::Const(value) if value.is_null())
+}
+
+/// A member may be missing only because its name is masked, and `default` would hide that.
+fn check_lookup(map: &Expr, name: &Expr, step: &str, scope: Scope<'_>) -> Result<(), String> {
+    let (Some(map), Some(name)) = (map.peek(scope), name.peek(scope)) else { return Ok(()) };
+    if name.as_str().is_none_or(|name| map.member(&name).is_some()) {
         return Ok(());
     }
 
-    let mut outcome = Ok(());
-    for expression in template.expressions() {
-        expression.walk(&mut |inner| {
-            if outcome.is_ok() && let Some((step, value)) = value_read_by(inner, scope) {
-                outcome = scope.fuel.burn(value.text().len());
-                if is_masked(&value) && has_secrets(&step) {
-                    outcome = Err(format!(
-                        "it reads {value:.80}, in which a secret of `{step}` is masked; give that secret a value that is not part of the result"
-                    ));
-                }
-            }
-        });
+    scope.fuel.read(&map)?;
+    map.members().try_for_each(|(known, _)| refuse_mask(&known, step))
+}
+
+fn refuse_mask(text: &str, step: &str) -> Result<(), String> {
+    if !text.contains(MASK) {
+        return Ok(());
     }
-    outcome
+    Err(format!(
+        "it reads {text:.80}, in which a secret of `{step}` is masked; give that secret a value that is not part of the \
+         result. If the stars are real data, take the text with `| replace('***', '***')`"
+    ))
+}
+
+/// Returns whether anything is masked for a step: its own secrets, those in kept files, or those of the run that it waits for.
+fn has_mask(source: &impl Source, workflow: &Workflow, run: &Job, step: &Step) -> bool {
+    let passes_secrets_on = |(position, earlier): (usize, &Step)| {
+        step.comes_after(position) && earlier.keeps_files() && has_secrets(source, run, earlier)
+    };
+    step.wait().is_some() || has_secrets(source, run, step) || workflow.steps.iter().enumerate().any(passes_secrets_on)
+}
+
+fn has_secrets(source: &impl Source, run: &Job, step: &Step) -> bool {
+    let names_any =
+        |spec: &JobSpec| spec.kind().names_documents() || !references(&spec.kind, &spec.payload).is_empty();
+    let job = StepState::read(&source.ledger(), run, step).job;
+    job.is_some_and(|job| names_any(&job.spec))
+        || groups_of(source, run, step).iter().any(|group| names_any(&group.spec.spec))
 }

@@ -41,12 +41,7 @@ fn of_last_steps(source: &impl Source, workflow: &Workflow, run: &Job) -> Result
             continue;
         }
 
-        let job = StepState::read(&source.ledger(), run, step).job;
-        let result = if step.has_items {
-            results_of(source, run, step)?
-        } else {
-            job.as_ref().map(result_of).unwrap_or_default()
-        };
+        let result = if step.has_items { results_of(source, run, step)? } else { result_of(source, run, step)? };
         if result.text().len() > BYTES_MAX {
             return Ok(result);
         }

@@ -6,6 +6,7 @@ use relais_core::ledger::{GroupView, JobFilter, Ledger};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::lease::READABLE_RESULT;
 use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
 use relais_protocol::workflow::{CONTESTED, Mark, ODD_SIDE, Skip, step_ids};
@@ -233,16 +234,22 @@ pub(crate) fn each_job_of(
     groups_of(source, run, step).iter().try_for_each(|group| each_success(source, group.row.id, &mut visit))
 }
 
-/// Returns the result of a job, or null.
-#[must_use]
-pub fn result_of(job: &Job) -> Json {
-    job.result.as_deref().and_then(parse_result).unwrap_or_default()
+/// Returns the result of a step without items, or null if it has none.
+pub(crate) fn result_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, String> {
+    let job = StepState::read(&source.ledger(), run, step).job;
+    let text = job.and_then(|job| job.result);
+    parsed(text.as_deref()).map_err(|why| format!("the result of `{}` {why}", step.name))
+}
+
+/// Jobs store any text with the syntax of JSON, which is more than expressions can read.
+fn parsed(result: Option<&str>) -> Result<Json, String> {
+    parse_result(result.unwrap_or("null")).map_err(|error| format!("can't be read: {error}; {READABLE_RESULT}"))
 }
 
 /// Returns the list of the results of a step's items, in their order. An item that has not succeeded has null.
 ///
 /// # Errors
-/// If they are too long together.
+/// If they are too long together, or one can't be read.
 pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, String> {
     let groups = groups_of(source, run, step);
     let count = groups.iter().map(|group| group.row.count).max().unwrap_or(0) as usize;
@@ -268,6 +275,15 @@ pub fn results_of(source: &impl Source, run: &Job, step: &Step) -> Result<Json, 
         })?;
     }
 
-    let parsed = |text: Option<Box<str>>| text.as_deref().and_then(parse_result).unwrap_or_default();
-    Ok(Json::list(results.into_iter().map(parsed)))
+    // Only one parsed item is held at a time.
+    let mut failure = None;
+    let items = results.into_iter().enumerate().map_while(|(index, text)| match parsed(text.as_deref()) {
+        Ok(result) => Some(result),
+        Err(why) => {
+            failure = Some(format!("the result of item {index} of `{}` {why}", step.name));
+            None
+        }
+    });
+    let list = Json::list(items);
+    failure.map_or(Ok(list), Err)
 }

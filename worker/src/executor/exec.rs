@@ -504,12 +504,15 @@ async fn clean_up(
     if let (Some((ErrorKind::Exit | ErrorKind::Spawn, message)), Some(reason)) = (&mut status.error, reason) {
         message.push_str(&format!("; {reason}"));
     }
+
+    let is_step = JobRole::of_order(&task.fields).step().is_some();
+    let result = if is_step { result.and_then(files::check_result_of_step) } else { result };
     match result {
         Ok(result) => {
             status.result = result.filter(|_| status.outcome == Outcome::Succeeded || status.outcome == Outcome::Failed)
         }
         // Later steps would go on without the result.
-        Err(error) if JobRole::of_order(&task.fields).step().is_some() && status.outcome == Outcome::Succeeded => {
+        Err(error) if is_step && status.outcome == Outcome::Succeeded => {
             (status.outcome, status.error) =
                 (Outcome::Failed, Some((ErrorKind::Worker, format!("its result file: {error}"))));
         }

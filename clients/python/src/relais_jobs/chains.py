@@ -19,6 +19,8 @@ from .values import Json
 if TYPE_CHECKING:
     from .tasks import Task
 
+MASK = "***"
+
 R = TypeVar("R")
 
 # So many jobs fit into one atomic batch.
@@ -201,6 +203,18 @@ class SubmittedChain(Job[Any]):
         return super()._result(info)
 
 
+def _has_secrets(work: Handle[Any]) -> bool:
+    # All jobs of a group have the same payload.
+    job: Handle[Any] = work.jobs()[0] if isinstance(work, Group) else work
+    payload = job.info()["payload"]
+    if not isinstance(payload, dict):
+        return False
+
+    maps = [value for value in payload.values() if isinstance(value, dict)]
+    inner_maps = [value for outer in maps for value in outer.values() if isinstance(value, dict)]
+    return any("secret" in value for value in maps + inner_maps)
+
+
 def read_input(transport: Transport, shape: Any, parents: list[str]) -> Any:
     """Returns the first argument of a task in a chain."""
     kinds = shape if isinstance(shape, list) else [shape]
@@ -212,11 +226,16 @@ def read_input(transport: Transport, shape: Any, parents: list[str]) -> Any:
     for kind, id in zip(kinds, parents, strict=False):
         work: Handle[Any] = Group(transport, id) if kind == "group" else Job(transport, id)
         try:
-            results.append(work._result(work.info()))
+            result = work._result(work.info())
+            is_masked = MASK in repr(result) and _has_secrets(work)
         except (Unreachable, RequestRefused) as error:
             if isinstance(error, Unreachable) or error.status == 429 or error.status >= 500:
                 raise Postpone(INPUT_RETRY) from error
             raise Fail(gone if error.status == 404 else f"can't read the result of {id}: {error}") from error
         except RelaisError as error:
             raise Fail(f"can't read the result of {id}: {error}") from error
+
+        if is_masked:
+            raise Fail(f"a secret is masked as {MASK} in the result of {id}; keep its value out of the result")
+        results.append(result)
     return results if isinstance(shape, list) else results[0]

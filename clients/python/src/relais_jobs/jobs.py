@@ -178,4 +178,7 @@ class Run(Handle[Json]):
         if info["state"] != "succeeded":
             raise JobFailed(self.id, info["state"], info["error"] or "no reason is known")
         steps = info["steps"].items()
+        for name, step in steps:
+            if step.get("group") and step["state"] == "succeeded" and step.get("results") is None:
+                raise RelaisError(f"the results of {name} are too long or unreadable; see the group {step['group']}")
         return {name: step.get("result") if step.get("results") is None else step["results"] for name, step in steps}

@@ -1,6 +1,7 @@
 //! `GET /v1/export`: the objects of the cluster, as documents for `apply`.
 
 use super::objects::{DOCUMENTS, Kind};
+use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schedules::view::SettingsView;
@@ -39,7 +40,7 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
         (request.query.one("project")?.map(str::to_owned), request.query.boolean("contents")?);
     read::refresh(api, false).await.require_current()?;
     let backend = api.backend.clone();
-    let export = move || {
+    let export = move || -> HandlerResult {
         let is_wanted = |own: Option<&String>| project.is_none() || own == project.as_ref();
         let (mut export, ledger) = (Export { documents: Vec::new(), files: BTreeMap::new() }, backend.ledger());
         for (kind, of) in DOCUMENTS {
@@ -61,7 +62,12 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
             schedules.filter(|schedule| is_wanted(schedule.fields.project())).cloned().collect();
         drop(ledger);
         for schedule in schedules {
-            export.documents.extend(match schedule.definition() {
+            // The ledger is not locked any more, so a new version may have replaced the files of this one.
+            let unreadable = || {
+                let detail = format!("`{}` can't be read, or has just changed; export again", schedule.name.as_str());
+                Problem::new(ProblemKind::NotReady, detail)
+            };
+            let exported = match schedule.definition() {
                 Definition::Workflow { version, .. } => Workflow::stored_text(&backend.ledger(), version)
                     .and_then(|text| serde_json::from_slice(&text).ok()),
                 Definition::Service(_) => document(
@@ -74,11 +80,13 @@ pub(crate) async fn export(api: &Api, request: &Request) -> HandlerResult {
                     schedule.name.as_str(),
                     &serde_json::to_string(&SettingsView::of(&schedule)).unwrap_or_default(),
                 ),
-            });
+            };
+            export.documents.push(exported.ok_or_else(unreadable)?);
+
             for (hash, size) in schedule.job.needed_files().into_iter().filter(|_| has_contents) {
                 let pieces: Option<Vec<_>> =
                     (0..pieces_of(size)).map(|index| backend.ledger().file_piece(hash, index)).collect();
-                export.files.extend(pieces.map(|pieces| (hash.to_string(), STANDARD.encode(pieces.concat()))));
+                export.files.insert(hash.to_string(), STANDARD.encode(pieces.ok_or_else(unreadable)?.concat()));
             }
         }
         Response::json(&export)

@@ -126,3 +126,10 @@ async fn placement_every_creates_a_job_for_each_matching_node() {
     assert_eq!((&job["placement"], &job["node"]), (&json!("every"), &json!("n1")));
     server.post("/v1/jobs", &spec(9).to_string()).await.problem(409);
 }
+
+#[actix_web::test]
+async fn an_input_that_no_variable_can_hold_is_refused() {
+    let spec = r#"{"kind":"exec","payload":{"command":["true"]},"array":{"inputs":["s\udcfcd.csv"]}}"#;
+    let server = TestServer::current(0);
+    assert_eq!(server.post("/v1/jobs", spec).await.problem(400)["errors"][0]["pointer"], "/array/inputs/0");
+}

@@ -228,3 +228,48 @@ async fn a_masked_result_decides_no_step() {
     let steps = &server.get(&run).await.json()["steps"];
     assert_eq!(["compares", "loops", "counts"].map(|name| &steps[name]["state"]), ["failed", "failed", "succeeded"]);
 }
+
+#[actix_web::test]
+async fn a_masked_result_is_no_data_for_later_steps() {
+    let server = TestServer::current(4);
+    send(&server, "PUT", "/v1/secrets/pw", json!({"value": "warehouse"})).await;
+    let result = json!({"tables": [{"name": "***_orders", "rows": 3}], "sizes": {"***": 1}});
+
+    for (expression, state) in [
+        ("steps.a.result", "failed"),
+        ("steps.a.result.tables[0].name | upper", "failed"),
+        ("steps.a.result.tables[index].name", "failed"),
+        ("steps.a.result.sizes.warehouse | default(0)", "failed"),
+        ("steps.a.result.tables[index].rows", "succeeded"),
+        ("steps.a.result.tables | length", "succeeded"),
+        ("steps.a.result.tables[0].name | replace('***', 'x')", "succeeded"),
+        ("steps.plain.result", "succeeded"),
+    ] {
+        let value = ["${{ ", expression, " }}"].concat();
+        let steps = json!({
+            "a": {"env": {"P": {"secret": "pw"}}, "run": ":"},
+            "plain": {"run": ":"},
+            "reads": {"needs": ["a", "plain"], "for_each": [1], "env": {"VALUE": value}, "run": ":"},
+        });
+        let run = start_run(&server, steps).await;
+        advance(&server, Some(&result));
+        assert_eq!(server.get(&run).await.json()["steps"]["reads"]["state"], state, "{expression}");
+    }
+}
+
+#[actix_web::test]
+async fn an_unreadable_result_fails_the_steps_that_read_it() {
+    let server = TestServer::current(4);
+    let steps = json!({
+        "one": {"run": ":"},
+        "many": {"for_each": [1], "run": ":"},
+        "a": {"needs": ["one"], "env": {"VALUE": "${{ steps.one.result | default('') }}"}, "run": ":"},
+        "b": {"needs": ["many"], "env": {"VALUE": "${{ steps.many.results }}"}, "run": ":"},
+    });
+    let run = start_run(&server, steps).await;
+    let too_deep = (0..130).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+    advance(&server, Some(&too_deep));
+
+    let steps = &server.get(&format!("{run}?without_results=true")).await.json()["steps"];
+    assert_eq!(["a", "b"].map(|name| &steps[name]["state"]), ["failed", "failed"]);
+}

@@ -48,6 +48,11 @@ impl Expr {
         self.copied(scope).map_err(|(Fault::Missing(why) | Fault::Other(why))| why)
     }
 
+    /// Returns its value, if it has one, without paying for a copy.
+    pub(crate) fn peek(&self, scope: Scope<'_>) -> Option<Json> {
+        self.eval(scope).ok()
+    }
+
     /// If it is a filter for dates, tries the filter with the arguments that are known before a run.
     pub(crate) fn try_date_filter(&self, names: &[(&str, Json)], fuel: &Fuel) -> Result<(), String> {
         let Self::Call(function, arguments) = self else { return Ok(()) };

@@ -31,6 +31,7 @@ pub(super) use spare::SpareFolders;
 use super::users::JobUser;
 use crate::spawner::RunAs;
 use relais_protocol::job_checkpoint::CHECKPOINT_BYTES_MAX;
+use relais_protocol::json_text::{self, Token};
 use removal::remove_tree;
 use ring::rand::{SystemRandom, generate};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
@@ -56,8 +57,26 @@ pub(super) enum ResultFileError {
     TooLong,
     #[error("it is not valid JSON: {0}; write a JSON value, for example a text in quotes")]
     InvalidJson(serde_json::Error),
+    #[error("later steps can't read it: {0}; {advice}", advice = relais_protocol::lease::READABLE_RESULT)]
+    Unreadable(serde_json::Error),
     #[error("it can't be read: {0}; it must be a regular file of the job's user")]
     ReadFailed(io::Error),
+}
+
+/// Refuses a result that has the syntax of JSON, but no value for expressions. Other jobs than steps may store such a text.
+pub(super) fn check_result_of_step(result: Option<String>) -> Result<Option<String>, ResultFileError> {
+    let Some(text) = result else { return Ok(None) };
+
+    // Expressions read a whole number of any length.
+    let without_long_numbers = json_text::replace(&text, |token| match token {
+        Token::Number(digits) if !digits.contains(['.', 'e', 'E']) && digits.parse::<i64>().is_err() => {
+            Some(digits.to_owned().into())
+        }
+        _ => None,
+    });
+    serde_json::from_str::<serde_json::Value>(without_long_numbers.as_deref().unwrap_or(&text))
+        .map_err(ResultFileError::Unreadable)?;
+    Ok(Some(text))
 }
 
 /// The paths of one attempt's files.
@@ -382,6 +401,13 @@ mod tests {
         assert_eq!(files.result().unwrap(), None);
         fs::write(&files.result, format!("\"{}\"", "x".repeat(RESULT_BYTES_MAX))).unwrap();
         assert!(matches!(files.result(), Err(ResultFileError::TooLong)));
+    }
+
+    #[test]
+    fn the_result_of_a_step_must_be_readable() {
+        let is_taken = |text: &str| check_result_of_step(Some(text.to_owned())).is_ok();
+        assert!(is_taken(r#"["\ud83d\ude00"]"#) && is_taken(&"9".repeat(400)));
+        assert!(!is_taken(r#"["s\udcfcd.csv"]"#) && !is_taken("1e999"));
     }
 
     #[test]
