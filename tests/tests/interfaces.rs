@@ -20,4 +20,5 @@ mod python;
 mod rust_client;
 mod secrets;
 mod siege;
+mod typescript_worker;
 mod values;
