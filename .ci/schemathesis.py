@@ -20,6 +20,8 @@ import urllib.request
 
 CI = pathlib.Path(__file__).resolve().parent
 ROOT = CI.parent
+# The description that nodes serve is looser, for the sake of generated clients.
+DESCRIPTION = ROOT / "node/api/openapi.exact.json"
 HTTP, QUIC = 27700, 27800
 URL = f"http://127.0.0.1:{HTTP}"
 
@@ -80,7 +82,7 @@ def seed(token):
 
 def run_pass(name, tool, arguments, seconds, environment, token):
     print(f"== schemathesis, {name}: {seconds} s at most", flush=True)
-    command = [tool, "--config-file", str(CI / "contract/schemathesis.toml"), "run", URL + "/v1/openapi.json", "--url", URL,
+    command = [tool, "--config-file", str(CI / "contract/schemathesis.toml"), "run", str(DESCRIPTION), "--url", URL,
                "--header", f"Authorization: Bearer {token}", "--max-time", str(seconds),
                "--continue-on-failure", "--seed", "1", "--no-color"]
     return subprocess.run(command + arguments, env=environment, cwd=environment["RELAIS_CI_FOLDER"], check=False).returncode

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::Path;
 
-const DESCRIPTION: &str = "../../node/api/openapi.json";
+const DESCRIPTION: &str = "../../node/api/openapi.exact.json";
 /// The names of fields that are keywords of Rust.
 const KEYWORDS: [&str; 3] = ["for", "ref", "type"];
 

@@ -1,4 +1,4 @@
-//! The objects in responses of the API. They are generated from its description, `node/api/openapi.json`.
+//! The objects in responses of the API. They are generated from its description, `node/api/openapi.exact.json`.
 //!
 //! A missing field and `null` become the default value, and unknown fields are ignored. So the responses of nodes with another
 //! version can be read, too.

@@ -3,8 +3,12 @@
 //!
 //! The description is generated from the table of routes and from the types that requests and responses use. Unit tests check
 //! that the table has all parameters. Schemathesis checks the description against a running cluster.
+//!
+//! It has two forms. The exact one, `openapi.exact.json`, is for the documentation page, Schemathesis, `relais schema` and the
+//! types of our own clients. The [`plain`] one, `openapi.json`, is made from it and served, for generators of clients.
 
 mod docs;
+mod plain;
 
 use super::operation::Operation;
 use super::{operations, parameter};
@@ -25,7 +29,7 @@ const ABOUT: &str = "The API of a Relais node. All nodes of a cluster give the s
                      UTC. Errors are `application/problem+json` with a stable `type`; `/v1/problems` explains each of \
                      them. While there is no dispatcher, requests that need one get status 503 with `Retry-After`.";
 
-static TEXT: LazyLock<Bytes> = LazyLock::new(|| text().into());
+static TEXT: LazyLock<Bytes> = LazyLock::new(|| text(&plain::description(&document())).into());
 static DOCS: LazyLock<docs::Page> = LazyLock::new(|| docs::of_operations(&document()));
 static PROBLEMS: LazyLock<docs::Page> = LazyLock::new(docs::of_problems);
 
@@ -49,11 +53,12 @@ fn page(page: &docs::Page) -> Response {
         .with_header(CONTENT_SECURITY_POLICY, &page.policy)
 }
 
-/// The description as JSON text, as it is served and as it is stored in `openapi.json`.
-fn text() -> String {
-    serde_json::to_string_pretty(&document()).map(|text| text + "\n").unwrap_or_default()
+/// A description as JSON text, as it is served and stored.
+fn text(description: &Value) -> String {
+    format!("{description:#}\n")
 }
 
+/// The exact description.
 fn document() -> Value {
     let operations = operations();
     let mut paths = Map::new();
@@ -82,25 +87,12 @@ fn document() -> Value {
 }
 
 fn schemas(operations: &[Operation]) -> Map<String, Value> {
-    let mut schemas = Map::new();
+    let mut schemas = schema::of_descriptions();
     let named = [
         schema_of::<ProblemDocument<'_>>(),
-        schema_of::<schema::Time>(),
-        schema_of::<schema::Duration>(),
-        schema_of::<schema::Id>(),
         schema_of::<schema::BatchResult>(),
-        schema_of::<schema::ExecPayload>(),
-        schema_of::<schema::Mounts>(),
-        schema_of::<schema::DefinitionName>(),
-        schema_of::<schema::TextOrSecret>(),
-        schema_of::<schema::HttpPayload>(),
-        schema_of::<schema::NoopPayload>(),
         schema_of::<schema::NodeName>(),
-        schema_of::<schema::QueueName>(),
         schema_of::<schema::State>(),
-        schema_of::<schema::StepSpec>(),
-        schema_of::<schema::ParamSpec>(),
-        schema_of::<schema::AnyValue>(),
     ];
     for schema in operations.iter().flat_map(Operation::type_schemas).chain(named) {
         schema.add_to(&mut schemas);

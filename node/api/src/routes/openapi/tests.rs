@@ -1,8 +1,8 @@
-//! Checks that the description has all parameters and equals its copy in the source tree, and that the
+//! Checks that the description has all parameters and equals its copies in the source tree, and that the
 //! documentation pages are complete and load nothing.
 
 use crate::http::problem::ProblemKind;
-use crate::routes::openapi::{docs, document, text};
+use crate::routes::openapi::{docs, document, plain, text};
 use crate::routes::operations;
 use crate::tests::harness::TestServer;
 use relais_protocol::settings::Settings;
@@ -10,22 +10,22 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-fn golden() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("openapi.json")
-}
-
 #[test]
-fn the_stored_description_is_up_to_date() {
-    let text = text();
-    if std::env::var_os("RELAIS_GOLDEN").is_some() {
-        std::fs::write(golden(), &text).unwrap();
+fn the_stored_descriptions_are_up_to_date() {
+    let exact = document();
+    for (file, description) in [("openapi.json", plain::description(&exact)), ("openapi.exact.json", exact)] {
+        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(file);
+        let text = text(&description);
+        if std::env::var_os("RELAIS_GOLDEN").is_some() {
+            std::fs::write(&path, &text).unwrap();
+        }
+
+        assert!(
+            std::fs::read_to_string(&path).unwrap() == text,
+            "node/api/{file} differs from the code. If the change is intended, run RELAIS_GOLDEN=1 cargo test -p \
+             relais-api --lib openapi, and review the difference"
+        );
     }
-    let kept = std::fs::read_to_string(golden()).unwrap_or_default();
-    assert!(
-        kept == text,
-        "node/api/openapi.json differs from the code. If the change is intended, run RELAIS_GOLDEN=1 cargo test -p \
-         relais-api --lib openapi, and review the difference"
-    );
 }
 
 /// Sends an unknown parameter to each route. The error lists the known ones.
@@ -134,5 +134,6 @@ async fn the_documentation_needs_no_token_and_loads_nothing() {
     let response = server.get("/v1/openapi.json").await;
     assert_eq!((response.status, response.header("content-type")), (200, "application/json"));
     assert_eq!(response.json()["openapi"], "3.1.0");
+    assert!(response.text == text(&plain::description(&document())), "the node must serve the plain description");
     assert_eq!(server.get("/v1/jobs").await.status, 401);
 }
