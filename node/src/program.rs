@@ -18,8 +18,7 @@
 
 pub use relais_worker::executor::handler::{Call, Handled, HandlerError};
 
-use relais_protocol::lease::EXTERNAL;
-use relais_protocol::spec::BUILT_IN_KINDS;
+use relais_protocol::kind::JobKind;
 use relais_spec::job::is_valid_kind;
 use relais_worker::executor::handler::Handlers;
 use std::process::ExitCode;
@@ -48,7 +47,7 @@ impl Program {
         F: Fn(Call) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Handled> + Send + 'static,
     {
-        let is_taken = BUILT_IN_KINDS.contains(&kind) || kind == EXTERNAL;
+        let is_taken = JobKind::named(kind).has_reserved_name();
         assert!(
             is_valid_kind(kind) && !is_taken,
             "`{kind}` can't be the name of a custom kind; use a name such as `resize-image`"

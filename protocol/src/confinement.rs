@@ -4,6 +4,7 @@
 //! that is older than the setting.
 
 use crate::json_text::may_have_key;
+use crate::kind::JobKind;
 use serde::{Deserialize, Serialize};
 
 /// The conditions under which the jobs of a queue run.
@@ -74,7 +75,7 @@ pub fn named_user(kind: &str, payload: &str) -> Option<String> {
         user: Option<String>,
     }
 
-    if kind != "exec" || !may_have_key(payload, "user") {
+    if !JobKind::named(kind).runs_program() || !may_have_key(payload, "user") {
         return None;
     }
     serde_json::from_str::<Payload>(payload).ok()?.user

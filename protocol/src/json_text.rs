@@ -1,7 +1,16 @@
-//! Reads and changes single values in JSON text. All other bytes stay as their author wrote them, so numbers keep their
-//! digits.
+//! JSON that stays text. A tree would take many times the memory, and would round users' numbers.
+//!
+//! - The functions here and in [`members`] read and change single values. All other bytes stay as their author wrote them.
+//! - A [`Json`] is for values that are compared or computed with. Its text is canonical.
 
-use serde::de::{MapAccess, Visitor};
+pub mod members;
+
+mod canonical;
+mod value;
+
+pub use value::Json;
+
+use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -32,7 +41,14 @@ impl<'a> From<Cow<'a, str>> for Text<'a> {
 /// an object.
 #[must_use]
 pub fn fields_of(json: &str) -> Option<Vec<(Cow<'_, str>, &str)>> {
-    struct Fields;
+    fields_up_to(json, usize::MAX)
+}
+
+/// Also returns `None` for an object with more fields.
+fn fields_up_to(json: &str, count_max: usize) -> Option<Vec<(Cow<'_, str>, &str)>> {
+    struct Fields {
+        count_max: usize,
+    }
 
     impl<'de> Visitor<'de> for Fields {
         type Value = Vec<(Cow<'de, str>, &'de str)>;
@@ -44,6 +60,9 @@ pub fn fields_of(json: &str) -> Option<Vec<(Cow<'_, str>, &str)>> {
         fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
             let mut fields = Vec::new();
             while let Some((Text(name), value)) = map.next_entry::<_, &RawValue>()? {
+                if fields.len() == self.count_max {
+                    return Err(A::Error::custom("too many fields"));
+                }
                 fields.push((name, value.get()));
             }
             Ok(fields)
@@ -51,7 +70,8 @@ pub fn fields_of(json: &str) -> Option<Vec<(Cow<'_, str>, &str)>> {
     }
 
     let mut reader = serde_json::Deserializer::from_str(json);
-    reader.deserialize_map(Fields).ok().filter(|_| reader.end().is_ok())
+    let fields = reader.deserialize_map(Fields { count_max }).ok()?;
+    reader.end().is_ok().then_some(fields)
 }
 
 /// Returns the length of the string at the start of `json`, with its quotes.

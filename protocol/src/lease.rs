@@ -10,6 +10,7 @@
 
 use crate::ids::{Fence, Index, JobId, LeaseRequestId};
 use crate::job::JobError;
+use crate::kind::JobKind;
 use crate::queue::QueuePattern;
 use crate::secret::Plaintext;
 use crate::spec::{Labels, Requires};
@@ -17,7 +18,7 @@ use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
 /// The kind of jobs that only external workers run.
-pub const EXTERNAL: &str = "external";
+pub const EXTERNAL: &str = JobKind::External.name();
 /// Stands before the name of a task among the kinds of a [`LeaseRequest`]. No kind has a colon.
 pub const TASK_PREFIX: &str = "task:";
 /// A worker that runs nothing counts as gone so many ms after its last request.
@@ -32,8 +33,29 @@ pub const LEASE_MS: u64 = 30_000;
 pub const LEASE_MS_MAX: u64 = 3_600_000;
 /// The most bytes in a result, as JSON text.
 pub const RESULT_BYTES_MAX: usize = 64 << 10;
+/// Says what expressions need of a result, beyond the syntax of JSON.
+pub const READABLE_RESULT: &str =
+    "write only valid Unicode (a file name may not be UTF-8), numbers below 1e308, and fewer than 128 levels";
 /// The most bytes in a progress report.
 pub const PROGRESS_BYTES_MAX: usize = 1 << 10;
+
+impl LeaseRequestId {
+    /// The upper bits of an id that follows from an idempotency key. All other ids are random.
+    const KEY_TAG: u128 = u32::from_be_bytes(*b"key:") as u128;
+    const HASH_BITS: u32 = 96;
+
+    /// Returns the id for the hash of an idempotency key.
+    #[must_use]
+    pub fn of_key(hash: u128) -> Self {
+        Self((Self::KEY_TAG << Self::HASH_BITS) | (hash >> (u128::BITS - Self::HASH_BITS)))
+    }
+
+    /// Returns whether the worker can repeat the request, at any node. Then no node knows whether the worker has its leases.
+    #[must_use]
+    pub fn is_repeatable(self) -> bool {
+        self.0 >> Self::HASH_BITS == Self::KEY_TAG
+    }
+}
 
 /// A request for jobs from an external worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -29,6 +29,7 @@ pub mod job;
 pub mod job_checkpoint;
 pub mod json_text;
 pub mod kept;
+pub mod kind;
 pub mod lease;
 pub mod limits;
 pub mod link;

@@ -22,18 +22,20 @@ pub use records::{copy_mark_name, document_in_setting, scan_list, service_fence_
 
 use crate::fields::{FieldOf, Fields, Holder, field, of};
 use crate::file::{JobFile, list_bytes};
+use crate::kind::JobKind;
 use crate::limits::Limits;
 use crate::message::{AttemptInput, StartOrder};
 use crate::redaction::{private_values, replaced};
 use crate::secret::{Plaintext, SEALED_PREFIX, SEALED_VALUE};
-use crate::spec::{COPY, JobSpec};
+use crate::spec::JobSpec;
 use crate::webhook::Webhook;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
+const COPY: &str = JobKind::Copy.name();
 /// The only kind whose payload can begin with these members. Clients can't submit them: `exec` has no such fields.
-const EXEC: &str = "exec";
+const EXEC: &str = JobKind::Exec.name();
 const FILES: &str = "{\"files\":";
 const LIMITS: &str = "{\"limits\":";
 /// How the secret of a webhook begins if it is a named secret.

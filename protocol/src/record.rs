@@ -14,12 +14,13 @@ use crate::history::Takeover;
 use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
 use crate::job::{AttemptOutcome, JobError};
 use crate::job_checkpoint::JobCheckpoint;
+use crate::kind::JobKind;
 use crate::lease::{LeaseEnd, LeaseRequest};
 use crate::merge::{Merge, MergeRow, Merged};
 use crate::node::{NodeChange, NodeFacts, NodeState};
 use crate::queue::{Purged, QueueChange};
 use crate::schedule::{DueSchedule, Overlap, ScheduleName, ScheduleSet};
-use crate::spec::{JobSpec, MESSAGE};
+use crate::spec::JobSpec;
 use crate::state::StateName;
 use crate::time::UnixMs;
 use crate::token::{LimitedToken, Token, TokenRole};
@@ -411,7 +412,8 @@ impl Record {
         };
 
         // An earlier version would refuse this kind while it applies the record.
-        let has_message = self.new_job().is_some_and(|job| job.with_follow_up().any(|job| job.kind == MESSAGE));
+        let has_message =
+            self.new_job().is_some_and(|job| job.with_follow_up().any(|job| job.kind() == JobKind::Message));
         let of_kind = has_message.then_some(Feature::Pipelines);
         Feature::newer(Feature::newer(of_variant, of_kind), codec::feature_of(self))
     }

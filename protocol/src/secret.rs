@@ -12,6 +12,7 @@
 use crate::document::SecretRef;
 use crate::fields::field;
 use crate::json_text::fields_of;
+use crate::kind::JobKind;
 use crate::redaction::{PRIVATE, private_values, replaced};
 use crate::spec::JobSpec;
 use crate::webhook::Webhook;
@@ -103,7 +104,7 @@ pub fn references<'a>(kind: &str, payload: &'a str) -> Vec<PlacedRef<'a>> {
                 json,
             }));
         };
-        if field == "stdin" || (kind, &*field) == ("http", "url") {
+        if field == "stdin" || field == "url" && JobKind::named(kind) == JobKind::Http {
             add(None, value);
         } else if PRIVATE.contains(&&*field) {
             fields_of(value).unwrap_or_default().into_iter().for_each(|(key, json)| add(Some(key), json));

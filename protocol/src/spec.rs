@@ -3,6 +3,7 @@
 use crate::fields::{Fields, field, of};
 use crate::file::{FileHash, JobFile};
 use crate::ids::{JobId, NodeId};
+use crate::kind::JobKind;
 use crate::limits::Limits;
 use crate::state::StateName;
 use crate::time::UnixMs;
@@ -23,15 +24,6 @@ pub const DEPENDENCIES_MAX: usize = 1_000;
 /// The most attempts that a retry policy can allow.
 pub const ATTEMPTS_MAX: u16 = 10_000;
 
-/// The kinds of jobs that every node can run.
-pub const BUILT_IN_KINDS: [&str; 5] = ["exec", "http", "noop", COPY, MESSAGE];
-/// The kind of jobs that copy data.
-pub const COPY: &str = "copy";
-/// The kind of the job of a `message` step. A custom handler may have the plain word.
-pub const MESSAGE: &str = "relais.message";
-/// The kind of jobs that run SQL. It is not among [`BUILT_IN_KINDS`], because earlier versions let a handler have this name.
-pub const SQL: &str = "sql";
-
 /// Labels, by name.
 pub type Labels = BTreeMap<String, String>;
 
@@ -46,7 +38,7 @@ pub fn split_label(text: &str) -> Option<(&str, &str)> {
 // `old_form` implements the two traits around the derived functions.
 #[serde(remote = "Self")]
 pub struct JobSpec {
-    /// The kind of job: selects the executor.
+    /// The name of its kind. [`JobSpec::kind()`] says what that means.
     pub kind: String,
     /// Its queue.
     pub queue: QueueName,
@@ -311,6 +303,12 @@ pub struct Requires {
 }
 
 impl Requires {
+    /// Returns whether only an external worker can meet them.
+    #[must_use]
+    pub fn is_external(&self) -> bool {
+        self.kind.as_deref() == Some(JobKind::External.name())
+    }
+
     /// Returns the counted resources, each with the number of its units.
     pub fn resources(&self) -> impl Iterator<Item = (&str, u32)> {
         self.fields.resources().into_iter().flatten().map(|(name, amount)| (name.as_str(), *amount))
@@ -376,17 +374,16 @@ impl JobSpec {
         files.map(|file| (file.sha256, file.size)).collect()
     }
 
-    /// Returns whether it is of the built-in kind [`SQL`].
+    /// Returns what this job does.
     #[must_use]
-    pub fn is_sql(&self) -> bool {
-        self.fields.sql().is_some()
+    pub fn kind(&self) -> JobKind {
+        JobKind::of_stored(&self.kind, &self.payload, self.fields.sql().is_some())
     }
 
     /// Sets the options. They are only stored if they differ from the defaults.
     #[must_use]
     pub fn with_options(mut self, mut options: JobOptions) -> Self {
-        let is_built_in = BUILT_IN_KINDS.contains(&self.kind.as_str()) || self.is_sql();
-        options.requires.kind = (!is_built_in).then(|| self.kind.clone());
+        options.requires.kind = (!self.kind().is_built_in()).then(|| self.kind.clone());
         self.options = (options != *DEFAULT_OPTIONS).then(|| Box::new(options));
         self
     }

@@ -7,6 +7,7 @@ mod certificates;
 mod command_line;
 mod docs;
 mod events;
+mod fields;
 mod first_steps;
 mod followers;
 mod hostile;

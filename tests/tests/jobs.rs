@@ -39,4 +39,4 @@ mod timestamps;
 mod trace;
 mod webhook_receiver;
 mod webhooks;
-mod workflows;
+pub(crate) mod workflows;

@@ -17,6 +17,7 @@ use flights::{Flights, InFlight};
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::kind::JobKind;
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::{BATCH_BYTES_MAX, Finish};
@@ -387,7 +388,7 @@ impl Worker {
                 let running = Running {
                     fence: start.fence,
                     on_disconnect: start.on_disconnect,
-                    is_process: start.kind == "exec",
+                    is_process: JobKind::named(&start.kind).runs_program(),
                     stopping: false,
                     claims,
                 };

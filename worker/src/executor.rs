@@ -28,6 +28,7 @@ use futures::future::BoxFuture;
 use relais_protocol::fields::{Fields, of};
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::ErrorKind;
+use relais_protocol::kind::JobKind;
 use relais_protocol::time::{UnixMs, duration_text};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -233,14 +234,15 @@ impl Executors {
     #[must_use]
     pub fn built_in(tools: &kind::Tools) -> Self {
         let executors =
-            kind::BUILT_IN.into_iter().filter_map(|kind| Some((kind.name().to_owned(), kind.executor(tools)?)));
+            JobKind::ALL.into_iter().filter_map(|kind| Some((kind.name().to_owned(), tools.executor(kind)?)));
         Self { kinds: executors.collect(), ..Self::new(tools.clock.clone()) }
     }
 
-    /// The same without a cluster, and so without copies.
+    /// The same without a cluster, and so without copies and messages.
     #[must_use]
     pub fn standard(clock: Clock, spawner: crate::spawner::Spawner) -> Self {
-        Self::built_in(&kind::Tools { exec: Arc::new(Exec::new(spawner, clock.clone())), clock, copy: None })
+        let exec = Arc::new(Exec::new(spawner, clock.clone()));
+        Self::built_in(&kind::Tools { exec, clock, copy: None, message: None })
     }
 
     /// Sets where attempts get their secrets and checkpoints. Without it, they have none.

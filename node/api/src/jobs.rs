@@ -14,7 +14,6 @@ mod foreign_files;
 pub(crate) mod groups;
 pub(crate) mod hidden;
 pub(crate) mod logs;
-pub(crate) mod members;
 pub(crate) mod progress;
 mod relatives;
 pub(crate) mod resets;

@@ -28,10 +28,10 @@ use relais_protocol::ids::{Index, JobId};
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::role::JobRole;
-use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
+use relais_protocol::workflow::{Answer, RunChange, RunRecord};
 use relais_spec::json;
 use relais_workflow::state::{Progress, StepState};
-use relais_workflow::{Workflow, params};
+use relais_workflow::{StepKind, Workflow, params};
 use response::respond;
 use serde::Deserialize;
 use serde_json::value::to_raw_value;
@@ -238,7 +238,9 @@ pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> H
     let step = &workflow.steps[workflow.position(&name).map_err(|why| Problem::invalid_field("/step", why))?];
     let state = StepState::read(&api.backend.ledger(), &run, step);
     let job = match (state.progress, state.job) {
-        _ if step.kind != APPROVAL => return Err(Problem::invalid_field("/step", format!("`{name}` is no approval"))),
+        _ if step.kind != StepKind::Approval => {
+            return Err(Problem::invalid_field("/step", format!("`{name}` is no approval")));
+        }
         (Progress::Open, Some(job)) => job,
         (Progress::Pending, _) => {
             return Err(conflict(format!("`{name}` does not ask yet, because earlier steps have not ended")));

@@ -1,18 +1,18 @@
 //! Named schemas for values that appear in many requests and responses, such as states and names. Where Relais has a list of the
 //! valid values, the schema is generated from it.
 
-mod workflows;
-
 pub(crate) use relais_spec::schema::*;
-pub(crate) use workflows::*;
 
 use relais_core::ledger::ScheduleStatus as Fares;
 use relais_protocol::authority::RotationStep as RotationStepName;
 use relais_protocol::failover::FailoverOutcome as Moved;
 use relais_protocol::job::{AttemptOutcome, ErrorKind};
+use relais_protocol::kind::JobKind;
 use relais_protocol::settings::{OUTPUT_COPIES_MAX, Settings as All};
 use relais_protocol::state::StateName;
-use relais_spec::schemas;
+use relais_spec::description::{documents, job, payload};
+use relais_spec::{described, schemas};
+use relais_workflow::description::WORKFLOW;
 use serde_json::{Map, Value, json};
 
 schemas! {
@@ -122,8 +122,26 @@ schemas! {
                 "propertyNames": {"type": "string", "pattern": "^[a-z0-9][a-z0-9._/-]{0,62}$"},
                 "additionalProperties": {"type": ["string", "null"], "maxLength": 200},
                 "description": "Labels to change; null removes a label. A node may have at most 16 labels."}}});
+    StepState = one_of("The state of a step. An approval is `waiting`. The last four are final.",
+        &["pending", "queued", "running", "retrying", "waiting", "succeeded", "failed", "cancelled", "skipped"]);
+    ApplyAction = one_of("What `apply` does with an object.", &["create", "update", "delete", "unchanged"]);
     Settings = settings(false);
     SettingsPatch = settings(true);
+}
+
+pub(crate) enum WorkflowSpec {}
+described!(WorkflowSpec, WORKFLOW);
+
+/// Returns the named schemas that follow from the descriptions of fields.
+pub(crate) fn of_descriptions() -> Map<String, Value> {
+    let payloads = JobKind::ALL.map(|kind| payload::field(kind).value);
+    let documents = [documents::schedule(), documents::preview(), documents::service()];
+
+    let mut schemas = Map::new();
+    for described in payloads.iter().chain(&documents).chain([job::of_kind(JobKind::Custom), &*WORKFLOW]) {
+        described.schema(&mut schemas);
+    }
+    schemas
 }
 
 // These schemas have other names in the API description, which must not change.

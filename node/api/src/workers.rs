@@ -7,7 +7,8 @@ use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_protocol::ids::NodeId;
 use relais_protocol::job::Job;
-use relais_protocol::lease::{EXTERNAL, TASK_PREFIX, WORKER_GONE_MS, WorkerGroup};
+use relais_protocol::kind::JobKind;
+use relais_protocol::lease::{TASK_PREFIX, WORKER_GONE_MS, WorkerGroup};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::spec::Labels;
 use relais_protocol::state::JobState;
@@ -87,7 +88,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// Returns the end of the explanation of a queued external job, if no live worker would take it.
 pub(crate) async fn why_none_takes(api: &Api, job: &Job) -> String {
     let requires = &job.spec.options().requires;
-    if job.state != JobState::Queued || job.spec.kind != EXTERNAL {
+    if job.state != JobState::Queued || job.spec.kind() != JobKind::External {
         return String::new();
     }
     let Ok(groups) = groups(api).await else { return String::new() };

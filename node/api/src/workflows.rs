@@ -21,6 +21,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::fields::field;
+use relais_protocol::kind::JobKind;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow, ScheduleSet};
 use relais_spec::Warning;
@@ -103,7 +104,7 @@ pub(crate) fn check(
                 continue;
             }
         };
-        let has_worker = step.kind != relais_protocol::workflow::APPROVAL && step.wait().is_none();
+        let has_worker = step.kind.needs_worker();
         let check = if has_worker { queue_access::check_spec } else { queue_access::check_queues };
         let allowed = check(api, caller, &valid.spec);
         problems.extend(allowed.err().map(|problem| problem.with_pointer_prefix(&format!("/steps/{}", step.name))));
@@ -127,9 +128,7 @@ pub(crate) fn check(
     Problem::first_or_all(problems)?;
     queue_access::check_run(caller, &schedule.job)?;
     if schedule.definition().watch().is_some() {
-        queue_access::check_kind(caller, relais_protocol::spec::COPY, schedule.job.queue.as_str(), || {
-            "/on/files".to_owned()
-        })?;
+        queue_access::check_kind(caller, JobKind::Copy.name(), schedule.job.queue.as_str(), || "/on/files".to_owned())?;
     }
     warnings.extend(warnings_of(schedule).into_iter().map(|warning| warning.under("/on/schedule")));
     let unheard = schedule.fields.alert().filter(|rule| rule.to.is_none());

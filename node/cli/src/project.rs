@@ -9,6 +9,7 @@ pub(crate) mod export;
 mod ignored;
 pub(crate) mod import;
 pub(crate) mod init;
+mod kinds;
 mod numbers;
 mod positions;
 pub mod readers;

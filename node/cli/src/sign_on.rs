@@ -100,7 +100,7 @@ fn read_settings(file: &Path) -> Result<Map<String, Value>, String> {
 
     // The output of `show` has the settings beside its warnings.
     let settings = document.get("settings").unwrap_or(document);
-    serde_json::from_str(&settings.to_json(&[])?).map_err(|_| expected())
+    serde_json::from_str(&settings.to_json(None)?).map_err(|_| expected())
 }
 
 fn show(printer: Printer, response: &Response) -> Result<(), Failure> {

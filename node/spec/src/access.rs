@@ -11,8 +11,9 @@ use relais_protocol::confinement::named_user;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::fields::field;
 use relais_protocol::kept::KeepIn;
+use relais_protocol::kind::JobKind;
 use relais_protocol::secret::references;
-use relais_protocol::spec::{COPY, JobSpec, MESSAGE, QueueName, SQL};
+use relais_protocol::spec::{JobSpec, QueueName};
 use relais_worker::executor::message::MessagePayload;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -23,13 +24,38 @@ pub fn names_any(spec: &JobSpec) -> bool {
     let options = spec.options();
     let of_webhook =
         options.notify.as_ref().and_then(|webhook| webhook.fields.secret_name().or(webhook.fields.url_secret()));
-    spec.kind == COPY
-        || spec.kind == SQL
-        || spec.kind == MESSAGE
+    JobKind::meant_by(&spec.kind).names_documents()
         || of_webhook.is_some()
         || spec.fields.alert().is_some()
         || !references(&spec.kind, &spec.payload).is_empty()
         || options.on_complete.as_deref().is_some_and(names_any)
+}
+
+/// Returns the connections and channels that a job's payload names. A payload that can't be read uses none: its job fails.
+#[must_use]
+pub fn documents_in_payload(job: &JobSpec) -> Vec<DocumentId> {
+    let connection = |name: &str| DocumentKind::Connection.named(name);
+    match job.kind() {
+        JobKind::Copy | JobKind::FileWait => {
+            Payload::parse(&job.payload).iter().flat_map(Payload::connections).map(connection).collect()
+        }
+        JobKind::Sql => sql::of(job).iter().map(|sql| connection(&sql.connection)).collect(),
+        JobKind::Message => {
+            let channels = MessagePayload::parse_text(&job.payload).into_iter().flat_map(|message| message.to);
+            channels.map(|name| DocumentKind::Channel.named(&name)).collect()
+        }
+        JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => Vec::new(),
+    }
+}
+
+/// Returns whether the attempts of a job get a secret, which is then masked in their results.
+#[must_use]
+pub fn gets_secrets(ledger: &Ledger, job: &JobSpec) -> bool {
+    let is_free_of_secrets = |id: &DocumentId| {
+        let settings = ledger.document(id).map(|(_, stored)| serde_json::from_str(&stored.text));
+        matches!(settings, Some(Ok(settings)) if secrets_in(&settings).is_empty())
+    };
+    !references(&job.kind, &job.payload).is_empty() || !documents_in_payload(job).iter().all(is_free_of_secrets)
 }
 
 /// Checks that a job may use what it names, and adds the labels that its node needs for that. With `suggests`, the error for
@@ -82,20 +108,10 @@ impl Access<'_> {
         if !named.is_empty() {
             spec.options.get_or_insert_default().fields.set(field::NamesSecrets(()));
         }
-        if spec.kind == MESSAGE {
-            self.check_message(spec)?;
-        }
         if let Some(rule) = spec.fields.alert() {
             self.check_alert(rule, &spec.queue)?;
         }
-        if spec.kind == COPY {
-            self.check_copy(spec)?;
-        }
-        if spec.is_sql() || spec.kind == SQL && !self.ledger.is_known_kind(SQL) {
-            let sql = sql::adopt(spec)?;
-            let connection = self.connection(spec, &sql.connection, "/payload/connection")?;
-            sql.statements(&connection).map_err(invalid)?;
-        }
+        self.check_payload(spec)?;
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
             self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
         }
@@ -124,6 +140,23 @@ impl Access<'_> {
     pub fn require_store(&self, spec: &mut JobSpec, keep_in: &KeepIn) -> Result<(), SpecError> {
         self.connection(spec, &keep_in.connection, "/keep_in")?;
         check_store(&self.find(&spec.queue, &DocumentKind::Connection.named(&keep_in.connection), "/keep_in")?)
+    }
+
+    fn check_payload(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        // Unless a node has a handler with the name `sql`, the name means what it usually means.
+        let kind = if self.ledger.knows_kind_of(spec) { spec.kind() } else { JobKind::meant_by(&spec.kind) };
+        match kind {
+            JobKind::Copy | JobKind::FileWait => self.check_copy(spec),
+            JobKind::Sql => self.check_sql(spec),
+            JobKind::Message => self.check_message(spec),
+            JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => Ok(()),
+        }
+    }
+
+    fn check_sql(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        let sql = sql::adopt(spec)?;
+        let connection = self.connection(spec, &sql.connection, "/payload/connection")?;
+        sql.statements(&connection).map(drop).map_err(invalid)
     }
 
     fn check_copy(&self, spec: &mut JobSpec) -> Result<(), SpecError> {

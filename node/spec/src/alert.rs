@@ -2,7 +2,8 @@
 
 use crate::fields::{FieldErrors, push};
 use crate::number::text;
-use crate::schema::{self, Duration};
+use crate::schema::Duration;
+use crate::{described, description};
 use relais_protocol::alert_rule::{AlertRule, CHANNELS_MAX};
 use relais_protocol::document::check_name;
 use relais_protocol::fields::{FieldOf, Fields, Holder, field};
@@ -11,18 +12,15 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Who hears of trouble, and when work is late. What it leaves out comes from the queue, or else from the cluster.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object like {\"to\": [\"ops\"], \"late\": \"2h\"}")]
-#[schema(as = AlertSpec)]
 pub struct RawAlert {
-    /// The channels. With an empty list, nobody hears.
-    #[schema(value_type = Option<Vec<schema::DefinitionName>>, max_items = 16)]
     to: Option<Vec<String>>,
-    /// So long after its time, the work must have succeeded; at least 1 s.
-    #[schema(value_type = Option<Duration>)]
     #[serde(default, deserialize_with = "text")]
     late: Option<String>,
 }
+
+described!(RawAlert, description::job::alert().value);
 
 impl RawAlert {
     /// Returns the field to store, unless the rule is empty. The pointers of errors begin with `/alert`.

@@ -17,7 +17,6 @@ pub use files::{NewFile, hash, path_error};
 pub use group::Array;
 pub use placeholder::placeholder_in;
 pub use raw::RawSpec;
-pub(crate) use raw::{RawFile, RawRequires};
 pub use references::{BatchReferences, ref_pointer};
 pub use rules::{is_error_type, is_valid_kind, task_error};
 
@@ -28,7 +27,8 @@ use crate::warning::Warning;
 use relais_protocol::codec;
 use relais_protocol::fields::field;
 use relais_protocol::json_text::fields_of;
-use relais_protocol::spec::{COPY, JobSpec, PAYLOAD_BYTES_MAX};
+use relais_protocol::kind::JobKind;
+use relais_protocol::spec::{JobSpec, PAYLOAD_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
@@ -149,7 +149,7 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecErr
                 files.extend(follows.files);
                 warnings.extend(follows.warnings.into_iter().map(|warning| warning.under("/on_complete")));
             }
-            if let Some(image) = image_of(&spec.kind, &payload) {
+            if let Some(image) = image_of(spec.kind(), &payload) {
                 let required = &mut spec.options.get_or_insert_default().requires.fields;
                 required.set(field::Image(image));
                 required.extend(newer_container_field(&payload).map(|_| field::Container(())));
@@ -163,8 +163,8 @@ fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecErr
 }
 
 /// Returns the image of a valid payload. Only nodes that allow it may get the job.
-fn image_of(kind: &str, payload: &str) -> Option<String> {
-    let fields = (kind == "exec").then(|| fields_of(payload))??;
+fn image_of(kind: JobKind, payload: &str) -> Option<String> {
+    let fields = kind.runs_program().then(|| fields_of(payload))??;
     // Of two fields with one name, the executor reads the last.
     let (_, image) = fields.into_iter().rfind(|(name, _)| name == "image")?;
     serde_json::from_str(image).ok()
@@ -216,18 +216,17 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         return None;
     }
     let placeholder = placeholder_in(text).map_err(|error| push(errors, "/payload", &unreadable(&error))).ok()?;
-    let kind = raw.kind.as_ref().map(|kind| &*kind.0)?;
-    let built_in = relais_worker::executor::kind::named(kind);
-    let outline = built_in.map(|_| Outline::of(text));
+    let kind = raw.kind()?;
+    let outline = kind.is_built_in().then(|| Outline::of(text));
     // The check of a copy makes a tree of the whole text.
-    if kind == COPY && outline.as_ref().is_some_and(|outline| !outline.is_complete) {
+    if kind == JobKind::Copy && outline.as_ref().is_some_and(|outline| !outline.is_complete) {
         push(errors, "/payload", "has far more lists and maps than a copy can have; check its fields");
         return None;
     }
     let mut value = outline.map(|outline| outline.tree).unwrap_or_default();
-    for named in relais_protocol::secret::references(kind, text) {
+    for named in relais_protocol::secret::references(kind.name(), text) {
         let pointer = named.pointer();
-        if named.reference.file && (kind, named.field.as_str()) != ("exec", "env") {
+        if named.reference.file && !(kind.runs_program() && named.field == "env") {
             push(errors, &format!("{pointer}/file"), "is only valid in `env` of an `exec` job; remove it");
         }
         // The checks of the kind see a text here, as its executor will.
@@ -236,7 +235,7 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
             *place = if is_whole_url { "http://localhost/".into() } else { named.reference.prefix.into() };
         }
     }
-    if let Some(Err(wrong)) = built_in.map(|kind| kind.check(value, text)) {
+    if let Err(wrong) = relais_worker::executor::kind::check(kind, value, text) {
         push(errors, &wrong.pointer, &wrong.message);
         return None;
     }

@@ -1,10 +1,8 @@
 //! Parsing of JSON bodies, with the JSON pointer of the first error. [`Json`] holds the values that users choose.
 
-mod canonical;
 mod outline;
-mod value;
 
-pub use value::Json;
+pub use relais_protocol::json_text::Json;
 
 pub(crate) use outline::Outline;
 

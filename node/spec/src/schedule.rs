@@ -2,24 +2,25 @@
 //! code does not check schedules again.
 
 use crate::alert::RawAlert;
+use crate::description::Context;
 use crate::error::{Cause, SpecError};
 use crate::fields::{FieldErrors, one_of, push};
-use crate::job::{self, Array, NewFile, RawSpec, ValidSpec};
+use crate::job::{self, Array, NewFile, ValidSpec};
 use crate::json::{self, Object};
 use crate::number::text;
-use crate::schema;
 use crate::warning::Warning;
+use crate::{described, description};
 use relais_copy_spec::increments_identity;
 use relais_core::cron::CronError;
 use relais_core::timetable::{Timetable, is_skip_date};
 use relais_protocol::fields::{Fields, field, of};
+use relais_protocol::kind::JobKind;
 use relais_protocol::run::{GroupSize, RunArray};
 use relais_protocol::schedule::{Missed, Overlap, Schedule, ScheduleName, ScheduleSet};
-use relais_protocol::spec::{COPY, JobSpec, StartTime};
+use relais_protocol::spec::{JobSpec, StartTime};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them. They are ignored.
 pub const READ_ONLY: [&str; 13] = [
@@ -43,56 +44,39 @@ const SKIP_DATES_MAX: usize = 1_000;
 const INPUTS_BYTES_MAX: usize = 64 << 10;
 
 /// A schedule, with either `cron` or `every`. `null` is the same as an omitted field. The other fields of a response are ignored.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-#[schema(as = ScheduleSpec)]
 pub struct RawSchedule<'a> {
-    #[schema(value_type = Option<schema::Cron>)]
     cron: Option<String>,
-    /// An interval of whole seconds. The times are its multiples since 1970.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     every: Option<String>,
-    #[schema(value_type = Option<schema::TimeZone>, default = "UTC")]
     time_zone: Option<String>,
-    /// The dates on which it does not run, in its time zone.
-    #[schema(value_type = Option<Vec<schema::SkipDate>>, max_items = 1000)]
     skip_dates: Option<Vec<String>>,
-    #[schema(required = true, value_type = RawSpec)]
     #[serde(borrow)]
     job: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::Missed>)]
     missed: Option<String>,
-    #[schema(value_type = Option<schema::Overlap>)]
     overlap: Option<String>,
-    /// A run that has not started so long after its time expires.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     start_deadline: Option<String>,
-    /// Each run waits for a random part of this time.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     random_delay: Option<String>,
-    #[schema(value_type = Option<RawAlert>)]
     alert: Option<Object<RawAlert>>,
     paused: Option<bool>,
 }
 
 /// The times of a schedule, without a job.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-#[schema(as = SchedulePreviewSpec)]
 pub struct RawPreview {
-    #[schema(value_type = Option<schema::Cron>)]
     cron: Option<String>,
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     every: Option<String>,
-    #[schema(value_type = Option<schema::TimeZone>, default = "UTC")]
     time_zone: Option<String>,
-    #[schema(value_type = Option<Vec<schema::SkipDate>>, max_items = 1000)]
     skip_dates: Option<Vec<String>>,
 }
+
+described!(RawSchedule<'_>, description::documents::schedule());
+described!(RawPreview, description::documents::preview());
 
 /// The valid times of a schedule.
 pub struct Times {
@@ -243,7 +227,7 @@ fn check_array(array: &Array, spec: &JobSpec, errors: &mut FieldErrors) {
     if matches!(&array.size, GroupSize::Inputs(lines) if lines.len() > INPUTS_BYTES_MAX) {
         push(errors, "/job/array/inputs", "is longer than 64 KiB, the limit in a schedule; use `count` and a file");
     }
-    if spec.kind == COPY && increments_identity(&spec.payload).is_some() {
+    if spec.kind() == JobKind::Copy && increments_identity(&spec.payload).is_some() {
         let detail = "makes several jobs, but only a single one can continue where the last run has ended; remove it";
         push(errors, &format!("/job{}", array.pointer(spec)), detail);
     }
@@ -260,34 +244,9 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     if let Some(array) = &valid.array {
         check_array(array, &valid.spec, errors);
     }
-    let options = valid.spec.options();
-    if matches!(options.start, StartTime::At(_)) {
-        push(errors, "/job/run_at", "is a fixed time, but the schedule determines the time; remove it or use `delay`");
-    }
-    if options.expires_at.is_some() {
-        push(
-            errors,
-            "/job/expires_at",
-            "is a fixed time, and all later jobs would expire at once; use `start_deadline`",
-        );
-    }
+    description::job::check_context(text.get(), Context::Schedule, "/job", errors);
     if valid.spec.fields.debounce().is_some_and(|debounce| debounce.max_wait_ms.is_none()) {
         push(errors, "/job/debounce", "needs `max_wait` in a schedule, or each job could replace the one before it");
-    }
-    if options.idempotency_key.is_some() {
-        push(
-            errors,
-            "/job/idempotency_key",
-            "would make all jobs of the schedule the same job; remove it, because each scheduled time creates only one \
-             job anyway",
-        );
-    }
-    if !options.depends_on.is_empty() {
-        push(
-            errors,
-            "/job/depends_on",
-            "is not supported in schedules, because the parent jobs end only once; remove it",
-        );
     }
     Some(valid)
 }

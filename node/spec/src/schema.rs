@@ -137,6 +137,13 @@ schemas! {
         {"$ref": "#/components/schemas/HttpPayload"}, {"$ref": "#/components/schemas/NoopPayload"},
         {"type": ["object", "array", "string", "number", "boolean"]}]});
     DefinitionName = text("The name of a secret, a connection or a channel.", "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", "db-password");
+    ParamSpec = json!({"type": "object", "additionalProperties": false,
+        "description": "A parameter. Without a default, each run must give its value.",
+        "properties": {
+            "type": one_of("`string` by default.", &["string", "integer", "number", "boolean", "date"]),
+            "description": {"type": "string"},
+            "choices": {"type": "array", "items": {"type": ["string", "number", "boolean"]}},
+            "default": {"type": ["string", "number", "boolean"]}}});
     TextOrSecret = json!({"description": "A text, or a named secret that stands for its value.", "anyOf": [
         {"type": "string"},
         {"type": "object", "required": ["secret"], "additionalProperties": false, "properties": {
@@ -144,49 +151,6 @@ schemas! {
             "prefix": {"type": "string", "description": "Text in front of the value, such as `Bearer `."},
             "file": {"type": "boolean", "description":
                 "The variable of an `exec` job gets the path of a file in memory, in place of the value."}}}]});
-    ExecPayload = json!({"type": "object", "additionalProperties": false,
-        "description": "The payload of the kind `exec`, which runs a program without a shell.",
-        "properties": {
-            "command": {"type": ["array", "null"], "items": {"type": "string"}, "example": ["echo", "hello"],
-                "description": "The program and its arguments. Only a job with an `image` needs none."},
-            "env": {"type": ["object", "null"],
-                "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"},
-                "description": "Additional environment variables. Names that begin with RELAIS_ are reserved, except RELAIS_ADDR \
-                    and RELAIS_TOKEN."},
-            "cwd": {"type": ["string", "null"], "pattern": "^/",
-                "description": "The working directory; by default a new private one."},
-            "stdin": {"anyOf": [{"$ref": "#/components/schemas/TextOrSecret"}, {"type": "null"}],
-                "description": "The standard input of the program."},
-            "background": {"type": ["string", "null"], "enum": ["kill", "keep", null], "description":
-                "What happens to processes that the program leaves running: `kill` (default), or `keep`."},
-            "image": {"oneOf": [{"$ref": "#/components/schemas/Image"}, {"type": "null"}]},
-            "mounts": {"oneOf": [{"$ref": "#/components/schemas/Mounts"}, {"type": "null"}]},
-            "shm_size": {"oneOf": [{"$ref": "#/components/schemas/Size"}, {"type": "null"}]},
-            "umask": {"type": ["string", "null"], "pattern": "^0?[0-7]{3}$", "default": "077", "description":
-                "The permissions that new files of the program don't get."},
-            "user": {"type": ["string", "null"], "minLength": 1, "example": "backup", "description":
-                "The user that the program runs as. The node must run as root, and allow this user."}}});
-    HttpPayload = json!({"type": "object", "required": ["url"], "additionalProperties": false,
-        "description": "The payload of the kind `http`, which sends a request. A response with status 2xx is a \
-                        success.",
-        "properties": {
-            "method": {"type": ["string", "null"], "default": "GET",
-                "enum": ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", null]},
-            "url": {"description": "An http or https URL, or a named secret that has it.",
-                "allOf": [{"$ref": "#/components/schemas/TextOrSecret"}]},
-            "headers": {"type": ["object", "null"],
-                "additionalProperties": {"$ref": "#/components/schemas/TextOrSecret"}},
-            "result": {"type": ["string", "boolean", "null"], "enum": ["json", "text", true, false, null],
-                "description": "Makes the body of the answer the result: as `json`, as `text`, or with true by its content."},
-            "body": {"type": ["string", "object", "array", "number", "boolean", "null"],
-                "description": "A string is sent unchanged, any other value as JSON."}}});
-    NoopPayload = json!({"type": "object", "additionalProperties": false,
-        "description": "The payload of the kind `noop`, which does nothing. It is useful for tests and benchmarks.",
-        "properties": {
-            "sleep": {"oneOf": [{"$ref": "#/components/schemas/Duration"}, {"type": "null"}],
-                "description": "How long the job runs."},
-            "fail_times": {"type": ["integer", "null"], "minimum": 0, "maximum": 65535,
-                "description": "The number of attempts that fail before one succeeds."}}});
 }
 
 schemas!(

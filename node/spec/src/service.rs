@@ -3,11 +3,11 @@
 use crate::alert::RawAlert;
 use crate::error::{Cause, FieldError, SpecError};
 use crate::fields::{FieldErrors, bounded, push};
-use crate::job::{self, RawFile, RawRequires};
+use crate::job;
 use crate::json::{Json, Object};
 use crate::number::{number, text};
 use crate::schedule::ValidSchedule;
-use crate::schema;
+use crate::{described, description};
 use relais_protocol::fields::field;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleSet};
 use relais_protocol::service::{COUNT_MAX, HealthCheck, Probe, Service};
@@ -16,7 +16,6 @@ use relais_protocol::time::{duration_text, parse_duration_ms};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::ops::RangeInclusive;
-use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them. They are ignored.
 pub const READ_ONLY: [&str; 10] =
@@ -26,93 +25,51 @@ const HOUR_MS: u64 = 3_600_000;
 const NOTIFY_START_PERIOD_MS: u64 = 75_000;
 
 /// A program that is kept running. `null` is the same as an omitted field. The other fields of a response are ignored.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-#[schema(as = ServiceSpec)]
 pub struct RawService<'a> {
-    /// The program and its arguments. Only a service with an `image` needs none.
-    #[schema(value_type = Option<Vec<String>>, example = json!(["sleep", "3600"]))]
     #[serde(borrow)]
     command: Option<&'a RawValue>,
-    #[schema(value_type = Option<BTreeMap<String, schema::TextOrSecret>>)]
     env: Option<&'a RawValue>,
-    #[schema(value_type = Option<String>, pattern = "^/")]
     cwd: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::TextOrSecret>)]
     stdin: Option<&'a RawValue>,
-    #[schema(value_type = Option<String>, min_length = 1)]
     user: Option<&'a RawValue>,
-    #[schema(value_type = Option<String>, pattern = "^0?[0-7]{3}$")]
     umask: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::Image>)]
     image: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::Mounts>)]
     mounts: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::Size>)]
     shm_size: Option<&'a RawValue>,
-    #[schema(value_type = Option<Vec<RawFile>>, max_items = 1000)]
     files: Option<&'a RawValue>,
-    /// It decides which tokens may change the service, and which secrets and channels that may use.
-    #[schema(value_type = Option<schema::QueueName>)]
     queue: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::Labels>)]
     labels: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::Duration>)]
     grace: Option<&'a RawValue>,
-    /// As for a job, but an instance takes no slot unless it asks for one.
-    #[schema(value_type = Option<RawRequires>)]
     requires: Option<&'a RawValue>,
-    #[schema(value_type = Option<schema::InstanceCount>)]
     count: Option<Json>,
-    /// The port on which it listens. No two instances with the same port run on one node.
-    #[schema(minimum = 1, maximum = 65535)]
     #[serde(default, deserialize_with = "number")]
     port: Option<i64>,
-    #[schema(value_type = Option<RawHealth>)]
     health: Option<Object<RawHealth>>,
-    /// How long a new instance must stay healthy before a deploy goes on: up to 1h, by default 10s.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     healthy_for: Option<String>,
-    /// With `continue`, an instance goes on while its node is cut off. It may then run twice.
-    #[schema(value_type = Option<schema::OnDisconnect>)]
     on_disconnect: Option<&'a RawValue>,
-    /// The name of the service on whose node it runs.
-    #[schema(value_type = Option<schema::QueueName>)]
     with: Option<String>,
-    #[schema(value_type = Option<RawAlert>)]
     alert: Option<Object<RawAlert>>,
 }
 
+described!(RawService<'_>, description::documents::service());
+
 /// A health check, with one of `http`, `tcp`, `command` and `notify`.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object like {\"http\": \"/ready\"}")]
-#[schema(as = HealthSpec)]
 struct RawHealth {
-    /// A path on the port of the service. A status below 400 is a success.
-    #[schema(pattern = "^/[!-~]*$", max_length = 1000)]
     http: Option<String>,
-    #[schema(value_type = Option<schema::TcpCheck>)]
     tcp: Option<Json>,
-    /// A program with its arguments. It runs like the instance, and must exit with 0.
-    #[schema(min_items = 1, max_items = 100)]
     command: Option<Vec<String>>,
-    /// The program itself says when it is ready, as under systemd: it sends `READY=1` to its `NOTIFY_SOCKET`.
     notify: Option<bool>,
-    /// The pause between two checks: 100ms to 1h, by default 5s.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     every: Option<String>,
-    /// The time limit of a check; by default `every`, but from 1s to 5s.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     timeout: Option<String>,
-    /// After so many failed checks in a row, the instance is replaced.
-    #[schema(minimum = 1, maximum = 1000, default = 3)]
     #[serde(default, deserialize_with = "number")]
     failures: Option<i64>,
-    /// The additional time that an instance has for its first success.
-    #[schema(value_type = Option<schema::Duration>)]
     #[serde(default, deserialize_with = "text")]
     start_period: Option<String>,
 }

@@ -9,10 +9,10 @@ use relais_core::ledger::Ledger;
 use relais_protocol::document::{DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::fields::Owner;
 use relais_protocol::job::Job;
+use relais_protocol::kind::JobKind;
 use relais_protocol::old_form::copy_mark_name;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{Firing, FiringLog, FiringOutcome};
-use relais_protocol::spec::COPY;
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ impl Success {
 /// Tells a task about the last success of the same copy in its schedule, if it has one.
 pub(crate) fn recall(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
     let job_of = |firing: &Firing| if let FiringOutcome::Job(id) = firing.outcome { Some(id) } else { None };
-    let mut copies = ledger.schedules().filter(|(row, _)| row.schedule.job.kind == COPY);
+    let mut copies = ledger.schedules().filter(|(row, _)| row.schedule.job.kind() == JobKind::Copy);
     let has_job = |log: &FiringLog| match job.role().scheduled() {
         Some(run) => run.id == job.id && run.schedule == log.name.as_str(),
         None => log.firings.iter().filter_map(job_of).any(|id| id == job.id),
@@ -55,7 +55,8 @@ pub(crate) fn recall(ledger: &Ledger, job: &Job, task: &mut CopyTask) {
     let runs = log.firings.iter().filter_map(|firing| ledger.job(job_of(firing)?));
     let is_same = |payload: &str| *payload == *job.spec.payload || increments_identity(payload) == identity;
     let kept = runs.filter(|run| run.state == JobState::Succeeded && is_same(&run.spec.payload));
-    let all = stored.chain(kept.map(|run| Success::new(run.created_at, run.result.as_deref())));
+    // Of equal times the last one wins. That must be the document, because the job's result may be masked.
+    let all = kept.map(|run| Success::new(run.created_at, run.result.as_deref())).chain(stored);
     let last = all.max_by_key(|success| success.submitted_at);
     (task.last_success, task.last_result) = last.map(|success| (success.submitted_at, success.result)).unzip();
     (task.success_key, task.schedule) = (Some(id.name), Some(row.schedule.name.to_string()));

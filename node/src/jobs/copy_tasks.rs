@@ -5,17 +5,16 @@ use crate::jobs::copy_increments;
 use crate::jobs::scans;
 use crate::jobs::secrets::Access;
 use crate::jobs::step_copies;
-use relais_copy_spec::{
-    CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask, WaitTask,
-};
+use relais_copy_spec::{CopyTask, End, FarEnd, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask};
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::{Fence, NodeId};
+use relais_protocol::kind::JobKind;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
-use relais_protocol::spec::{COPY, Origin};
+use relais_protocol::spec::Origin;
 use relais_protocol::time::UnixMs;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
@@ -128,10 +127,7 @@ pub(crate) async fn input(
         Payload::Test(name) => {
             Task::Test(TestTask { connection: connections.remove(&name).unwrap_or_default(), secrets })
         }
-        Payload::Wait(wait) => {
-            let store = TestTask { connection: connections.remove(&wait.connection).unwrap_or_default(), secrets };
-            Task::Wait(WaitTask { payload: job.spec.payload.clone(), store, began_at: job.created_at })
-        }
+        Payload::Wait(_) => return Err(refused("a wait for a file is no copy")),
         Payload::Scan(scan) => {
             let watch = job.role().watch().cloned();
             let seen = watch.as_ref().map(|watch| scans::seen(&node.ledger.read(), watch, &scan)).unwrap_or_default();
@@ -197,7 +193,7 @@ pub(crate) fn connection_users(ledger: &Ledger) -> Vec<(String, u32)> {
         .flat_map(|row| ledger.running_on(row.id))
         .filter_map(|(id, fence)| ledger.running_job(id, fence));
     let mut users: BTreeMap<String, u32> = BTreeMap::new();
-    for (job, _) in running.filter(|(job, _)| job.spec.kind == COPY) {
+    for (job, _) in running.filter(|(job, _)| job.spec.kind() == JobKind::Copy) {
         // This is cheaper than to parse the payload with its patterns.
         let payload: Value = serde_json::from_str(&job.spec.payload).unwrap_or_default();
         let [from, to] = ["from", "to"].map(|end| payload[end]["connection"].as_str());

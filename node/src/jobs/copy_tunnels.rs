@@ -19,8 +19,8 @@ use relais_host::entropy;
 use relais_protocol::confinement::Confinement;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::kind::JobKind;
 use relais_protocol::node::{ISOLATED_LABEL, NodeRow};
-use relais_protocol::spec::COPY;
 use relais_transport::Tunnel;
 use relais_worker::executor::{Exec, InputError, InputSource, ProgressSink, StopReason, Task};
 use relais_worker::output::Output;
@@ -198,7 +198,7 @@ impl CopyTunnels {
         let Request { job, fence, from, .. } = *request;
         let (exec, folder) = self.exec.get().ok_or_else(|| Failure::Lost("it runs no jobs".to_owned()))?;
         let input = match self.inputs.input(job, fence).await {
-            Ok(input) => input.in_new_form(COPY),
+            Ok(input) => input.in_new_form(JobKind::Copy.name()),
             Err(InputError::Refused(why)) => return Err(Failure::Refused(why)),
             Err(InputError::Unavailable(why)) => return Err(Failure::Lost(why)),
         };
@@ -217,7 +217,7 @@ impl CopyTunnels {
             job,
             fence,
             attempt: fence.number(),
-            kind: COPY.to_owned(),
+            kind: JobKind::Copy.name().to_owned(),
             payload: String::new(),
             fields: Fields::default()
                 .with_optional(input.fields.limits().copied().map(field::Limits))

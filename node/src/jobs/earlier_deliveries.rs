@@ -7,8 +7,8 @@ use relais_protocol::file::JobFile;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::kind::JobKind;
 use relais_protocol::role::WorkflowRun;
-use relais_protocol::spec::COPY;
 use relais_protocol::state::StateName;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, target: &str) -
         GroupId::of(other.id) != GroupId::of(job.id) && increments_identity(&other.spec.payload) == identity
     };
     let mut earlier: Vec<Job> =
-        runs.into_iter().flat_map(|id| ledger.step_jobs(id, COPY)).filter(is_same_copy).collect();
+        runs.into_iter().flat_map(|id| ledger.step_jobs(id, JobKind::Copy)).filter(is_same_copy).collect();
     earlier.sort_by_key(|other| other.created_at);
 
     let mut files = BTreeMap::new();

@@ -10,18 +10,17 @@ use crate::jobs::checkpoints::JobCheckpoints;
 use crate::jobs::copy_tasks::{self, Side};
 use crate::jobs::kept_secrets::KeptSecrets;
 use crate::jobs::kept_stores::KeptStores;
-use crate::jobs::message_tasks;
 use crate::jobs::secrets::Secrets;
-use crate::jobs::sql_tasks;
+use crate::jobs::{file_wait, message, sql};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::kind::JobKind;
 use relais_protocol::message::{AttemptInput, Call, Reply};
 use relais_protocol::record::Record;
 use relais_protocol::secret::{Plaintext, SealedFor, references};
-use relais_protocol::spec::{COPY, MESSAGE};
 use relais_worker::executor::{InputError, InputSource, NewCheckpoint};
 use relais_workflow::Versions;
 use std::collections::BTreeMap;
@@ -170,29 +169,34 @@ impl JobInputs {
     async fn input_here(&self, from: NodeId, id: JobId, fence: Fence) -> Result<AttemptInput, InputError> {
         let running = {
             let ledger = self.node.ledger.read();
-            let running = ledger
-                .running_job(id, fence)
-                .filter(|(job, node)| [from, NodeId::EXTERNAL_WORKER].contains(node) || job.spec.kind == COPY);
+            let running = ledger.running_job(id, fence).filter(|(job, node)| {
+                [from, NodeId::EXTERNAL_WORKER].contains(node) || job.spec.kind() == JobKind::Copy
+            });
             running.map(|(job, node)| (job.clone(), node))
         };
         let (job, node) = running.ok_or_else(|| InputError::Unavailable("the attempt has been given up".to_owned()))?;
-        if job.spec.kind == COPY && from != node {
+        if job.spec.kind() == JobKind::Copy && from != node {
             let mut access = self.secrets.access(&job, Some(from));
             let input = copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Far).await?;
             self.node.commit_here(access.records()).await.map_err(InputError::Unavailable)?;
             return Ok(input);
         }
         let mut access = self.secrets.access(&job, Some(node));
-        let mut input = if job.spec.kind == COPY {
-            copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Near).await?
-        } else if job.spec.is_sql() {
-            sql_tasks::input(&mut access).await?
-        } else if job.spec.kind == MESSAGE {
-            message_tasks::input(&self.node, &mut access).await?
-        } else if job.spec.fields.sealed().is_some() || !references(&job.spec.kind, &job.spec.payload).is_empty() {
-            access.open().await?
-        } else {
-            AttemptInput::default()
+        let mut input = match job.spec.kind() {
+            JobKind::Copy => {
+                copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Near).await?
+            }
+            JobKind::FileWait => file_wait::input(&mut access).await?,
+            JobKind::Sql => sql::input(&mut access).await?,
+            JobKind::Message => message::input(&self.node, &mut access).await?,
+            JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => {
+                let names_secrets = !references(&job.spec.kind, &job.spec.payload).is_empty();
+                if job.spec.fields.sealed().is_some() || names_secrets {
+                    access.open().await?
+                } else {
+                    AttemptInput::default()
+                }
+            }
         };
         if input.fields.waits_for().is_some() {
             return Ok(input);

@@ -8,9 +8,9 @@ use relais_core::ledger::Ledger;
 use relais_protocol::file::JobFile;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::kind::JobKind;
 use relais_protocol::role::WorkflowRun;
 use relais_protocol::schedule::ScheduleName;
-use relais_protocol::spec::COPY;
 use relais_spec::job::hash;
 use relais_workflow::{Versions, data_steps};
 
@@ -62,8 +62,9 @@ pub(crate) fn job_before(node: &Node, versions: &Versions, job: &Job) -> Option<
         .nodes()
         .flat_map(|row| ledger.running_on(row.id))
         .filter_map(|(id, fence)| ledger.running_job(id, fence));
-    let is_rival =
-        |other: &Job| other.spec.kind == COPY && turn(other) < turn(job) && workflow_of(other) == workflow_of(job);
+    let is_rival = |other: &Job| {
+        other.spec.kind() == JobKind::Copy && turn(other) < turn(job) && workflow_of(other) == workflow_of(job)
+    };
     let rivals: Vec<Job> = running.filter(|(other, _)| is_rival(other)).map(|(other, _)| other.clone()).collect();
     drop(ledger);
 

@@ -5,22 +5,18 @@
 //! dead channel holds up no other. [`watch`] reports what the ledger can't see itself.
 
 mod formats;
-mod letter;
 mod losses;
-pub(crate) mod message_steps;
 mod missing_files;
 mod missing_workers;
 mod notice;
 pub(crate) mod outages;
 mod pagerduty;
-mod post;
-mod smtp;
 mod transport;
-mod undelivered;
 pub(crate) mod watch;
 
 use crate::base::node::Node;
 use crate::cluster::secret_keys::SecretKeys;
+use crate::jobs::channels::undelivered::{Remedy, Undelivered};
 use lettre::Address;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::AlertEvent;
@@ -30,7 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use transport::{Progress, Transport};
-use undelivered::{Remedy, Undelivered};
 
 /// How often the dispatcher looks for messages.
 const INTERVAL: Duration = Duration::from_millis(500);

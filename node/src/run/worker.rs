@@ -5,11 +5,10 @@ use crate::base::supervisor;
 use crate::base::supervisor::Shutdown;
 use crate::jobs::copy_executor::CopyExecutor;
 use crate::jobs::files::JobFiles;
-use crate::operations::alerts::message_steps::MessageExecutor;
+use crate::jobs::message::MessageExecutor;
 use crate::run::actors::{NodeOfWorker, unreported_ends};
 use crate::run::services::Services;
 use parking_lot::Mutex;
-use relais_protocol::spec::MESSAGE;
 use relais_protocol::units::GPU;
 use relais_worker::actor::WorkerParts;
 use relais_worker::control_groups::ControlGroups;
@@ -79,8 +78,8 @@ pub(super) fn start_worker(
                 tunnels: services.tunnels.clone(),
             });
             let _ = services.tunnels.exec.set((exec.clone(), work_dir.clone()));
-            let standard = Executors::built_in(&Tools { clock: clock.clone(), exec, copy: Some(copy) });
-            let standard = standard.with(MESSAGE, messages);
+            let standard =
+                Executors::built_in(&Tools { clock: clock.clone(), exec, copy: Some(copy), message: Some(messages) });
             own.fold(standard.with_input(services.inputs.clone()), |all, (kind, executor)| all.with(kind, executor))
         }
         None => Executors::new(clock),

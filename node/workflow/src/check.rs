@@ -27,6 +27,7 @@ pub use steps::{possible_jobs, sample_job};
 pub use watch::check_scan;
 
 use crate::definition::{Step, Workflow, Written, data};
+use crate::description::names_at;
 use crate::names::unknown;
 use fields::{ERRORS_MAX, check_fields, member_pointer};
 use relais_protocol::fields::field;
@@ -45,20 +46,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most steps, and the most bytes in the stored text.
 const STEPS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 2 << 20;
-const FIELDS: [&str; 12] = [
-    "workflow",
-    "description",
-    "vars",
-    "params",
-    "on",
-    "overlap",
-    "alert",
-    "timeout",
-    "result",
-    "keep_in",
-    "defaults",
-    "steps",
-];
 
 /// A new definition that has passed the checks.
 #[derive(Debug)]
@@ -151,9 +138,10 @@ fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
 
 fn unknown_fields(text: &[u8]) -> Result<FieldErrors, SpecError> {
     let mut errors = Vec::new();
+    let known = names_at(&[]);
     let names = json::read::<BTreeMap<String, IgnoredAny>>(text)?.into_keys();
-    for name in names.filter(|name| !FIELDS.contains(&name.as_str())).take(ERRORS_MAX) {
-        push(&mut errors, &member_pointer("", &name), &unknown("field", &name, FIELDS));
+    for name in names.filter(|name| !known.contains(&name.as_str())).take(ERRORS_MAX) {
+        push(&mut errors, &member_pointer("", &name), &unknown("field", &name, known.iter().copied()));
     }
     Ok(errors)
 }
@@ -165,7 +153,7 @@ fn check_starts(
     queue: &QueueName,
     errors: &mut FieldErrors,
 ) -> Option<Schedule> {
-    check_fields(&written.on, "/on", &["schedule", "webhook", "files", "after"], errors);
+    check_fields(&written.on, "/on", &names_at(&["on"]), errors);
     if let Some(hook) = written.on.given("webhook") {
         starts::check_hook(&hook, &workflow.params, errors);
     }

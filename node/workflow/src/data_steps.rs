@@ -7,7 +7,7 @@ use crate::state::item_of;
 use crate::template::Template;
 use relais_protocol::job::Job;
 use relais_protocol::kept::KeepIn;
-use relais_protocol::spec::{COPY, QueueName};
+use relais_protocol::spec::QueueName;
 use relais_spec::SpecError;
 use relais_spec::access::Access;
 use relais_spec::json::Json;
@@ -46,7 +46,7 @@ pub fn check_store(access: &Access<'_>, workflow: &Workflow) -> Result<(), SpecE
 #[must_use]
 pub fn increments_identity(workflow: &Workflow, run: &Job, job: &Job) -> Option<String> {
     let step = &workflow.steps[workflow.position(&job.role().step()?.name).ok()?];
-    let written: Value = serde_json::from_str(step.own.get(COPY).text()).ok()?;
+    let written: Value = serde_json::from_str(step.copy()?.text()).ok()?;
 
     let of_query =
         written["from"]["params"].as_object().into_iter().flatten().map(|(name, _)| format!("/from/params/{name}"));

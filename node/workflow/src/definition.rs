@@ -8,9 +8,9 @@
 
 pub(crate) mod data;
 mod expectation;
-pub(crate) mod file_wait;
 mod graph;
 pub(crate) mod job;
+pub(crate) mod kinds;
 pub(crate) mod links;
 pub(crate) mod script;
 mod starts;
@@ -18,6 +18,7 @@ mod step;
 
 pub use expectation::{Expectation, FileHistory};
 pub use graph::Need;
+pub use kinds::StepKind;
 pub use starts::Hook;
 pub use step::Step;
 

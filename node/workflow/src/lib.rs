@@ -13,6 +13,7 @@
 
 pub mod children;
 pub mod data_steps;
+pub mod description;
 pub mod earlier_secrets;
 pub mod links;
 pub mod marks;
@@ -47,7 +48,7 @@ mod work;
 
 pub use check::{ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, sample_job};
 pub use definition::links::Wait;
-pub use definition::{Expectation, FileHistory, Hook, Need, Step, Workflow};
+pub use definition::{Expectation, FileHistory, Hook, Need, Step, StepKind, Workflow};
 pub use driver::Driver;
 pub use failure::failure_in_place_of;
 pub use versions::Versions;

@@ -1,6 +1,6 @@
 //! Compares definitions with the workflows that they name: finds cycles, unknown workflows, and wrong parameters of children.
 
-use crate::definition::links::{Wait, payload};
+use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
 use crate::names::unknown;
 use crate::template::OPEN;
@@ -67,12 +67,13 @@ pub fn mentions(workflow: &Workflow) -> Vec<Mention<'_>> {
         let (other, relation) = match step.wait() {
             Some(Wait::Child(other)) => (other, Relation::Calls(step)),
             Some(Wait::Run(other)) => {
-                let is_for_own_time = ["shift", "time"].iter().all(|field| payload(&step.own).given(field).is_none());
+                let is_for_own_time =
+                    ["shift", "time"].iter().all(|field| step.written_job().payload.given(field).is_none());
                 (other, Relation::WaitsFor { is_for_own_time })
             }
             Some(Wait::Time) | None => continue,
         };
-        all.push(Mention { other, pointer: format!("/steps/{}/{}", step.name, step.kind), relation });
+        all.push(Mention { other, pointer: format!("/steps/{}/{}", step.name, step.kind.name()), relation });
     }
     all
 }
@@ -157,7 +158,7 @@ impl<'a> Graph<'a> {
 }
 
 fn wrong_params(step: &Step, child: &Workflow) -> Vec<String> {
-    let given = payload(&step.own).get("params");
+    let given = step.written_job().payload.get("params");
     if given.is_string() {
         return Vec::new();
     }

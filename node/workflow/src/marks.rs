@@ -2,12 +2,11 @@
 //!
 //! A mark comes with the next round of a run. The step is decided like any other, so its needs must hold, but it ends without work.
 
-use crate::definition::{Step, Workflow};
+use crate::definition::{Step, StepKind, Workflow};
 use crate::expression::Expr;
 use crate::rounds::{Plan, Reason};
 use crate::state::Progress;
 use crate::template::Template;
-use relais_protocol::workflow::APPROVAL;
 
 /// Checks a step that the next round has as marked.
 ///
@@ -15,7 +14,7 @@ use relais_protocol::workflow::APPROVAL;
 /// Says why it can't be marked, and what to do instead.
 pub fn check(step: &Step, progress: Progress, plan: &Plan) -> Result<(), String> {
     let name = &step.name;
-    if step.kind == APPROVAL {
+    if step.kind == StepKind::Approval {
         return Err(format!("`{name}` is an approval, which only an answer ends; continue the run, and it asks again"));
     }
 

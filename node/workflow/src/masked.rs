@@ -7,8 +7,8 @@ use crate::definition::{Step, Workflow};
 use crate::expression::{Expr, Operator, Scope};
 use crate::state::{Source, StepState, groups_of};
 use relais_protocol::job::Job;
-use relais_protocol::secret::references;
 use relais_protocol::spec::JobSpec;
+use relais_spec::access;
 use std::collections::BTreeSet;
 
 const MASK: &str = "***";
@@ -146,9 +146,8 @@ fn has_mask(source: &impl Source, workflow: &Workflow, run: &Job, step: &Step) -
 }
 
 fn has_secrets(source: &impl Source, run: &Job, step: &Step) -> bool {
-    let names_any =
-        |spec: &JobSpec| spec.kind().names_documents() || !references(&spec.kind, &spec.payload).is_empty();
+    let gets_secrets = |spec: &JobSpec| access::gets_secrets(&source.ledger(), spec);
     let job = StepState::read(&source.ledger(), run, step).job;
-    job.is_some_and(|job| names_any(&job.spec))
-        || groups_of(source, run, step).iter().any(|group| names_any(&group.spec.spec))
+    job.is_some_and(|job| gets_secrets(&job.spec))
+        || groups_of(source, run, step).iter().any(|group| gets_secrets(&group.spec.spec))
 }

@@ -16,7 +16,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Returns the timeout that a wait names, in its work or beside it.
 pub(crate) fn timeout_ms(step: &Step) -> Option<u64> {
-    let given = step.own.get(step.kind).given("timeout").or_else(|| step.own.given("timeout"))?;
+    let given = step.work().given("timeout").or_else(|| step.own.given("timeout"))?;
     duration_ms(&given).ok()
 }
 

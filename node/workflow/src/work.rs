@@ -4,11 +4,12 @@ use crate::definition::job::WrittenJob;
 use crate::definition::{Step, Workflow, data, summary};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
 use crate::kept_files::{self, KeptFiles};
+use crate::masked::Masked;
 use crate::state::{
-    Progress, Source, StepState, each_job_of, each_success, groups_of, item_in_words, item_of, result_of, results_of,
+    Progress, Source, each_job_of, each_success, groups_of, item_in_words, item_of, result_of, results_of,
 };
 use crate::template::{Template, render_all};
-use crate::{failure, masked, run_clock, wait_job};
+use crate::{failure, run_clock, wait_job};
 use relais_copy_spec::KeepPattern;
 use relais_core::planted::is_planted;
 use relais_protocol::codec;
@@ -16,6 +17,7 @@ use relais_protocol::fields::field;
 use relais_protocol::file::{FILES_MAX, JobFile, LIST_BYTES_MAX, list_bytes};
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, GroupSubmit, INPUTS_BYTES_MAX, window_of};
 use relais_protocol::job::{ErrorKind, Job, JobError};
+use relais_protocol::kind::JobKind;
 use relais_protocol::record::Submit;
 
 use relais_protocol::run::Run;
@@ -100,14 +102,13 @@ impl<S: Source> Decision<'_, S> {
     }
 
     fn no_work(&self, state: StateName, error: Option<JobError>, skip: Option<Skip>) -> RunChange {
-        let (kind, payload) = ("noop".to_owned(), "{}".to_owned());
         let queue = QueueName::parse(&self.step.queue()).unwrap_or_default();
         let mut spec = JobSpec {
-            kind,
+            kind: JobKind::Noop.name().to_owned(),
             queue,
             priority: self.run.spec.priority,
             name: String::new(),
-            payload,
+            payload: "{}".to_owned(),
             options: None,
             fields: Default::default(),
         };
@@ -150,7 +151,7 @@ impl<S: Source> Decision<'_, S> {
 
     /// Returns the paths that the step keeps, unless they are more than any job can keep.
     fn keep(&self) -> Result<Vec<String>, String> {
-        if data::delivers(&self.step.own) {
+        if self.step.delivers() {
             return Ok(vec![KeepPattern::ALL.to_owned()]);
         }
 
@@ -201,10 +202,7 @@ impl<S: Source> Decision<'_, S> {
             let value = match wanted.field.as_str() {
                 "state" => self.all[position].as_str().into(),
                 "results" => results_of(self.source, self.run, other)?,
-                "result" => {
-                    let job = StepState::read(&self.source.ledger(), self.run, other).job;
-                    job.as_ref().map(result_of).unwrap_or_default()
-                }
+                "result" => result_of(self.source, self.run, other)?,
                 _ => continue,
             };
 
@@ -220,16 +218,6 @@ impl<S: Source> Decision<'_, S> {
         Ok(values)
     }
 
-    /// Returns whether the job of an earlier step names secrets or connections. The run whose result a wait has may do so.
-    fn has_secrets(&self, step: &str) -> bool {
-        let Ok(position) = self.workflow.position(step) else { return false };
-        let earlier = &self.workflow.steps[position];
-        let job = StepState::read(&self.source.ledger(), self.run, earlier).job;
-        earlier.wait().is_some()
-            || job.is_some_and(|job| access::names_any(&job.spec))
-            || groups_of(self.source, self.run, earlier).iter().any(|group| access::names_any(&group.spec.spec))
-    }
-
     fn names(&self, uses: &Uses) -> [(&'static str, Json); 3] {
         [("params", self.params.clone()), ("run", self.run_fields(uses.run)), ("vars", self.workflow.vars.clone())]
     }
@@ -239,12 +227,10 @@ impl<S: Source> Decision<'_, S> {
         let template = Template::of_json(value.clone())?;
         let uses = Uses::of(template.expressions());
         let names = self.names(&uses);
-        template.render(Some(Scope {
-            names: &names,
-            steps: &self.step_fields(uses.steps)?,
-            item: None,
-            fuel: &Fuel::default(),
-        }))
+        let scope = Scope { names: &names, steps: &self.step_fields(uses.steps)?, item: None, fuel: &Fuel::default() };
+
+        Masked::of(self.source, self.workflow, self.run, scope).check(template.expressions(), scope)?;
+        template.render(Some(scope))
     }
 
     fn try_start(&self, fuel: &Fuel) -> Result<RunChange, String> {
@@ -257,10 +243,11 @@ impl<S: Source> Decision<'_, S> {
         let uses = Uses::of(own_expressions.chain(template.expressions()));
         let names = self.names(&uses);
         let scope = Scope { names: &names, steps: &self.step_fields(uses.steps)?, item: None, fuel };
+        let masked = Masked::of(self.source, self.workflow, self.run, scope);
 
         if let Some(condition) = condition {
             let of_condition = |why: String| format!("if: {why}");
-            masked::check(&condition, scope, |name| self.has_secrets(name)).map_err(of_condition)?;
+            masked.check(condition.expressions(), scope).map_err(of_condition)?;
             let value = condition.render(Some(scope)).map_err(of_condition)?;
             Type::of(&value).require(Type::Boolean).map_err(of_condition)?;
             if value.as_bool() == Some(false) {
@@ -268,6 +255,9 @@ impl<S: Source> Decision<'_, S> {
             }
         }
 
+        if !step.kind.is_for_people() {
+            masked.check(template.expressions(), scope)?;
+        }
         let mut job = template.render_without_payload(Some(scope))?;
 
         let Some(for_each) = for_each else {
@@ -276,12 +266,12 @@ impl<S: Source> Decision<'_, S> {
         };
 
         let of_list = |why: String| format!("for_each: {why}");
-        masked::check(&for_each, scope, |name| self.has_secrets(name)).map_err(of_list)?;
+        masked.check(for_each.expressions(), scope).map_err(of_list)?;
         let list = for_each.render(Some(scope)).map_err(of_list)?;
         if !list.is_list() {
             return Err(format!("for_each: its value is {}, but must be a list", Type::of(&list).words()));
         }
-        let items = self.items(&job.rest.get("kind"), &template.payload, &list, scope)?;
+        let items = self.items(&job.rest.get("kind"), &template.payload, &list, scope, &masked)?;
         if items.lines.is_empty() {
             return Ok(self.no_work(StateName::Succeeded, None, None));
         }
@@ -296,9 +286,7 @@ impl<S: Source> Decision<'_, S> {
         let keep_bytes = codec::encoded_len(&self.keep()?);
         let job = job.into_json();
         let text = job.text();
-        let mut valid = check_single(text.as_bytes(), None).map_err(|error| self.describe(error))?;
-        data::complete(step.kind, step.has_list(), &mut valid).map_err(|error| self.describe(error))?;
-        let ValidSpec { mut spec, array, .. } = valid;
+        let ValidSpec { mut spec, array, .. } = step.check_job(&job).map_err(|error| self.describe(error))?;
         let of_kept_files = self.add_kept_files(&mut spec, array.is_some())?;
         self.require_store(&mut spec)?;
         if access::names_any(&spec) {
@@ -338,7 +326,14 @@ impl<S: Source> Decision<'_, S> {
     }
 
     /// Renders the items that have not succeeded in an earlier round.
-    fn items(&self, kind: &Json, payload: &Template, list: &Json, scope: Scope<'_>) -> Result<Items, String> {
+    fn items(
+        &self,
+        kind: &Json,
+        payload: &Template,
+        list: &Json,
+        scope: Scope<'_>,
+        masked: &Masked,
+    ) -> Result<Items, String> {
         let mut succeeded = HashMap::new();
         for group in groups_of(self.source, self.run, self.step) {
             each_success(self.source, group.row.id, |job| {
@@ -356,6 +351,10 @@ impl<S: Source> Decision<'_, S> {
 
             let of_item = |why: String| format!("{}: {why}", item_in_words(index, item.text()));
             let scope = Scope { item: Some((index, &item)), ..scope };
+            if !self.step.kind.is_for_people() {
+                let expressions = texts.iter().flat_map(|text| text.expressions()).map(|(expression, _)| expression);
+                masked.check(expressions, scope).map_err(of_item)?;
+            }
             let values = render_all(texts.iter().copied(), Some(scope)).map_err(of_item)?;
             let line = Json::list([(index as i64).into(), item.clone()].into_iter().chain(values)).to_string();
             let (.., payload) =
@@ -392,10 +391,7 @@ impl<S: Source> Decision<'_, S> {
 
     /// Gives those files to a job that can use them. Returns a hash of them, which is 0 without any.
     fn add_kept_files(&self, spec: &mut JobSpec, is_group: bool) -> Result<u64, String> {
-        let own = &self.step.own;
-        let takes_files =
-            self.step.has_folder() || data::reads_kept_files(own) || own.get("message").given("attach").is_some();
-        let kept = if takes_files { self.kept_files()? } else { BTreeMap::new() };
+        let kept = if self.step.takes_kept_files() { self.kept_files()? } else { BTreeMap::new() };
         if kept.is_empty() {
             return Ok(0);
         }

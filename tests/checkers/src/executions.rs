@@ -1,7 +1,7 @@
 //! Properties of executions: they are bounded, and the record tells how each one really ended.
 
 use crate::history::{Execution, FinalJob, History};
-use relais_protocol::ids::{Fence, JobId, NodeId};
+use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::AttemptOutcome::{self, *};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,16 +89,14 @@ pub fn recorded_outcomes_are_true(history: &History) -> Vec<String> {
         if let Some(outcome) = execution.outcome {
             ends.entry((execution.job, execution.fence)).or_default().insert(outcome);
         }
-        // The failure of an external worker counts as a timeout if its report arrives that late.
-        if execution.node == NodeId::EXTERNAL_WORKER && execution.outcome == Some(Failed) {
-            ends.entry((execution.job, execution.fence)).or_default().insert(TimedOut);
-        }
     }
     let mut seen = Vec::new();
     for job in &history.finals {
         for (fence, outcome) in &job.attempts {
             let Some(outcome @ (Succeeded | Failed | TimedOut)) = outcome else { continue };
-            if let Some(had) = ends.get(&(job.id, *fence)).filter(|had| !had.contains(outcome)) {
+            let Some(had) = ends.get(&(job.id, *fence)) else { continue };
+            let is_late_failure = *outcome == TimedOut && had.contains(&Failed) && job.at_timeout.contains(fence);
+            if !had.contains(outcome) && !is_late_failure {
                 seen.push(format!("attempt {fence} of {} is recorded as {outcome:?}, and ended as {had:?}", job.id));
             }
         }

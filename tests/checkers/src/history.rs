@@ -352,6 +352,8 @@ pub struct FinalJob {
     pub losses_max: u16,
     /// Attempts whose failure must not be retried.
     pub fatal: BTreeSet<Fence>,
+    /// The attempts of external workers that have lasted until their timeout. A failure then counts as that timeout.
+    pub at_timeout: BTreeSet<Fence>,
 }
 
 impl History {

@@ -67,6 +67,7 @@ fn right() -> History {
             failures_max: 1,
             losses_max: 1,
             fatal: BTreeSet::new(),
+            at_timeout: BTreeSet::new(),
         }],
         recovery: Some(Recovery { dispatcher: Some(At(100)), all_ended: Some(At(200)), ..Recovery::default() }),
         ..History::default()

@@ -182,7 +182,7 @@ fn processes_of(script: &str, job: &str, node: &str) -> usize {
     let folders = std::fs::read_dir("/proc").expect("/proc").flatten();
     let holds = |path: std::path::PathBuf, text: &str| {
         let bytes = std::fs::read(path).unwrap_or_default();
-        bytes.windows(text.len()).any(|window| window == text.as_bytes())
+        memchr::memmem::find(&bytes, text.as_bytes()).is_some()
     };
     let ours = folders.filter(|entry| {
         let path = entry.path();

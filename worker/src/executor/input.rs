@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::job_checkpoint::JobCheckpoint;
+use relais_protocol::kind::JobKind;
 use relais_protocol::lease::PROGRESS_BYTES_MAX;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::role::JobRole;
 use relais_protocol::secret::{Plaintext, references};
-use relais_protocol::spec::{COPY, MESSAGE};
 use std::sync::Arc;
 
 /// The parts of a task that are not in its order.
@@ -66,12 +66,10 @@ pub trait InputSource: Send + Sync {
 }
 
 async fn fetch(source: &dyn InputSource, task: &Task, mut stop: StopSignal) -> Result<AttemptInput, AttemptStatus> {
-    let is_sealed = task.kind == COPY
-        || task.kind == MESSAGE
-        || task.fields.sealed().is_some()
-        || !references(&task.kind, &task.payload).is_empty();
-    let may_resume =
-        task.attempt > 1 && JobRole::of_order(&task.fields).resumes() && !matches!(task.kind.as_str(), "noop" | "http");
+    let kind = JobKind::named(&task.kind);
+    let is_sealed =
+        kind.names_documents() || task.fields.sealed().is_some() || !references(&task.kind, &task.payload).is_empty();
+    let may_resume = task.attempt > 1 && JobRole::of_order(&task.fields).resumes() && kind.has_checkpoints();
     // An earlier step may have written a secret into them.
     let may_have_kept_files = JobRole::of_order(&task.fields).step().is_some() && task.fields.files().is_some();
     if !is_sealed && !may_resume && !may_have_kept_files {
@@ -111,7 +109,7 @@ pub(super) async fn run(
     let save: ProgressSink = {
         let (source, last, attempt) = (Arc::clone(source), Arc::clone(&last), (task.job, task.fence));
         // The checkpoint of a copy has no secret, but a name in it may look like one.
-        let mask = mask.clone().filter(|_| task.kind != COPY);
+        let mask = if JobKind::named(&task.kind) == JobKind::Copy { None } else { mask.clone() };
         Arc::new(move |text| {
             let masked = mask.as_ref().map_or_else(|| text.clone(), |mask| mask.text(&text));
             let mut last = last.lock();

@@ -9,6 +9,7 @@ pub use container::ContainerOptions;
 
 use super::origin;
 use relais_protocol::json_text::fields_of;
+use relais_protocol::kind::JobKind;
 use relais_protocol::time::parse_duration_ms;
 use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
@@ -127,10 +128,15 @@ pub fn string_bytes_max() -> usize {
 ///
 /// # Errors
 /// Says what is wrong with it.
-pub fn check_array_input(kind: &str, input: &str) -> Result<(), String> {
+pub fn check_array_input(kind: JobKind, input: &str) -> Result<(), String> {
+    // The program would get the quotes and escapes of such a text.
+    if kind.runs_program() && input.starts_with('"') && serde_json::from_str::<String>(input).is_err() {
+        return Err("is not valid Unicode; if it is a file name that is not UTF-8, rename that file".to_owned());
+    }
+
     let room = string_bytes_max() - origin::INPUT.len() - 1;
     // Without its quotes and escapes, an input is never longer.
-    if kind != "exec" || input.len() <= room {
+    if !kind.runs_program() || input.len() <= room {
         return Ok(());
     }
     fits(origin::input_text(input).len(), room, "a variable")

@@ -9,13 +9,16 @@
 //! A grant is a record, and the client gets its reply after the commit. Heartbeats are not records: the dispatcher
 //! tracks the end of each lease on its monotonic clock, and a new dispatcher renews all leases in full. Without a
 //! majority no lease is renewed, since another dispatcher may have given it up.
+//!
+//! Each attempt stores the id of its request. So any dispatcher can answer a repeated request with the same leases.
 
 use super::batches::{Batches, is_stale};
 use super::{DispatcherCore, Effect, Now, Rejection, Ticket};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
+use relais_protocol::kind::JobKind;
 use relais_protocol::lease::{
-    EXTERNAL, HeartbeatAnswer, Lease, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
+    HeartbeatAnswer, Lease, LeaseEnd, LeaseGrant, LeaseHeartbeat, LeaseOutcome, LeasePoll, LeaseRequest,
 };
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::{Committed, Outcome, Outcomes, Record};
@@ -28,6 +31,7 @@ use std::collections::BTreeMap;
 const PROOF_LATE_MS: u64 = 400;
 /// A lease of an external worker.
 struct ExternalLease {
+    request: Option<LeaseRequestId>,
     until: Mono,
     /// Whether its end was proposed.
     ending: bool,
@@ -36,8 +40,11 @@ struct ExternalLease {
 }
 
 impl ExternalLease {
-    fn until(until: Mono) -> Self {
-        Self { until, ending: false, progress: None }
+    /// Returns a lease that has its full length from `now` on.
+    fn full(now: Mono, ledger: &Ledger, job: JobId, fence: Fence) -> Self {
+        let worker = ledger.external_worker(job, fence).map(|(worker, _)| worker);
+        let until = now.plus(worker.map_or(0, |worker| worker.lease_ms));
+        Self { request: worker.map(|worker| worker.ask), until, ending: false, progress: None }
     }
 }
 
@@ -64,8 +71,7 @@ impl ExternalWorkers {
     /// a merge.
     pub(super) fn begin(&mut self, now: Mono, ledger: &Ledger) {
         for (job, fence) in ledger.running_on(NodeId::EXTERNAL_WORKER) {
-            let lease_ms = ledger.external_worker(job, fence).map_or(0, |(own, _)| own.lease_ms);
-            self.held.entry((job, fence)).or_insert(ExternalLease::until(now.plus(lease_ms)));
+            self.held.entry((job, fence)).or_insert_with(|| ExternalLease::full(now, ledger, job, fence));
         }
     }
 
@@ -86,8 +92,7 @@ impl ExternalWorkers {
                     of_job.collect::<Vec<_>>().iter().for_each(|key| drop(self.held.remove(key)));
                 }
                 Event::Started { job, node: NodeId::EXTERNAL_WORKER, fence, .. } => {
-                    let lease_ms = ledger.external_worker(job, fence).map_or(0, |(own, _)| own.lease_ms);
-                    self.held.insert((job, fence), ExternalLease::until(now.plus(lease_ms)));
+                    self.held.insert((job, fence), ExternalLease::full(now, ledger, job, fence));
                 }
                 Event::Merged { .. } => self.begin(now, ledger),
                 _ => {}
@@ -138,7 +143,7 @@ fn release((job, fence): (JobId, Fence)) -> Record {
 fn submits_for(record: &Record, ask: &LeaseRequest) -> bool {
     let Record::Submit(submit) = record else { return false };
     let (spec, options) = (&submit.spec, submit.spec.options());
-    spec.kind == EXTERNAL
+    spec.kind() == JobKind::External
         && options.start == StartTime::Now
         && options.depends_on.is_empty()
         && ask.takes(&options.requires)
@@ -163,10 +168,9 @@ impl DispatcherCore {
             effects.push(Effect::LeaseGrant(ticket, Err(rejection)));
             return;
         }
-        let before = if poll.again { ledger.granted_to(poll.ask.id) } else { Vec::new() };
-        if !before.is_empty() {
-            let granted = LeaseGrant { index: ledger.applied(), leases: self.committed_leases(now, ledger, before) };
-            effects.push(Effect::LeaseGrant(ticket, Ok(granted)));
+        if let Some(leases) = self.earlier_answer(now, ledger, &poll) {
+            let granted = leases.map(|leases| LeaseGrant { index: ledger.applied(), leases });
+            effects.push(Effect::LeaseGrant(ticket, granted));
             return;
         }
         let until = now.mono.plus(poll.wait_ms);
@@ -186,6 +190,33 @@ impl DispatcherCore {
         self.reply_to_expired_requests(now, effects);
     }
 
+    /// Returns the leases that a request has already got, if there are any.
+    fn earlier_answer(&mut self, now: Now, ledger: &Ledger, poll: &LeasePoll) -> Option<Result<Vec<Lease>, Rejection>> {
+        let id = poll.ask.id;
+        if !id.is_repeatable() {
+            let before = if poll.again { ledger.granted_to(id) } else { Vec::new() };
+            return (!before.is_empty()).then(|| Ok(self.committed_leases(now, ledger, before)));
+        }
+        // The end of that grant may release the jobs, so the repetition must wait for it.
+        if self.external_workers.granting.values().any(|waiter| waiter.ask.id == id) {
+            return None;
+        }
+
+        let of_request = self.external_workers.held.iter().filter(|(_, held)| held.request == Some(id));
+        let attempts: Vec<(JobId, Fence)> = of_request.map(|(attempt, _)| *attempt).collect();
+
+        // The worker can't tell this answer from a first one, and counts on whole leases.
+        let mut leases = Vec::new();
+        for (job, fence) in attempts {
+            match self.heartbeat(now, ledger, &LeaseHeartbeat { job, fence, progress: None }) {
+                HeartbeatAnswer::Held { expires_at, .. } => leases.push(Lease { job, fence, expires_at }),
+                HeartbeatAnswer::Over => {}
+                HeartbeatAnswer::Busy => return Some(Err(Rejection::Unknown)),
+            }
+        }
+        (!leases.is_empty()).then_some(Ok(leases))
+    }
+
     /// Returns the leases of committed attempts for the reply.
     fn committed_leases(&self, now: Now, ledger: &Ledger, leases: Vec<(JobId, Fence)>) -> Vec<Lease> {
         let until = |(job, fence)| {
@@ -201,6 +232,10 @@ impl DispatcherCore {
         effects.extend(gone.map(|waiter| Effect::LeaseGrant(waiter.ticket, Ok(LeaseGrant::default()))));
         for waiter in self.external_workers.granting.values_mut().filter(|waiter| waiter.ask.id == id) {
             waiter.withdrawn = true;
+        }
+        // The worker may already run these jobs, after a repetition at another node. A release would run them twice.
+        if id.is_repeatable() {
+            return;
         }
         let granted = ledger.granted_to(id);
         if self.dispatcher_term.is_some() && !granted.is_empty() {
@@ -261,6 +296,10 @@ impl DispatcherCore {
         };
         if waiter.withdrawn && !leases.is_empty() {
             self.batches.add_own(leases.iter().copied().map(release).collect());
+            // A repetition must not get them while their release is in flight.
+            for attempt in leases {
+                self.external_workers.held.entry(*attempt).and_modify(|held| held.ending = true);
+            }
         }
         let is_over = waiter.withdrawn || now.mono >= waiter.until;
         if leases.is_empty() && !is_over {

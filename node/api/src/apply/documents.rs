@@ -2,7 +2,7 @@
 
 use super::objects::Kind;
 use crate::http::problem::Problem;
-use crate::jobs::members::{self, Members};
+use relais_protocol::json_text::members::{self, Members};
 use relais_spec::json;
 use std::collections::BTreeSet;
 

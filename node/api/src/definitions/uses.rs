@@ -2,15 +2,14 @@
 
 use crate::backend::Backend;
 use parking_lot::Mutex;
-use relais_copy_spec::Payload;
 use relais_core::ledger::{Ledger, ScheduleStatus};
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::file::FileHash;
 use relais_protocol::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use relais_protocol::secret::references;
-use relais_protocol::spec::{COPY, JobSpec, MESSAGE, QueueName};
-use relais_worker::executor::message::MessagePayload;
+use relais_protocol::spec::{JobSpec, QueueName};
+use relais_spec::access::documents_in_payload;
 use relais_workflow::{Workflow, check_scan, possible_jobs};
 use serde::Serialize;
 use serde_json::Value;
@@ -97,25 +96,11 @@ impl Needs {
             self.add(&job.queue, in_payload.iter().map(|one| DocumentKind::Secret.named(&one.reference.secret)));
             self.add(&job.queue, channels_of(job.fields.alert()));
 
-            if job.kind == MESSAGE
-                && let Ok(message) = MessagePayload::parse_text(&job.payload)
-            {
-                self.add(&job.queue, message.to.iter().map(|name| DocumentKind::Channel.named(name)));
-            }
             if let Some(webhook) = &job.options().notify {
                 let names = webhook.fields.secret_name().into_iter().chain(webhook.fields.url_secret());
                 self.add(&job.queue, names.map(|name| DocumentKind::Secret.named(name)));
             }
-            let of_sql = relais_spec::job::sql::of(job).map(|sql| DocumentKind::Connection.named(&sql.connection));
-            self.add(&job.queue, of_sql);
-            if job.kind == COPY
-                && let Ok(payload) = Payload::parse(&job.payload)
-            {
-                self.add(
-                    &job.queue,
-                    payload.connections().into_iter().map(|name| DocumentKind::Connection.named(name)),
-                );
-            }
+            self.add(&job.queue, documents_in_payload(job));
         }
     }
 

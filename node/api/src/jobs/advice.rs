@@ -9,7 +9,6 @@ use parking_lot::RwLockReadGuard;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::confinement::named_user;
-use relais_protocol::lease::EXTERNAL;
 use relais_protocol::limits;
 use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::spec::{JobOptions, JobSpec, QueueName, Requires, StartTime};
@@ -67,7 +66,7 @@ impl<'a> Reviewer<'a> {
             let detail = format!("is under a second: each attempt ends after {}", duration_text(ms));
             warnings.push(Warning::new("/timeout", detail));
         }
-        if options.requires != Requires::default() && options.requires.kind.as_deref() != Some(EXTERNAL) {
+        if options.requires != Requires::default() && !options.requires.is_external() {
             let unmet = self.unmet_requirements(&options.requires);
             warnings.extend(unmet.or_else(|| self.unenforced_memory(spec)));
         }
@@ -79,10 +78,10 @@ impl<'a> Reviewer<'a> {
         self.ledger()?.channels_for(own, spec).is_empty().then(|| Warning::new("/alert", detail))
     }
 
-    /// Jobs of other kinds than these have no process of their own, so they only reserve their memory on any node.
+    /// A job without a process of its own only reserves its memory, on any node.
     fn unenforced_memory(&mut self, spec: &JobSpec) -> Option<Warning> {
         let requires = &spec.options().requires;
-        if requires.memory_bytes == 0 || !relais_worker::executor::kind::is_process(&spec.kind) {
+        if requires.memory_bytes == 0 || !spec.kind().has_process() {
             return None;
         }
         let could_run = |row: &&NodeRow| {

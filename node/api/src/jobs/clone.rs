@@ -8,22 +8,18 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
-use crate::jobs::members::{self, is_same, merged};
 use crate::jobs::submit::submit_spec;
 use crate::jobs::view::{JobTemplateView, has_shards};
 use crate::{Api, read};
+use relais_protocol::json_text::members::{self, merged};
 use relais_protocol::record::Refusal;
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
+use relais_spec::description::{self, Change};
 use relais_spec::json;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
-
-/// The objects of which a request changes only the members that it names. All other values are replaced as a whole.
-const MERGED: [&str; 5] = ["/payload", "/retry", "/requires", "/notify", "/notify/webhook"];
-/// The kinds whose payload is among them. That of others is the user's JSON, in which `null` is a value.
-const MERGED_KINDS: [&str; 2] = ["exec", "http"];
 
 /// Answers like `POST /v1/jobs`.
 pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerResult {
@@ -42,10 +38,8 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
 
     let shown = template(&job.spec)?;
     let kind = members::of(&changes).and_then(|changes| changes.get("kind").copied());
-    let merges_payload = MERGED_KINDS.contains(&job.spec.kind.as_str())
-        && kind.is_none_or(|kind| is_same(kind, &format!("\"{}\"", job.spec.kind)));
-    let changed =
-        merged(&shown, &changes, "", &|pointer| MERGED.contains(&pointer) && (merges_payload || pointer != "/payload"));
+    let described = description::job::for_change(&job.spec, kind);
+    let changed = merged(&shown, &changes, &|path| described.merges(Change::Clone, path));
     // A job that has not succeeded can be retried.
     let may_repeat = job.state.name() != StateName::Succeeded || job.submitted_by == request.caller.name;
     match hidden::restore(api, &changed, &shown, &job.spec, Reuse::of(&request.caller, may_repeat)).await {
@@ -66,5 +60,9 @@ fn template(spec: &JobSpec) -> Result<String, Problem> {
         Some(Origin::Member { index, input: None }) => format!(r#"{{"first":{index},"count":1}}"#),
         _ => "null".to_owned(),
     };
-    Ok(merged(&shown, &format!(r#"{{"delay":null,"array":{array}}}"#), "", &|_| false))
+
+    let dropped = description::job::FIELDS.iter().filter(|field| !field.is_cloned);
+    let mut changes: BTreeMap<String, &str> = dropped.map(|field| (field.name.to_owned(), "null")).collect();
+    changes.insert("array".to_owned(), &array);
+    Ok(merged(&shown, &members::write(&changes), &|_| false))
 }

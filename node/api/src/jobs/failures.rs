@@ -41,7 +41,7 @@ impl FailureId {
     pub(super) fn of(job: &Job) -> Option<Self> {
         let error = job.error.as_ref()?;
         let spec = &job.spec;
-        let work = name_of(job).map_or_else(|| pattern_of(&describe(&spec.kind, &spec.payload)), str::to_owned);
+        let work = name_of(job).map_or_else(|| pattern_of(&describe(spec.kind(), &spec.payload)), str::to_owned);
         let key = format!("{}\0{}\0{work}\0{}", spec.queue, spec.kind, pattern_of(&error.message));
         Some(Self(xxh3_64(key.as_bytes())))
     }

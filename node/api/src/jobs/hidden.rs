@@ -7,9 +7,9 @@
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
-use crate::jobs::members::{self, Members, find, is_same};
 use crate::{Api, audit, forwarding};
 use relais_protocol::fields::field;
+use relais_protocol::json_text::members::{self, Members, find, is_same};
 use relais_protocol::json_text::{self, Token};
 use relais_protocol::redaction::{HIDDEN, PRIVATE, has_hidden_password, replaced, without_passwords};
 use relais_protocol::secret::{Plaintext, SealedFor, with_opened};

@@ -9,7 +9,6 @@ use relais_protocol::job::Job;
 use relais_protocol::node::NodeState;
 use relais_protocol::state::JobState;
 use relais_protocol::webhook::{DeliveryProgress, DeliveryState};
-use relais_worker::executor::kind::{self, Kind};
 use std::collections::BTreeMap;
 
 /// How far a job has come.
@@ -43,7 +42,7 @@ async fn of_deliveries(api: &Api, jobs: &[Job]) -> Vec<(JobId, Progress)> {
 
 async fn of_attempts(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, Progress> {
     let mut running: BTreeMap<NodeId, Vec<(JobId, Fence)>> = BTreeMap::new();
-    for job in jobs.iter().filter(|job| reports_progress(job)) {
+    for job in jobs.iter().filter(|job| job.spec.kind().reports_progress()) {
         if let JobState::Running { node, fence, .. } = job.state {
             running.entry(node).or_default().push((job.id, fence));
         }
@@ -58,10 +57,6 @@ async fn of_attempts(api: &Api, jobs: &[Job]) -> BTreeMap<JobId, Progress> {
     });
     let progress = futures::future::join_all(asked).await.into_iter().flatten();
     progress.filter_map(|((job, _), progress)| Some((job, Progress::Attempt(progress?)))).collect()
-}
-
-fn reports_progress(job: &Job) -> bool {
-    kind::named(&job.spec.kind).is_none_or(Kind::is_process)
 }
 
 fn has_pending_webhook(job: &Job) -> bool {

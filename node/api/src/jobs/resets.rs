@@ -1,6 +1,6 @@
 //! Warns of the values that a schedule or a service loses when it is replaced as a whole.
 
-use super::members;
+use relais_protocol::json_text::members;
 use relais_spec::Warning;
 use relais_spec::json::Json;
 

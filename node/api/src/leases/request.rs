@@ -3,9 +3,10 @@
 use crate::http::problem::Problem;
 use crate::{Api, schema};
 use relais_protocol::ids::LeaseRequestId;
+use relais_protocol::kind::JobKind;
 use relais_protocol::lease::{EXTERNAL, GRANT_MAX, LEASE_MS, LEASE_MS_MAX, LEASE_MS_MIN, LeaseRequest, TASK_PREFIX};
 use relais_protocol::queue::QueuePattern;
-use relais_protocol::spec::{BUILT_IN_KINDS, LABELS_MAX, Labels, QueueName};
+use relais_protocol::spec::{LABELS_MAX, Labels, QueueName};
 use relais_protocol::time::{duration_text, parse_duration_ms};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::task_error;
@@ -170,7 +171,7 @@ fn kinds(names: Option<Vec<String>>, has_tasks: bool, errors: &mut FieldErrors) 
         if kind.starts_with(TASK_PREFIX) {
             push(errors, &format!("/kinds/{index}"), "is not a kind; name tasks in `tasks`");
         }
-        if BUILT_IN_KINDS.contains(&kind.as_str()) {
+        if JobKind::named(kind).is_built_in() {
             push(
                 errors,
                 &format!("/kinds/{index}"),

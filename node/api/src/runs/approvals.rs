@@ -5,11 +5,11 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use relais_core::ledger::Ledger;
 use relais_protocol::job::Job;
-use relais_protocol::workflow::APPROVAL;
+use relais_protocol::kind::JobKind;
 use relais_spec::json::Json;
 use relais_workflow::rounds::{Plan, Reason, Repetition};
 use relais_workflow::state::{Progress, StepState};
-use relais_workflow::{Need, Step, Wait, Workflow};
+use relais_workflow::{Need, Step, StepKind, Wait, Workflow};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -88,7 +88,7 @@ impl Approval {
 
 /// Returns whether a step is an approval, or calls a workflow that has one.
 fn asks(api: &Api, step: &Step, seen: &mut BTreeSet<String>) -> bool {
-    let Some(Wait::Child(name)) = step.wait() else { return step.kind == APPROVAL };
+    let Some(Wait::Child(name)) = step.wait() else { return step.kind == StepKind::Approval };
     let stored = api.backend.ledger().workflow(&name).map(|child| child.job.clone());
     let child = stored.and_then(|run| super::definition(api, &run).ok());
     seen.insert(name) && child.is_some_and(|child| child.steps.iter().any(|step| asks(api, step, seen)))
@@ -117,14 +117,14 @@ pub(super) fn check_repetitions(
     workflow: &Workflow,
     plan: &Plan,
 ) -> Result<(), Problem> {
-    if run.spec.queues().all(|queue| caller.may_describe("exec", queue)) {
+    if run.spec.queues().all(|queue| caller.may_describe(JobKind::Exec.name(), queue)) {
         return Ok(());
     }
 
     let is_repeated = |step: &Step| plan.repeated.iter().any(|repeated| repeated.step == step.name);
     for repeated in &plan.repeated {
         let Some(step) = workflow.steps.iter().find(|step| step.name == repeated.step) else { continue };
-        if step.kind == APPROVAL || !repeats_effect(api, run, step, repeated) {
+        if step.kind == StepKind::Approval || !repeats_effect(api, run, step, repeated) {
             continue;
         }
 

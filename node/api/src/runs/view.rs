@@ -9,10 +9,9 @@ use relais_protocol::job::Job;
 use relais_protocol::retention::RunSummary;
 use relais_protocol::role::JobRole;
 use relais_protocol::state::{JobState, StateName};
-use relais_protocol::workflow::APPROVAL;
 use relais_spec::json::Json;
 use relais_workflow::state::{Progress, StepState, groups_of, results_of};
-use relais_workflow::{Step, Workflow, describe_wait, params};
+use relais_workflow::{Step, StepKind, Workflow, describe_wait, params};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -232,17 +231,17 @@ impl RunStep {
         let first_attempt = job.and_then(|job| job.attempts.first());
         Self {
             position: 0,
-            kind: step.kind,
+            kind: step.kind.name(),
             needs: step
                 .needs
                 .iter()
                 .map(|(other, need)| (workflow.steps[*other].name.clone(), need.as_str()))
                 .collect(),
             state: match (state.progress, job.map(|job| job.state.name()).or(group.map(|group| group.state))) {
-                (Progress::Open, _) if step.kind == APPROVAL => "waiting",
+                (Progress::Open, _) if step.kind == StepKind::Approval => "waiting",
 
                 (Progress::Open, Some(StateName::Queued | StateName::Scheduled | StateName::Blocked)) => "queued",
-                (Progress::Open, _) if step.kind == "wait" => "waiting",
+                (Progress::Open, _) if step.kind.is_waiting() => "waiting",
                 (Progress::Open, Some(StateName::Retrying)) => "retrying",
                 (Progress::Pending, _) if run.state.is_terminal() => "skipped",
                 (progress, _) => progress.as_str(),
@@ -283,7 +282,7 @@ impl RunStep {
 /// Returns the last error and the next time of a step that waits for another attempt.
 fn describe_retry(job: &Job, step: &Step) -> Option<String> {
     let JobState::Retrying { at } = job.state else { return None };
-    let attempt = if step.kind == "wait" { "look" } else { "attempt" };
+    let attempt = if step.kind == StepKind::FileWait { "look" } else { "attempt" };
     let next = format!("the next {attempt} is at {}", at.rfc3339());
 
     let error = job.attempts.last().and_then(|last| last.end.as_ref()?.error.as_ref());

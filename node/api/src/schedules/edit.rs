@@ -14,7 +14,6 @@ use crate::http::response::HandlerResult;
 use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
-use crate::jobs::members::{self, find, is_same};
 use crate::jobs::resets;
 use crate::jobs::secrets::Authorizer;
 use crate::jobs::view::JobTemplateView;
@@ -23,21 +22,19 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_copy_spec::increments_identity;
 use relais_protocol::fields::field;
+use relais_protocol::json_text::members::{self, find};
+use relais_protocol::kind::JobKind;
 use relais_protocol::record::Record;
 use relais_protocol::redaction::replaced;
 use relais_protocol::schedule::Schedule;
-use relais_protocol::spec::{COPY, JobSpec};
+use relais_protocol::spec::JobSpec;
 use relais_spec::access::authorize_alert;
+use relais_spec::description::{self, Change};
 use relais_spec::json::Json;
 use relais_spec::schedule::{self as spec, READ_ONLY, ValidSchedule};
 use relais_spec::{Warning, json};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
-
-/// The objects that a change replaces as a whole.
-const REPLACED: [&str; 3] = ["/job/array", "/job/metadata", "/job/on_complete"];
-/// The kinds whose payload is merged. That of others is the user's JSON, in which `null` is a value.
-const MERGED_KINDS: [&str; 4] = ["exec", "http", "noop", COPY];
 
 async fn stored(api: &Api, name: &str) -> Result<Option<Schedule>, Problem> {
     read::refresh(api, false).await;
@@ -68,15 +65,15 @@ pub(crate) async fn change(api: &Api, request: &Request, name: &str) -> HandlerR
             changes.entry(other.to_owned()).or_insert("null");
         }
     }
-    let keeps_kind = find(&changes, "job/kind").is_none_or(|kind| is_same(kind, &format!("\"{}\"", before.job.kind)));
-    let merges_payload = keeps_kind && MERGED_KINDS.contains(&before.job.kind.as_str());
-    let is_merged = |pointer: &str| match pointer {
-        "/job/payload" => merges_payload,
-        "/job/payload/body" => false,
-        _ => !REPLACED.contains(&pointer),
+
+    let schedule = description::documents::schedule();
+    let job = description::job::for_change(&before.job, find(&changes, "job/kind"));
+    let is_merged = |path: &[&str]| match path {
+        ["job", in_job @ ..] => job.merges(Change::Patch, in_job),
+        _ => schedule.merges(Change::Patch, path),
     };
     let shown = serde_json::to_string(&SettingsView::of(&before)).unwrap_or_default();
-    let body = members::merged(&shown, &members::write(&changes), "", &is_merged);
+    let body = members::merged(&shown, &members::write(&changes), &is_merged);
     store(api, request, name, &body, Some(before)).await
 }
 
@@ -130,9 +127,30 @@ pub(crate) fn review(api: &Api, request: &Request, schedule: &Schedule, mut of_j
     of_job.into_iter().map(|warning| warning.under("/job")).chain(unheard).collect()
 }
 
+/// Returns what must stay the same for an incremental copy to continue.
+fn identity(job: &JobSpec) -> Option<String> {
+    if job.kind() == JobKind::Copy { increments_identity(&job.payload) } else { None }
+}
+
+/// Earlier versions have sent `path: 2024` as a number. An incremental copy keeps that number, or the same file would make it
+/// begin anew.
+fn with_stored_numbers(mut job: String, before: &JobSpec) -> String {
+    let Some(stored) = identity(before).and(members::of(&before.payload)) else { return job };
+
+    for path in ["from/path", "to/path"] {
+        let given = members::of(&job).and_then(|fields| find(&fields, &format!("payload/{path}")));
+        // A stored `3.10` has meant the folder `3.1`, so it must not stay.
+        if let Some(number) = find(&stored, path).and_then(members::value).and_then(|value| value.as_number())
+            && let Some(given) = given.filter(|given| *given == format!("\"{number}\""))
+        {
+            job = replaced(&job, [(given, number.to_string())]);
+        }
+    }
+    job
+}
+
 /// Warns if an incremental copy will not continue where its last run has ended.
 pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Warning> {
-    let identity = |job: &JobSpec| increments_identity(&job.payload).filter(|_| job.kind == COPY);
     let detail = "the source or the target of this incremental copy has changed, so its next run begins anew and takes again \
         what earlier runs have taken; to undo that, set the old ones again before it runs";
     (identity(before)? != identity(after)?).then(|| Warning::new("/job/payload", detail))
@@ -156,5 +174,5 @@ pub(crate) async fn with_hidden_values(
     let shown = serde_json::to_string(&JobTemplateView::of_schedule(before)).unwrap_or_default();
     // Who may change a schedule may also trigger it.
     let restored = hidden::restore(api, job, &shown, &before.job, Reuse::of(&request.caller, true)).await?;
-    Ok(replaced(body, [(job, restored)]))
+    Ok(replaced(body, [(job, with_stored_numbers(restored, &before.job))]))
 }

@@ -8,18 +8,20 @@ use crate::http::response::HandlerResult;
 use crate::jobs::advice::Reviewer;
 use crate::jobs::files::commit_with_files;
 use crate::jobs::hidden::{self, NotRestored, Reuse};
+use crate::jobs::resets;
 use crate::jobs::view::JobTemplateView;
-use crate::jobs::{members, resets};
 use crate::{Api, audit, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_core::ledger::Ledger;
 use relais_protocol::fields::field;
+use relais_protocol::json_text::members;
 use relais_protocol::record::Record;
 use relais_protocol::schedule::{DefinitionKind, Schedule, ScheduleName};
 use relais_protocol::service::{Probe, Service};
 use relais_protocol::settings::TakeoverPolicy;
 use relais_spec::access::{Access, Planned};
+use relais_spec::description::{Change, documents};
 use relais_spec::json::Json;
 use relais_spec::schedule::ValidSchedule;
 use relais_spec::service::{READ_ONLY, RawService, pointer_in_service};
@@ -192,7 +194,9 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
         }
     }
 
-    let body = members::merged(&stored.to_string(), &members::write(&changes), "", &|_| true);
+    let service = documents::service();
+    let is_merged = |path: &[&str]| service.merges(Change::Patch, path);
+    let body = members::merged(&stored.to_string(), &members::write(&changes), &is_merged);
     store(api, request, &body).await
 }
 

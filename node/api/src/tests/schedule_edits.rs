@@ -65,6 +65,23 @@ async fn a_replacement_says_what_it_resets_and_warns_like_a_submit() {
 }
 
 #[actix_web::test]
+async fn an_incremental_copy_continues_if_its_path_was_stored_as_a_number() {
+    let server = TestServer::current(0);
+    server.send_json("PUT", "/v1/connections/lake", &json!({"type": "file", "path": "/srv/lake"})).await;
+    let schedule = |path: &Value| {
+        let from = json!({"connection": "lake", "path": path, "modified": {"since": "last_success"}});
+        json!({"cron": "@daily", "job": {"kind": "copy", "payload": {"from": from, "to": {"path": "/srv/out"}}}})
+    };
+
+    for (stored, given, continues) in [(json!(2024), json!("2024"), true), (json!(3.1), json!("3.10"), false)] {
+        server.send_json("PUT", PATH, &schedule(&stored)).await;
+        let changed = server.send_json("PUT", PATH, &schedule(&given)).await;
+        assert_eq!(changed.json()["job"]["payload"]["from"]["path"], if continues { stored } else { given });
+        assert_eq!(changed.text.contains("begins anew"), !continues, "{}", changed.text);
+    }
+}
+
+#[actix_web::test]
 async fn a_failing_schedule_shows_in_lists_and_metrics() {
     let server = TestServer::current(1);
     let body = json!({"cron": "@yearly", "job": {"kind": "noop", "payload": {}}});

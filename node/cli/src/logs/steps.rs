@@ -9,6 +9,7 @@ use relais_client::types::{Job, RunStep, WorkflowRun};
 use relais_client::{Client, Request, Response};
 use relais_protocol::time::UnixMs;
 use relais_worker::output::STAMP_BYTES;
+use relais_workflow::StepKind;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -181,10 +182,11 @@ impl Tree {
         name: &str,
         step: &RunStep,
     ) -> Result<(), Failure> {
-        if step.kind == "workflow" {
+        let kind = StepKind::named(&step.kind);
+        if kind == Some(StepKind::Child) {
             return self.print_children(client, printer, run, name, step).await;
         }
-        if step.started_at.is_none() || ["approval", "task", "wait"].contains(&step.kind.as_str()) {
+        if step.started_at.is_none() || kind.is_some_and(|kind| kind.is_waiting() || kind == StepKind::Task) {
             return Ok(());
         }
         let group = step.group.as_ref().and_then(|id| id.parse::<relais_protocol::group::GroupId>().ok());

@@ -3,7 +3,7 @@
 use super::ignored::Ignored;
 use super::sent::{Lookalike, Role, Sent};
 use super::variables::{Mistake, Values, Variables};
-use super::{numbers, positions, sql_files};
+use super::{kinds, numbers, positions, sql_files};
 use crate::failure::{Failure, one_line};
 use crate::submit::files::JobFiles;
 use crate::submit::input::tree::Node;
@@ -18,54 +18,6 @@ use std::rc::Rc;
 pub(super) const PROJECT_FILE: &str = "relais.yaml";
 /// Tools leave these behind. They would change the version of a workflow from machine to machine.
 const LEFTOVERS: [&str; 3] = ["__pycache__", ".git", ".DS_Store"];
-/// The fields of documents that are text, whatever their value looks like. `*` stands for any key or index.
-const TEXTS: [&str; 15] = [
-    "workflow",
-    "service",
-    "with",
-    "health/command/*",
-    "schedule",
-    "queue",
-    "connection",
-    "channel",
-    "description",
-    "alert/to/*",
-    "queues/*",
-    "nodes/*",
-    "user",
-    "database",
-    "bucket",
-];
-/// The same in a step, in the defaults, and in a service.
-const TEXTS_OF_STEP: [&str; 27] = [
-    "alert/to/*",
-    "image",
-    "run",
-    "command/*",
-    "env/*",
-    "cwd",
-    "stdin",
-    "user",
-    "umask",
-    "name",
-    "queue",
-    "labels/*",
-    "requires/labels/*",
-    "concurrency/key",
-    "files/*/mode",
-    "keep/*",
-    "http/headers/*",
-    "copy/*/path",
-    "copy/from/include/*",
-    "copy/from/exclude/*",
-    "approval/text",
-    "approval/by/*",
-    "message/text",
-    "message/subject",
-    "message/to/*",
-    "message/attach/*",
-    "wait/file/path",
-];
 
 /// A document.
 pub(crate) struct Document {
@@ -349,11 +301,7 @@ fn read_file(path: &Path, sent: &mut Sent, values: &mut Values) -> Result<(Vec<D
 
 /// Returns the JSON text of a document.
 pub(super) fn to_json(document: &Node) -> Result<String, String> {
-    let of_steps = TEXTS_OF_STEP
-        .iter()
-        .flat_map(|field| [format!("steps/*/{field}"), format!("defaults/{field}"), (*field).to_owned()]);
-    let texts: Vec<String> = of_steps.chain(TEXTS.map(str::to_owned)).collect();
-    document.to_json(&texts.iter().map(String::as_str).collect::<Vec<_>>())
+    document.to_json(kinds::type_of(document))
 }
 
 /// Returns whether a document has a list of files at this path.

@@ -49,6 +49,14 @@ struct Exported {
 /// The files of one document: their hashes, and whether they are programs, by their paths.
 type Files = BTreeMap<String, (String, bool)>;
 
+/// Returns a file of the response. An empty file is not stored, so the response lacks it.
+fn content_of(hash: &str, contents: &BTreeMap<String, String>) -> Option<Vec<u8>> {
+    if hash == relais_spec::job::hash(&[]).to_string() {
+        return Some(Vec::new());
+    }
+    STANDARD.decode(contents.get(hash)?).ok()
+}
+
 impl Export {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let (printer, mut query) = (self.options.printer(), Query::default());
@@ -94,7 +102,9 @@ impl Export {
                 false,
             )?;
             for (path, (hash, is_program)) in files {
-                let content = STANDARD.decode(contents.get(&hash).map_or("", String::as_str)).unwrap_or_default();
+                let content = content_of(&hash, &contents).ok_or_else(|| {
+                    Failure::Local(format!("the node has not sent {own}/{path}; export again, into a new folder"))
+                })?;
                 write(folder, &format!("{own}/{path}"), &content, is_program)?;
             }
         }

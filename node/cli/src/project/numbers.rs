@@ -1,8 +1,11 @@
-//! Values in a workflow that change when they are read as numbers, such as the version `3.10` or an id of 20 digits.
+//! Values in a document that change when they are read as numbers, such as the version `3.10` or an id of 20 digits.
 //!
 //! An item that is only put into text stays as it is written. Elsewhere a number may be meant, so there is a warning.
 
+use super::kinds;
 use crate::submit::input::tree::Node;
+use relais_spec::description::{Form, Type};
+use relais_spec::json::escaped;
 use serde_json::Number;
 use std::rc::Rc;
 
@@ -76,16 +79,16 @@ fn computes_with_item(node: &Node) -> bool {
 /// Returns a pointer and a warning for each number that changes in a field without a fixed type.
 pub(super) fn warnings(document: &Node) -> Vec<(String, String)> {
     let mut found = Vec::new();
-    add_warnings(document, &mut Vec::new(), &mut found);
+    add_warnings(document, kinds::type_of(document), &mut Vec::new(), &mut found);
     found
 }
 
-fn add_warnings(node: &Node, path: &mut Vec<String>, found: &mut Vec<(String, String)>) {
+fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, found: &mut Vec<(String, String)>) {
     if found.len() == WARNINGS_MAX {
         return;
     }
     if let Some(read) = changed(node)
-        && takes_any_type(path)
+        && described.is_some_and(|described| matches!(described.form, Form::Json))
     {
         let written = node.as_text();
         let detail =
@@ -93,24 +96,20 @@ fn add_warnings(node: &Node, path: &mut Vec<String>, found: &mut Vec<(String, St
         found.push((format!("/{}", path.join("/")), detail));
     }
 
-    let mut enter = |key: String, value: &Node| {
+    let mut enter = |key: String, value: &Node, described: Option<&Type>| {
         path.push(key);
-        add_warnings(value, path, found);
+        add_warnings(value, described, path, found);
         path.pop();
     };
     match node {
-        Node::List(items) => items.iter().enumerate().for_each(|(at, item)| enter(at.to_string(), item)),
+        Node::List(items) => {
+            items.iter().enumerate().for_each(|(at, item)| enter(at.to_string(), item, described.and_then(Type::item)))
+        }
         Node::Map(entries) => {
-            entries.iter().for_each(|(key, value)| enter(key.replace('~', "~0").replace('/', "~1"), value));
+            entries.iter().for_each(|(key, value)| enter(escaped(key), value, node.type_of(key, described)));
         }
         Node::Text(_) | Node::Plain { .. } => {}
     }
-}
-
-fn takes_any_type(path: &[String]) -> bool {
-    let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let (["steps", _, in_step @ ..] | ["defaults", in_step @ ..]) = &path[..] else { return false };
-    matches!(in_step, ["for_each" | "task" | "metadata", ..] | ["http", "body", ..] | ["array", "inputs", ..])
 }
 
 #[cfg(test)]
@@ -120,12 +119,12 @@ mod tests {
 
     #[test]
     fn a_number_that_would_change_stays_text_or_gets_a_warning() {
-        let text = "steps:
+        let text = "workflow: w\nsteps:
           text: {for_each: [1.20, 7, 12e3], command: [echo, 'go${{ item }}'], requires: {cpu: 0.50}}
           sum: {for_each: [0.50, 1.5], command: [echo, '${{ item * 2 }}']}
           call: {task: {name: pay, kwargs: {account: 123456789012345678901234}}}";
         let document = with_items_as_written(&yaml::read(text).unwrap()[0]);
-        let json = document.to_json(&[]).unwrap();
+        let json = document.to_json(None).unwrap();
         assert!(json.contains(r#"["1.20",7,"12e3"]"#) && json.contains("[0.50,1.5]"), "{json}");
 
         let places: Vec<String> = warnings(&document).into_iter().map(|(pointer, _)| pointer).collect();

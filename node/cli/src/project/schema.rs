@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use serde_json::{Map, Value, json};
 
-const DESCRIPTION: &str = include_str!("../../../api/openapi.json");
+const DESCRIPTION: &str = include_str!("../../../api/openapi.exact.json");
 const PREFIX: &str = "#/components/schemas/";
 /// The key of each kind of document, and the schema of its other fields.
 const KINDS: [(&str, &str); 6] = [
@@ -34,8 +34,8 @@ impl Schema {
 
 pub(super) fn schema() -> Value {
     let mut known = serde_json::from_str::<Value>(DESCRIPTION).unwrap_or_default()["components"]["schemas"].take();
-    known["JobSpec"]["properties"]["files"] = known["StepSpec"]["properties"]["files"].clone();
-    known["ServiceSpec"]["properties"]["files"] = known["StepSpec"]["properties"]["files"].clone();
+    let path = json!({"type": "string", "description": "A file or a folder beside this file."});
+    known["FileSpec"] = json!({"anyOf": [path, known["FileSpec"].take()]});
     let document = |(key, name): (&str, &str)| {
         let mut schema = known[name].clone();
         schema["properties"][key] = json!({"type": "string", "description": format!("The name of the {key}.")});
@@ -49,6 +49,7 @@ pub(super) fn schema() -> Value {
     let mut used = Map::new();
     link(&mut root, &known, &mut used);
     root["$defs"] = used.into();
+    allow_unquoted_text(&mut root);
     allow_expressions(&mut root);
     root
 }
@@ -63,6 +64,21 @@ fn project_file() -> Value {
     }})
 }
 
+/// An editor takes `3.10` and `true` for a number and a boolean, but Relais reads them as text where a text belongs.
+fn allow_unquoted_text(schema: &mut Value) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(allow_unquoted_text),
+        Value::Object(keywords) => keywords.values_mut().for_each(allow_unquoted_text),
+        _ => {}
+    }
+
+    if schema["type"] == "string" {
+        schema["type"] = json!(["string", "number", "boolean"]);
+    } else if schema["type"] == json!(["string", "null"]) {
+        schema["type"] = json!(["string", "number", "boolean", "null"]);
+    }
+}
+
 /// Lets each field be an expression, since a variable can stand for a number, a duration or a whole map.
 fn allow_expressions(schema: &mut Value) {
     match schema {
@@ -73,9 +89,8 @@ fn allow_expressions(schema: &mut Value) {
 
     let Some(Value::Object(fields)) = schema.get_mut("properties") else { return };
     for field in fields.values_mut() {
-        let takes_any_text = field.get("type").is_some_and(|kind| kind == "string")
-            && field.get("enum").is_none()
-            && field.get("pattern").is_none();
+        let takes_any_text =
+            field["type"][0] == "string" && field.get("enum").is_none() && field.get("pattern").is_none();
         if !takes_any_text {
             *field = json!({"anyOf": [field.take(), {"type": "string", "pattern": r"\$\{\{"}]});
         }

@@ -1,13 +1,11 @@
 //! Tells documents from data among the YAML files that travel with a job.
 
+use super::kinds::KINDS;
 use crate::submit::input::tree::Node;
 use crate::submit::input::yaml;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
-
-/// The keys that name an object, in the order in which the server tries them.
-const KINDS: [&str; 6] = ["workflow", "service", "schedule", "connection", "channel", "queue"];
 
 /// The paths that documents name under `files`.
 #[derive(Default)]
@@ -78,11 +76,15 @@ fn has_work(node: &Node) -> bool {
 }
 
 fn name_in_document(node: &Node) -> Option<(&'static str, &str)> {
-    KINDS.into_iter().filter_map(|kind| Some((kind, node.get(kind)?.as_text()))).find(|(_, name)| !name.is_empty())
+    KINDS
+        .iter()
+        .map(|(key, _)| *key)
+        .filter_map(|kind| Some((kind, node.get(kind)?.as_text())))
+        .find(|(_, name)| !name.is_empty())
 }
 
 fn name_in_line(line: &str) -> Option<(&'static str, &str)> {
     let (key, value) = line.split_once(':')?;
     let name = value.split_whitespace().next()?.trim_matches(['"', '\'']);
-    Some((KINDS.into_iter().find(|kind| *kind == key)?, name))
+    Some((KINDS.iter().map(|(key, _)| *key).find(|kind| *kind == key)?, name))
 }

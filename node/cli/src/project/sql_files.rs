@@ -3,13 +3,17 @@
 use super::numbers::with_field;
 use super::variables::Mistake;
 use crate::submit::input::tree::Node;
+use relais_protocol::kind::JobKind;
 use relais_spec::json::escaped;
 use std::path::Path;
 use std::rc::Rc;
 
 /// `folder` is that of the document.
 pub(super) fn read_into(document: &Rc<Node>, folder: &Path) -> Result<Rc<Node>, Mistake> {
-    if let Some(job) = document.get("job").filter(|job| job.get("kind").is_some_and(|kind| kind.as_text() == "sql")) {
+    if let Some(job) = document
+        .get("job")
+        .filter(|job| job.get("kind").is_some_and(|kind| JobKind::meant_by(kind.as_text()) == JobKind::Sql))
+    {
         let job = with_query(job, "payload", folder).map_err(|why| ("/job/payload/file".to_owned(), why))?;
         let Node::Map(entries) = &*job else { return Ok(document.clone()) };
         return Ok(with_field(document, "job", Node::Map(entries.clone())));

@@ -27,8 +27,8 @@ pub(super) struct Variables {
 fn read_map(node: &Rc<Node>, pointer: &str) -> Result<Json, Mistake> {
     let wrong = |why: String| (pointer.to_owned(), why);
     // This refuses aliases that would fill the memory.
-    node.to_json(&[]).map_err(wrong)?;
-    let text = numbers::all_as_written(node).to_json(&[]).map_err(wrong)?;
+    node.to_json(None).map_err(wrong)?;
+    let text = numbers::all_as_written(node).to_json(None).map_err(wrong)?;
     let map = Json::parse(&text).map_err(|error| wrong(error.to_string()))?;
     if !map.is_map() && !map.is_null() {
         return Err(wrong("must be a map from names to values".to_owned()));
@@ -139,7 +139,7 @@ impl Values {
             ));
         }
 
-        let text = document.to_json(&[]).map_err(|why| (String::new(), why))?;
+        let text = document.to_json(None).map_err(|why| (String::new(), why))?;
         let read = vars::read_by(&Json::parse(&text).unwrap_or_default(), &of_project);
         self.unread.retain(|name| read.member(name).is_none());
 

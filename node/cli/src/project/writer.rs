@@ -97,7 +97,7 @@ mod tests {
         ];
         let value = json!({"texts": texts, "each": texts.map(|text| json!({text: text})), "more": [[1, null], [], {}, [{"a": [true]}]]});
         let text = write(&yaml::read(&value.to_string()).expect("JSON is YAML")[0]);
-        let read = yaml::read(&text).expect(&text)[0].to_json(&[]).expect("JSON");
+        let read = yaml::read(&text).expect(&text)[0].to_json(None).expect("JSON");
         assert_eq!(serde_json::from_str::<Value>(&read).expect("JSON"), value, "{text}");
     }
 }

@@ -7,6 +7,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printer};
 use relais_client::types::{Firing, FiringCounts, JobTemplate, Schedule};
 use relais_client::{Client, Request, Response};
+use relais_protocol::kind::JobKind;
 use relais_protocol::time::UnixMs;
 use serde_json::Value;
 
@@ -113,7 +114,7 @@ fn print_schedules(printer: Printer, response: &Response, schedules: &[Schedule]
 
 /// Returns the command of a job, or its kind and payload.
 fn work(job: &JobTemplate) -> String {
-    match job.payload["command"].as_array().filter(|_| job.kind == "exec") {
+    match job.payload["command"].as_array().filter(|_| JobKind::named(&job.kind).runs_program()) {
         Some(words) if words.is_empty() => job.payload["image"].as_str().unwrap_or_default().to_owned(),
         Some(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
         None => format!("{} {}", job.kind, job.payload),

@@ -15,6 +15,7 @@ use crate::output::{Format, Printer};
 use relais_client::types::WorkflowRun;
 use relais_client::{Request, Response};
 use relais_protocol::time::UnixMs;
+use relais_workflow::StepKind;
 
 /// List, show and continue the runs of workflows
 #[derive(clap::Args)]
@@ -138,7 +139,7 @@ fn show(printer: Printer, response: &Response) -> Result<(), Failure> {
     table.field("waited", &run.waited_ms.map(|ms| format_ms(ms, true)).unwrap_or_default());
     table.field("started by", &run.submitted_by);
     table.field("after", &run.after.join(", "));
-    if run.steps.values().any(|step| step.kind == "workflow") {
+    if run.steps.values().any(|step| step.kind == StepKind::Child.name()) {
         table.field("children", &format!("`relais runs --parent {}` lists them", run.id));
     }
     table.field("continued", &if run.round > 0 { format!("{} times", run.round) } else { String::new() });

@@ -5,6 +5,7 @@ use crate::job::raw::{RawRequires, RawRetry, RawSpec};
 use crate::json::Json;
 use crate::warning::Warning;
 use relais_protocol::document::SecretRef;
+use relais_protocol::kind::JobKind;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
 
@@ -28,7 +29,7 @@ fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
             || value.members().any(|(_, member)| has_reference(member))
     }
     let payload = raw.payload?.get();
-    if raw.kind.as_ref()?.0 != "http" {
+    if raw.kind()? != JobKind::Http {
         return None;
     }
     let detail = "has {\"secret\": …}, which is sent as that text; a secret can stand only in `headers` and `url`";

@@ -40,7 +40,7 @@ pub(super) fn read(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Vec<NewFile> 
     let Some(files) = raw.files.as_ref().map(|files| &files.0).filter(|files| !files.is_empty()) else {
         return Vec::new();
     };
-    if raw.kind.as_ref().is_some_and(|kind| kind.0 != "exec") {
+    if raw.kind().is_some_and(|kind| !kind.runs_program()) {
         push(errors, "/files", "is only supported for jobs of kind `exec`; workers of other kinds get no files");
         return Vec::new();
     }

@@ -1,11 +1,14 @@
 //! Specs that create more than one job: `array`, `placement: every`, the `shards` of a copy, and `on_complete`.
 
+use crate::description::Context;
+use crate::description::job::check_context;
 use crate::fields::{FieldErrors, bounded, push};
 use crate::job::raw::{RawArray, RawSpec};
 use crate::job::{ValidSpec, check_raw, read_raw};
 use relais_copy_spec::Payload;
 use relais_protocol::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
-use relais_protocol::spec::{COPY, JobSpec, StartTime};
+use relais_protocol::kind::JobKind;
+use relais_protocol::spec::JobSpec;
 use relais_worker::executor::payload::check_array_input;
 use serde::Serialize;
 
@@ -28,7 +31,7 @@ impl Array {
     pub fn pointer(&self, spec: &JobSpec) -> &'static str {
         match self.size {
             GroupSize::EveryNode => "/placement",
-            _ if shards(&spec.kind, &spec.payload).is_some() => "/payload/shards",
+            _ if shards(spec.kind(), &spec.payload).is_some() => "/payload/shards",
             _ => "/array",
         }
     }
@@ -38,7 +41,7 @@ impl Array {
 /// is invalid.
 pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldErrors) -> Option<Array> {
     let every = raw.placement.as_ref().is_some_and(|placement| placement.0 == "every");
-    let shards = payload.and_then(|payload| shards(raw.kind.as_deref()?, payload));
+    let shards = payload.and_then(|payload| shards(raw.kind()?, payload));
     if shards.is_some() && (every || raw.array.is_some()) {
         push(errors, "/payload/shards", "already creates an array; remove it, or `array` and `placement: every`");
     }
@@ -47,10 +50,7 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
             push(errors, "/placement", "`every` already creates one job per node; remove it or `array`");
             return None;
         }
-        (Some(array), false) => {
-            let kind = raw.kind.as_ref().map_or("", |kind| &*kind.0);
-            array_of(&array.0, kind, errors)?
-        }
+        (Some(array), false) => array_of(&array.0, raw.kind().unwrap_or(JobKind::Custom), errors)?,
         (None, true) => Array { size: GroupSize::EveryNode, first: 0, max_failures: None },
         (None, false) => Array { size: GroupSize::Count(shards?), first: 0, max_failures: None },
     };
@@ -75,14 +75,14 @@ pub(super) fn read(raw: &RawSpec<'_>, payload: Option<&str>, errors: &mut FieldE
 }
 
 /// Returns the number of shards, if the job is a copy with several.
-fn shards(kind: &str, payload: &str) -> Option<u32> {
-    match (kind == COPY).then(|| Payload::parse(payload))? {
+fn shards(kind: JobKind, payload: &str) -> Option<u32> {
+    match (kind == JobKind::Copy).then(|| Payload::parse(payload))? {
         Ok(Payload::Copy(copy)) if copy.shards() > 1 => Some(copy.shards()),
         _ => None,
     }
 }
 
-fn array_of(raw: &RawArray<'_>, kind: &str, errors: &mut FieldErrors) -> Option<Array> {
+fn array_of(raw: &RawArray<'_>, kind: JobKind, errors: &mut FieldErrors) -> Option<Array> {
     let maximum = i64::from(MEMBERS_MAX);
     let max_failures =
         raw.max_failures.map(|most_failed| bounded(Some(most_failed), "/array/max_failures", 0, maximum, 0, errors));
@@ -130,44 +130,16 @@ fn lines(inputs: &[&str], errors: &mut FieldErrors) -> Option<String> {
 /// Checks the follow-up job. It must not have fields that could prevent its submission.
 pub(super) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     let text = raw.on_complete?.get();
-    let checked = read_raw(text.as_bytes()).and_then(|mut follows| {
-        // A further job is taken out unread, so the recursion ends here, however long the chain is.
-        if follows.on_complete.take().is_some() {
-            push(errors, "/on_complete/on_complete", "can't be nested; for a chain, use a batch with `depends_on`");
-        }
-        check_raw(follows, None)
+    let checked = read_raw(text.as_bytes()).and_then(|follows| {
+        // These two are refused below. A further job stays unread, so the recursion ends here, however long the chain is.
+        check_raw(RawSpec { on_complete: None, array: None, ..follows }, None)
     });
-    let follows = match checked {
-        Ok(checked) => checked,
-        Err(error) => {
-            errors.extend(error.errors_under("/on_complete"));
-            return None;
-        }
-    };
-    let ValidSpec { spec, references, array, .. } = &follows;
-    let options = spec.options();
-    let refused = [
-        (array.is_some(), "/array", "is not supported; the follow-up must be a single job"),
-        (
-            options.idempotency_key.is_some(),
-            "/idempotency_key",
-            "is not needed, because the follow-up job is submitted only once; remove it",
-        ),
-        (
-            options.unique.is_some(),
-            "/unique",
-            "is not supported, because the follow-up job must always be submitted; remove it",
-        ),
-        (
-            !options.depends_on.is_empty(),
-            "/depends_on",
-            "is not supported, because the follow-up job already waits for this job; remove it",
-        ),
-        (!references.is_empty(), "/ref", "is only valid in a batch; remove it"),
-        (matches!(options.start, StartTime::At(_)), "/run_at", "is a fixed time; use `delay` instead"),
-    ];
-    for (_, pointer, why) in refused.iter().filter(|(is_there, ..)| *is_there) {
-        push(errors, &format!("/on_complete{pointer}"), why);
+    let follows = checked.map_err(|error| errors.extend(error.errors_under("/on_complete"))).ok()?;
+
+    check_context(text, Context::FollowUp, "/on_complete", errors);
+    if let Some(array) = &follows.array {
+        let pointer = format!("/on_complete{}", array.pointer(&follows.spec));
+        push(errors, &pointer, "makes several jobs, but the follow-up must be a single job; remove it");
     }
     Some(follows)
 }

@@ -9,6 +9,7 @@ use relais_protocol::document::SecretRef;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::json_text::Text;
+use relais_protocol::kind::JobKind;
 use relais_protocol::pace::Debounce;
 use relais_protocol::queue::CONCURRENCY_MAX;
 use relais_protocol::size::{CPU_MILLIS_MAX, parse_bytes};
@@ -51,6 +52,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         Some(Some(wrong)) => push(errors, "/kind", &wrong),
         Some(None) => {}
     }
+    let is_external = raw.kind() == Some(JobKind::External);
     let start = start(&raw, errors);
     let has_parents = !depends_on.is_empty() || raw.depends_on.as_ref().is_some_and(|parents| !parents.is_empty());
     let fields = Fields::default()
@@ -82,7 +84,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         origin: None,
         fields: Fields::default(),
     };
-    if options.requires.fields.resources().is_some() && raw.kind.as_deref() == Some(relais_protocol::lease::EXTERNAL) {
+    if options.requires.fields.resources().is_some() && is_external {
         push(
             errors,
             "/requires/resources",
@@ -90,7 +92,6 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         );
     }
     if let Some(task) = options.requires.fields.task() {
-        let is_external = raw.kind.as_deref() == Some(relais_protocol::lease::EXTERNAL);
         let wrong = if is_external { task_error(task) } else { Some("is only for jobs of the kind `external`") };
         wrong.into_iter().for_each(|why| push(errors, "/requires/task", why));
     }
@@ -164,7 +165,7 @@ fn timeout(text: Option<&Text<'_>>, errors: &mut FieldErrors) -> Option<u64> {
 fn grace(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<field::Grace> {
     const GRACE_MS_MAX: u64 = 3_600_000;
     let ms = duration(raw.grace.as_ref()?, "/grace", errors)?;
-    if !raw.kind.as_deref().is_some_and(relais_worker::executor::kind::is_process) {
+    if !raw.kind().is_some_and(JobKind::takes_grace) {
         push(errors, "/grace", "is only valid for the kinds `exec` and `copy`, which run a process; remove it");
     } else if ms > GRACE_MS_MAX {
         push(errors, "/grace", "must be 1h or less");

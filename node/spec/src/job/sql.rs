@@ -3,6 +3,7 @@
 use crate::error::{Cause, SpecError};
 use relais_copy_spec::SqlSpec;
 use relais_protocol::fields::field;
+use relais_protocol::kind::JobKind;
 use relais_protocol::spec::JobSpec;
 
 /// Checks the payload, and makes the job one that Relais runs itself.
@@ -21,5 +22,5 @@ pub fn adopt(spec: &mut JobSpec) -> Result<SqlSpec, SpecError> {
 /// Returns the payload of such a job.
 #[must_use]
 pub fn of(spec: &JobSpec) -> Option<SqlSpec> {
-    if spec.is_sql() { SqlSpec::parse(&spec.payload).ok() } else { None }
+    if spec.kind() == JobKind::Sql { SqlSpec::parse(&spec.payload).ok() } else { None }
 }

@@ -1,34 +1,15 @@
 //! An alert in the form of each channel. Users' text stands only where the receiver reads no markup, so it can't mention anybody.
 
 use super::notice::{Entry, Notice};
+use crate::jobs::channels::markup::{
+    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, slack_block, slack_pieces, teams_card, teams_line,
+};
 use lettre::Message;
 use lettre::message::header::ContentType;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_state::WorkKind;
 use relais_spec::channel::Email;
 use serde_json::{Value, json};
-
-/// Slack refuses a longer header, or a longer text in a section.
-pub(super) const SLACK_HEADER_CHARS: usize = 150;
-pub(super) const SLACK_TEXT_CHARS: usize = 3_000;
-pub(super) const LINK_TEXT: &str = "Open in Relais";
-
-/// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
-pub(super) fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<String> {
-    let escaped = text.map(|c| match c {
-        '&' => "&amp;".to_owned(),
-        '<' => "&lt;".to_owned(),
-        '>' => "&gt;".to_owned(),
-        other => other.to_string(),
-    });
-    escaped
-        .take_while(|piece| limit.checked_sub(piece.encode_utf16().count()).inspect(|left| limit = *left).is_some())
-        .collect()
-}
-
-pub(super) fn slack_block(kind: &str, text: String) -> Value {
-    json!({"type": kind, "text": {"type": "plain_text", "text": text, "emoji": false}})
-}
 
 /// Returns a message of Block Kit.
 pub(super) fn slack(notice: &Notice) -> Value {
@@ -42,14 +23,6 @@ pub(super) fn slack(notice: &Notice) -> Value {
     blocks.extend(notice.others().iter().map(|text| slack_block("section", start(text, SLACK_TEXT_CHARS))));
     blocks.push(json!({"type": "section", "text": {"type": "mrkdwn", "text": link, "verbatim": true}}));
     json!({"text": start(&notice.title(), SLACK_TEXT_CHARS), "mrkdwn": false, "blocks": blocks})
-}
-
-/// Returns a line of a card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
-pub(super) fn teams_line(text: &str, mut style: Value) -> Value {
-    style["type"] = "TextRun".into();
-    // A workflow that posts the card would turn `<at>` into a mention. A space without width prevents that.
-    style["text"] = text.replace('<', "<\u{200b}").into();
-    json!({"type": "RichTextBlock", "inlines": [style]})
 }
 
 /// Returns an Adaptive Card.
@@ -71,14 +44,6 @@ pub(super) fn teams(notice: &Notice) -> Value {
     body.extend(notice.others().iter().flat_map(|text| text.lines()).map(|line| teams_line(line, json!({}))));
 
     teams_card(&body, &notice.link)
-}
-
-pub(super) fn teams_card(body: &[Value], link: &str) -> Value {
-    let card = json!({"$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2",
-        "body": body, "actions": [{"type": "Action.OpenUrl", "title": LINK_TEXT, "url": link}]});
-    let attachment =
-        json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
-    json!({"type": "message", "attachments": [attachment]})
 }
 
 /// Returns a message in the form of Standard Webhooks.

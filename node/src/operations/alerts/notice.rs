@@ -1,6 +1,7 @@
 //! The text of a message, as all channels show it. It has users' text, so each [format](super::formats) must escape it.
 
 use crate::base::node::Node;
+use crate::jobs::channels::markup::printable;
 use relais_core::ledger::Ledger;
 use relais_protocol::alert::{Alert, AlertEvent, Subject};
 use relais_protocol::alert_message::AlertMessage;
@@ -211,13 +212,4 @@ impl Notice {
 fn paragraph(mut lines: Vec<String>) -> String {
     lines.retain(|line| !line.trim().is_empty());
     printable(&lines.join("\n"))
-}
-
-/// Drops the colours of terminals, and the control characters besides line ends and tabs.
-pub(super) fn printable(text: &str) -> String {
-    let mut parts = text.split("\x1b[");
-    let first = parts.next().unwrap_or_default();
-    let after_codes = parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or("", |(_, rest)| rest));
-    let is_kept = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
-    [first].into_iter().chain(after_codes).flat_map(str::chars).filter(is_kept).collect()
 }

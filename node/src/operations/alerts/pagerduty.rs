@@ -2,11 +2,9 @@
 
 use super::formats;
 use super::notice::Notice;
+use crate::jobs::channels::markup::{LINK_TEXT, SUMMARY_BYTES};
 use relais_protocol::alert::{AlertEvent, Subject};
 use serde_json::{Value, json};
-
-/// PagerDuty refuses a longer summary.
-pub(super) const SUMMARY_BYTES: usize = 1_024;
 
 /// Returns the events in their order, still without the routing key. `cluster_id` keeps the keys of two clusters apart.
 pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {
@@ -25,7 +23,7 @@ pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {
             "event_action": "trigger",
             "dedup_key": dedup_key(key),
             "client": "Relais",
-            "links": [{"href": details["url"], "text": formats::LINK_TEXT}],
+            "links": [{"href": details["url"], "text": LINK_TEXT}],
             "payload": {
                 "summary": &title[..title.floor_char_boundary(SUMMARY_BYTES)],
                 "source": notice.cluster,

@@ -1,11 +1,12 @@
 //! One try to take an alert to its channel, by HTTP or by SMTP. No error has the value of a secret.
 
 use super::notice::{Extent, Notice};
-use super::post::{Post, key_in, url_in};
-use super::undelivered::{Remedy, Undelivered, because};
-use super::{formats, pagerduty, smtp};
+use super::{formats, pagerduty};
 use crate::base::node::Node;
 use crate::cluster::secret_keys::SecretKeys;
+use crate::jobs::channels::post::{Post, key_in, url_in};
+use crate::jobs::channels::smtp;
+use crate::jobs::channels::undelivered::{Remedy, Undelivered, because};
 use lettre::transport::smtp::authentication::Credentials;
 use relais_protocol::alert::AlertEvent;
 use relais_protocol::alert_message::AlertMessage;

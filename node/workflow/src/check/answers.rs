@@ -2,6 +2,7 @@
 //!
 //! The field is written into the stored text, so that a version that is stored already keeps its meaning.
 
+use crate::definition::StepKind;
 use crate::expression::Expr;
 use crate::template::each_expression;
 use relais_spec::json::Json;
@@ -26,9 +27,9 @@ pub(super) fn ask_for_those_read(steps: &mut [(String, Json)], result: &Json) {
     }
 
     for (name, step) in steps {
-        let request = step.get("http");
+        let request = step.get(StepKind::Http.name());
         if request.is_map() && request.given("result").is_none() && reads.get(name).is_some_and(|count| *count > 0) {
-            *step = step.with("http", request.with("result", true.into()));
+            *step = step.with(StepKind::Http.name(), request.with("result", true.into()));
         }
     }
 }

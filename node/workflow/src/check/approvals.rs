@@ -1,11 +1,11 @@
 //! Finds the paths around an approval, by playing a run through with each answer.
 
 use super::truth::Facts;
-use crate::definition::Workflow;
+use crate::definition::{StepKind, Workflow};
 use crate::expression::{Expr, Fuel};
 use crate::rules::{Gate, gate};
 use crate::state::Progress;
-use relais_protocol::workflow::{APPROVAL, Skip};
+use relais_protocol::workflow::Skip;
 use relais_spec::Warning;
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) fn warnings(workflow: &Workflow, conditions: &[Option<Expr>]) -> Vec<
     let fuel = Fuel::default();
     let mut warnings = BTreeMap::new();
 
-    let approvals = workflow.steps.iter().enumerate().filter(|(_, step)| step.kind == APPROVAL);
+    let approvals = workflow.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::Approval);
     for (position, approval) in approvals.take(APPROVALS_MAX) {
         let answers = [Progress::Succeeded, Progress::Failed, Progress::Cancelled];
         let [approved, rejected, cancelled] = answers.map(|answer| play(workflow, conditions, position, answer, &fuel));

@@ -5,7 +5,7 @@
 use super::fields::member_pointer;
 use super::truth::Variable;
 use crate::definition::Step;
-use crate::definition::job::{self, WrittenJob};
+use crate::definition::job::{Expressions, WrittenJob};
 use crate::expression::{Expr, Fuel, Scope};
 use crate::template::{self, OPEN, Place, Text, has_host};
 use crate::vars::VARS;
@@ -23,19 +23,6 @@ const FREE_HOST: &str = "only `vars` and parameters with `choices` can choose th
                                     stand behind the `/` or `?` that ends the host";
 const FREE_VALUE: &str = "can't have an expression with a free value, which must not choose what runs, where, or \
                                      with which rights; use `vars`, or a parameter with `choices`";
-
-/// Returns whether parameters with `choices` may decide this place in the job of a step.
-pub(super) fn may_decide(kind: &str, path: &[&str]) -> bool {
-    matches!(
-        (kind, path),
-        (_, ["timeout" | "priority"] | ["requires", "memory" | "cpu" | "slots" | "labels" | "resources", ..])
-            | ("run" | "command", ["payload", "image" | "shm_size"])
-            | ("copy", ["payload", "from" | "to", "connection" | "table"])
-            | ("sql", ["payload", "connection"])
-            | ("wait", ["payload", "wait", "connection"])
-            | ("message", ["payload", "to", ..])
-    )
-}
 
 /// Returns the parameters of an expression, if it reads nothing but variables and parameters with listed values.
 fn listed_params(expression: &Expr, step: &Step) -> Option<Vec<String>> {
@@ -83,9 +70,10 @@ impl<'a> Variants<'a> {
         let mut choices = Vec::new();
         template::walk(&job, &[], &mut |path, part| {
             let Some(string) = part.as_str() else { return };
-            let place = job::place_at_run(step.kind, path);
+            let allowed = step.kind.expressions(path);
+            let place = allowed.place();
             let is_url = place == Place::Url && has_open_host(&string);
-            if (is_url || may_decide(step.kind, path))
+            if (is_url || matches!(allowed, Expressions::Listed(_)))
                 && let Ok(text) = Text::parse(&string, place)
             {
                 let pointer = path.iter().fold(String::new(), |parent, name| member_pointer(&parent, name));

@@ -4,7 +4,7 @@
 use super::expressions::{Names, STATES, check_expression};
 use super::fields::{ERRORS_MAX, member_pointer};
 use super::truth::{Variable, constant};
-use crate::definition::{Workflow, Written};
+use crate::definition::{StepKind, Workflow, Written};
 use crate::expression::{Expr, Fuel, Operator, Type, is_equal};
 use crate::names::unknown;
 use crate::template::{self, Place, Text};
@@ -85,7 +85,8 @@ fn why_never(workflow: &Workflow, subject: &Expr, value: &Json, fuel: &Fuel) -> 
         Expr::Step(of) if of.field == "result" && is_like_state(text) => {
             let step = &workflow.steps[workflow.position(&of.step).ok()?];
             fuel.copy(&step.own).ok()?;
-            let writes_result = ["task", "http"].contains(&step.kind) || step.own.text().contains("RELAIS_RESULT_FILE");
+            let writes_result =
+                matches!(step.kind, StepKind::Task | StepKind::Http) || step.own.text().contains("RELAIS_RESULT_FILE");
             (!writes_result).then(|| {
                 let states = STATES.join(", ");
                 format!(

@@ -3,8 +3,7 @@
 
 use super::expressions::{Names, check_value};
 use super::fields::check_fields;
-use crate::definition::job::{OF_JOB, OF_PROCESS};
-use crate::definition::links::{After, OF_WAIT, Wait, duration_ms, payload};
+use crate::definition::links::{After, Wait, duration_ms};
 use crate::definition::{Step, Workflow, Written};
 use crate::template::{OPEN, Place};
 use crate::{dates, params, run_times};
@@ -77,18 +76,20 @@ fn check_after(workflow: &Workflow, given: &Json, errors: &mut FieldErrors) {
     }
 }
 
-/// Checks the work of a step that is a wait, and refuses the fields that are for workers.
-pub(super) fn check_step(step: &Step, wait: &Wait, pointer: &str, errors: &mut FieldErrors) {
-    let at_work = format!("{pointer}/{}", step.kind);
-    let work = payload(&step.own);
-    let (known, advice): (&[&str], _) = match wait {
-        Wait::Child(_) => (&["name", "params"], "put it into the steps of that workflow"),
-        Wait::Run(_) => (&["workflow", "shift", "time"], "remove it"),
-        Wait::Time => (&["duration", "until", "workflow", "file"], "remove it"),
+/// Checks the work of a step that is a wait.
+pub(super) fn check_step(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let Some(wait) = step.wait() else { return };
+    let at_work = format!("{pointer}/{}", step.kind.name());
+    let work = step.written_job().payload;
+
+    let known: &[&str] = match wait {
+        Wait::Child(_) => &["name", "params"],
+        Wait::Run(_) => &["workflow", "shift", "time"],
+        Wait::Time => &["duration", "until", "workflow", "file"],
     };
     check_fields(&work, &at_work, &[known, &["timeout"]].concat(), errors);
     check_timeout(&step.own.get("timeout"), &format!("{pointer}/timeout"), errors);
-    check_timeout(&step.own.get(step.kind).get("timeout"), &format!("{at_work}/timeout"), errors);
+    check_timeout(&step.work().get("timeout"), &format!("{at_work}/timeout"), errors);
     check_times(&work, &at_work, errors);
 
     match wait {
@@ -102,12 +103,6 @@ pub(super) fn check_step(step: &Step, wait: &Wait, pointer: &str, errors: &mut F
     }
     if work.given("params").is_some_and(|params| !params.is_map() && !params.text().contains(OPEN)) {
         push(errors, &format!("{at_work}/params"), "must be a map");
-    }
-
-    for field in OF_PROCESS.into_iter().chain(OF_JOB) {
-        if step.own.given(field).is_some() && !OF_WAIT.contains(&field) && field != "timeout" {
-            push(errors, &format!("{pointer}/{field}"), &format!("is not for a step with `{}`; {advice}", step.kind));
-        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! The places in a job that may have an expression. A value must not choose what runs, where, or with which rights.
 
 use super::choices;
-use crate::definition::{Step, job};
+use crate::definition::job::Expressions;
+use crate::definition::{Step, StepKind};
 use crate::template::{OPEN, Place};
 use relais_spec::json::Json;
 
@@ -17,7 +18,7 @@ const AS_CODE: &str = "a value here would become code; put the expression into `
 
 /// The job of a step, as far as it decides where expressions may stand.
 pub(super) struct JobPlaces {
-    kind: &'static str,
+    kind: StepKind,
     /// For each position in the command and for the one after it: whether an argument there would be a program or code.
     is_code_at: Vec<bool>,
     has_json_text: bool,
@@ -44,30 +45,20 @@ impl JobPlaces {
         let is_code_at = |position: &str| {
             position.parse().map_or(true, |position: usize| self.is_code_at.get(position) != Some(&false))
         };
+        let place = match self.kind.expressions(path) {
+            // `Variants` refuses free values where only listed ones may stand, and in the host of a URL.
+            Expressions::Free(place) | Expressions::Listed(place) => place,
+            Expressions::Refused(why) => return Err(why),
+        };
+
+        // In these places, the rest of the step decides whether a value stays data.
         match (self.kind, path) {
-            // `Variants` refuses free values in these places, and in the host of a URL.
-            _ if choices::may_decide(self.kind, path) => Ok(job::place_at_run(self.kind, path)),
-            ("run", ["payload", "command", ..]) => Err(
-                "a script can't have an expression, because its value would become code; put it into `env`, and use the variable in quotes",
-            ),
-            ("sql", ["payload", "query"]) | ("copy", ["payload", "from", "query"]) => {
-                Err("a value here would become SQL; write `:name` in the query, and put the expression into `params`")
-            }
-            ("command", ["payload", "command", "0"]) => Err("an expression can't choose the program"),
-            ("command", ["payload", "command", position]) if is_code_at(position) => Err(AS_CODE),
-            ("command", ["payload", "stdin"]) if self.is_code_at.last() == Some(&true) => Err(AS_CODE),
-            ("http", ["payload", "headers", name]) if name.eq_ignore_ascii_case("host") => {
-                Err("an expression can't choose the host")
-            }
-            ("http", ["payload", "body"]) if self.has_json_text => {
+            (StepKind::Command, ["payload", "command", position]) if is_code_at(position) => Err(AS_CODE),
+            (StepKind::Command, ["payload", "stdin"]) if self.is_code_at.last() == Some(&true) => Err(AS_CODE),
+            (StepKind::Http, ["payload", "body"]) if self.has_json_text => {
                 Err("a value could break out of this JSON text; write the body as a map")
             }
-            (_, ["payload", "env" | "headers" | "stdin" | "url", _, ..]) => {
-                job::place(self.kind, path).ok_or("an expression can't stand in the reference to a secret")
-            }
-            _ => job::place(self.kind, path).ok_or(
-                "can't have an expression, because a value must not choose what runs, where, or with which rights",
-            ),
+            _ => Ok(place),
         }
     }
 }

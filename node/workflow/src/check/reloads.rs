@@ -2,11 +2,10 @@
 //! because the workflow now watches other files. A scan knows a file by its path below the root of the connection.
 
 use super::watch::{as_folder, reads_param};
-use crate::definition::{Step, Workflow};
+use crate::definition::{Step, StepKind, Workflow};
 use crate::expression::{Fuel, Scope};
 use crate::template::{Place, Text};
 use relais_copy_spec::{Payload, ScanSpec};
-use relais_protocol::spec::COPY;
 use relais_protocol::watch::Watch;
 use relais_spec::Warning;
 use relais_spec::json::Json;
@@ -47,12 +46,12 @@ impl<'a> WatchedFolder<'a> {
         let fuel = Fuel::default();
         let file = self.sample_file();
         let warning = |step: &Step| match step.kind {
-            COPY if self.takes(&self.target_of(step, &file, roots, &fuel)?) => {
+            StepKind::Copy if self.takes(&self.target_of(step, &file, roots, &fuel)?) => {
                 let detail = "this is in the watched folder, so the file starts another run there; choose another folder, or \
                               leave it out of `on.files` by `exclude` or `recursive: false`";
                 Some(Warning::new(&step.pointer("/payload/to"), detail))
             }
-            "run" | "command" if !workflow.has_chosen_folders && self.may_move_file(step) => {
+            kind if kind.runs_program() && !workflow.has_chosen_folders && self.may_move_file(step) => {
                 let detail = "if this step puts the file into a folder below the watched one, the file starts another run; \
                               add `recursive: false` or `exclude` to `on.files`, or `recursive: true` if it does not";
                 Some(Warning::new(&step.pointer("/payload/command"), detail))
@@ -112,7 +111,7 @@ impl<'a> WatchedFolder<'a> {
 
     /// Returns where a copy step writes in the run for a file.
     fn target_of(&self, step: &Step, file: &str, roots: Roots<'_>, fuel: &Fuel) -> Option<String> {
-        let copy = step.own.get(COPY);
+        let copy = step.work();
         let to = copy.get("to");
         if copy.get("mode") == "check".into() || to.given("table").is_some() {
             return None;

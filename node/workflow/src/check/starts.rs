@@ -3,6 +3,7 @@
 use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, member_pointer, only};
 use crate::definition::Workflow;
+use crate::description::names_at;
 use crate::expression::Type;
 use crate::names::unknown;
 use crate::params::{self, Param};
@@ -10,21 +11,19 @@ use crate::template::{OPEN, Place};
 use relais_protocol::document::SecretRef;
 use relais_protocol::schedule::{Overlap, Schedule};
 use relais_protocol::time::UnixMs;
+use relais_spec::description::documents;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
 use relais_spec::{Cause, SpecError, Warning};
 
-/// The fields that a workflow shares with schedules.
-const OF_SCHEDULE: [&str; 8] =
-    ["cron", "every", "time_zone", "skip_dates", "missed", "overlap", "start_deadline", "random_delay"];
-
 /// Returns the schedule of a workflow, whose name and job are still to be set.
 pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut FieldErrors) -> Option<Schedule> {
     let given = workflow.times.fields();
-    check_fields(given, "/on/schedule", &[&OF_SCHEDULE[..], &["params"]].concat(), errors);
+    check_fields(given, "/on/schedule", &names_at(&["on", "schedule"]), errors);
 
     let has_no_times = given.is_null() || workflow.times.has_only_overlap();
-    let mut times = only(given, &OF_SCHEDULE);
+    let of_schedules: Vec<&str> = documents::timing().iter().map(|field| field.name).collect();
+    let mut times = only(given, &of_schedules);
     if has_no_times {
         times = times.with("cron", "* * * * *".into());
     }
@@ -76,7 +75,7 @@ pub(super) fn check_overlap(workflow: &Workflow, given: &Json, errors: &mut Fiel
 
 pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErrors) {
     const AT_PARAMS: &str = "/on/webhook/params";
-    check_fields(fields, "/on/webhook", &["secret", "if", "params"], errors);
+    check_fields(fields, "/on/webhook", &names_at(&["on", "webhook"]), errors);
 
     let given = fields.get("params");
     let known = || params.iter().map(|param| param.name.as_str());

@@ -5,46 +5,28 @@ use super::expressions::{Names, check_value, known_type};
 use super::fields::{ERRORS_MAX, check_fields, check_name, member_pointer};
 use super::places::JobPlaces;
 use super::{links, scripts};
-use crate::definition::job::{KINDS, OF_JOB, OF_PROCESS, WrittenJob, fits};
-use crate::definition::{Need, Step, Workflow, data, file_wait};
+use crate::definition::job::{WrittenJob, fields_in};
+use crate::definition::kinds::copy;
+use crate::definition::{Need, Step, StepKind, Workflow, data};
+use crate::description::names_at;
 use crate::expression::Type;
 use crate::names::unknown;
 use crate::template::Place;
 use relais_protocol::group::MEMBERS_MAX;
-use relais_protocol::workflow::APPROVAL;
+use relais_spec::description::{self, Context};
 use relais_spec::fields::{FieldErrors, push};
-use relais_spec::job::{ValidSpec, check_single, path_error};
+use relais_spec::job::{ValidSpec, path_error};
 use relais_spec::json::Json;
 use relais_spec::{Cause, SpecError, Warning};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No further step is checked after so many errors, and none gets warnings after so many of those.
 const FINDINGS_MAX: usize = 2_000;
-/// The fields that only steps have.
-const OF_STEP: [&str; 11] = [
-    "alert",
-    "description",
-    "needs",
-    "if",
-    "for_each",
-    "parallel",
-    "max_failures",
-    "allow_failure",
-    "keep",
-    "shell",
-    "without_approval",
-];
-/// The fields of jobs that steps don't have, and what stands in their place.
-const REPLACED: [(&str, &str); 3] = [
-    ("depends_on", "only `needs` orders the steps"),
-    ("on_complete", "add a step with `needs: {NAME: finished}`"),
-    ("idempotency_key", "a step is submitted only once anyway; remove it"),
-];
 /// A variable with one of these words in its name should be a secret.
 const PRIVATE_WORDS: [&str; 5] = ["PASSWORD", "SECRET", "TOKEN", "API_KEY", "AUTHORIZATION"];
 
 pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut FieldErrors) {
-    check_known_fields(defaults, "/defaults", &[&OF_PROCESS[..], &OF_JOB, &["shell"]].concat(), errors);
+    check_known_fields(defaults, "/defaults", &names_at(&["defaults"]), Context::Defaults, errors);
     scripts::check_name_of_shell(defaults, "/defaults", errors);
 
     // A mistake in the defaults is found with each step.
@@ -76,11 +58,12 @@ pub(super) fn check_all(workflow: &Workflow, defaults: &Json, errors: &mut Field
 
 /// Names what a step takes, if it is an incremental copy that runs in each run.
 fn new_data_of(step: &Step) -> Option<String> {
-    let copy = data::copy_payload(&step.own.given(relais_protocol::spec::COPY)?);
-    if step.has_condition() || step.needs.iter().any(|(_, need)| *need == Need::Failed) {
+    let may_be_skipped = step.has_condition() || step.needs.iter().any(|(_, need)| *need == Need::Failed);
+    if step.kind != StepKind::Copy || may_be_skipped {
         return None;
     }
 
+    let copy = step.written_job().payload;
     let from = copy.get("from");
     let ends = relais_copy_spec::increments_identity(copy.text())?;
     Some(format!("{ends} {} {} {}", from.get("include"), from.get("exclude"), step.own.get("for_each")))
@@ -91,20 +74,18 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     check_name(&step.name, &pointer, errors);
 
     let errors_before = errors.len();
-    check_known_fields(&step.own, &pointer, &[&KINDS[..], &OF_STEP, &OF_PROCESS, &OF_JOB].concat(), errors);
-    if KINDS.into_iter().filter(|kind| step.own.given(kind).is_some()).count() != 1 {
+    check_known_fields(&step.own, &pointer, &names_at(&["steps", &step.name]), Context::Step, errors);
+    if StepKind::names().into_iter().filter(|kind| step.own.given(kind).is_some()).count() != 1 {
         // An unknown field is probably its misspelt kind.
         if errors.len() == errors_before {
-            push(errors, &pointer, &format!("must have exactly one of {}", KINDS.join(", ")));
+            push(errors, &pointer, &format!("must have exactly one of {}", StepKind::names().join(", ")));
         }
         return;
     }
 
     let job = step.written_job();
-    match step.wait() {
-        Some(wait) => links::check_step(step, &wait, &pointer, errors),
-        None => check_work(step, &pointer, errors),
-    }
+    check_work(step, &pointer, errors);
+    check_fields_fit_kind(step, &pointer, errors);
     scripts::check(step, &pointer, errors);
     check_expressions(workflow, step, &job, &pointer, errors);
     check_counts(step, &pointer, errors);
@@ -112,46 +93,63 @@ fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     check_together(step, &job, &pointer, errors);
 }
 
-fn check_known_fields(value: &Json, pointer: &str, known: &[&str], errors: &mut FieldErrors) {
+fn check_known_fields(value: &Json, pointer: &str, known: &[&str], context: Context, errors: &mut FieldErrors) {
     let mut found = Vec::new();
     check_fields(value, pointer, known, &mut found);
+
+    // A field that jobs have is no typo.
     for error in &mut found {
-        if let Some((_, advice)) = REPLACED.iter().find(|(field, _)| error.pointer == member_pointer(pointer, field)) {
-            error.detail = format!("is not for steps: {advice}");
-        } else if error.pointer == "/defaults/alert" {
-            error.detail = "is not for the defaults; put it beside `steps`, or into single steps".to_owned();
+        let of_jobs =
+            description::job::FIELDS.iter().find(|field| error.pointer == member_pointer(pointer, field.name));
+        if let Some(why) = of_jobs.and_then(|field| field.refusal(context)) {
+            why.clone_into(&mut error.detail);
         }
     }
     errors.extend(found);
 }
 
-/// Checks the field that says what a step does, and refuses the fields that such a step can't have.
+/// Checks the field that says what a step does, as far as the checks of its job don't.
 fn check_work(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let kind = step.kind;
-    let work = step.own.get(kind);
-    let at_work = format!("{pointer}/{kind}");
-    match kind {
-        "run" if !work.is_string() => {
-            push(errors, &at_work, "must be a script; for a list of arguments, use `command`")
+    let work = step.work();
+    let at_work = format!("{pointer}/{}", step.kind.name());
+    match step.kind {
+        StepKind::Run if !work.is_string() => {
+            push(errors, &at_work, "must be a script; for a list of arguments, use `command`");
         }
-        "run" | "command" => {}
-        APPROVAL => check_approval(&work, &at_work, errors),
-        "task" if work.is_string() => {}
-        "wait" if file_wait::is_one(&step.own) => check_file_wait(step, pointer, errors),
-        _ if !work.is_map() => push(errors, &at_work, "must be a map"),
-        _ => {}
+        StepKind::Run | StepKind::Command => {}
+        StepKind::Task if work.is_string() => {}
+        StepKind::Task | StepKind::Http | StepKind::Copy | StepKind::Sql | StepKind::Message => {
+            if !work.is_map() {
+                push(errors, &at_work, "must be a map");
+            }
+        }
+        StepKind::Approval => check_approval(&work, &at_work, errors),
+        StepKind::FileWait => check_file_wait(step, pointer, errors),
+        StepKind::Wait | StepKind::Child => links::check_step(step, pointer, errors),
     }
+}
 
-    for field in OF_PROCESS.into_iter().chain(OF_JOB) {
-        if step.own.given(field).is_some() && !fits(kind, field) {
-            push(errors, &format!("{pointer}/{field}"), &format!("is not for a step with `{kind}`; remove it"));
+fn check_fields_fit_kind(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let advice = if step.kind == StepKind::Child { "put it into the steps of that workflow" } else { "remove it" };
+
+    for field in fields_in(Context::Step).filter(|field| !field.fits(step.kind.job_kind())) {
+        // A wait has no attempts, and takes this as its own limit.
+        let is_limit_of_wait = field.name == "timeout" && step.wait().is_some();
+        if step.own.given(field.name).is_some() && !is_limit_of_wait {
+            let why = format!("is not for a step with `{}`; {advice}", step.kind.name());
+            push(errors, &member_pointer(pointer, field.name), &why);
         }
     }
 }
 
+/// Returns the names of the fields within the field of a kind.
+fn names_within(kind: StepKind) -> Vec<&'static str> {
+    kind.module().field().value.fields().map(|field| field.name).collect()
+}
+
 fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
-    let wait = step.own.get("wait");
-    check_fields(&wait, &format!("{pointer}/wait"), &["file", "every", "timeout", "quiet"], errors);
+    let wait = step.work();
+    check_fields(&wait, &format!("{pointer}/wait"), &names_within(StepKind::FileWait), errors);
     if !wait.get("file").is_map() {
         push(errors, &format!("{pointer}/wait/file"), "must be like {connection: partner, path: outbox/done}");
     }
@@ -170,7 +168,7 @@ fn check_file_wait(step: &Step, pointer: &str, errors: &mut FieldErrors) {
 fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &mut FieldErrors) {
     let mut earlier = workflow.steps.iter().zip(&step.before).filter(|(_, is_before)| **is_before);
 
-    if step.own.get("message").given("attach").is_some() && !earlier.any(|(other, _)| other.keeps_files()) {
+    if step.kind == StepKind::Message && step.takes_kept_files() && !earlier.any(|(other, _)| other.keeps_files()) {
         let why =
             "no step before this one keeps files; add `keep` to the step that writes them, and put it into `needs`";
         push(errors, &format!("{pointer}/message/attach"), why);
@@ -178,7 +176,7 @@ fn check_attachments(workflow: &Workflow, step: &Step, pointer: &str, errors: &m
 }
 
 fn check_approval(work: &Json, pointer: &str, errors: &mut FieldErrors) {
-    check_fields(work, pointer, &["text", "by", "exclude_starter", "timeout"], errors);
+    check_fields(work, pointer, &names_within(StepKind::Approval), errors);
     if work.given("exclude_starter").is_some_and(|value| value.as_bool().is_none()) {
         push(errors, &format!("{pointer}/exclude_starter"), "must be true or false");
     }
@@ -243,10 +241,10 @@ fn check_together(step: &Step, job: &WrittenJob, pointer: &str, errors: &mut Fie
     if step.own.given("keep").is_some_and(|value| !value.is_list()) {
         refuse("keep", "must be a list of files and folders");
     }
-    if !keep.is_empty() && !step.has_folder() && !data::delivers(&step.own) {
+    if !keep.is_empty() && !step.has_folder() && !step.delivers() {
         refuse("keep", "is only for a step with `run` or `command`, and without `cwd`");
     }
-    if step.has_list() && step.kind == APPROVAL {
+    if step.has_list() && step.kind == StepKind::Approval {
         refuse("for_each", "is not for an approval");
     }
     if step.has_list() && job.rest.given("array").is_some() {
@@ -297,21 +295,22 @@ fn check_job(step: &Step, job: WrittenJob) -> Result<ValidSpec, SpecError> {
     let written = job.payload.clone();
     let template = step.template_of(job).map_err(invalid)?;
     let mut job = template.render_without_payload(None).map_err(invalid)?;
-    job.payload = data::sample_payload(step.kind, &written, template.payload.render(None).map_err(invalid)?);
+    job.payload = template.payload.render(None).map_err(invalid)?;
+    if step.kind == StepKind::Copy {
+        job.payload = copy::with_sample_window(&written, job.payload);
+    }
     if step.has_list() {
         job.rest = job.rest.with("array", Json::map([("count", 1_i64.into())]));
     }
 
-    let mut valid = check_single(job.into_json().text().as_bytes(), None)?;
-    data::complete(step.kind, step.has_list(), &mut valid)?;
-    Ok(valid)
+    step.check_job(&job.into_json())
 }
 
 /// Returns whether a failure of `other` that is allowed skips a step with this need, where `ran` would not.
 fn stops_in_silence(other: &Step, need: Need) -> bool {
     let needs_success = need == Need::Succeeded || need == Need::NotFailed && !other.has_condition();
     // To stop the steps after it is what an approval is for.
-    other.allow_failure && needs_success && other.kind != APPROVAL
+    other.allow_failure && needs_success && other.kind != StepKind::Approval
 }
 
 /// Returns the values that may be mistakes.

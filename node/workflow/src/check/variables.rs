@@ -1,9 +1,11 @@
 //! Puts the values of `vars` into a new definition. All other checks, and the stored text, see the result.
 
 use super::fields::{ERRORS_MAX, member_pointer};
+use crate::description::WORKFLOW;
 use crate::names::Ordered;
 use crate::template::{self, OPEN};
 use crate::vars::{Filler, VARS};
+use relais_spec::description::Type;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::{self, Json};
 use relais_spec::{Cause, SpecError};
@@ -13,10 +15,6 @@ use std::collections::BTreeMap;
 
 /// The strings with variables may grow to so many bytes. No definition is longer.
 const FILLED_BYTES_MAX: usize = 2 << 20;
-/// The fields whose entries are texts, and those that are a text.
-const WITH_TEXTS: [&str; 8] = ["env", "labels", "headers", "command", "include", "exclude", "keep", "attach"];
-const TEXTS: [&str; 12] =
-    ["name", "description", "stdin", "user", "umask", "image", "queue", "key", "path", "connection", "text", "subject"];
 
 /// Returns the text of a definition with the values in it.
 pub(super) fn fill(text: &[u8]) -> Result<Cow<'_, [u8]>, SpecError> {
@@ -114,8 +112,8 @@ impl Pass {
         if self.bytes > FILLED_BYTES_MAX {
             return Err("with its variables, the workflow has more than 2 MiB; move data into its files".to_owned());
         }
-        let stays = value.is_string() || value.is_null() || value.member("secret").is_some() || !is_text(in_step);
-        Ok(Some(if stays { value } else { value.text().into() }))
+        let is_text = WORKFLOW.at(path).is_some_and(|wanted| becomes_text(&value, wanted));
+        Ok(Some(if is_text { value.text().into() } else { value }))
     }
 }
 
@@ -124,14 +122,15 @@ fn is_plain_name(value: &Json) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "_.".contains(c))
 }
 
-/// Returns whether a place in a step takes a number or a list as text.
-fn is_text(path: &[&str]) -> bool {
-    let is_data =
-        matches!(path, ["for_each" | "task" | "metadata" | "array", ..] | [_, "body" | "params" | "expect", ..]);
-    match path {
-        _ if is_data => false,
-        [.., parent, _] if WITH_TEXTS.contains(parent) => true,
-        [.., field] => TEXTS.contains(field),
-        [] => false,
-    }
+/// Returns whether a place of this type takes a value only as its JSON text.
+fn becomes_text(value: &Json, wanted: &Type) -> bool {
+    let is_taken = if value.is_list() {
+        wanted.item().is_some()
+    } else if value.is_map() {
+        // Where a secret can stand, any other map is data for a program.
+        value.member("secret").is_some() || wanted.takes_map() && wanted.field("secret").is_none()
+    } else {
+        value.is_string() || value.is_null()
+    };
+    wanted.spelling().is_some() && !is_taken
 }

@@ -3,10 +3,11 @@
 use super::fields::{check_fields, only};
 use super::truth::Variable;
 use crate::definition::{Expectation, Step, Workflow};
+use crate::description;
 use crate::names::unknown;
 use crate::params::{self, Param};
 use crate::template::Template;
-use relais_protocol::spec::{COPY, JobSpec, QueueName};
+use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_protocol::watch::Watch;
 use relais_spec::fields::{FieldErrors, push};
@@ -30,12 +31,7 @@ pub(super) fn check(
     workflow: &Workflow,
     errors: &mut FieldErrors,
 ) -> Watch {
-    check_fields(
-        given,
-        POINTER,
-        &[&OF_SCAN[..], &["every", "param", "params", "recursive", "expect"]].concat(),
-        errors,
-    );
+    check_fields(given, POINTER, &description::names_at(&["on", "files"]), errors);
 
     let duration = |every: Json| parse_duration_ms(&every.as_str()?).ok().filter(|ms| *ms >= 1_000);
     let every_ms = given.given("every").map_or(Some(EVERY_MS), duration);
@@ -68,7 +64,7 @@ fn check_expectation(given: &Json, read: Option<&Expectation>, errors: &mut Fiel
     if given.given("by").is_none() && given.given("within").is_none() {
         return push(errors, AT, r#"must have `by` or `within`, like {by: "0 7 * * *"} or {within: 2h}"#);
     }
-    check_fields(given, AT, &["by", "within", "time_zone", "skip_dates"], errors);
+    check_fields(given, AT, &description::names_at(&["on", "files", "expect"]), errors);
     if given.given("within").is_some() && read.and_then(|read| read.within_ms).is_none_or(|ms| ms < 1_000) {
         push(errors, &format!("{AT}/within"), "must be a duration of 1s or more, such as 2h");
     }
@@ -106,7 +102,7 @@ fn scan_of(given: &Json, steps: &[Step], param: &str) -> Json {
 /// Returns the pattern of the folder below the watched one to which a step moves the file of each run. A step with `if` may
 /// move a file there for a second run on purpose.
 fn folder_for_finished_files(given: &Json, step: &Step, param: &str) -> Option<String> {
-    let copy = step.own.given(COPY)?;
+    let copy = step.copy()?;
     let stays_in_store = ["from", "to"].iter().all(|end| copy.get(end).get("connection") == given.get("connection"));
     let moves_file = copy.get("mode") == "move".into() && reads_param(&copy.get("from"), param);
     if !stays_in_store || !moves_file || step.has_condition() {

@@ -1,54 +1,72 @@
-//! The job of a step: puts it together from the step and the defaults, and knows how a value is put into each of its places.
+//! The job of a step, as far as it is the same for all kinds: its fields come from the step and from the defaults.
 
-use super::links::{self, Wait};
-use super::script::Script;
-use super::{data, file_wait};
 use crate::template::Place;
-use relais_protocol::spec::{COPY, MESSAGE};
-use relais_protocol::workflow::APPROVAL;
+use relais_protocol::kind::JobKind;
+use relais_spec::description::{Change, Context, Field, job, payload};
 use relais_spec::json::Json;
-use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::LazyLock;
 
-/// The fields that say what a step does. It has exactly one of them.
-pub(crate) const KINDS: [&str; 10] =
-    ["run", "command", "http", "copy", "sql", "task", "approval", "message", "wait", "workflow"];
-/// The fields that go into the payload of a process.
-pub(crate) const OF_PROCESS: [&str; 9] =
-    ["env", "cwd", "stdin", "user", "umask", "background", "image", "mounts", "shm_size"];
-/// The fields of a job.
-pub(crate) const OF_JOB: [&str; 20] = [
-    "name",
-    "queue",
-    "labels",
-    "metadata",
-    "priority",
-    "files",
-    "delay",
-    "run_at",
-    "expires_at",
-    "timeout",
-    "grace",
-    "retry",
-    "on_disconnect",
-    "unique",
-    "share",
-    "concurrency",
-    "requires",
-    "placement",
-    "notify",
-    "array",
-];
+static OF_PROGRAM: LazyLock<Vec<Field>> = LazyLock::new(payload::of_program);
 
-/// So often a message is tried unless its step has `retry`.
-const MESSAGE_ATTEMPTS: u16 = 6;
+/// Returns the fields of jobs and programs that a step or the defaults can have.
+pub(crate) fn fields_in(context: Context) -> impl Iterator<Item = &'static Field> {
+    OF_PROGRAM.iter().chain(job::FIELDS.iter()).filter(move |field| field.refusal(context).is_none())
+}
 
-/// Returns whether a step of this kind can have a field.
-pub(crate) fn fits(kind: &str, field: &str) -> bool {
-    match field {
-        "grace" => ["run", "command", "copy"].contains(&kind),
-        _ if field == "files" || OF_PROCESS.contains(&field) => ["run", "command"].contains(&kind),
-        _ => kind != APPROVAL || OF_JOB[..4].contains(&field),
+/// Who does the work of a step.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Work {
+    /// A worker runs a job of this kind.
+    Worker(JobKind),
+    /// The dispatcher ends a job whose kind has this name.
+    Dispatcher(&'static str),
+}
+
+impl Work {
+    pub(super) fn job_kind(self) -> Option<JobKind> {
+        if let Self::Worker(kind) = self { Some(kind) } else { None }
+    }
+}
+
+/// Which expressions may stand at a place in a job. A free value must not choose what runs, where, or with which rights.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Expressions {
+    /// Any.
+    Free(Place),
+    /// Those whose values the author has listed, in `vars` or in the `choices` of parameters.
+    Listed(Place),
+    /// None, for this reason.
+    Refused(&'static str),
+}
+
+impl Expressions {
+    pub(super) const NONE: Self = Self::Refused(
+        "can't have an expression, because a value must not choose what runs, where, or with which rights",
+    );
+    pub(super) const IN_SECRET: Self = Self::Refused("an expression can't stand in the reference to a secret");
+    pub(super) const IN_SQL: Self = Self::Refused(
+        "a value here would become SQL; write `:name` in the query, and put the expression into `params`",
+    );
+
+    pub(super) fn beside_payload(path: &[&str]) -> Self {
+        match path {
+            ["name" | "share"] | ["labels", _] | ["concurrency" | "unique", "key"] => Self::Free(Place::Text),
+            ["metadata", _, ..] => Self::Free(Place::Json),
+            ["timeout" | "priority"] | ["requires", "memory" | "cpu" | "slots" | "resources", ..] => {
+                Self::Listed(Place::Json)
+            }
+            ["requires", "labels", ..] => Self::Listed(Place::Text),
+            _ => Self::NONE,
+        }
+    }
+
+    /// Returns how a run puts a value there. A stored version may have an expression that today's checks refuse.
+    pub(crate) fn place(self) -> Place {
+        match self {
+            Self::Free(place) | Self::Listed(place) => place,
+            Self::Refused(_) => Place::Text,
+        }
     }
 }
 
@@ -62,65 +80,6 @@ pub(crate) struct WrittenJob {
 }
 
 impl WrittenJob {
-    pub(super) fn assemble(kind: &str, own: &Json, defaults: &Json) -> Self {
-        let work = own.get(kind);
-        let called = if kind == "task" { called_task(&work) } else { None };
-        let wait = Wait::of(own);
-        let mut payload = match kind {
-            _ if wait.is_some() => links::payload(own),
-            "run" => Json::map([("command", Script::read(own, defaults).command())]),
-            "command" => Json::map([("command", work.clone())]),
-            APPROVAL => approval_payload(&work),
-            COPY => data::copy_payload(&work),
-            "message" => message_payload(&work),
-            "wait" if file_wait::is_one(own) => file_wait::payload(own),
-            _ if called.is_some() => Json::map(work.members().filter(|(field, _)| field != "name")),
-            _ => work.clone(),
-        };
-
-        let job_kind = match kind {
-            "run" | "command" => "exec",
-            "task" => "external",
-            "message" => MESSAGE,
-            "wait" if file_wait::is_one(own) => COPY,
-            other => wait.as_ref().map_or(other, |wait| wait.job_kind()),
-        };
-        let mut fields = BTreeMap::from([("kind", Json::from(job_kind))]);
-        fields.extend(own.given("alert").map(|rule| ("alert", rule)));
-        if kind == APPROVAL {
-            fields.insert("timeout", work.get("timeout"));
-        }
-
-        let is_of_job = |field: &&str| if wait.is_some() { links::OF_WAIT.contains(field) } else { fits(kind, field) };
-        for field in OF_PROCESS.into_iter().chain(OF_JOB).filter(is_of_job) {
-            // The files of a job are placed in its private folder.
-            let has_no_folder = field == "files" && own.given("cwd").is_some();
-            let default = if has_no_folder { None } else { defaults.given(field) };
-            match merged(field, default, own.given(field)) {
-                Some(value) if OF_PROCESS.contains(&field) => payload = payload.with(field, value),
-                Some(value) => drop(fields.insert(field, value)),
-                None => {}
-            }
-        }
-
-        if file_wait::is_one(own) {
-            fields.extend([("retry", file_wait::retry(own)), ("timeout", file_wait::LOOK_TIMEOUT.into())]);
-        }
-        if kind == "message" {
-            let usual = Json::of(&json!({"max_attempts": MESSAGE_ATTEMPTS, "jitter": "none"}));
-            let retry = merged("retry", Some(usual), fields.remove("retry"));
-            fields.extend(retry.map(|retry| ("retry", retry)));
-        }
-
-        if let Some(name) = called {
-            let requires = fields.entry("requires").or_default();
-            if requires.is_null() || requires.is_map() {
-                *requires = requires.with("task", name);
-            }
-        }
-        Self { payload, files: fields.remove("files"), rest: Json::map(fields) }
-    }
-
     /// Returns the whole job.
     pub(crate) fn into_json(self) -> Json {
         let files = self.files.map(|files| ("files".into(), files));
@@ -128,86 +87,64 @@ impl WrittenJob {
     }
 }
 
-fn approval_payload(work: &Json) -> Json {
-    let always = ["text", "by"].map(|field| (field, work.get(field)));
-    Json::map(always.into_iter().chain(work.given("exclude_starter").map(|value| ("exclude_starter", value))))
+/// A job that still lacks its payload.
+pub(crate) struct Draft<'a> {
+    /// The fields of the step.
+    pub(super) own: &'a Json,
+    pub(super) defaults: &'a Json,
+    /// The value of the field that says what the step does.
+    pub(super) work: Json,
+    /// The fields of the job so far.
+    pub(super) fields: BTreeMap<&'static str, Json>,
 }
 
-/// A single file to attach needs no list.
-fn message_payload(work: &Json) -> Json {
-    let attach = work.get("attach");
-    if attach.is_string() { work.with("attach", Json::list([attach])) } else { work.clone() }
-}
-
-/// Returns the task that a step calls, as `task: NAME` or as `task: {name, args, kwargs}`. Any other map is a payload.
-fn called_task(work: &Json) -> Option<Json> {
-    let is_call = work.members().all(|(field, _)| ["name", "args", "kwargs"].contains(&&*field));
-    let name = if work.is_map() && is_call { work.get("name") } else { work.clone() };
-    name.is_string().then_some(name)
-}
-
-/// A step adds its own files, variables and labels to the defaults, and changes single fields of `retry` and `requires`.
-fn merged(field: &str, default: Option<Json>, own: Option<Json>) -> Option<Json> {
-    let (Some(default), Some(own)) = (&default, &own) else { return own.or(default) };
-    Some(match field {
-        "files" if default.is_list() && own.is_list() => {
-            let replaced: HashSet<String> = own.items().map(|file| file.get("path").to_string()).collect();
-            Json::list(default.items().filter(|file| !replaced.contains(file.get("path").text())).chain(own.items()))
-        }
-        "env" | "labels" | "retry" | "requires" if default.is_map() && own.is_map() => {
-            Json::map(default.members().chain(own.members()))
-        }
-        _ => own.clone(),
-    })
-}
-
-/// Returns the place in the step for a place in its job.
-pub(super) fn pointer_in_step(kind: &str, pointer: &str) -> String {
-    let Some(rest) = pointer.strip_prefix("/payload") else {
-        return if kind == APPROVAL && pointer == "/timeout" {
-            format!("/{kind}{pointer}")
-        } else if kind == "task" && pointer == "/requires/task" {
-            "/task".to_owned()
-        } else {
-            pointer.to_owned()
+impl<'a> Draft<'a> {
+    pub(super) fn new(own: &'a Json, defaults: &'a Json, work: Json, done_by: Work) -> Self {
+        let kind = match done_by {
+            Work::Worker(kind) => kind.name(),
+            Work::Dispatcher(name) => name,
         };
-    };
-    match kind {
-        "run" if rest.starts_with("/command") => "/run".to_owned(),
-        "run" | "command" => rest.to_owned(),
-        "wait" if rest.starts_with("/wait") => file_wait::pointer_in_step(&rest["/wait".len()..]),
-        _ => format!("/{kind}{rest}"),
+        let mut draft = Self { own, defaults, work, fields: BTreeMap::from([("kind", kind.into())]) };
+
+        for field in job::FIELDS.iter().filter(|field| field.fits(done_by.job_kind())) {
+            let value = draft.value_of(field);
+            draft.fields.extend(value.map(|value| (field.name, value)));
+        }
+        draft
+    }
+
+    fn value_of(&self, field: &Field) -> Option<Json> {
+        let given =
+            |fields: &Json, context| if field.refusal(context).is_none() { fields.given(field.name) } else { None };
+        // The files of a job are placed in its private folder.
+        let has_no_folder = field.name == "files" && self.own.given("cwd").is_some();
+        let default = if has_no_folder { None } else { given(self.defaults, Context::Defaults) };
+
+        match (default, given(self.own, Context::Step)) {
+            (Some(default), Some(own)) if field.is_merged_by(Change::Step) => Some(merged(&default, &own)),
+            (default, own) => own.or(default),
+        }
+    }
+
+    /// Returns the payload that runs a command.
+    pub(super) fn program(&self, command: Json) -> Json {
+        let others = OF_PROGRAM.iter().filter_map(|field| Some((field.name, self.value_of(field)?)));
+        Json::map(others.chain([("command", command)]))
+    }
+
+    pub(super) fn finish(mut self, payload: Json) -> WrittenJob {
+        WrittenJob { payload, files: self.fields.remove("files"), rest: Json::map(self.fields) }
     }
 }
 
-/// Returns the kind of a place in a job, if it is meant for values.
-pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
-    if let Some(place) = data::place(kind, path).or_else(|| links::place(kind, path)) {
-        return Some(place);
-    }
-    match (kind, path) {
-        ("command", ["payload", "command", _]) => Some(Place::Text),
-        ("http", ["payload", "url"]) | ("copy", ["payload", "from" | "to", "url"]) => Some(Place::Url),
-        ("copy", ["payload", "from" | "to", "path"]) => Some(Place::Path),
-        ("copy", ["payload", "from", "include" | "exclude", _]) => Some(Place::Pattern),
-        ("wait", ["payload", "wait", "path"]) | ("message", ["payload", "attach", _]) => Some(Place::PathPattern),
-        ("message", ["payload", "text" | "subject"]) => Some(Place::Text),
-        // A map in one of these places could be the name of a secret.
-        (_, ["payload", "env" | "headers", _] | ["payload", "stdin"])
-        | ("task", ["payload", "env" | "headers" | "url"]) => Some(Place::Text),
-        (_, ["payload", "env" | "headers" | "stdin" | "url", _, ..]) => None,
-        ("http", ["payload", "body", ..]) | ("task", ["payload", ..]) | (_, ["metadata", _, ..]) => Some(Place::Json),
-        (APPROVAL, ["payload", "text"])
-        | (_, ["name" | "share"] | ["labels", _] | ["concurrency" | "unique", "key"]) => Some(Place::Text),
-        _ => None,
-    }
-}
-
-/// Returns the kind of any place in a job, also of one that only parameters with `choices` may decide.
-pub(crate) fn place_at_run(kind: &str, path: &[&str]) -> Place {
-    match (kind, path) {
-        (_, ["timeout" | "priority"] | ["requires", "memory" | "cpu" | "slots" | "resources", ..])
-        | ("message", ["payload", "to"]) => Place::Json,
-        _ => place(kind, path).unwrap_or(Place::Text),
+/// Joins two maps, or two lists of files. Of two members or files with one name, the step's own counts.
+pub(super) fn merged(default: &Json, own: &Json) -> Json {
+    if default.is_map() && own.is_map() {
+        Json::map(default.members().chain(own.members()))
+    } else if default.is_list() && own.is_list() {
+        let replaced: HashSet<String> = own.items().map(|file| file.get("path").to_string()).collect();
+        Json::list(default.items().filter(|file| !replaced.contains(file.get("path").text())).chain(own.items()))
+    } else {
+        own.clone()
     }
 }

@@ -1,11 +1,7 @@
 //! The parts of a definition that name other workflows, and the steps that wait without a worker.
 
-use crate::template::Place;
 use relais_protocol::time::parse_duration_ms;
 use relais_spec::json::Json;
-
-/// The fields of a job that also mean something for a wait.
-pub(crate) const OF_WAIT: [&str; 4] = ["name", "queue", "labels", "metadata"];
 
 /// A step that needs no worker. A `wait` for a file is none of these, because a worker looks for the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,45 +14,14 @@ pub enum Wait {
     Time,
 }
 
-impl Wait {
-    /// Reads the fields of a step.
-    pub(crate) fn of(own: &Json) -> Option<Self> {
-        let name_in = |field: &str| payload(own).get(field).as_str().unwrap_or_default().into_owned();
-        if own.given("workflow").is_some() {
-            return Some(Self::Child(name_in("name")));
-        }
-
-        let wait = own.given("wait")?;
-        if wait.given("file").is_some() {
-            return None;
-        }
-        Some(if wait.given("workflow").is_some() { Self::Run(name_in("workflow")) } else { Self::Time })
-    }
-
-    /// Returns the kind of its job.
-    pub(crate) fn job_kind(&self) -> &'static str {
-        if let Self::Child(_) = self { "child" } else { "wait" }
-    }
-}
-
-/// Returns the payload of a wait, with the short forms `workflow: NAME` and `wait: DURATION` written out.
-pub(crate) fn payload(own: &Json) -> Json {
-    let (work, short_for) = own.given("workflow").map_or_else(|| (own.get("wait"), "duration"), |work| (work, "name"));
+/// Returns the payload of a wait. A value that is no map is short for the field `short_for`, as in `wait: 5m`.
+pub(super) fn payload(work: &Json, short_for: &str) -> Json {
     if !work.is_map() {
-        return Json::map([(short_for, work)]);
+        return Json::map([(short_for, work.clone())]);
     }
 
     // A longer timeout does not make it other work.
     Json::map(work.members().filter(|(field, _)| field != "timeout"))
-}
-
-/// Returns the kind of a place in the job of a wait, if it is meant for values.
-pub(crate) fn place(kind: &str, path: &[&str]) -> Option<Place> {
-    match (kind, path) {
-        ("workflow", ["payload", "params", ..]) => Some(Place::Json),
-        ("wait", ["payload", "duration" | "until" | "time" | "shift"]) => Some(Place::Text),
-        _ => None,
-    }
 }
 
 /// Reads a duration. A plain number is in seconds.

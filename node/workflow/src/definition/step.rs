@@ -1,16 +1,17 @@
 //! The steps of a definition. A step keeps its fields as text, and its job is put together when it is needed.
 
-use super::file_wait;
 use super::graph::{self, Need, Sorted};
-use super::job::{self, KINDS, WrittenJob};
+use super::job::{self, Draft, WrittenJob};
+use super::kinds::{StepKind, copy};
 use super::links::Wait;
 use super::script::Script;
 use crate::expression::{Expr, Scope};
 use crate::template::Template;
 use crate::vars;
-use relais_protocol::spec::COPY;
-use relais_protocol::workflow::APPROVAL;
+use relais_copy_spec::Payload;
+use relais_spec::description::{Change, Context};
 use relais_spec::fields::{FieldErrors, push};
+use relais_spec::job::{ValidSpec, check_single, sql};
 use relais_spec::json::{Json, escaped};
 use relais_spec::{Cause, SpecError};
 
@@ -22,8 +23,8 @@ const ERRORS_MAX: usize = 1_000;
 pub struct Step {
     /// Its name.
     pub name: String,
-    /// The field that says what it does.
-    pub kind: &'static str,
+    /// What it does.
+    pub kind: StepKind,
     /// The positions of the steps that it needs.
     pub needs: Vec<(usize, Need)>,
     /// Whether it becomes a group.
@@ -70,16 +71,25 @@ impl Step {
         self.own.given(field).or_else(|| self.defaults.given(field))
     }
 
-    /// Returns whether it waits for a file. Each attempt of its job is one look.
-    #[must_use]
-    pub fn waits_for_file(&self) -> bool {
-        file_wait::is_one(&self.own)
+    /// Returns the value of the field that says what it does.
+    pub(crate) fn work(&self) -> Json {
+        self.own.get(self.kind.name())
+    }
+
+    /// Returns that value if it is a copy.
+    pub(crate) fn copy(&self) -> Option<Json> {
+        (self.kind == StepKind::Copy).then(|| self.work())
     }
 
     /// Returns what it waits for, if it needs no worker for that.
     #[must_use]
     pub fn wait(&self) -> Option<Wait> {
-        Wait::of(&self.own)
+        let name = |value: Json| value.as_str().unwrap_or_default().into_owned();
+        match self.kind {
+            StepKind::Child => Some(Wait::Child(name(self.work().given("name").unwrap_or_else(|| self.work())))),
+            StepKind::Wait => Some(self.work().given("workflow").map(name).map_or(Wait::Time, Wait::Run)),
+            _ => None,
+        }
     }
 
     /// Returns whether it needs the step at this position, directly or through others.
@@ -110,7 +120,17 @@ impl Step {
 
     /// Returns whether later steps get files from it.
     pub(crate) fn keeps_files(&self) -> bool {
-        self.own.get("keep").item(0).is_some() || super::data::delivers(&self.own)
+        self.own.get("keep").item(0).is_some() || self.delivers()
+    }
+
+    /// Returns whether it is a copy whose files later steps get.
+    pub(crate) fn delivers(&self) -> bool {
+        self.copy().is_some_and(|written| copy::delivers(&written))
+    }
+
+    /// Returns whether it gets the files that earlier steps keep.
+    pub(crate) fn takes_kept_files(&self) -> bool {
+        self.kind.takes_kept_files(&self.work(), self.has_folder())
     }
 
     /// Returns whether it still runs after the first cancel.
@@ -118,19 +138,43 @@ impl Step {
         self.needs.iter().any(|(_, need)| *need == Need::Finished)
     }
 
-    /// Returns whether it gets the files that earlier steps keep.
+    /// Returns whether it runs a program in a private folder.
     pub(crate) fn has_folder(&self) -> bool {
-        ["run", "command"].contains(&self.kind) && self.own_or_default("cwd").is_none()
+        self.kind.runs_program() && self.own_or_default("cwd").is_none()
     }
 
     /// Returns its script, if it has `run`.
     pub(crate) fn script(&self) -> Option<Script> {
-        (self.kind == "run").then(|| Script::read(&self.own, &self.defaults))
+        (self.kind == StepKind::Run).then(|| Script::read(&self.own, &self.defaults))
     }
 
     /// Returns its job with the defaults, as it is written.
     pub(crate) fn written_job(&self) -> WrittenJob {
-        WrittenJob::assemble(self.kind, &self.own, &self.defaults)
+        let kind = self.kind.module();
+        let mut draft = Draft::new(&self.own, &self.defaults, self.work(), kind.work());
+        let payload = kind.payload(&mut draft);
+        draft.finish(payload)
+    }
+
+    /// Checks its job like a submit, once the expressions have their values.
+    pub(crate) fn check_job(&self, job: &Json) -> Result<ValidSpec, SpecError> {
+        let mut valid = check_single(job.text().as_bytes(), None)?;
+
+        if self.kind == StepKind::Sql {
+            let checked = sql::adopt(&mut valid.spec)?.check_query();
+            checked.map_err(|wrong| SpecError::field(Cause::Invalid, "/payload/query", wrong.detail))?;
+        }
+        if self.kind == StepKind::Copy
+            && valid.array.is_some()
+            && !self.has_list()
+            && let Ok(Payload::Copy(copy)) = Payload::parse(&valid.spec.payload)
+            && copy.is_incremental()
+        {
+            let why =
+                "only a single job can continue where the last run has ended; remove `shards`, `array` or `placement`";
+            return Err(SpecError::field(Cause::Invalid, "/payload", why));
+        }
+        Ok(valid)
     }
 
     /// Parses the expressions in its job.
@@ -141,7 +185,7 @@ impl Step {
     /// Parses the expressions in one of its jobs.
     pub(crate) fn template_of(&self, job: WrittenJob) -> Result<JobTemplate, String> {
         let WrittenJob { payload, files, rest } = job;
-        let place = |path: &[&str]| job::place_at_run(self.kind, path);
+        let place = |path: &[&str]| self.kind.expressions(path).place();
         let payload = Template::parse(payload, &["payload"], &place)?;
         Ok(JobTemplate { payload, rest: Template::parse(rest, &[], &place)?, files })
     }
@@ -165,12 +209,14 @@ impl Step {
     /// Returns the place in the definition for a place in its job.
     #[must_use]
     pub fn pointer(&self, in_job: &str) -> String {
-        let in_step = job::pointer_in_step(self.kind, in_job);
+        let in_step = self.kind.pointer(in_job);
         let mut keys = in_step.split('/').skip(1);
         let field = keys.next().unwrap_or_default();
 
-        let is_own = match (field, keys.next()) {
-            ("env" | "labels" | "retry" | "requires", Some(key)) => {
+        let described = job::fields_in(Context::Step).find(|known| known.name == field);
+        let is_merged_map = described.is_some_and(|known| known.is_merged_by(Change::Step) && known.value.takes_map());
+        let is_own = match keys.next() {
+            Some(key) if is_merged_map => {
                 self.own.get(field).member(&key.replace("~1", "/").replace("~0", "~")).is_some()
             }
             _ => self.own.given(field).is_some(),
@@ -218,7 +264,8 @@ pub(super) fn read_all(
 
     let steps = written.iter().zip(needs).zip(before).map(|(((name, own), needs), before)| Step {
         name: name.clone(),
-        kind: KINDS.into_iter().find(|kind| own.given(kind).is_some()).unwrap_or("run"),
+        // The checks refuse a step without a kind.
+        kind: StepKind::of(own).unwrap_or(StepKind::Run),
         needs,
         has_items: has_items(own, defaults),
         allow_failure: own.get("allow_failure").as_bool() == Some(true),
@@ -232,12 +279,12 @@ pub(super) fn read_all(
 }
 
 fn has_items(own: &Json, defaults: &Json) -> bool {
-    let has_no_worker = own.given(APPROVAL).is_some() || Wait::of(own).is_some();
+    let has_no_worker = StepKind::of(own).is_some_and(|kind| !kind.needs_worker());
     let default = |name: &str| if has_no_worker { Json::default() } else { defaults.get(name) };
     let field = |name: &str| own.member(name).unwrap_or_else(|| default(name));
 
     own.given("for_each").is_some()
         || !field("array").is_null()
         || field("placement") == "every".into()
-        || own.get(COPY).get("shards").as_u64() > Some(1)
+        || own.get(StepKind::Copy.name()).get("shards").as_u64() > Some(1)
 }

@@ -32,6 +32,18 @@ fn a_variable_counts_as_written_and_the_stored_text_can_be_applied_again() {
 }
 
 #[test]
+fn a_variable_becomes_text_where_a_field_takes_nothing_else() {
+    let step = json!({"run": "true", "share": "${{ vars.port }}", "env": {"HOSTS": "${{ vars.hosts }}"},
+        "requires": {"labels": "${{ vars.hosts }}"}, "metadata": {"name": "${{ vars.port }}"}});
+    let stored: Value = serde_json::from_str(&read(&step, "-1d").unwrap().text).unwrap();
+
+    let hosts = &stored["vars"]["hosts"];
+    let expected = json!({"run": "true", "share": "8080", "env": {"HOSTS": hosts.to_string()},
+        "requires": {"labels": hosts}, "metadata": {"name": 8080}});
+    assert_eq!(stored["steps"]["a"], expected);
+}
+
+#[test]
 fn each_combination_of_choices_is_a_job() {
     let request = json!({"http": {"url": "http://${{ vars.hosts[params.region] }}/${{ params.free }}"}});
     assert_eq!(payloads(&request).unwrap(), [r#"{"url":"http://a.test:81/x"}"#, r#"{"url":"http://b.test/x"}"#]);

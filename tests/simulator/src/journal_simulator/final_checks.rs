@@ -108,6 +108,7 @@ pub(crate) fn write_finals(simulation: &JournalSimulation) {
             failures_max: options.retry.max_attempts,
             losses_max: options.retry.max_lost,
             fatal: BTreeSet::new(),
+            at_timeout: BTreeSet::new(),
         }
     });
     let finals = finals.collect();

@@ -198,7 +198,12 @@ impl Simulation {
                 let outcome = attempt.end.as_ref().map(|end| end.outcome);
                 outcome.is_some_and(|outcome| worker::is_fatal(&job.spec, attempt.external_worker.is_some(), outcome))
             };
+            let at_timeout = job.attempts.iter().filter(|attempt| {
+                let lasted_ms = attempt.end.as_ref().map_or(0, |end| end.finished_at.since(attempt.started_at));
+                attempt.external_worker.is_some() && options.timeout_ms.is_some_and(|ms| lasted_ms >= ms * 99 / 100)
+            });
             FinalJob {
+                at_timeout: at_timeout.map(|attempt| attempt.fence).collect(),
                 fatal: job.attempts.iter().filter(is_fatal).map(|attempt| attempt.fence).collect(),
                 id: job.id,
                 state: job.state.name(),

@@ -151,5 +151,6 @@ fn last(job: &Job) -> FinalJob {
         failures_max: job.failures_max,
         losses_max: job.losses_max,
         fatal: BTreeSet::new(),
+        at_timeout: BTreeSet::new(),
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use serde_json::json;
 
 fn check(kind: &str, payload: &Value) -> Result<(), PayloadError> {
-    crate::executor::kind::named(kind).map_or(Ok(()), |kind| kind.check(payload.clone(), &payload.to_string()))
+    crate::executor::kind::check(JobKind::named(kind), payload.clone(), &payload.to_string())
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn one_string_that_linux_does_not_take_is_refused() {
     assert_eq!(pointer(json!({"command": ["a"], "env": {"AB": text(max - 3)}})), None);
     assert_eq!(pointer(json!({"command": ["a"], "env": {"AB": text(max - 2)}})).as_deref(), Some("/payload/env/AB"));
     let room = max - "RELAIS_ARRAY_INPUT=".len();
-    let is_valid = |kind: &str, input: String| check_array_input(kind, &input).is_ok();
+    let is_valid = |kind: &str, input: String| check_array_input(JobKind::named(kind), &input).is_ok();
     assert!(is_valid("exec", format!("\"{}\"", text(room))) && is_valid("exec", format!("\"\\n{}\"", text(room - 1))));
     assert!(
         !is_valid("exec", format!("\"{}\"", text(room + 1))) && is_valid("http", format!("\"{}\"", text(room + 1)))

@@ -78,7 +78,7 @@ fn work_of_job(spec: &JobSpec) -> (Work, String) {
     }
 
     let payload: Value = serde_json::from_str(&spec.payload).unwrap_or_else(|_| spec.payload.as_str().into());
-    if spec.kind != "exec" {
+    if !spec.kind().runs_program() {
         return (Work::identified(WorkKind::Job, &format!("{}\n{payload}", spec.kind)), spec.kind.clone());
     }
 

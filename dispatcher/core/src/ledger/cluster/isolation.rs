@@ -7,7 +7,7 @@ use crate::ledger::Ledger;
 use relais_protocol::confinement::{Confinement, UserRule};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
-use relais_protocol::lease::EXTERNAL;
+use relais_protocol::kind::JobKind;
 use relais_protocol::queue::{QueuePattern, QueueRow};
 use relais_protocol::record::Record;
 use relais_protocol::spec::{JobSpec, QueueName, Requires};
@@ -17,8 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Each pattern of a limited token is a row among the settings, under this prefix. So a merge keeps those of both sides.
 const LIMITED_PREFIX: &str = "limited_queue ";
-/// The kinds of jobs that do nothing on a node.
-const HARMLESS_KINDS: [&str; 2] = [EXTERNAL, "noop"];
 
 /// An index of the rows of queues and settings.
 #[derive(Default)]
@@ -81,7 +79,7 @@ fn queues_of<'a>(grants: impl Iterator<Item = &'a Grant>) -> BTreeSet<QueuePatte
 }
 
 fn reaches_nodes(grant: &Grant) -> bool {
-    let is_harmless = !grant.kinds.is_empty() && grant.kinds.iter().all(|kind| HARMLESS_KINDS.contains(&kind.as_str()));
+    let is_harmless = !grant.kinds.is_empty() && grant.kinds.iter().all(|kind| !JobKind::named(kind).reaches_node());
     matches!(grant.role, TokenRole::Submit | TokenRole::Run) && !is_harmless
 }
 

@@ -23,7 +23,7 @@ use relais_protocol::merge::{MergeRow, Merged};
 use relais_protocol::record::{Outcome, Reseal};
 use relais_protocol::schedule::ScheduleName;
 use relais_protocol::secret::{CurrentKey, PlacedRef, references};
-use relais_protocol::spec::{BUILT_IN_KINDS, JobSpec};
+use relais_protocol::spec::JobSpec;
 use std::collections::BTreeMap;
 
 fn row_key(id: &DocumentId) -> Vec<u8> {
@@ -186,8 +186,7 @@ impl Ledger {
         };
         let named = references(&spec.kind, &spec.payload);
         // Version 0.1.0 accepted no such value in the payloads that it checked itself.
-        let is_certain =
-            BUILT_IN_KINDS.contains(&spec.kind.as_str()) || spec.options().fields.names_secrets().is_some();
+        let is_certain = spec.kind().is_built_in() || spec.options().fields.names_secrets().is_some();
         !named.is_empty() && (is_certain || named.iter().all(is_old))
     }
 

@@ -7,9 +7,9 @@ use crate::ledger::Ledger;
 use relais_protocol::document::{Document, DocumentId, DocumentKind, DocumentRow};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, Owner, field};
+use relais_protocol::kind::JobKind;
 use relais_protocol::old_form::{copy_mark_name, document_in_setting};
 use relais_protocol::settings::SettingRow;
-use relais_protocol::spec::COPY;
 use std::collections::BTreeMap;
 
 impl Ledger {
@@ -39,7 +39,7 @@ impl Ledger {
             return;
         }
         // The name of a mark does not tell its schedule. The mark of an earlier payload is kept without an owner.
-        let copies = self.schedules().map(|(row, _)| row).filter(|row| row.schedule.job.kind == COPY);
+        let copies = self.schedules().map(|(row, _)| row).filter(|row| row.schedule.job.kind() == JobKind::Copy);
         let mut owners: BTreeMap<String, Owner> = copies
             .map(|row| (copy_mark_name(row, &row.schedule.job.payload), Owner::Schedule(row.schedule.name.to_string())))
             .collect();

@@ -3,15 +3,17 @@
 //! A lease is granted when its record is applied, by the same order, limits and rates as the placement on nodes. The
 //! dispatcher keeps the time of each lease. The ledger only learns that a lease has ended.
 
+use super::attempts::is_final;
 use crate::ledger::{Event, Ledger};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
-use relais_protocol::lease::{EXTERNAL, EndDetails, LeaseEnd, LeaseOutcome};
+use relais_protocol::kind::JobKind;
+use relais_protocol::lease::{EndDetails, LeaseEnd, LeaseOutcome};
 use relais_protocol::record::{Finish, Outcome, Refusal};
 use relais_protocol::role::JobRole;
-use relais_protocol::spec::{BUILT_IN_KINDS, JobSpec};
+use relais_protocol::spec::JobSpec;
 use relais_protocol::state::{JobState, StateName};
 use relais_protocol::time::{UnixMs, duration_text};
 use std::collections::BTreeSet;
@@ -19,6 +21,8 @@ use std::collections::BTreeSet;
 /// The time that an external attempt gets in addition to its time-out, in ms. The worker stops the attempt by its own
 /// clock, and may have to report it to a new dispatcher with yet another clock.
 const TIMEOUT_GRACE_MS: u64 = 1_000;
+/// A worker's timer can run ahead of the ledger's time: by a hundredth of the time-out, up to so many ms.
+const TIMER_EARLY_MS_MAX: u64 = 250;
 
 /// The time-outs of external attempts. Nodes enforce the time-outs of their attempts themselves.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -76,7 +80,15 @@ impl Ledger {
             return outcome;
         }
         let id = job.id;
-        let finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end) };
+        let mut finish = Finish { output_tail: details.output_tail, ..finish_from_lease(end) };
+        if self.entry_has(Feature::ReportedTimeouts)
+            && has_reached_timeout(&job, self.now())
+            && let Some(error) = as_timeout(&job, &finish)
+        {
+            finish.outcome = AttemptOutcome::TimedOut;
+            finish.error = Some(error);
+        }
+
         match finish.outcome {
             AttemptOutcome::Cancelled => {
                 self.end_attempt(&mut job, &finish);
@@ -163,13 +175,13 @@ impl Ledger {
     #[must_use]
     pub fn is_known_kind(&self, kind: &str) -> bool {
         let is_offered = || self.nodes.rows().any(|row| row.facts.kinds.iter().any(|offered| offered == kind));
-        BUILT_IN_KINDS.contains(&kind) || kind == EXTERNAL || is_offered()
+        JobKind::named(kind).has_reserved_name() || is_offered()
     }
 
     /// Like [`Ledger::is_known_kind`], but also knows the jobs with SQL.
     #[must_use]
     pub fn knows_kind_of(&self, spec: &JobSpec) -> bool {
-        spec.is_sql() || self.is_known_kind(&spec.kind)
+        spec.kind().is_built_in() || self.is_known_kind(&spec.kind)
     }
 
     /// Returns the lease of a running external attempt, and whether its cancellation was requested.
@@ -225,11 +237,35 @@ fn finish_from_lease(end: LeaseEnd) -> Finish {
     Finish { error, result, ..new_finish(end.job, end.fence, outcome) }
 }
 
+fn has_reached_timeout(job: &Job, now: UnixMs) -> bool {
+    let (Some(attempt), Some(timeout_ms)) = (job.attempts.last(), job.spec.options().timeout_ms) else { return false };
+    let early_ms = (timeout_ms / 100).min(TIMER_EARLY_MS_MAX);
+    now >= attempt.started_at.plus(timeout_ms - early_ms)
+}
+
+/// Returns the error for a failure that a worker reports at the time-out. A final failure stays as it is, because a
+/// time-out may be retried.
+fn as_timeout(job: &Job, reported: &Finish) -> Option<JobError> {
+    let options = job.spec.options();
+    let error = reported.error.as_ref().filter(|error| error.kind == ErrorKind::Worker)?;
+    if is_final(&options.retry, Some(error), None) {
+        return None;
+    }
+
+    let timeout = duration_text(options.timeout_ms?);
+    let message = format!("not done within its timeout of {timeout}; its worker reported: {}", error.message);
+    Some(JobError { kind: ErrorKind::Timeout, message })
+}
+
 /// Returns whether the job's row already contains exactly this result.
 fn is_repeated(job: &Job, end: &LeaseEnd) -> bool {
     let attempt = job.attempts.iter().find(|attempt| attempt.fence == end.fence && attempt.external_worker.is_some());
     let Some(known) = attempt.and_then(|attempt| attempt.end.as_ref()) else { return false };
     let reported = finish_from_lease(end.clone());
+    if known.outcome == AttemptOutcome::TimedOut {
+        return as_timeout(job, &reported).is_some_and(|error| known.error == Some(error));
+    }
+
     let is_same_result = match end.how {
         LeaseOutcome::Completed { .. } => job.ended_by == Some(end.fence) && job.result == reported.result,
         _ => true,

@@ -7,7 +7,6 @@ use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::job::Job;
 use relais_protocol::message::StartOrder;
-use relais_protocol::spec::COPY;
 use relais_protocol::state::JobState;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -160,15 +159,16 @@ impl Ledger {
     pub fn start_order(&self, id: JobId, fence: Fence) -> Option<StartOrder> {
         let (job, _) = self.running_job(id, fence)?;
         let options = job.spec.options();
-        let limits = options.requires.limits().filter(|_| job.spec.kind == "exec");
+        let kind = job.spec.kind();
+        // Other processes get their limits with their input.
+        let limits = if kind.runs_program() { options.requires.limits() } else { None };
         let mut order = StartOrder {
             job: id,
             fence,
             timeout_ms: options.timeout_ms,
             on_disconnect: options.on_disconnect,
             slots: options.requires.slots,
-            // The engine of copies also runs SQL.
-            kind: if job.spec.is_sql() { COPY.to_owned() } else { job.spec.kind.clone() },
+            kind: kind.executor().map_or_else(|| job.spec.kind.clone(), |executor| executor.name().to_owned()),
             payload: job.spec.payload.clone(),
             origin: options.origin.clone(),
             traced: options.metadata.contains("\"traceparent\"").then(|| options.metadata.clone()),

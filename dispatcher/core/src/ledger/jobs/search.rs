@@ -2,6 +2,7 @@
 
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Job, JobError};
+use relais_protocol::kind::JobKind;
 use relais_protocol::redaction::redacted;
 use relais_protocol::short_id::ShortId;
 
@@ -19,13 +20,13 @@ pub struct JobSearch {
     /// The ids that begin with the text.
     ids: Option<(JobId, JobId)>,
     pub(super) short_id: Option<ShortId>,
-    describe: fn(&str, &str) -> String,
+    describe: fn(JobKind, &str) -> String,
 }
 
 impl JobSearch {
     /// Creates a search for `text`. `describe` returns the command of a job from its kind and its payload.
     #[must_use]
-    pub fn new(text: &str, describe: fn(&str, &str) -> String) -> Self {
+    pub fn new(text: &str, describe: fn(JobKind, &str) -> String) -> Self {
         let digits = text.chars().filter(|c| *c != '-').count();
         let text = text.to_lowercase();
         let label = text.replacen(':', "=", 1);
@@ -44,10 +45,10 @@ impl JobSearch {
         self.ids.is_some_and(|(low, high)| low <= job.id && job.id <= high)
             || self.is_in(&job.spec.name)
             || job.spec.options().labels.iter().any(has_label)
-            || self.is_in(&(self.describe)(&job.spec.kind, &job.spec.payload))
+            || self.is_in(&(self.describe)(job.spec.kind(), &job.spec.payload))
             || job.spec.options().requires.fields.task().is_some_and(|task| self.is_in(task))
             // A reader must not be able to guess a hidden value letter by letter.
-|| arguments(job).is_some_and(|json| self.is_in_json(json) && self.is_in_json(&redacted(json)))
+            || arguments(job).is_some_and(|json| self.is_in_json(json) && self.is_in_json(&redacted(json)))
             || errors(job).any(|error| self.is_in(&error.message))
     }
 
@@ -74,7 +75,7 @@ impl JobSearch {
 }
 
 fn arguments(job: &Job) -> Option<&str> {
-    if job.spec.kind == "external" { Some(&job.spec.payload) } else { job.role().workflow_run()?.params() }
+    if job.spec.kind() == JobKind::External { Some(&job.spec.payload) } else { job.role().workflow_run()?.params() }
 }
 
 fn errors(job: &Job) -> impl Iterator<Item = &JobError> {

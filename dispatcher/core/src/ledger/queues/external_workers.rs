@@ -3,7 +3,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::ids::{Fence, Incarnation, JobId, NodeId};
 use relais_protocol::job::ExternalWorker;
-use relais_protocol::lease::{EXTERNAL, LeaseRequest};
+use relais_protocol::lease::LeaseRequest;
 use relais_protocol::record::Outcome;
 use relais_protocol::spec::{QueueName, Requires};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Ledger {
     pub fn external_demand(&self, queue: &QueueName) -> impl Iterator<Item = Arc<Requires>> {
         let first = self.queues.next_class(queue, None);
         let classes = std::iter::successors(first, move |(key, _)| self.queues.next_class(queue, Some(*key)));
-        classes.map(|(_, requires)| requires).filter(|requires| requires.kind.as_deref() == Some(EXTERNAL))
+        classes.map(|(_, requires)| requires).filter(|requires| requires.is_external())
     }
 
     /// Returns roughly how many jobs a request could lease now, up to `limit`. The result is 0 only if there is none.

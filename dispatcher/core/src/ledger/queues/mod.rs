@@ -20,7 +20,6 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::history::Stamp;
 use relais_protocol::job::{Cancel, Job, JobPosition};
-use relais_protocol::lease::EXTERNAL;
 use relais_protocol::merge::{MergeRow, Merged};
 use relais_protocol::queue::{PURGE_JOBS_MAX, Purged, QueueChange, QueueCommand, QueueConfig, QueueRow, QueueUsage};
 use relais_protocol::record::Outcome;
@@ -308,9 +307,8 @@ impl Ledger {
     }
 
     fn unschedulable(&self, name: &QueueName, queue: &Queue) -> Option<Unschedulable> {
-        let fits_nowhere = |requires: &Requires| {
-            requires.kind.as_deref() != Some(EXTERNAL) && !self.fits_on_a_node(&self.confined(name, requires))
-        };
+        let fits_nowhere =
+            |requires: &Requires| !requires.is_external() && !self.fits_on_a_node(&self.confined(name, requires));
         let classes: Vec<_> = queue.classes_matching(fits_nowhere).collect();
         let (largest, _) = classes.iter().max_by_key(|(_, jobs)| *jobs)?;
         let reason = self.why_no_node_fits(&self.confined(name, largest))?;
@@ -361,7 +359,7 @@ impl Ledger {
         };
         let ahead = self.place_among_shares(job, waiting.ahead).unwrap_or(ahead);
         let requires = &*self.needs_of(&job.spec);
-        let is_external = requires.kind.as_deref() == Some(EXTERNAL);
+        let is_external = requires.is_external();
         if self.settings().paused {
             return format!("the cluster is paused; {ahead}");
         }

@@ -11,7 +11,7 @@ use relais_protocol::ids::NodeId;
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
-use relais_protocol::spec::{COPY, QueueName, Requires};
+use relais_protocol::spec::{QueueName, Requires};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -119,8 +119,7 @@ impl Ledger {
                 return false;
             }
             let placement = job.spec.options().placement;
-            // A copy would compete with a voter's journal for the disk and the network.
-            let spare = if job.spec.kind == COPY { self.noted_voters() } else { Vec::new() };
+            let spare = if job.spec.kind().spares_voters() { self.noted_voters() } else { Vec::new() };
             if let Some((node, incarnation)) =
                 self.nodes.best_node(&requires, placement, last_failed_node(&job), &spare)
             {

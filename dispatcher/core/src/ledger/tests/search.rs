@@ -1,6 +1,7 @@
 //! The search for jobs by one text.
 
 use super::*;
+use relais_protocol::kind::JobKind;
 
 #[test]
 fn a_search_finds_ids_names_labels_and_commands() {
@@ -14,8 +15,8 @@ fn a_search_finds_ids_names_labels_and_commands() {
         ..spec(JobOptions { labels, ..JobOptions::default() })
     };
     fixture.apply(Record::Submit(Box::new(Submit { id, spec, body_hash: 7, submitted_by: "t".into() })));
-    let describe = |kind: &str, payload: &str| {
-        assert!(kind == "exec" && payload.contains("report.py"));
+    let describe = |kind: JobKind, payload: &str| {
+        assert!(kind == JobKind::Exec && payload.contains("report.py"));
         "python3 report.py --day A".to_owned()
     };
     let finds = |text: &str| {

@@ -9,6 +9,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::kind::JobKind;
 use relais_protocol::spec::QueueName;
 use std::collections::BTreeMap;
 
@@ -66,13 +67,13 @@ impl Ledger {
     }
 
     /// Returns the jobs of this kind that the steps of a run have had, in all its rounds and versions.
-    pub fn step_jobs(&self, run: JobId, kind: &str) -> impl Iterator<Item = Job> {
+    pub fn step_jobs(&self, run: JobId, kind: JobKind) -> impl Iterator<Item = Job> {
         let ids = self.workflows.steps.of(run).flat_map(move |step| {
             let count =
-                self.group(step).filter(|group| group.spec.spec.kind == kind).map_or(0, |group| group.row.count);
+                self.group(step).filter(|group| group.spec.spec.kind() == kind).map_or(0, |group| group.row.count);
             (0..count).map(move |index| step.member(index)).chain([single_job_of(step)])
         });
-        ids.filter_map(move |id| self.job(id)).filter(move |job| job.spec.kind == kind)
+        ids.filter_map(move |id| self.job(id)).filter(move |job| job.spec.kind() == kind)
     }
 
     /// Returns whether deleted runs still have steps. Each `Cleanup` record deletes some.

@@ -4,9 +4,10 @@ use super::spec::SpecView;
 use super::stored_json;
 use super::webhook::NotifyTemplateView;
 use relais_copy_spec::Payload;
+use relais_protocol::kind::JobKind;
 use relais_protocol::run::{GroupSize, RunArray};
 use relais_protocol::schedule::Schedule;
-use relais_protocol::spec::{COPY, JobSpec};
+use relais_protocol::spec::JobSpec;
 use relais_spec::alert::AlertRuleView;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -14,7 +15,8 @@ use utoipa::ToSchema;
 
 /// Returns whether a job is a copy whose payload makes a group of it.
 pub(crate) fn has_shards(spec: &JobSpec) -> bool {
-    spec.kind == COPY && matches!(Payload::parse(&spec.payload), Ok(Payload::Copy(copy)) if copy.shards() > 1)
+    spec.kind() == JobKind::Copy
+        && matches!(Payload::parse(&spec.payload), Ok(Payload::Copy(copy)) if copy.shards() > 1)
 }
 
 /// The job that a schedule submits, or that follows another job.

@@ -3,45 +3,14 @@
 //! In both formats `1.10` without quotes is a number. As the value of a label, a variable or an argument it must stay the
 //! text `1.10`, so unquoted values keep the text that was written until their place in the spec is known.
 
+use relais_protocol::kind::JobKind;
+use relais_spec::description::{Form, Spelling, Type, job, types};
 use std::rc::Rc;
 
 /// Lists and maps can be nested this deep, as in JSON.
 pub(super) const MAX_DEPTH: usize = 127;
 /// Longer job specs are refused. Aliases could repeat a short text until it fills the memory.
 const MAX_JSON_BYTES: usize = 64 << 20;
-
-/// The fields of a job that are text, whatever their value looks like. `*` stands for any key or index.
-const TEXT_FIELDS: [&str; 27] = [
-    "kind",
-    "name",
-    "queue",
-    "idempotency_key",
-    "ref",
-    "unique/key",
-    "share",
-    "debounce/key",
-    "concurrency/key",
-    "labels/*",
-    "requires/labels/*",
-    "depends_on/*/id",
-    "depends_on/*/ref",
-    "notify/webhook/url",
-    "notify/webhook/secret",
-    "files/*/path",
-    "files/*/content",
-    "files/*/base64",
-    "files/*/mode",
-    "payload/command/*",
-    "payload/env/*",
-    "payload/headers/*",
-    "payload/cwd",
-    "payload/umask",
-    "alert/to/*",
-    "payload/stdin",
-    "payload/url",
-];
-/// The kinds whose payload has the text fields above. The payloads of other kinds are up to their handlers.
-const KINDS_WITH_TEXT: [&str; 2] = ["exec", "http"];
 
 /// A value of a file.
 #[derive(Debug)]
@@ -63,29 +32,31 @@ impl Node {
     /// If this is not a map, or the JSON text would be too long.
     pub(crate) fn to_job(&self) -> Result<String, String> {
         match self {
-            Self::Map(entries) => {
-                let kind = entries.iter().find(|(key, _)| key == "kind").map_or("", |(_, kind)| kind.as_text());
-                let mut writer = Writer {
-                    texts: &TEXT_FIELDS,
-                    payload_has_text: KINDS_WITH_TEXT.contains(&kind),
-                    json: String::new(),
-                };
-                writer.write(self, &mut Vec::new())?;
-                Ok(writer.json)
-            }
+            Self::Map(_) => return self.to_json(Some(&types::job())),
             Self::List(_) => Err("a list".to_owned()),
             scalar => Err(format!("`{}`", scalar.as_text().chars().take(30).collect::<String>())),
         }
         .map_err(|found| format!("{found}, not a job spec; write a map with `kind` and `payload`"))
     }
 
-    /// Returns any value as JSON. `texts` are its fields that are text, like those of a job.
+    /// Returns any value as JSON. Its type says which parts are text.
     ///
     /// # Errors
     /// If the JSON text would be too long.
-    pub(crate) fn to_json(&self, texts: &[&str]) -> Result<String, String> {
-        let mut writer = Writer { texts, payload_has_text: true, json: String::new() };
-        writer.write(self, &mut Vec::new()).map(|()| writer.json)
+    pub(crate) fn to_json(&self, described: Option<&Type>) -> Result<String, String> {
+        let mut writer = Writer { json: String::new() };
+        writer.write(self, described).map(|()| writer.json)
+    }
+
+    /// Returns the type of a member of this map, which has the type `own`.
+    pub(crate) fn type_of<'t>(&self, key: &str, own: Option<&'t Type>) -> Option<&'t Type> {
+        if !matches!(own?.form, Form::Job) {
+            return own?.member(key);
+        }
+
+        // The kind is looked up only for one key, since a map can have very many.
+        let kind = if key == "payload" { self.get("kind") } else { None };
+        job::of_kind(kind.map_or(JobKind::Custom, |kind| JobKind::meant_by(kind.as_text()))).member(key)
     }
 
     /// Returns the value of a key in a map.
@@ -103,37 +74,27 @@ impl Node {
     }
 }
 
-struct Writer<'t> {
-    texts: &'t [&'t str],
-    payload_has_text: bool,
+struct Writer {
     json: String,
 }
 
-impl Writer<'_> {
-    /// Appends a value. `path` has the keys that lead to it; list items have the key `*`.
-    fn write<'a>(&mut self, node: &'a Node, path: &mut Vec<&'a str>) -> Result<(), String> {
+impl Writer {
+    /// Appends a value.
+    fn write(&mut self, node: &Node, described: Option<&Type>) -> Result<(), String> {
         match node {
-            // The follow-up job and the job of a schedule are jobs of their own.
-            Node::Map(_) if *path == ["on_complete"] || *path == ["job"] => self.json += &node.to_job()?,
             Node::Text(text) => self.text(text),
-            // Both formats write an octal number like this.
-            Node::Plain { written, .. }
-                if matches!(path[..], [.., "files", "*", "mode"] | [.., "umask"])
-                    && self.is_text(path)
-                    && written.starts_with("0o") =>
-            {
-                self.text(&format!("{:0>3}", &written["0o".len()..]));
-            }
-            Node::Plain { written, json } if self.is_text(path) && (json != "null" || is_item(path)) => {
-                self.text(written);
-            }
-            Node::Plain { json, .. } => self.json += json,
+            Node::Plain { written, json } => match described.and_then(Type::spelling) {
+                // Both formats write an octal number like this.
+                Some(Spelling::Octal) if written.starts_with("0o") => {
+                    self.text(&format!("{:0>3}", &written["0o".len()..]));
+                }
+                Some(spelling) if json != "null" || spelling == Spelling::Verbatim => self.text(written),
+                _ => self.json += json,
+            },
             Node::List(items) => {
                 for (index, item) in items.iter().enumerate() {
                     self.json.push(if index == 0 { '[' } else { ',' });
-                    path.push("*");
-                    self.write(item, path)?;
-                    path.pop();
+                    self.write(item, described.and_then(Type::item))?;
                 }
                 self.json += if items.is_empty() { "[]" } else { "]" };
             }
@@ -142,9 +103,7 @@ impl Writer<'_> {
                     self.json.push(if index == 0 { '{' } else { ',' });
                     self.text(key);
                     self.json.push(':');
-                    path.push(key);
-                    self.write(value, path)?;
-                    path.pop();
+                    self.write(value, node.type_of(key, described))?;
                 }
                 self.json += if entries.is_empty() { "{}" } else { "}" };
             }
@@ -158,21 +117,4 @@ impl Writer<'_> {
     fn text(&mut self, text: &str) {
         self.json += &serde_json::Value::from(text).to_string();
     }
-
-    fn is_text(&self, path: &[&str]) -> bool {
-        let matches = |field: &str| {
-            let mut keys = field.split('/');
-            path.iter().all(|key| keys.next().is_some_and(|pattern| pattern == "*" || pattern == *key))
-                && keys.next().is_none()
-        };
-        let first = path.first().copied().unwrap_or_default();
-        (self.payload_has_text || first != "payload")
-            && self.texts.iter().any(|field| field.starts_with(first) && matches(field))
-    }
-}
-
-/// Returns true for items of lists and of maps with keys of the user's choice. There, an empty value is an empty text; in
-/// other fields, it is the same as an omitted field.
-fn is_item(path: &[&str]) -> bool {
-    matches!(path, [.., "labels" | "env" | "headers", _] | [.., "*"])
 }

@@ -16,9 +16,9 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Record, Submit};
 use relais_protocol::state::StateName;
-use relais_protocol::workflow::{APPROVAL, Answer, RunChange, RunRecord};
+use relais_protocol::workflow::{Answer, RunChange, RunRecord};
 use relais_workflow::state::{Progress, StepState};
-use relais_workflow::{ValidWorkflow, check, rounds};
+use relais_workflow::{StepKind, ValidWorkflow, check, rounds};
 use serde_json::{Map, Value, json};
 
 /// Makes these random numbers independent of all others.
@@ -102,7 +102,7 @@ impl PlannedRun {
         if run.rerun == 0 && run.cancel.is_none() && self.cancel_at.is_some_and(|at| at <= now) {
             return vec![Record::Cancel { job: run.id, reason: "enough".to_owned() }];
         }
-        let approvals = self.workflow.definition.steps.iter().filter(|step| step.kind == APPROVAL);
+        let approvals = self.workflow.definition.steps.iter().filter(|step| step.kind == StepKind::Approval);
         let asking = approvals.map(|step| StepState::read(ledger, &run, step)).filter(|s| s.progress == Progress::Open);
         let answer = |job: Job| {
             let is_approved = !(now / 1_000).is_multiple_of(4);

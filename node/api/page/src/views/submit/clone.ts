@@ -3,6 +3,7 @@
 
 import { readJob } from "../../api/job";
 import { members, Raw, write } from "../../json";
+import CLONED_FIELDS from "./cloned_fields.json";
 import { build, type Built, type Errors, type Form, like } from "./spec";
 
 type Fields = Record<string, unknown>;
@@ -16,20 +17,21 @@ export interface Original {
   fields: Map<string, string>;
 }
 
-/** The node keeps these fields by itself. The request has them so that it shows what will run. */
-const COPIED = [
-  "kind", "name", "queue", "priority", "payload", "files", "timeout", "grace", "retry", "on_disconnect", "unique",
-  "concurrency", "requires", "placement", "labels", "metadata", "on_complete", "share",
-];
-/** Only these kinds run a process, so only they may have `grace`. */
-const PROCESS_KINDS: unknown[] = ["exec", "copy"];
 const EMPTY = ["null", "[]", "{}"];
+
+/** The fields that the clone of a job of this kind keeps, and those of which a request changes single members. */
+function clonedFields(kind: unknown): { kept: string[]; merged: string[] } {
+  // All custom kinds have the empty name.
+  return Object.entries(CLONED_FIELDS).find(([name]) => name === kind)?.[1] ?? CLONED_FIELDS[""];
+}
 
 /** Reads the response for a job. */
 export function readOriginal(text: string): Original {
   const job = readJob(text);
   const all = members(text);
-  const fields = new Map([...all].filter(([name, value]) => COPIED.includes(name) && (name === "payload" || !EMPTY.includes(value))));
+  // The node keeps these fields by itself. The request has them so that it shows what will run.
+  const { kept } = clonedFields(job.kind);
+  const fields = new Map([...all].filter(([name, value]) => kept.includes(name) && (name === "payload" || !EMPTY.includes(value))));
   const webhook = members(members(all.get("notify") ?? "{}").get("webhook") ?? "{}").get("url");
   if (webhook !== undefined) fields.set("notify", `{"webhook":{"url":${webhook}}}`);
   return { id: job.id, form: like(job), fields };
@@ -44,18 +46,29 @@ function changed(original: Map<string, string>, before: Fields, now: Fields): Fi
   return result;
 }
 
+/** The members of a value from the form. A payload that was typed as JSON is still text. */
+function fieldsOf(value: unknown): Fields {
+  if (!(value instanceof Raw)) return (value ?? {}) as Fields;
+  return Object.fromEntries([...members(write(value))].map(([name, text]) => [name, new Raw(text)]));
+}
+
 /** The body of `POST /v1/jobs/{id}:clone`, and the errors in the fields that the user has changed. */
 export function buildClone(original: Original, form: Form): Built {
   const before = build(original.form).spec;
   const { spec: now, errors } = build(form);
   const spec = changed(original.fields, before, now);
-  const isSameKind = before["kind"] === now["kind"];
-  const hasPayloadFields = isSameKind && ["exec", "http"].includes(form.kind);
-  for (const name of ["retry", "requires", ...(hasPayloadFields ? ["payload"] : [])]) {
-    spec[name] = changed(members(original.fields.get(name) ?? "{}"), (before[name] ?? {}) as Fields, (now[name] ?? {}) as Fields);
+  const { kept, merged } = clonedFields(now["kind"]);
+
+  for (const name of merged) {
+    const isReplaced = name === "payload" && before["kind"] !== now["kind"];
+    if (isReplaced || spec[name] === undefined) continue;
+    spec[name] = changed(members(original.fields.get(name) ?? "{}"), fieldsOf(before[name]), fieldsOf(now[name]));
   }
-  if (!isSameKind && original.fields.has("files")) spec["files"] = null;
-  if (!PROCESS_KINDS.includes(now["kind"]) && original.fields.has("grace")) spec["grace"] = null;
+  // The new kind may refuse a field of the old one.
+  for (const name of original.fields.keys()) {
+    if (!kept.includes(name)) spec[name] = null;
+  }
+
   const isNew = (name: keyof Form) => form[name] !== original.form[name] || build(original.form).errors[name] === undefined;
   return { spec, errors: Object.fromEntries(Object.entries(errors).filter(([name]) => isNew(name as keyof Form))) as Errors };
 }

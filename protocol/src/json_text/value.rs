@@ -4,7 +4,7 @@
 //! A [`Json`] takes the memory of its text, and its parts share that text.
 
 use super::canonical::{Canonical, push_string};
-use relais_protocol::json_text::Text;
+use super::{Text, string_len};
 use serde::de::DeserializeSeed;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Number;
@@ -247,7 +247,7 @@ impl Json {
 
     /// Returns the name of the member that begins at `start`, and where its value begins.
     fn name_at(&self, start: usize) -> (Cow<'_, str>, usize) {
-        let end = end_of_string(self.shared.text.as_bytes(), start);
+        let end = start + string_len(&self.shared.text.as_bytes()[start..]);
         (unquoted(&self.shared.text[start..end]), end + ":".len())
     }
 
@@ -279,22 +279,13 @@ impl Json {
     }
 }
 
-/// Returns the position after the string that begins at `start`.
-fn end_of_string(text: &[u8], start: usize) -> usize {
-    let mut at = start + 1;
-    while text[at] != b'"' {
-        at += if text[at] == b'\\' { 2 } else { 1 };
-    }
-    at + 1
-}
-
 /// Returns the position of the comma or the bracket after an entry of a list or map.
 fn end_of_entry(text: &[u8], start: usize) -> usize {
     let mut depth = 0_usize;
     let mut at = start;
     loop {
         match text[at] {
-            b'"' => at = end_of_string(text, at) - 1,
+            b'"' => at += string_len(&text[at..]) - 1,
             b',' | b']' | b'}' if depth == 0 => return at,
             b'[' | b'{' => depth += 1,
             b']' | b'}' => depth -= 1,

@@ -12,16 +12,16 @@ const REFUSALS: [StatusCode; 3] =
     [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
 /// One request.
-pub(super) struct Post<'a> {
-    pub(super) url: String,
-    pub(super) key: Option<SigningKey>,
+pub(crate) struct Post<'a> {
+    pub(crate) url: String,
+    pub(crate) key: Option<SigningKey>,
     /// The same in each try.
-    pub(super) id: &'a str,
-    pub(super) body: Value,
+    pub(crate) id: &'a str,
+    pub(crate) body: Value,
 }
 
 /// Returns the URL in the value of a secret.
-pub(super) fn url_in(secret: &str, value: &str) -> Result<String, Undelivered> {
+pub(crate) fn url_in(secret: &str, value: &str) -> Result<String, Undelivered> {
     let url = value.trim();
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return Err(because(format!("the secret `{secret}` has no http or https URL")));
@@ -30,13 +30,13 @@ pub(super) fn url_in(secret: &str, value: &str) -> Result<String, Undelivered> {
 }
 
 /// Returns the key in the value of a secret.
-pub(super) fn key_in(secret: &str, value: &str) -> Result<SigningKey, Undelivered> {
+pub(crate) fn key_in(secret: &str, value: &str) -> Result<SigningKey, Undelivered> {
     SigningKey::of(value)
         .map_err(|_| because(format!("the secret `{secret}` begins with whsec_, but the rest is no base64")))
 }
 
 impl Post<'_> {
-    pub(super) async fn send(self, client: &HttpClient, now: UnixMs) -> Result<(), Undelivered> {
+    pub(crate) async fn send(self, client: &HttpClient, now: UnixMs) -> Result<(), Undelivered> {
         let body = self.body.to_string();
         let seconds = now.0 / 1_000;
         let client = client.get().await.map_err(|error| because(error_text(error)))?;

@@ -1,7 +1,7 @@
 //! Writes a JSON value in its canonical form while it is read: without white space, with the members of each map in the order
 //! of their names, and with one spelling for each string and number. That is the text of a `serde_json::Value`.
 
-use relais_protocol::json_text::Text;
+use super::Text;
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;

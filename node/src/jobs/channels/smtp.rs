@@ -28,7 +28,7 @@ fn failure(settings: &Email, error: &Error) -> Undelivered {
     because(format!("{}:{}: {error}", settings.host, settings.port))
 }
 
-pub(super) async fn send(
+pub(crate) async fn send(
     settings: &Email,
     login: Option<Credentials>,
     to: &[Address],

@@ -3,10 +3,10 @@
 //! The checkpoint says who has it already, so a further attempt sends it only to the others.
 
 use super::letter::Letter;
-use super::post::{Post, key_in, url_in};
-use super::smtp;
-use super::undelivered::{Remedy, Undelivered, because};
-use crate::jobs::message_tasks::MessageTask;
+use super::task::MessageTask;
+use crate::jobs::channels::post::{Post, key_in, url_in};
+use crate::jobs::channels::smtp;
+use crate::jobs::channels::undelivered::{Remedy, Undelivered, because};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use lettre::transport::smtp::authentication::Credentials;

@@ -1,11 +1,10 @@
 //! The message of a step in the form of each channel. Like that of an alert, its text stands only where no markup is read.
 
-use super::formats::{
-    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, slack_block, slack_pieces, teams_card, teams_line,
+use super::task::Sender;
+use crate::jobs::channels::markup::{
+    LINK_TEXT, SLACK_HEADER_CHARS, SLACK_TEXT_CHARS, SUMMARY_BYTES, printable, slack_block, slack_pieces, teams_card,
+    teams_line,
 };
-use super::notice::printable;
-use super::pagerduty::SUMMARY_BYTES;
-use crate::jobs::message_tasks::Sender;
 use lettre::Message;
 use lettre::message::header::{ContentTransferEncoding, ContentType};
 use lettre::message::{Attachment, Body, MultiPart, SinglePart};

@@ -6,13 +6,13 @@ use std::fmt::Display;
 /// The most characters in an error.
 const REASON_CHARS_MAX: usize = 500;
 
-pub(super) struct Undelivered {
-    pub(super) reason: String,
-    pub(super) remedy: Remedy,
+pub(crate) struct Undelivered {
+    pub(crate) reason: String,
+    pub(crate) remedy: Remedy,
 }
 
 #[derive(PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(crate) enum Remedy {
     /// The channel takes nothing now, so later messages wait, too. The receiver has asked for this pause.
     Retry { after_ms: u64 },
     /// The receiver will never take this text.
@@ -22,7 +22,7 @@ pub(super) enum Remedy {
 }
 
 /// Returns trouble of the channel as a whole.
-pub(super) fn because(reason: impl Display) -> Undelivered {
+pub(crate) fn because(reason: impl Display) -> Undelivered {
     let reason = reason.to_string().chars().take(REASON_CHARS_MAX).collect();
     Undelivered { reason, remedy: Remedy::Retry { after_ms: 0 } }
 }

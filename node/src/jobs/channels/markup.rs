@@ -1,0 +1,52 @@
+//! Puts users' text into the markup of each receiver, so that it stays text and can't mention anybody.
+
+use serde_json::{Value, json};
+
+/// PagerDuty refuses a longer summary.
+pub(crate) const SUMMARY_BYTES: usize = 1_024;
+/// Slack refuses a longer header, or a longer text in a section.
+pub(crate) const SLACK_HEADER_CHARS: usize = 150;
+pub(crate) const SLACK_TEXT_CHARS: usize = 3_000;
+pub(crate) const LINK_TEXT: &str = "Open in Relais";
+
+/// Escapes the three characters with which Slack writes mentions and links, and keeps as many as fit into `limit`.
+pub(crate) fn slack_pieces(text: impl Iterator<Item = char>, mut limit: usize) -> Vec<String> {
+    let escaped = text.map(|c| match c {
+        '&' => "&amp;".to_owned(),
+        '<' => "&lt;".to_owned(),
+        '>' => "&gt;".to_owned(),
+        other => other.to_string(),
+    });
+    escaped
+        .take_while(|piece| limit.checked_sub(piece.encode_utf16().count()).inspect(|left| limit = *left).is_some())
+        .collect()
+}
+
+pub(crate) fn slack_block(kind: &str, text: String) -> Value {
+    json!({"type": kind, "text": {"type": "plain_text", "text": text, "emoji": false}})
+}
+
+/// Returns a line of a card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
+pub(crate) fn teams_line(text: &str, mut style: Value) -> Value {
+    style["type"] = "TextRun".into();
+    // A workflow that posts the card would turn `<at>` into a mention. A space without width prevents that.
+    style["text"] = text.replace('<', "<\u{200b}").into();
+    json!({"type": "RichTextBlock", "inlines": [style]})
+}
+
+pub(crate) fn teams_card(body: &[Value], link: &str) -> Value {
+    let card = json!({"$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2",
+        "body": body, "actions": [{"type": "Action.OpenUrl", "title": LINK_TEXT, "url": link}]});
+    let attachment =
+        json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
+    json!({"type": "message", "attachments": [attachment]})
+}
+
+/// Drops the colours of terminals, and the control characters besides line ends and tabs.
+pub(crate) fn printable(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let first = parts.next().unwrap_or_default();
+    let after_codes = parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or("", |(_, rest)| rest));
+    let is_kept = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
+    [first].into_iter().chain(after_codes).flat_map(str::chars).filter(is_kept).collect()
+}

@@ -1,0 +1,39 @@
+//! A step with `command`: a program and its arguments.
+
+use super::Kind;
+use crate::definition::job::{Draft, Expressions, Work};
+use crate::template::Place;
+use relais_protocol::kind::JobKind;
+use relais_spec::description::{Field, payload};
+use relais_spec::json::Json;
+
+pub(super) struct Command;
+
+impl Kind for Command {
+    fn field(&self) -> Field {
+        payload::command()
+    }
+
+    fn work(&self) -> Work {
+        Work::Worker(JobKind::Exec)
+    }
+
+    fn payload(&self, job: &mut Draft<'_>) -> Json {
+        job.program(job.work.clone())
+    }
+
+    fn expressions(&self, path: &[&str]) -> Expressions {
+        match path {
+            ["command", "0"] => Expressions::Refused("an expression can't choose the program"),
+            // Text can't become the reference to a secret, as a map could.
+            ["command" | "env", _] | ["stdin"] => Expressions::Free(Place::Text),
+            ["env" | "stdin", _, ..] => Expressions::IN_SECRET,
+            ["image" | "shm_size"] => Expressions::Listed(Place::Text),
+            _ => Expressions::NONE,
+        }
+    }
+
+    fn pointer(&self, in_job: &str) -> Option<String> {
+        in_job.strip_prefix("/payload").map(str::to_owned)
+    }
+}

@@ -1,0 +1,41 @@
+//! A step with `http`: a request.
+
+use super::Kind;
+use crate::definition::job::{Draft, Expressions, Work};
+use crate::template::Place;
+use relais_protocol::kind::JobKind;
+use relais_spec::description::{Field, payload};
+use relais_spec::json::Json;
+
+pub(super) struct Http;
+
+impl Kind for Http {
+    fn field(&self) -> Field {
+        Field::new("http", payload::field(JobKind::Http).value, "Sends a request.")
+    }
+
+    fn work(&self) -> Work {
+        Work::Worker(JobKind::Http)
+    }
+
+    fn payload(&self, job: &mut Draft<'_>) -> Json {
+        job.work.clone()
+    }
+
+    fn expressions(&self, path: &[&str]) -> Expressions {
+        match path {
+            ["url"] => Expressions::Free(Place::Url),
+            ["headers", name] if name.eq_ignore_ascii_case("host") => {
+                Expressions::Refused("an expression can't choose the host")
+            }
+            ["headers", _] => Expressions::Free(Place::Text),
+            ["headers" | "url", _, ..] => Expressions::IN_SECRET,
+            ["body", ..] => Expressions::Free(Place::Json),
+            _ => Expressions::NONE,
+        }
+    }
+
+    fn pointer(&self, _: &str) -> Option<String> {
+        None
+    }
+}

@@ -1,0 +1,47 @@
+//! A step with `message`: a text for channels, in a mail also with kept files.
+
+use super::Kind;
+use crate::definition::job::{Draft, Expressions, Work, merged};
+use crate::template::Place;
+use relais_protocol::kind::JobKind;
+use relais_spec::description::{Field, payload};
+use relais_spec::json::Json;
+use serde_json::json;
+
+/// So often a message is tried unless its step has `retry`.
+const ATTEMPTS: u16 = 6;
+
+pub(super) struct Message;
+
+impl Kind for Message {
+    fn field(&self) -> Field {
+        Field::new("message", payload::field(JobKind::Message).value, "Sends a message to channels.")
+    }
+
+    fn work(&self) -> Work {
+        Work::Worker(JobKind::Message)
+    }
+
+    fn payload(&self, job: &mut Draft<'_>) -> Json {
+        let usual = Json::of(&json!({"max_attempts": ATTEMPTS, "jitter": "none"}));
+        job.fields.entry("retry").and_modify(|own| *own = merged(&usual, own)).or_insert(usual);
+
+        // A single file to attach needs no list.
+        let attach = job.work.get("attach");
+        if attach.is_string() { job.work.with("attach", Json::list([attach])) } else { job.work.clone() }
+    }
+
+    fn expressions(&self, path: &[&str]) -> Expressions {
+        match path {
+            ["to"] => Expressions::Listed(Place::Json),
+            ["to", ..] => Expressions::Listed(Place::Text),
+            ["text" | "subject"] => Expressions::Free(Place::Text),
+            ["attach", _] => Expressions::Free(Place::PathPattern),
+            _ => Expressions::NONE,
+        }
+    }
+
+    fn pointer(&self, _: &str) -> Option<String> {
+        None
+    }
+}

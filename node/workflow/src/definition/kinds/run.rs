@@ -1,0 +1,40 @@
+//! A step with `run`: a script, which becomes a command.
+
+use super::Kind;
+use super::command::Command;
+use crate::definition::job::{Draft, Expressions, Work};
+use crate::definition::script::Script;
+use relais_protocol::kind::JobKind;
+use relais_spec::description::Field;
+use relais_spec::description::types::text;
+use relais_spec::json::Json;
+
+pub(super) struct Run;
+
+impl Kind for Run {
+    fn field(&self) -> Field {
+        Field::new("run", text(), "A script for its `shell`, or for the program after `#!`. Values reach it by `env`.")
+    }
+
+    fn work(&self) -> Work {
+        Work::Worker(JobKind::Exec)
+    }
+
+    fn payload(&self, job: &mut Draft<'_>) -> Json {
+        job.program(Script::read(job.own, job.defaults).command())
+    }
+
+    fn expressions(&self, path: &[&str]) -> Expressions {
+        match path {
+            ["command", ..] => Expressions::Refused(
+                "a script can't have an expression, because its value would become code; put it into `env`, and use the \
+                 variable in quotes",
+            ),
+            _ => Command.expressions(path),
+        }
+    }
+
+    fn pointer(&self, in_job: &str) -> Option<String> {
+        if in_job.starts_with("/payload/command") { Some("/run".to_owned()) } else { Command.pointer(in_job) }
+    }
+}

@@ -1,0 +1,44 @@
+//! A step with `wait`, for a time or for the run of another workflow.
+
+use super::Kind;
+use crate::definition::job::{Draft, Expressions, Work};
+use crate::definition::links;
+use crate::template::Place;
+use relais_spec::description::Field;
+use relais_spec::description::types::{duration, either, plain, record, text};
+use relais_spec::json::Json;
+
+pub(super) struct Wait;
+
+impl Kind for Wait {
+    fn field(&self) -> Field {
+        let awaited = record(vec![
+            Field::new("duration", plain("string"), "How long to wait."),
+            Field::new("until", plain("string"), "The time to wait for."),
+            Field::new("workflow", text(), "The workflow whose success to wait for."),
+            Field::new("time", plain("string"), "The time or the date of that run; by default `run.time`."),
+            Field::new("shift", plain("string"), "Moves that time, like `-1d`."),
+            Field::new("timeout", duration(), "The step fails after this time."),
+        ]);
+        Field::new("wait", either(vec![plain("string"), plain("number"), awaited]), "Waits without a slot.")
+    }
+
+    fn work(&self) -> Work {
+        Work::Dispatcher("wait")
+    }
+
+    fn payload(&self, job: &mut Draft<'_>) -> Json {
+        links::payload(&job.work, "duration")
+    }
+
+    fn expressions(&self, path: &[&str]) -> Expressions {
+        match path {
+            ["duration" | "until" | "time" | "shift"] => Expressions::Free(Place::Text),
+            _ => Expressions::NONE,
+        }
+    }
+
+    fn pointer(&self, _: &str) -> Option<String> {
+        None
+    }
+}
