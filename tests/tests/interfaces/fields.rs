@@ -101,6 +101,18 @@ impl Node {
         if answer.status < 300 { Ok(answer.json()) } else { Err(answer.json()) }
     }
 
+    /// Only a batch takes a `ref`, and no batch takes an array.
+    fn submit(&self, sample: &Value) {
+        if sample.get("array").is_some() {
+            send(&self.cluster, "POST", "jobs", sample);
+            return;
+        }
+
+        let batch = json!([{"kind": "noop", "payload": {}, "ref": NAME}, sample]);
+        let submitted = send(&self.cluster, "POST", "jobs:batch", &batch);
+        assert!(submitted["results"][1]["problem"].is_null(), "{sample}: {submitted}");
+    }
+
     fn apply(&self, document: &Value) -> Result<Value, Value> {
         let read = through_file(document).for_apply.expect("a document");
         self.ask("POST", "apply", &format!(r#"{{"documents": [{read}]}}"#))
@@ -121,7 +133,7 @@ impl Node {
     /// Waits for the next job of a sample. Returns its id and its described fields.
     fn next_job(&mut self) -> (String, Value) {
         let id = self.cluster.until("a new job", |cluster| {
-            let page = get(cluster, "jobs?limit=1000&fields=id,name");
+            let page = get(cluster, "jobs?limit=500&fields=id,name");
             let of_samples = page["jobs"].as_array()?.iter().filter(|job| job["name"] == NAME);
             of_samples.filter_map(|job| job["id"].as_str()).find(|id| !self.seen.contains(*id)).map(str::to_owned)
         });
@@ -176,9 +188,7 @@ fn each_field_gives_the_same_job_wherever_it_is_written() {
         let read = through_file(&sample).for_submit.expect("a job");
         assert_eq!(serde_json::from_str::<Value>(&read).expect("JSON"), sample, "from a job file");
 
-        let batch = json!([{"kind": "noop", "payload": {}, "ref": NAME}, sample]);
-        let submitted = send(&node.cluster, "POST", "jobs:batch", &batch);
-        assert!(submitted["results"][1]["problem"].is_null(), "{sample}: {submitted}");
+        node.submit(&sample);
         let (id, expected) = node.next_job();
 
         send(&node.cluster, "POST", &format!("jobs/{id}:clone"), &json!({}));
@@ -187,7 +197,7 @@ fn each_field_gives_the_same_job_wherever_it_is_written() {
             assert_eq!(clone[field.name], expected[field.name], "in the clone of {sample}");
         }
 
-        let schedule = json!({"schedule": "s", "cron": "@yearly", "paused": true, "overlap": "allow", "job": sample});
+        let schedule = json!({"schedule": "s", "cron": "@yearly", "overlap": "allow", "job": sample});
         if node.apply_if_allowed(&schedule, &sample, Context::Schedule) {
             node.patch_each_field(&sample);
             send(&node.cluster, "POST", "schedules/s:trigger", &json!({}));
