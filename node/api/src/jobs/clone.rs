@@ -11,13 +11,15 @@ use crate::jobs::hidden::{self, NotRestored, Reuse};
 use crate::jobs::submit::submit_spec;
 use crate::jobs::view::{JobTemplateView, has_shards};
 use crate::{Api, read};
+use relais_copy_spec::increments_identity;
 use relais_protocol::json_text::members::{self, merged};
+use relais_protocol::kind::JobKind;
 use relais_protocol::record::Refusal;
 use relais_protocol::role::JobRole;
 use relais_protocol::spec::{JobSpec, Origin};
 use relais_protocol::state::StateName;
 use relais_spec::description::{self, Change};
-use relais_spec::json;
+use relais_spec::{Warning, json};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
@@ -43,10 +45,18 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     // A job that has not succeeded can be retried.
     let may_repeat = job.state.name() != StateName::Succeeded || job.submitted_by == request.caller.name;
     match hidden::restore(api, &changed, &shown, &job.spec, Reuse::of(&request.caller, may_repeat)).await {
-        Ok(spec) => submit_spec(api, request, spec.as_bytes()).await,
+        Ok(spec) => submit_spec(api, request, spec.as_bytes(), increments_warning(&job.spec)).await,
         Err(NotRestored::NoKeys) => hidden::ask_dispatcher(api, request).await,
         Err(NotRestored::Refused(problem)) => Err(problem),
     }
+}
+
+/// Only the schedule or the workflow of an incremental copy knows how far that has come.
+fn increments_warning(original: &JobSpec) -> Option<Warning> {
+    let is_incremental = original.kind() == JobKind::Copy && increments_identity(&original.payload).is_some();
+    let detail = "the clone of an incremental copy begins anew, and takes again what earlier runs have taken; to get only \
+                  new data, start its schedule or its workflow";
+    (is_incremental && original.run().is_some()).then(|| Warning::new("/payload", detail))
 }
 
 /// Returns a spec for the same job that starts at once. The member of an array keeps its index and its input.

@@ -60,17 +60,18 @@ pub(crate) fn record(id: JobId, valid: ValidSpec, submitted_by: &str) -> Record 
 
 /// `POST /v1/jobs`: responds at once, or with `wait` when the job has ended.
 pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
-    submit_spec(api, request, &request.body).await
+    submit_spec(api, request, &request.body, None).await
 }
 
-/// Submits a spec in place of the request's body.
-pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8]) -> HandlerResult {
+/// Submits a spec in place of the request's body. The response has `warning` among its own.
+pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warning: Option<Warning>) -> HandlerResult {
     let wait = request.query.wait()?;
     let mut valid = spec::check_single(body, request.key.clone())?;
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
     Authorizer::default().check(api, &request.caller, &mut valid.spec).await?;
     trace::store(&mut valid.spec, request.trace.as_ref());
     let mut warnings = std::mem::take(&mut valid.warnings);
+    warnings.extend(warning);
     Reviewer::new(api, &request.caller).review(&valid.spec, &mut warnings);
     if request.query.boolean("dry_run")? {
         return dry_run::respond(api, record(request.job_id(api), valid, &request.caller.name), warnings).await;

@@ -168,3 +168,16 @@ async fn a_changed_schedule_keeps_its_hidden_values() {
     assert_eq!(set(&admin, "a", &shown).await.status, 200);
     assert_eq!(in_clear(&job())["payload"]["env"], original()["payload"]["env"]);
 }
+
+#[actix_web::test]
+async fn the_clone_of_an_incremental_copy_warns_that_it_begins_anew() {
+    let server = TestServer::current(0);
+    let payload =
+        json!({"from": {"path": "/srv/in", "modified": {"since": "last_success"}}, "to": {"path": "/srv/out"}});
+    let schedule = json!({"cron": "@yearly", "job": {"kind": "copy", "payload": payload}});
+    server.send_json("PUT", "/v1/schedules/pull", &schedule).await;
+    let run = server.post("/v1/schedules/pull:trigger", "{}").await.json();
+
+    let clone = server.post(&format!("/v1/jobs/{}:clone", run["id"].as_str().unwrap()), "{}").await;
+    assert!(clone.status == 201 && clone.text.contains("begins anew"), "{}", clone.text);
+}

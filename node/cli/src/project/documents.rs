@@ -278,6 +278,7 @@ fn read_file(path: &Path, sent: &mut Sent, values: &mut Values) -> Result<(Vec<D
     let mut documents = Vec::new();
     for (number, node) in nodes.iter().enumerate() {
         let node = numbers::with_items_as_written(node);
+        let node = numbers::with_string_params_as_written(&node);
         for (pointer, detail) in numbers::warnings(&node) {
             warnings.push(file.message(number, &pointer, &format!("warning: {detail}")));
         }

@@ -21,12 +21,16 @@ fn changed(node: &Node) -> Option<String> {
 
 /// Returns a value in which all such numbers are text.
 pub(super) fn all_as_written(node: &Rc<Node>) -> Rc<Node> {
+    as_text_if(node, |scalar| changed(scalar).is_some())
+}
+
+fn as_text_if(node: &Rc<Node>, is_text: fn(&Node) -> bool) -> Rc<Node> {
     Rc::new(match &**node {
-        Node::List(items) => Node::List(items.iter().map(all_as_written).collect()),
+        Node::List(items) => Node::List(items.iter().map(|item| as_text_if(item, is_text)).collect()),
         Node::Map(entries) => {
-            Node::Map(entries.iter().map(|(key, value)| (key.clone(), all_as_written(value))).collect())
+            Node::Map(entries.iter().map(|(key, value)| (key.clone(), as_text_if(value, is_text))).collect())
         }
-        scalar if changed(scalar).is_some() => Node::Text(scalar.as_text().to_owned()),
+        scalar if is_text(scalar) => Node::Text(scalar.as_text().to_owned()),
         _ => return node.clone(),
     })
 }
@@ -53,6 +57,21 @@ fn step_with_items_as_written(step: &Rc<Node>) -> Rc<Node> {
         None => item.clone(),
     };
     with_field(step, "for_each", Node::List(items.iter().map(as_written).collect()))
+}
+
+/// Returns a document in which the default and the choices of each parameter with `type: string` are text.
+pub(super) fn with_string_params_as_written(document: &Rc<Node>) -> Rc<Node> {
+    let Some(Node::Map(params)) = document.get("params").map(|params| &**params) else { return document.clone() };
+
+    let params = params.iter().map(|(name, param)| {
+        let is_string = param.get("type").is_some_and(|kind| kind.as_text() == "string");
+        (name.clone(), if is_string { as_text_if(param, is_unquoted_value) } else { param.clone() })
+    });
+    with_field(document, "params", Node::Map(params.collect()))
+}
+
+fn is_unquoted_value(node: &Node) -> bool {
+    matches!(node, Node::Plain { json, .. } if json != "null")
 }
 
 pub(super) fn with_field(map: &Rc<Node>, field: &str, value: Node) -> Rc<Node> {
@@ -91,8 +110,11 @@ fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, f
         && described.is_some_and(|described| matches!(described.form, Form::Json))
     {
         let written = node.as_text();
-        let detail =
+        let mut detail =
             format!("`{written}` is read as the number {read}; write \"{written}\" for the text, or else {read}");
+        if path.windows(2).any(|keys| keys == ["from", "params"] || keys == ["from", "since"]) {
+            detail += ". With the text, an incremental copy that has run before begins anew";
+        }
         found.push((format!("/{}", path.join("/")), detail));
     }
 
@@ -116,6 +138,13 @@ fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, f
 mod tests {
     use super::*;
     use crate::submit::input::yaml;
+
+    #[test]
+    fn the_values_of_a_string_parameter_stay_text() {
+        let text = "params: {a: {type: string, default: 3.10, choices: [3.10, 7]}, b: {type: integer, default: 7}}";
+        let json = with_string_params_as_written(&yaml::read(text).unwrap()[0]).to_json(None).unwrap();
+        assert!(json.contains(r#""3.10","choices":["3.10","7"]"#) && json.contains(r#""default":7"#), "{json}");
+    }
 
     #[test]
     fn a_number_that_would_change_stays_text_or_gets_a_warning() {

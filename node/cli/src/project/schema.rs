@@ -34,6 +34,8 @@ impl Schema {
 
 pub(super) fn schema() -> Value {
     let mut known = serde_json::from_str::<Value>(DESCRIPTION).unwrap_or_default()["components"]["schemas"].take();
+    // The description leaves out `copy`, so that a tool that makes up requests from it copies nothing.
+    known["Kind"]["pattern"] = "^[a-z][a-z0-9._-]{0,63}$".into();
     let path = json!({"type": "string", "description": "A file or a folder beside this file."});
     known["FileSpec"] = json!({"anyOf": [path, known["FileSpec"].take()]});
     let document = |(key, name): (&str, &str)| {

@@ -227,7 +227,8 @@ fn non_retryable(conditions: Option<&[Text<'_>]>, errors: &mut FieldErrors) -> V
             push(
                 errors,
                 &pointer,
-                "must be `exit:N` with N from 0 to 255, exit, signal, timeout, spawn, http, worker, or `worker:TYPE`",
+                "must be `exit:N` with N from 0 to 255, exit, signal, timeout, spawn, http, worker, or `worker:TYPE`; write a \
+                 type like `Billing::Declined` as `Billing.Declined`",
             );
         }
     }
