@@ -182,7 +182,7 @@ fn secrets_never_appear() {
         // Only hashes of tokens are stored.
         files(&node.data_dir, &mut |path, bytes| {
             for (what, secret) in secrets.0.iter().filter(|(what, _)| what.contains("token")) {
-                let holds = memchr::memmem::find(&bytes, secret.as_bytes()).is_some();
+                let holds = memchr::memmem::find(bytes, secret.as_bytes()).is_some();
                 assert!(!holds, "{what} in {}", path.display());
             }
         });
