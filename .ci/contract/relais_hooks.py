@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 COMMAND = ["true"]
 NOWHERE = "http://127.0.0.1:9/"
 FOLDER = os.path.join(os.environ["RELAIS_CI_FOLDER"], "files")
+HARMLESS = {"run": "true", "url": NOWHERE, "endpoint": NOWHERE, "host": "127.0.0.1", "path": FOLDER, "bad_rows": FOLDER}
 OWN_TOKEN = os.environ.get("RELAIS_TOKEN_ID", "")
 DURATION = re.compile(r"\s*([0-9]+(d|h|ms|m|s))+\s*")
 
@@ -41,7 +42,7 @@ def tame_fields(holder):
     command = holder.get("command")
     if isinstance(command, list) and command and all(map(is_text, command)):
         holder["command"] = COMMAND
-    for key, harmless in (("run", "true"), ("url", NOWHERE), ("endpoint", NOWHERE), ("host", "127.0.0.1"), ("path", FOLDER)):
+    for key, harmless in HARMLESS.items():
         if is_text(holder.get(key)):
             holder[key] = harmless
     if "host" in holder:
