@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use values::{PLACE, batch_of, costly_batches, large_values, with_value};
 
+/// The description that nodes serve lacks the fields of unions.
+const DESCRIPTION: &str = include_str!("../../../node/api/openapi.exact.json");
 const CPU_LIMIT: Duration = Duration::from_secs(2);
 /// The size of wide and long values outside the long run. Deep values have up to 4,000 levels then.
 const QUICK_BYTES: usize = 8_000;
@@ -150,7 +152,7 @@ fn fields_of<'a>(description: &'a Value, schema: &'a Value) -> Vec<&'a String> {
 fn every_route_answers_deep_wide_and_long_input() {
     let _permit = tier::alone_if_long();
     let node = SmallNode::start();
-    let description = node.0.nodes[0].read("/v1/openapi.json").expect("the description");
+    let description: Value = serde_json::from_str(DESCRIPTION).expect("the description");
     let (job, mut with_body) = (node.0.nodes[0].submit(&noop()), 0);
     for (path, operations) in description["paths"].as_object().expect("paths") {
         for (method, operation) in operations.as_object().expect("operations") {

@@ -56,7 +56,7 @@ export async function isMarked(page) {
 }
 
 export async function text(page, selector) {
-  return ((await page.textContent(selector, { timeout: 1_000 })) ?? "").trim();
+  return ((await page.textContent(selector, { timeout: LIMIT_MS })) ?? "").trim();
 }
 
 /** Whether the page says that it is live. */
