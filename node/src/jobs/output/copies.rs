@@ -237,10 +237,15 @@ impl Copying {
         }
     }
 
+    /// Returns how many other nodes should have the output of an attempt.
+    fn wanted_copies(&self) -> usize {
+        self.output.node.ledger.read().settings().output_copies - 1
+    }
+
     /// Copies some output. Returns whether there is enough left for another step.
     async fn step(&mut self) -> bool {
         let now = self.output.node.clock.mono();
-        let copies = self.output.node.ledger.read().settings().output_copies - 1;
+        let copies = self.wanted_copies();
         let holders = self.output.holders(self.output.node.id);
         if copies == 0 || holders.is_empty() {
             // If that changes, the search finds all output.
@@ -256,7 +261,8 @@ impl Copying {
             return false;
         }
         let has_more = self.copy_ended(&up, copies).await;
-        if now >= self.running_at {
+        // That ends with a pause, in which copies may have been switched off, and another job may have begun.
+        if now >= self.running_at && self.wanted_copies() > 0 {
             self.running_at = now.plus(RUNNING_INTERVAL_MS);
             self.copy_running(&up).await;
         }
