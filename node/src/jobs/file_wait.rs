@@ -20,7 +20,8 @@ pub(crate) async fn input(access: &mut Access<'_>) -> Result<AttemptInput, Input
 
     let store = access.connection(&wait.connection).await?;
     let masked = store.secrets.values().cloned().map(Plaintext).collect();
-    let task = Task::Wait(WaitTask { payload: job.spec.payload.clone(), store, began_at: job.created_at });
+    let waited_ms = job.attempts.last().map(|look| look.started_at.since(job.created_at));
+    let task = Task::Wait(WaitTask { payload: job.spec.payload.clone(), store, began_at: job.created_at, waited_ms });
 
     Ok(AttemptInput {
         payload: Some(Plaintext(serde_json::to_string(&task).map_err(refused)?)),

@@ -84,10 +84,13 @@ pub(crate) async fn run(task: WaitTask) -> Result<()> {
     WaitSpec::check_connection(&connection)?;
 
     let place = format!("{}:{}", spec.connection, spec.path);
-    let deadline = task.began_at.plus(spec.timeout_ms);
+    let shown_deadline = task.began_at.plus(spec.timeout_ms);
+    // The clock of this machine may differ from that of the cluster, which would end the wait too early or too late.
+    let began_here = task.waited_ms.map_or(task.began_at, |ms| UnixMs(host::now().0.saturating_sub(ms)));
+    let deadline = began_here.plus(spec.timeout_ms);
     let not_yet = |why: &str, is_over: bool| {
         if !is_over {
-            return Kind::Awaited.because(format!("waiting for {place} until {deadline}: {why}"));
+            return Kind::Awaited.because(format!("waiting for {place} until {shown_deadline}: {why}"));
         }
         let waited = duration_text(spec.timeout_ms);
         let next = "continue the run when the file is there, or increase `timeout`";

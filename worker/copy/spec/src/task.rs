@@ -136,4 +136,6 @@ pub struct WaitTask {
     pub store: TestTask,
     /// When the wait began.
     pub began_at: UnixMs,
+    /// How long ago that was, by the cluster's clock. A dispatcher of 0.7.0 does not say it.
+    pub waited_ms: Option<u64>,
 }
