@@ -1,4 +1,4 @@
-//! What a description consists of, and the questions that it answers.
+//! The parts of a description, and the questions that it answers.
 
 use relais_protocol::kind::JobKind;
 use serde_json::{Map, Value};
@@ -6,14 +6,14 @@ use serde_json::{Map, Value};
 /// The type of a value.
 #[derive(Clone, Debug)]
 pub struct Type {
-    /// What it consists of.
+    /// Its structure.
     pub form: Form,
     /// The keywords of its JSON schema that don't follow from its form, such as `maximum`.
     pub(super) keywords: Map<String, Value>,
     pub(super) component: Option<Component>,
 }
 
-/// What a value consists of.
+/// The structure of a value.
 #[derive(Clone, Debug)]
 pub enum Form {
     /// Text, also if it looks like a number: the folder `3.10` is not the folder `3.1`.
@@ -85,7 +85,7 @@ pub struct Field {
     pub name: &'static str,
     /// The type of its value.
     pub value: Type,
-    /// What it is for, for users.
+    /// The sentence that explains it to users.
     pub about: &'static str,
     /// Whether it can't be omitted.
     pub is_required: bool,

@@ -14,7 +14,7 @@ pub(crate) fn fields_in(context: Context) -> impl Iterator<Item = &'static Field
     OF_PROGRAM.iter().chain(job::FIELDS.iter()).filter(move |field| field.refusal(context).is_none())
 }
 
-/// Who does the work of a step.
+/// The part of the cluster that does the work of a step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Work {
     /// A worker runs a job of this kind.

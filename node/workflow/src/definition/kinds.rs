@@ -22,7 +22,7 @@ use relais_protocol::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::json::Json;
 
-/// What a step does.
+/// The kind of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepKind {
     /// Runs a script.

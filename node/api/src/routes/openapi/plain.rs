@@ -181,7 +181,8 @@ impl Schemas<'_> {
             return left.clone();
         }
 
-        let (left, right) = (self.expanded(left), self.expanded(right));
+        let left = self.expanded(left);
+        let right = self.expanded(right);
         match (left["type"].as_str(), right["type"].as_str()) {
             (Some("array"), Some("array")) => {
                 json!({"type": "array", "items": self.united(&left["items"], &right["items"])})
