@@ -97,6 +97,8 @@ pub enum Feature {
     ReportedTimeouts,
     /// The dispatcher keeps the leases of a request with an idempotency key for its repetition.
     RepeatedLeaseRequests,
+    /// A retry waits for a node on which its job has not failed. Nodes can be suspended for a queue, and unfit ones have alerts.
+    Fitness,
 }
 
 impl Feature {
@@ -143,7 +145,7 @@ impl Feature {
             | Self::Pipelines
             | Self::Teams
             | Self::JointLeaseEnds => 7,
-            Self::ReportedTimeouts | Self::RepeatedLeaseRequests => 8,
+            Self::ReportedTimeouts | Self::RepeatedLeaseRequests | Self::Fitness => 8,
         }
     }
 

@@ -18,6 +18,7 @@ pub mod definition;
 pub mod deploy;
 pub mod document;
 pub mod failover;
+pub mod failure_streak;
 pub mod feature;
 pub mod fields;
 pub mod file;

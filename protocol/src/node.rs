@@ -1,5 +1,7 @@
 //! Nodes as stored in the ledger: what each reported at its start, and what an operator has overridden since.
 
+use crate::failure_streak::{FailureStreak, Verdict};
+use crate::queue_name::QueueName;
 use crate::confinement::Confinement;
 use crate::feature::{Feature, rules_of};
 use crate::fields::{Fields, of};
@@ -212,6 +214,22 @@ impl NodeRow {
             && !self.draining
             && !self.facts.witness
             && self.facts.fields.unhealthy().is_none()
+    }
+
+    /// Returns the queues whose last attempts have failed on this node.
+    pub fn failure_streaks(&self) -> impl Iterator<Item = (&QueueName, &FailureStreak)> {
+        self.fields.failure_streaks().into_iter().flatten()
+    }
+
+    /// Returns the streak of one queue.
+    #[must_use]
+    pub fn failure_streak(&self, queue: &QueueName) -> Option<&FailureStreak> {
+        self.fields.failure_streaks()?.get(queue)
+    }
+
+    /// Returns the queues for which the node is suspended.
+    pub fn suspensions(&self) -> impl Iterator<Item = (&QueueName, &FailureStreak)> {
+        self.failure_streaks().filter(|(_, streak)| streak.verdict == Verdict::Suspended)
     }
 
     /// Returns all labels.

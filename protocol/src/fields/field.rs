@@ -17,7 +17,7 @@ use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
 use crate::time::UnixMs;
-use crate::{deploy, grant, limits, link, pace, run, service, step, units, watch};
+use crate::{deploy, failure_streak, grant, limits, link, pace, run, service, step, units, watch};
 use serde::{Deserialize, Serialize};
 use std::any::TypeId;
 
@@ -249,4 +249,10 @@ fields! {
     pub Confined(Box<Confinement>) as confinement, since Teams, of [Requires StartOrder AttemptInput];
     /// Of a run: the token or the person that has last continued it.
     pub ContinuedBy(String) as continued_by, since Teams, of [JobSpec NextRound];
+    /// Of the last attempt of a queued job, and of the job's class in its queue: the job waits for a node other than these.
+    pub FailedOn(Vec<NodeId>) as failed_on, since Fitness, of [Attempt Requires];
+    /// Of requirements during a placement: the nodes that must not get the job now.
+    pub ExcludedNodes(Vec<NodeId>) as excluded_nodes, since Fitness, of [Requires];
+    /// Of a node: the queues whose last attempts have failed there.
+    pub FailureStreaks(failure_streak::FailureStreaks) as failure_streaks, since Fitness, of [NodeRow];
 }

@@ -1,0 +1,152 @@
+//! How the cluster judges a node by its results. A *streak* counts the attempts of one queue that have failed in a row on
+//! one node, and compares them with the results of the other nodes.
+//!
+//! ```text
+//!   trusted ── fails far more than the others ──► on probation ── a probe fails, and the others succeed ──► suspended
+//!      ▲                                               │
+//!      └──────────── the others fail, too ─────────────┘                a success on the node ends the streak
+//! ```
+//!
+//! A node that is not trusted gets only single jobs of the queue, called *probes*. Probation exists because a broken node can fail
+//! a thousand jobs before a healthy one has finished its first. It proves nothing yet, so nobody is alerted.
+//!
+//! The ledger applies these rules, so a change of a number needs a new [`Feature`](crate::feature::Feature).
+
+use crate::ids::JobId;
+use crate::queue_name::QueueName;
+use crate::time::UnixMs;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Fewer failures in a row never hold a node back.
+const FAILURES_MIN: u32 = 5;
+/// More failures add no weight. Otherwise a long outage of all nodes would outweigh the results after it.
+const FAILURES_WEIGHED: u32 = 64;
+/// Beyond so many results of other nodes, the counts are halved, so that recent results weigh more.
+const RESULTS_KEPT: u32 = 200;
+/// A streak that bad luck explains less often than this leads to probation.
+const PROBATION_CHANCE: f64 = 1e-4;
+/// The same for a suspension. It wakes a person, and a busy queue has many streaks a day.
+const SUSPENSION_CHANCE: f64 = 1e-6;
+/// The pauses before the probes, in seconds. The last one repeats. They grow fast, because each probe may cost a job.
+const PROBE_PAUSES_S: [u64; 6] = [1, 3, 10, 30, 90, 300];
+
+/// The streaks of one node.
+pub type FailureStreaks = BTreeMap<QueueName, FailureStreak>;
+
+/// The consequence of a streak for its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The node gets jobs of the queue as usual.
+    Trusted,
+    /// It gets only probes, until the results show whether the node or the work is at fault.
+    Probation,
+    /// The node is at fault. It gets only probes.
+    Suspended,
+}
+
+/// The attempts of one queue that have failed in a row on one node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FailureStreak {
+    /// Its consequence.
+    pub verdict: Verdict,
+    /// The number of attempts.
+    pub failures: u32,
+    /// When the first of them failed.
+    pub since: UnixMs,
+    /// When the last of them failed.
+    pub last_failed_at: UnixMs,
+    /// The job of the last one.
+    pub last_job: JobId,
+    /// The job that was last started as a probe, until it fails.
+    pub probe: Option<JobId>,
+    failed_probes: u32,
+    successes_elsewhere: u32,
+    failures_elsewhere: u32,
+}
+
+impl FailureStreak {
+    /// Returns the streak that begins with a failed attempt of `job`.
+    #[must_use]
+    pub fn new(job: JobId, now: UnixMs) -> Self {
+        Self {
+            verdict: Verdict::Trusted,
+            failures: 1,
+            since: now,
+            last_failed_at: now,
+            last_job: job,
+            probe: None,
+            failed_probes: 0,
+            successes_elsewhere: 0,
+            failures_elsewhere: 0,
+        }
+    }
+
+    /// Returns whether the node gets only probes.
+    #[must_use]
+    pub fn holds_back(&self) -> bool {
+        self.verdict != Verdict::Trusted
+    }
+
+    /// Returns the time from which the node may get its next probe.
+    #[must_use]
+    pub fn next_probe_at(&self) -> UnixMs {
+        let step = (self.failed_probes as usize).min(PROBE_PAUSES_S.len() - 1);
+        self.last_failed_at.plus(PROBE_PAUSES_S[step] * 1_000)
+    }
+
+    /// Counts a further failure on the node.
+    pub fn note_failure(&mut self, job: JobId, now: UnixMs) {
+        self.failures = self.failures.saturating_add(1);
+        self.last_failed_at = now;
+        self.last_job = job;
+
+        // Only a probe shows that the node still fails. The failures before it may have come from one batch of bad jobs.
+        if self.probe == Some(job) {
+            self.probe = None;
+            self.failed_probes = self.failed_probes.saturating_add(1);
+            if self.chance() < SUSPENSION_CHANCE {
+                self.verdict = Verdict::Suspended;
+            }
+        }
+        self.review_probation();
+    }
+
+    /// Counts an attempt of the queue that has ended on another node.
+    pub fn note_result_elsewhere(&mut self, has_succeeded: bool) {
+        if has_succeeded {
+            self.successes_elsewhere += 1;
+        } else {
+            self.failures_elsewhere += 1;
+        }
+
+        if self.successes_elsewhere + self.failures_elsewhere > RESULTS_KEPT {
+            self.successes_elsewhere /= 2;
+            self.failures_elsewhere /= 2;
+        }
+        self.review_probation();
+    }
+
+    fn review_probation(&mut self) {
+        if self.verdict == Verdict::Suspended || self.failures < FAILURES_MIN {
+            return;
+        }
+
+        // If the work is at fault, probation sends its failures to the other nodes, and so it ends.
+        let has_most_failures = self.failures.min(FAILURES_WEIGHED) > 2 * self.failures_elsewhere;
+        if has_most_failures || self.chance() < PROBATION_CHANCE {
+            self.verdict = Verdict::Probation;
+        } else {
+            self.verdict = Verdict::Trusted;
+            self.failed_probes = 0;
+        }
+    }
+
+    /// Returns the probability that the node gets only failures, if all results are dealt out at random. This is Fisher's exact
+    /// test. Products and quotients of floats are the same on every machine.
+    fn chance(&self) -> f64 {
+        let results_elsewhere = self.successes_elsewhere + self.failures_elsewhere;
+        let draws = 1..=self.failures.min(FAILURES_WEIGHED);
+        draws.map(|draw| f64::from(self.failures_elsewhere + draw) / f64::from(results_elsewhere + draw)).product()
+    }
+}
