@@ -4,7 +4,7 @@
 //! ```text
 //!   trusted ── fails far more than the others ──► on probation ── a probe fails, and the others succeed ──► suspended
 //!      ▲                                               │
-//!      └──────────── the others fail, too ─────────────┘                a success on the node ends the streak
+//!      └──────────── the others fail, too ─────────────┘                successes on the node end the streak
 //! ```
 //!
 //! A node that is not trusted gets only single jobs of the queue, called *probes*. Probation exists because a broken node can fail
@@ -30,6 +30,9 @@ const PROBATION_CHANCE: f64 = 1e-4;
 const SUSPENSION_CHANCE: f64 = 1e-6;
 /// The pauses before the probes, in seconds. The last one repeats. They grow fast, because each probe may cost a job.
 const PROBE_PAUSES_S: [u64; 6] = [1, 3, 10, 30, 90, 300];
+/// A node that was clearly at fault must pass its probes for so long, in ms. A node that flaps would otherwise fill all its slots
+/// and fail them, again and again.
+const RECOVERY_MS: u64 = 30_000;
 
 /// The streaks of one node.
 pub type FailureStreaks = BTreeMap<QueueName, FailureStreak>;
@@ -60,6 +63,8 @@ pub struct FailureStreak {
     pub last_job: JobId,
     /// The job that was last started as a probe, until it fails.
     pub probe: Option<JobId>,
+    /// When the first attempt began that has succeeded after the last failure.
+    pub succeeds_since: Option<UnixMs>,
     failed_probes: u32,
     successes_elsewhere: u32,
     failures_elsewhere: u32,
@@ -76,6 +81,7 @@ impl FailureStreak {
             last_failed_at: now,
             last_job: job,
             probe: None,
+            succeeds_since: None,
             failed_probes: 0,
             successes_elsewhere: 0,
             failures_elsewhere: 0,
@@ -100,6 +106,7 @@ impl FailureStreak {
         self.failures = self.failures.saturating_add(1);
         self.last_failed_at = now;
         self.last_job = job;
+        self.succeeds_since = None;
 
         // Only a probe shows that the node still fails. The failures before it may have come from one batch of bad jobs.
         if self.probe == Some(job) {
@@ -110,6 +117,24 @@ impl FailureStreak {
             }
         }
         self.review_probation();
+    }
+
+    /// Counts a success on the node.
+    pub fn note_success(&mut self, started_at: UnixMs) {
+        // A long attempt may have begun while its node still worked.
+        if !self.holds_back() || started_at >= self.since {
+            self.succeeds_since.get_or_insert(started_at);
+        }
+    }
+
+    /// Returns whether the node has shown that it works again.
+    #[must_use]
+    pub fn is_over(&self, now: UnixMs) -> bool {
+        let Some(succeeds_since) = self.succeeds_since else { return false };
+
+        // If the work also fails elsewhere now and then, even a mended node might never last without a failure.
+        let was_clearly_at_fault = self.holds_back() && self.failures_elsewhere == 0 && self.chance() < PROBATION_CHANCE;
+        !was_clearly_at_fault || now.since(succeeds_since) >= RECOVERY_MS
     }
 
     /// Counts an attempt of the queue that has ended on another node.

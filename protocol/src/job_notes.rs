@@ -3,6 +3,7 @@
 //! It is no part of what a client has submitted, so only a [`Job`] shows it, and orders don't carry it. Its bytes lie among
 //! the fields of the spec, where released versions have put them.
 
+use crate::ids::NodeId;
 use crate::fields::{Fields, field, of};
 use crate::file::JobFile;
 use crate::job::Job;
@@ -28,6 +29,13 @@ impl Job {
     /// Stops watching whether it becomes late.
     pub fn clear_late_at(&mut self) {
         self.spec_mut().fields.remove_hidden::<field::LateAt>();
+    }
+
+    /// Returns the nodes that a queued retry avoids, because its job has failed there. Returns `None` for any other job.
+    #[must_use]
+    #[inline]
+    pub fn avoided_nodes(&self) -> Option<&[NodeId]> {
+        self.attempts.last()?.fields.failed_on().map(Vec::as_slice)
     }
 
     /// Returns when an instance became healthy.

@@ -37,6 +37,6 @@ mod services;
 mod story;
 mod timestamps;
 mod trace;
-mod webhook_receiver;
+pub(crate) mod webhook_receiver;
 mod webhooks;
 pub(crate) mod workflows;

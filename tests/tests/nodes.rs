@@ -25,6 +25,7 @@ mod removal;
 mod rights;
 mod service_manager;
 mod sign_on;
+mod sick;
 mod slow;
 mod spare;
 mod stops;

@@ -118,6 +118,16 @@ impl<'a> JobRole<'a> {
         }
     }
 
+    /// Returns whether its results count in the [streaks](crate::failure_streak) of nodes. A scan succeeds every few seconds, also
+    /// on a node that fails all real work. A service moves its failing instances itself.
+    #[must_use]
+    pub fn judges_nodes(self) -> bool {
+        match self {
+            Self::Plain(_) | Self::Step(_) => true,
+            Self::Run(_) | Self::Approval(_) | Self::Wait(..) | Self::Instance(_) | Self::Scan(_) => false,
+        }
+    }
+
     /// Returns how its work is done again.
     #[must_use]
     pub fn repeat(self) -> Repeat<'a> {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
-    ("Attempt", "units output_at"),
+    ("Attempt", "units output_at failed_on"),
     ("AttemptInput", "limits waits_for confined"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project"),
@@ -27,10 +27,10 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          latest share debounce continued_by",
     ),
     ("NodeFacts", "units images unhealthy"),
-    ("NodeRow", "deadline worker_only"),
+    ("NodeRow", "deadline worker_only failure_streaks"),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots"),
     ("QueueRow", "set_at"),
-    ("Requires", "resources image task container confined"),
+    ("Requires", "resources image task container confined failed_on excluded_nodes"),
     ("Retry", "from_start"),
     ("Schedule", "alert every start_deadline random_delay skip_dates array project watch service healthy_for"),
     ("ScheduleRow", "set_at deploys"),

@@ -51,10 +51,15 @@ impl Ledger {
     pub fn next_due(&self) -> Option<UnixMs> {
         let immediately =
             (self.groups.has_due() || self.has_ready_dependents() || self.is_correcting_jobs()).then_some(self.now());
-        [immediately, self.queues.next_due(), self.jobs.next_deadline(), self.next_alert_due()]
-            .into_iter()
-            .flatten()
-            .min()
+        let times = [
+            immediately,
+            self.queues.next_due(),
+            self.jobs.next_deadline(),
+            self.next_alert_due(),
+            self.next_retry_wait_end(),
+            self.next_probe_due(),
+        ];
+        times.into_iter().flatten().min()
     }
 
     /// Returns whether the next entry will move jobs whose dependencies have ended. By the first rules, no such jobs
@@ -99,6 +104,7 @@ impl Ledger {
             }
         }
         self.time_out_leases();
+        self.end_retry_waits();
     }
 
     /// Returns whether a queued job has expired. With a limit, jobs may be placed before all expired jobs are ended.
@@ -123,6 +129,7 @@ impl Ledger {
         self.remove_old_tombstones();
         self.remove_unused_files();
         self.remove_old_audit_entries();
+        self.remove_old_streaks();
         Outcome::Done
     }
 }

@@ -155,7 +155,10 @@ impl ClockError {
         match row {
             MergeRow::Job(job) => of(job.submit_stamp).correct_job(job),
             MergeRow::Group(group) => of(group.submit_stamp).correct_group(group),
-            MergeRow::Node(node) => node.since = node.since.min(now),
+            MergeRow::Node(node) => {
+                node.since = node.since.min(now);
+                node.fields.remove::<field::FailureStreaks>();
+            }
             MergeRow::RemovedNode(node) => node.at = node.at.min(now),
             MergeRow::Tombstone(tombstone) => tombstone.at = tombstone.at.min(now),
             MergeRow::Key(_, key) => key.ends_at = key.ends_at.min(Ledger::idempotency_key_end(now)),
@@ -269,6 +272,7 @@ impl Ledger {
         self.write_clock();
         self.cluster.head.now = to;
         self.nodes.correct_times(error, by);
+        self.correct_streak_times(error);
         self.groups.correct_times(error, by);
         self.queues.correct_times(error.ms, to);
         self.metrics.correct_since(from, to);

@@ -62,6 +62,7 @@ impl Ledger {
             }
         }
         self.end_attempt(&mut job, &finish);
+        self.judge_nodes_by(&job, finish.outcome);
         job.result = finish.result;
         match finish.outcome {
             AttemptOutcome::Succeeded => {

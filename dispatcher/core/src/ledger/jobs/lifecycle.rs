@@ -303,6 +303,7 @@ impl Ledger {
         if job.state == JobState::Queued {
             job.queued_at = Some(self.now());
         }
+        self.note_avoided_nodes(&mut job);
         self.metrics.job_entered(self.now(), &job);
         if job.state.is_terminal() {
             job.finished_at = Some(self.now());

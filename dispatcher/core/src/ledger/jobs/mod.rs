@@ -16,6 +16,7 @@ mod lifecycle;
 mod merge;
 mod queries;
 mod retention;
+mod retry_elsewhere;
 mod rows;
 mod search;
 mod table;

@@ -1,5 +1,7 @@
 //! Explains why a job is not placed.
 
+use relais_protocol::feature::Feature;
+use relais_protocol::failure_streak::Verdict;
 use super::is_match;
 use super::resources::Resources;
 use crate::ledger::Ledger;
@@ -69,9 +71,21 @@ impl Ledger {
         let could_run = |row: &&NodeRow| is_match(row, requires) && self.nodes.is_large_enough(row, requires);
         let unavailable = self.nodes().filter(could_run).find(|row| may_accept_work_later(row));
         Some(match unavailable {
-            Some(row) => format!("{why}; {} could run it, but {}", row.name, why_unavailable(row)),
+            Some(row) => format!("{why}; {} could run it, but {}", row.name, self.why_unavailable(row)),
             None => why,
         })
+    }
+
+    fn why_unavailable(&self, row: &NodeRow) -> String {
+        match (row.node_state, row.facts.fields.unhealthy()) {
+            (NodeState::Online, _) if row.draining => "is draining".to_owned(),
+            // Failed deploys store this text, so it follows the rules of the entry.
+            (NodeState::Online, Some(reason)) if self.entry_has(Feature::Fitness) => format!("is unfit: {reason}"),
+            (NodeState::Online, _) => "its health command fails".to_owned(),
+            (NodeState::Suspect, _) => "is unreachable".to_owned(),
+            (NodeState::Leaving, _) => "is leaving the cluster".to_owned(),
+            (NodeState::Joining | NodeState::Offline | NodeState::Left, _) => "is offline".to_owned(),
+        }
     }
 
     fn why_no_node_matches(&self, requires: &Requires, accepting_work: &[&NodeRow]) -> Option<String> {
@@ -165,6 +179,29 @@ impl Ledger {
         format!("no single online node{which} has {}", describe(requires))
     }
 
+    /// Explains why a job does not take a node that has room for it. Returns `None` if there is no such node.
+    pub(in crate::ledger) fn why_free_node_is_excluded(&self, job: &Job) -> Option<String> {
+        let requires = self.needs_of(&job.spec);
+        let excluded = self.excluded_nodes(job);
+        let row = self.nodes.with_room(&requires).find(|row| excluded.contains(&row.id))?;
+        let name = &row.name;
+
+        let queue = &job.spec.queue;
+        let Some(streak) = row.failure_streak(queue).filter(|streak| streak.holds_back()) else {
+            let until = self.end_of_retry_wait(job.queued_at?);
+            return Some(format!(
+                "it has failed on node {name}, so it waits for room on a node that it has not tried, at most until {until}"
+            ));
+        };
+
+        let verdict = if streak.verdict == Verdict::Suspended { "suspended" } else { "on probation" };
+        Some(format!(
+            "node {name} has room, but is {verdict} for queue `{queue}` after {} failures in a row. Single jobs test it \
+             again, and `relais node undrain {name}` brings it back at once",
+            streak.failures
+        ))
+    }
+
     /// Explains why a job can't start now although some node could run it if it were idle.
     pub(in crate::ledger) fn why_no_node_is_free(&self, job: &Job) -> String {
         let requires = &*self.needs_of(&job.spec);
@@ -216,14 +253,4 @@ fn labels(requires: &Requires) -> String {
 /// Returns whether a node that accepts no work now may accept it later.
 fn may_accept_work_later(row: &NodeRow) -> bool {
     !row.accepts_work() && !row.facts.witness && row.node_state != NodeState::Left
-}
-
-fn why_unavailable(row: &NodeRow) -> &'static str {
-    match row.node_state {
-        NodeState::Online if row.draining => "is draining",
-        NodeState::Online => "its health command fails",
-        NodeState::Suspect => "is unreachable",
-        NodeState::Leaving => "is leaving the cluster",
-        NodeState::Joining | NodeState::Offline | NodeState::Left => "is offline",
-    }
 }

@@ -1,10 +1,12 @@
 //! The nodes of the cluster: their state, the attempts that they run, and the resources in use.
 
+mod choice;
 mod explain;
 mod merge;
 mod recovery;
 mod removed;
 mod resources;
+mod streaks;
 mod units;
 
 pub use removed::RemovedNodes;
@@ -23,12 +25,11 @@ use relais_protocol::job::Job;
 use relais_protocol::node::{NodeChange, NodeFacts, NodeRow, NodeSet, NodeState};
 use relais_protocol::record::{Join, Outcome, Refusal};
 use relais_protocol::role::rules::Starter;
-use relais_protocol::spec::{OnDisconnect, Placement, Requires};
+use relais_protocol::spec::{OnDisconnect, Requires};
 use relais_protocol::state::JobState;
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use relais_protocol::units::Units;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use units::UnitTable;
 
@@ -188,7 +189,10 @@ impl Nodes {
 
     /// Keeps `node` and the units free for a job that has no room, until the end of this placement.
     pub(in crate::ledger) fn keep_free(&mut self, node: Option<NodeId>, job: JobId, requires: &Requires) {
-        if requires.fields.resources().is_some() {
+        // A retry that waits for another node must not keep the units of a pool from the jobs behind it.
+        let is_choosy = requires.fields.excluded_nodes().is_some()
+            && self.with_room_later(requires).any(|row| self.units.lack(row, requires) == 0);
+        if requires.fields.resources().is_some() && !is_choosy {
             let nearest = || self.with_room_later(requires).min_by_key(|row| (self.units.lack(row, requires), row.id));
             if let Some(node) = node.or_else(|| nearest().map(|row| row.id)) {
                 self.units.kept_free.extend(requires.resources().map(|(name, amount)| (name.to_owned(), node, amount)));
@@ -201,24 +205,6 @@ impl Nodes {
     pub(in crate::ledger) fn keep_nothing_free(&mut self) {
         self.kept_free.clear();
         self.units.kept_free.clear();
-    }
-
-    /// Returns the best matching node with enough free resources. Prefers any other node to `avoid`, then those
-    /// not in `spare`, then the least loaded node (`Spread`) or the most loaded node (`Pack`), then the lowest id.
-    pub(in crate::ledger) fn best_node(
-        &self,
-        requires: &Requires,
-        placement: Placement,
-        avoid: Option<NodeId>,
-        spare: &[NodeId],
-    ) -> Option<(NodeId, Incarnation)> {
-        let fit = self.with_room(requires).map(|row| (row, self.used(row.id).fullness(Resources::capacity_of(row))));
-        let avoided = |row: &NodeRow| (avoid == Some(row.id), spare.contains(&row.id));
-        let best_node = match placement {
-            Placement::Spread => fit.min_by_key(|(row, fullness)| (avoided(row), *fullness, row.id)),
-            Placement::Pack => fit.min_by_key(|(row, fullness)| (avoided(row), Reverse(*fullness), row.id)),
-        };
-        best_node.map(|(row, _)| (row.id, row.incarnation))
     }
 
     /// Returns the nodes that accept work and match the requirements, no matter how busy they are.
@@ -307,6 +293,7 @@ pub(in crate::ledger) fn is_match(row: &NodeRow, requires: &Requires) -> bool {
         return false;
     }
     requires.node.is_none_or(|node| node == row.id)
+        && requires.fields.excluded_nodes().is_none_or(|excluded| !excluded.contains(&row.id))
         && meets_confinement(row, requires)
         && requires.fields.image().is_none_or(|image| row.allows_image(image))
         && requires
@@ -405,6 +392,9 @@ impl Ledger {
         if incarnation > known && !is_planted("restart-not-noticed") {
             self.lose_attempts_on(node, true);
         }
+        if incarnation > known {
+            self.end_streaks(node);
+        }
         self.alert_on_node(node, false);
         self.events.push(Event::Node(node));
         Outcome::Done
@@ -460,6 +450,9 @@ impl Ledger {
             row.fields.remove::<field::Deadline>();
         }
         row.fields.extend(within_ms.map(|ms| field::Deadline(now.plus(ms))));
+        if !on {
+            self.end_streaks(node);
+        }
         self.events.push(Event::Node(node));
         Outcome::Done
     }

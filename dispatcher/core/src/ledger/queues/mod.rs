@@ -381,7 +381,10 @@ impl Ledger {
             None if is_external => {
                 format!("{ahead}; it waits for an external worker to lease it (POST /v1/leases)")
             }
-            None => format!("{ahead}; {}", self.why_no_node_is_free(job)),
+            None => {
+                let why = self.why_free_node_is_excluded(job).unwrap_or_else(|| self.why_no_node_is_free(job));
+                format!("{ahead}; {why}")
+            }
         }
     }
 

@@ -8,7 +8,6 @@ use crate::planted::is_planted;
 use relais_protocol::document::VOTER_IDS;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
-use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::queue::QueuePattern;
 use relais_protocol::record::Record;
 use relais_protocol::spec::{QueueName, Requires};
@@ -19,7 +18,7 @@ use std::sync::Arc;
 const SKIPPED_MAX: usize = 16;
 
 impl Ledger {
-    fn noted_voters(&self) -> Vec<NodeId> {
+    pub(in crate::ledger) fn noted_voters(&self) -> Vec<NodeId> {
         let ids = self.state(VOTER_IDS).into_iter().flat_map(|text| text.split(','));
         ids.filter_map(|id| id.parse().ok().map(NodeId)).collect()
     }
@@ -104,6 +103,9 @@ impl Ledger {
             if let Some(confinement) = self.confinement(queue) {
                 Arc::make_mut(&mut requires).fields.set(confinement);
             }
+            if let Some(excluded) = self.exclusion(queue, &requires) {
+                Arc::make_mut(&mut requires).fields.set(excluded);
+            }
             if too_large.contains(&requires) {
                 continue;
             }
@@ -118,11 +120,8 @@ impl Ledger {
                 self.jobs.put_back(job);
                 return false;
             }
-            let placement = job.spec.options().placement;
-            let spare = if job.spec.kind().spares_voters() { self.noted_voters() } else { Vec::new() };
-            if let Some((node, incarnation)) =
-                self.nodes.best_node(&requires, placement, last_failed_node(&job), &spare)
-            {
+            if let Some((node, incarnation)) = self.best_node(&job, &requires) {
+                self.note_probe(&job, node);
                 self.charge_start(&job);
                 self.start_attempt(job, node, incarnation, None);
                 return true;
@@ -131,10 +130,4 @@ impl Ledger {
         }
         false
     }
-}
-
-fn last_failed_node(job: &Job) -> Option<NodeId> {
-    let last = job.attempts.last()?;
-    let failed = last.end.as_ref().is_some_and(|end| end.outcome != AttemptOutcome::Succeeded);
-    failed.then_some(last.node)
 }

@@ -49,6 +49,7 @@ pub(super) use turns::ShareRow;
 use concurrency_keys::{ConcurrencyKeys, GroupKey};
 use order::LaneId;
 use queue::Counts;
+use resource_class::class_of;
 
 /// All queues: their waiting jobs, delayed jobs, expirations, and the usage of concurrency keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,6 +72,8 @@ pub(in crate::ledger) struct ReadyQueues {
     concurrency_keys: ConcurrencyKeys,
     delayed: BTreeSet<(UnixMs, JobId)>,
     expirations: BTreeSet<(UnixMs, JobId)>,
+    /// The retries that avoid nodes, by the time at which they were queued.
+    waiting_retries: BTreeSet<(UnixMs, JobId)>,
     aging_ms: u64,
     /// The queues whose flow must be written.
     changed_flows: BTreeSet<QueueName>,
@@ -86,6 +89,11 @@ fn expiry(job: &Job) -> Option<UnixMs> {
         JobState::Blocked | JobState::Scheduled { .. } | JobState::Queued | JobState::Retrying { .. }
     );
     job.spec.options().expires_at.filter(|_| waits)
+}
+
+fn as_waiting_retry(job: &Job) -> Option<(UnixMs, JobId)> {
+    let avoids_nodes = !job.avoided_nodes()?.is_empty();
+    avoids_nodes.then_some((job.queued_at?, job.id))
 }
 
 fn has_wildcard(patterns: &[QueuePattern]) -> bool {
@@ -152,10 +160,10 @@ impl ReadyQueues {
         let queue = self.queue_mut(name);
         let classes_before = queue.class_count();
         let new_group = queue.enqueue(job, is_at_limit, aging_ms);
-        let class = &job.spec.options().requires;
         if queue.class_count() > classes_before {
-            self.by_class.entry(class.clone()).or_default().insert(name.clone());
+            self.by_class.entry(class_of(job).into_owned()).or_default().insert(name.clone());
         }
+        self.waiting_retries.extend(as_waiting_retry(job));
         if let (Some(key), Some(class)) = (key, new_group) {
             self.concurrency_keys.add_group(key, (name.clone(), class, LaneId::of(job)));
         }
@@ -168,7 +176,7 @@ impl ReadyQueues {
         let Some(queue) = self.queues.get_mut(name) else { return };
         let classes_before = queue.class_count();
         let emptied = queue.dequeue(job, self.aging_ms);
-        let class = &job.spec.options().requires;
+        let class = &*class_of(job);
         if queue.class_count() < classes_before
             && let Some(queues) = self.by_class.get_mut(class)
         {
@@ -179,6 +187,9 @@ impl ReadyQueues {
         }
         if let (Some(key), Some(class)) = (&job.spec.options().concurrency, emptied) {
             self.concurrency_keys.remove_group(key, (name.clone(), class, LaneId::of(job)));
+        }
+        if let Some(retry) = as_waiting_retry(job) {
+            self.waiting_retries.remove(&retry);
         }
         self.forget_idle_turns(job);
         self.refresh(name);
@@ -451,6 +462,11 @@ impl ReadyQueues {
         let first = *self.expirations.first().filter(|(at, _)| *at <= now)?;
         self.expirations.remove(&first);
         Some(first.1)
+    }
+
+    /// Returns the retry that has avoided nodes for the longest time, and when it was queued.
+    pub(in crate::ledger) fn oldest_waiting_retry(&self) -> Option<(UnixMs, JobId)> {
+        self.waiting_retries.first().copied()
     }
 
     /// Returns the next time at which a job becomes due or expires.

@@ -49,6 +49,7 @@ mod schedules;
 mod scheduling_order;
 mod search;
 mod shares;
+mod sick_nodes;
 mod state_rows;
 mod unique_keys;
 mod upgrade;

@@ -2,7 +2,7 @@
 
 use super::lane::Lane;
 use super::order::{LaneId, SchedulingKey, ShareId, share_of};
-use super::resource_class::ResourceClass;
+use super::resource_class::{ResourceClass, class_of};
 use super::share::Share;
 use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::job::Job;
@@ -97,14 +97,14 @@ impl Queue {
         self.shares.entry(ShareId::named(name)).or_insert_with(new)
     }
 
-    fn class_of(&self, job: &Job) -> Option<Arc<Requires>> {
-        self.classes.get_key_value(&job.spec.options().requires).map(|(class, _)| class.clone())
+    fn known_class_of(&self, job: &Job) -> Option<Arc<Requires>> {
+        self.classes.get_key_value(&*class_of(job)).map(|(class, _)| class.clone())
     }
 
     /// Adds a queued job. Returns its resource class if this created a concurrency group with a key.
     pub(super) fn enqueue(&mut self, job: &Job, is_at_limit: bool, aging_ms: u64) -> Option<Arc<Requires>> {
-        let class = self.class_of(job).unwrap_or_else(|| {
-            let class = Arc::new(job.spec.options().requires.clone());
+        let class = self.known_class_of(job).unwrap_or_else(|| {
+            let class = Arc::new(class_of(job).into_owned());
             self.classes.insert(class.clone(), ResourceClass::default());
             class
         });
@@ -123,7 +123,7 @@ impl Queue {
 
     /// Removes a queued job. Returns its resource class if this emptied a concurrency group with a key.
     pub(super) fn dequeue(&mut self, job: &Job, aging_ms: u64) -> Option<Arc<Requires>> {
-        let class = self.class_of(job)?;
+        let class = self.known_class_of(job)?;
         let lane = LaneId::of(job);
         let (is_group_emptied, is_lane_emptied) =
             self.change_lane(&class, lane, aging_ms, |lane| (lane.remove(job), lane.is_empty()))?;

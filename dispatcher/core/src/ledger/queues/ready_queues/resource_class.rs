@@ -1,6 +1,9 @@
 //! Jobs of one queue with the same requirements. If no node has room for the first of them, none of the others fits,
 //! either.
 
+use std::borrow::Cow;
+use relais_protocol::fields::field;
+use relais_protocol::spec::Requires;
 use super::compact_set::{Arrival, CompactSet};
 use super::lane::Lane;
 use super::order::{LaneId, SchedulingKey, arrival};
@@ -8,6 +11,15 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the requirements that make the class of a queued job. Those of a retry include the nodes that it avoids.
+pub(super) fn class_of(job: &Job) -> Cow<'_, Requires> {
+    let mut class = Cow::Borrowed(&job.spec.options().requires);
+    if let Some(nodes) = job.avoided_nodes() {
+        class.to_mut().fields.set(field::FailedOn(nodes.to_vec()));
+    }
+    class
+}
 
 /// The lanes, and the first job of each lane that can start one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

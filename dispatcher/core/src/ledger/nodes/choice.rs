@@ -1,0 +1,122 @@
+//! Chooses the node for a job: first the nodes that must not get it, then the best of the others.
+
+use super::Resources;
+use crate::ledger::Ledger;
+use relais_protocol::failure_streak::FailureStreak;
+use relais_protocol::fields::field;
+use relais_protocol::ids::{Incarnation, NodeId};
+use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::node::NodeRow;
+use relais_protocol::spec::{Placement, QueueName, Requires};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// How well a node suits a job. Lower is better, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    trust: Trust,
+    had_last_attempt: bool,
+    is_spared_voter: bool,
+    /// Its fullness. It is negative for a job that wants the fullest node.
+    load: i128,
+    /// Without this, an idle cluster would give all jobs to its first node, also if that is broken.
+    failures_in_a_row: u32,
+    /// Breaks ties in the same way on every replica.
+    node: NodeId,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Trust {
+    /// The node is held back, and this job shall test it. So a mended node also returns in a cluster that is not busy.
+    ToBeProbed,
+    Trusted,
+    HeldBack,
+}
+
+fn is_held_back(row: &NodeRow, queue: &QueueName) -> bool {
+    row.failure_streak(queue).is_some_and(FailureStreak::holds_back)
+}
+
+/// Only half of the jobs seek out a node to test it. Otherwise the first job of each night would always be the probe, and if
+/// that job is broken, its node would never return.
+fn volunteers_as_probe(job: &Job) -> bool {
+    job.role().judges_nodes() && job.attempts.is_empty() && xxh3_64(&job.id.0.to_be_bytes()) % 2 == 0
+}
+
+fn last_failed_node(job: &Job) -> Option<NodeId> {
+    let last = job.attempts.last()?;
+    let has_failed = last.end.as_ref().is_some_and(|end| end.outcome != AttemptOutcome::Succeeded);
+    has_failed.then_some(last.node)
+}
+
+impl Ledger {
+    /// Returns the suitable nodes that a queued job may not use now.
+    #[must_use]
+    pub fn excluded_nodes(&self, job: &Job) -> Vec<NodeId> {
+        self.nodes_to_exclude(&job.spec.queue, &self.needs_of(&job.spec), job.avoided_nodes())
+    }
+
+    /// Returns the same for a class of jobs, as a further requirement.
+    pub(in crate::ledger) fn exclusion(&self, queue: &QueueName, class: &Requires) -> Option<field::ExcludedNodes> {
+        let excluded = self.nodes_to_exclude(queue, class, class.fields.failed_on().map(Vec::as_slice));
+        (!excluded.is_empty()).then_some(field::ExcludedNodes(excluded))
+    }
+
+    /// `avoided` is set for a retry. Each rule applies only if it leaves the job a node.
+    fn nodes_to_exclude(&self, queue: &QueueName, requires: &Requires, avoided: Option<&[NodeId]>) -> Vec<NodeId> {
+        let is_retry = avoided.is_some();
+        if !is_retry && !self.nodes.rows().any(|row| is_held_back(row, queue)) {
+            return Vec::new();
+        }
+
+        let mut remaining: Vec<&NodeRow> = self.nodes.with_room_later(requires).collect();
+        let mut excluded = Vec::new();
+
+        if remaining.iter().any(|row| !is_held_back(row, queue)) {
+            // A retry is never a probe, because it may be the last chance of its job.
+            let is_closed = |row: &NodeRow| is_held_back(row, queue) && (is_retry || !self.is_probe_due(row, queue));
+            excluded.extend(remaining.iter().filter(|row| is_closed(row)).map(|row| row.id));
+            remaining.retain(|row| !is_closed(row));
+        }
+
+        if let Some(avoided) = avoided
+            && remaining.iter().any(|row| !avoided.contains(&row.id))
+        {
+            excluded.extend(remaining.iter().map(|row| row.id).filter(|node| avoided.contains(node)));
+        }
+        excluded
+    }
+
+    /// Returns the best node that has room for a job.
+    pub(in crate::ledger) fn best_node(&self, job: &Job, requires: &Requires) -> Option<(NodeId, Incarnation)> {
+        let spared_voters = if job.spec.kind().spares_voters() { self.noted_voters() } else { Vec::new() };
+
+        let best = self.nodes.with_room(requires).min_by_key(|row| self.rank_for_job(row, job, &spared_voters))?;
+        Some((best.id, best.incarnation))
+    }
+
+    fn rank_for_job(&self, row: &NodeRow, job: &Job, spared_voters: &[NodeId]) -> Rank {
+        let queue = &job.spec.queue;
+        let trust = if !is_held_back(row, queue) {
+            Trust::Trusted
+        } else if self.is_probe_due(row, queue) && volunteers_as_probe(job) {
+            Trust::ToBeProbed
+        } else {
+            Trust::HeldBack
+        };
+
+        let fullness = i128::from(self.nodes.used(row.id).fullness(Resources::capacity_of(row)));
+        let load = match job.spec.options().placement {
+            Placement::Spread => fullness,
+            Placement::Pack => -fullness,
+        };
+
+        Rank {
+            trust,
+            had_last_attempt: last_failed_node(job) == Some(row.id),
+            is_spared_voter: spared_voters.contains(&row.id),
+            load,
+            failures_in_a_row: row.failure_streak(queue).map_or(0, |streak| streak.failures),
+            node: row.id,
+        }
+    }
+}
