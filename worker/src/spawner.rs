@@ -17,19 +17,25 @@
 //! [launcher].
 //!
 //! The spawner only starts and ends processes. [`crate::executor`] decides which job runs and for how long, and
-//! [`crate::output`] stores the output. The spawner process has a single thread.
+//! [`crate::output`] stores the output. One thread of the spawner process makes all decisions. It leaves each call that
+//! a hung network share could block to other [threads]: the [start](starts) of a process, and some [reads](proc_files) of
+//! `/proc`.
 
 mod clean_ups;
 mod client;
 mod clock;
+mod complaints;
 mod grace;
 pub(crate) mod init;
 mod launcher;
 mod messages;
 mod node_socket;
 mod orphans;
+mod proc_files;
 mod processes;
+mod starts;
 mod supervisor;
+pub(crate) mod threads;
 
 pub use client::{Process, ProcessSpec, SpawnError, Spawner};
 pub use clock::boot_ms;
@@ -58,7 +64,7 @@ pub fn main() -> ExitCode {
     match supervisor::serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("relais: the spawner process failed: {error}; only a node may start this process");
+            complaints::complain(&format!("the spawner process failed: {error}; only a node may start this process"));
             ExitCode::from(70)
         }
     }

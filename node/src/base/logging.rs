@@ -2,13 +2,24 @@
 //!
 //! In JSON, each line is one object with `timestamp`, `level`, `message`, `target` and the fields of the event. Panics
 //! and fatal errors are such lines, too.
+//!
+//! One thread writes all lines, so a full pipe or disk stops nothing else. A node must not use `println!` or `eprintln!`,
+//! which block and panic.
 
+mod queue;
+mod writer;
+
+pub(crate) use writer::lost_lines;
+
+use queue::Stream;
 use relais_host::config::LogFormat;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal;
 use std::panic::PanicHookInfo;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tracing_subscriber::EnvFilter;
+use writer::LogWriter;
 
 /// The filter if `RELAIS_LOG` is not set.
 const DEFAULT: &str = "info";
@@ -38,6 +49,11 @@ const RENAMED: [(&str, &str); 7] = [
     ("limits", "shortages"),
 ];
 
+/// How long a process that ends waits for its last lines.
+const FLUSH_LIMIT: Duration = Duration::from_secs(2);
+/// The same after a panic. It is short, because the node usually goes on.
+const PANIC_FLUSH_LIMIT: Duration = Duration::from_millis(100);
+
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// Starts logging. Further calls in one process change nothing.
@@ -48,16 +64,17 @@ pub(crate) fn init(format: LogFormat) {
     let all: Vec<&str> = quiet.chain(split.iter().map(String::as_str)).chain([requested.as_str(), ALWAYS]).collect();
     let filter = EnvFilter::try_new(all.join(",")).unwrap_or_else(|_| EnvFilter::new(DEFAULT));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).with_ansi(ansi);
+    // The library would report its own errors with `eprintln!`.
+    let builder = builder.log_internal_errors(false);
     // Tests start several nodes in one process. All of them use the format of the first one.
-    match format {
-        LogFormat::Text => drop(builder.with_target(false).try_init()),
-        LogFormat::Json => {
-            if builder.json().flatten_event(true).try_init().is_ok() {
-                IS_JSON.store(true, Ordering::Release);
-                std::panic::set_hook(Box::new(log_panic));
-            }
-        }
+    let installed = match format {
+        LogFormat::Text => builder.with_target(false).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    };
+    if installed.is_ok() {
+        IS_JSON.store(matches!(format, LogFormat::Json), Ordering::Release);
+        std::panic::set_hook(Box::new(log_panic));
     }
 }
 
@@ -84,16 +101,35 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     let message = panic.payload_as_str().unwrap_or("panic without a message");
     let trace = Backtrace::capture();
     let trace = (trace.status() == BacktraceStatus::Captured).then(|| trace.to_string());
-    tracing::error!(target: "panic", thread = thread.name(), place, backtrace = trace, "{message}");
+
+    if IS_JSON.load(Ordering::Acquire) {
+        tracing::error!(target: "panic", thread = thread.name(), place, backtrace = trace, "{message}");
+    } else {
+        let name = thread.name().unwrap_or("<unnamed>");
+        let text = format!("thread '{name}' panicked at {place}:\n{message}\n{}", trace.unwrap_or_default());
+        writer::send(Stream::Stderr, text.into_bytes());
+    }
+    writer::flush(PANIC_FLUSH_LIMIT);
 }
 
-/// Prints an error for the operator, such as the reason why the process ends.
+/// Prints an error for the operator, such as the reason why the process ends. It waits like [`flush`].
 pub(crate) fn print_error(message: &str) {
     if IS_JSON.load(Ordering::Acquire) {
         tracing::error!(target: "last_words", "{message}");
     } else {
-        eprintln!("relais: {message}");
+        writer::send(Stream::Stderr, format!("relais: {message}\n").into_bytes());
     }
+    flush();
+}
+
+/// Prints a line to standard output.
+pub(crate) fn print_line(line: &str) {
+    writer::send(Stream::Stdout, format!("{line}\n").into_bytes());
+}
+
+/// Waits a short time for the lines so far to be written. Call it before the process ends or replaces itself.
+pub(crate) fn flush() {
+    writer::flush(FLUSH_LIMIT);
 }
 
 #[cfg(test)]

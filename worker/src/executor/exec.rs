@@ -8,6 +8,7 @@
 //! It starts no shell; a job that needs one names it. Of the node's environment, the process gets only PATH, HOME, LANG
 //! and TZ, and the variables that choose GPUs.
 
+mod blocking;
 mod container;
 mod diagnosis;
 mod files;
@@ -19,6 +20,7 @@ mod passing;
 mod prepare;
 mod program;
 mod reach;
+mod results;
 mod status;
 mod users;
 
@@ -32,11 +34,12 @@ pub use users::{JobUsers, UserError};
 
 use super::payload::{Background, ExecPayload};
 use super::{
-    AttemptResult, AttemptStatus, Clock, Executor, Outcome, ProgressSink, StopReason, StopSignal, Task, timeout,
-    wait_for_stop, write_message,
+    AttemptResult, AttemptStatus, Clock, Executor, Outcome, StopReason, StopSignal, Task, timeout, wait_for_stop,
+    write_message,
 };
 use crate::control_groups::ControlGroups;
 use crate::spawner::{Exit, Process, ProcessSpec, SpawnError, Spawner};
+use blocking::Unclaimed;
 use container::{Container, NeverRan, ReportFile};
 use diagnosis::{Command, Failure};
 use files::{AttemptFiles, SpareFolders};
@@ -47,6 +50,7 @@ use prepare::{AttemptContext, NodeEnv, PreparedProcess, prepare};
 use relais_protocol::file::JobFile;
 use relais_protocol::job::ErrorKind;
 use relais_protocol::role::JobRole;
+use results::{add_diagnosis, clean_up, watch_files};
 use status::{Cause, TOO_MANY_PROCESSES, ended_by_stop_signal, killed_processes, not_prepared, status_of};
 use std::os::fd::OwnedFd;
 use std::pin::pin;
@@ -57,8 +61,6 @@ use tokio::net::unix::pipe;
 /// How long to wait for remaining output after the process has ended. Only a process that escaped its group could still
 /// write.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the files for progress and checkpoint are read.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// When a service, a container or the machine is stopped, all processes get a signal, in any order. The node may notice
 /// it this much later than the job.
 const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -169,12 +171,11 @@ impl Exec {
         context: &Arc<AttemptContext>,
     ) -> Result<AttemptFiles, AttemptStatus> {
         let context = Arc::clone(context);
-        let made = tokio::task::spawn_blocking(move || context.make_files(true)).await;
-        let files = match made {
-            Ok(Ok(files)) => files,
-            Ok(Err(error)) => return Err(not_prepared(&error)),
-            Err(_) => return Err(AttemptStatus::stopped(StopReason::Shutdown)),
-        };
+        let subject = context.user_subject();
+        let make = move || context.make_files(true).map(|files| Unclaimed::new(files, AttemptFiles::discard));
+        let made = blocking::before_start(blocking::call_about(subject, make), task, stop.clone()).await?;
+        let files = made.map_err(|error| not_prepared(&error))?.claim();
+
         let folder = files.folder.clone().unwrap_or_default();
         let failed = tokio::select! {
             placed = job_files::place(list, self.store.as_deref(), &folder) => match placed {
@@ -186,9 +187,8 @@ impl Exec {
             },
             reason = wait_for_stop(&mut stop, None) => AttemptStatus::stopped(reason),
         };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || files.remove()).await {
-            tracing::warn!(job = %task.job, %error, "failed to remove the private folder of an attempt");
-        }
+        // The removal goes on if it takes longer.
+        tokio::time::timeout(blocking::PATIENCE, blocking::call(move || files.discard())).await.ok();
         Err(failed)
     }
 
@@ -244,17 +244,20 @@ impl Exec {
             None
         } else {
             match self.place_files(task, stop.clone(), list, &context).await {
-                Ok(files) => Some(files),
+                Ok(files) => Some(Unclaimed::new(files, AttemptFiles::discard)),
                 Err(status) => return status,
             }
         };
         let env = Arc::clone(&self.env);
-        let prepared =
-            tokio::task::spawn_blocking(move || prepare(payload, &env, &context, placed, group, container)).await;
-        let prepared = match prepared {
-            Ok(Ok(prepared)) => prepared,
+        let subject = context.subject(&payload);
+        let preparing = blocking::call_about(subject, move || {
+            let prepared = prepare(payload, &env, &context, placed.map(Unclaimed::claim), group, container);
+            prepared.map(|prepared| Unclaimed::new(prepared, |late: PreparedProcess| late.files.discard()))
+        });
+        let prepared = match blocking::before_start(preparing.boxed(), task, stop.clone()).await {
+            Ok(Ok(prepared)) => prepared.claim(),
             Ok(Err(error)) => return not_prepared(&error),
-            Err(_) => return AttemptStatus::stopped(StopReason::Shutdown),
+            Err(status) => return status,
         };
         let PreparedProcess { start, stdout, stderr, files, report } = prepared;
         let files = Arc::new(files);
@@ -284,6 +287,7 @@ impl Exec {
             }
         };
         kept_pipes.into_iter().for_each(discard);
+        task.output.until_written().await;
         let never_ran = report.zip(exit.as_mut().ok()).and_then(|(report, exit)| report.correct(exit).err());
         if exit.as_ref().is_ok_and(|exit| exit.lacked_processes) {
             write_message(&task.output, TOO_MANY_PROCESSES).await;
@@ -313,12 +317,14 @@ impl Exec {
             status_of(exit, cause, &command, &task.node_name)
         };
         if status.outcome == Outcome::Succeeded
-            && let Err(failed) = passing::keep(self.store.as_deref(), task, &files, stop).await
+            && let Err(failed) = passing::keep(self.store.as_deref(), task, &files, stop.clone()).await
         {
             status = AttemptStatus { exit_code: status.exit_code, ..failed };
         }
-        let reason = move || command.explain(failure?);
-        clean_up(files, spare, reason, task, &mut status).await;
+        if let Some(failure) = failure {
+            add_diagnosis(command, failure, &mut status).await;
+        }
+        clean_up(files, spare, task, stop, &mut status).await;
         status
     }
 
@@ -438,37 +444,6 @@ async fn once_started<T>(report: Option<&ReportFile>, work: impl Future<Output =
     work.await
 }
 
-/// Passes on each change of the progress file and of the checkpoint file. Never returns.
-async fn watch_files(files: &Arc<AttemptFiles>, task: &Task) -> std::convert::Infallible {
-    let (mut last_progress, mut last_checkpoint) = (None, task.input.checkpoint.clone());
-    let mut has_warned = false;
-    loop {
-        tokio::time::sleep(PROGRESS_INTERVAL).await;
-        let files = Arc::clone(files);
-        let read = tokio::task::spawn_blocking(move || (files.progress(), files.checkpoint())).await;
-        let Ok((progress, checkpoint)) = read else { continue };
-        pass_on(progress, &mut last_progress, task.progress.as_ref());
-        match checkpoint {
-            Ok(text) => pass_on(text, &mut last_checkpoint, task.input.save_checkpoint.as_ref()),
-            Err(why) if !std::mem::replace(&mut has_warned, true) => ignore_checkpoint(task, &why).await,
-            Err(_) => {}
-        }
-    }
-}
-
-/// Passes on a text that differs from the last one.
-fn pass_on(text: Option<String>, last: &mut Option<String>, sink: Option<&ProgressSink>) {
-    if text != *last
-        && let Some((text, sink)) = text.zip(sink)
-    {
-        sink(last.insert(text).clone());
-    }
-}
-
-async fn ignore_checkpoint(task: &Task, why: &str) {
-    write_message(&task.output, &format!("ignored the checkpoint file: {why}")).await;
-}
-
 /// Reads and drops what the kept processes of a command write after its end. Without a reader they would die of it.
 fn discard(pipe: OwnedFd) {
     tokio::spawn(async move {
@@ -477,48 +452,4 @@ fn discard(pipe: OwnedFd) {
             tokio::io::copy(&mut reader, &mut tokio::io::sink()).await.ok();
         }
     });
-}
-
-/// Reads progress, checkpoint and result, adds the reason of a failure, and removes all files of the attempt.
-async fn clean_up(
-    files: Arc<AttemptFiles>,
-    spare: Option<Arc<SpareFolders>>,
-    reason: impl FnOnce() -> Option<String> + Send + 'static,
-    task: &Task,
-    status: &mut AttemptStatus,
-) {
-    let left = tokio::task::spawn_blocking(move || {
-        let (progress, checkpoint, result, reason) = (files.progress(), files.checkpoint(), files.result(), reason());
-        if let Some(spare) = spare {
-            files.offer_folder(&spare);
-        }
-        (progress, checkpoint, result, reason, files.remove())
-    })
-    .await;
-    let Ok((progress, checkpoint, result, reason, removed)) = left else { return };
-    status.progress = progress;
-    match checkpoint {
-        Ok(text) => pass_on(text, &mut None, task.input.save_checkpoint.as_ref()),
-        Err(why) => ignore_checkpoint(task, &why).await,
-    }
-    if let (Some((ErrorKind::Exit | ErrorKind::Spawn, message)), Some(reason)) = (&mut status.error, reason) {
-        message.push_str(&format!("; {reason}"));
-    }
-
-    let is_step = JobRole::of_order(&task.fields).step().is_some();
-    let result = if is_step { result.and_then(files::check_result_of_step) } else { result };
-    match result {
-        Ok(result) => {
-            status.result = result.filter(|_| status.outcome == Outcome::Succeeded || status.outcome == Outcome::Failed)
-        }
-        // Later steps would go on without the result.
-        Err(error) if is_step && status.outcome == Outcome::Succeeded => {
-            (status.outcome, status.error) =
-                (Outcome::Failed, Some((ErrorKind::Worker, format!("its result file: {error}"))));
-        }
-        Err(error) => write_message(&task.output, &format!("ignored the result file: {error}")).await,
-    }
-    if let Err(error) = removed {
-        tracing::warn!(job = %task.job, %error, "failed to remove the private folder of an attempt");
-    }
 }

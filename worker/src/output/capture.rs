@@ -10,12 +10,15 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 
 /// The largest number of bytes that are read from a pipe before they are written to disk.
 const READ_BYTES: usize = 64 * 1024;
+/// How often to check whether a slow write has ended.
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A summary of an attempt's output.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -170,6 +173,14 @@ impl Capture {
                 // A job that seldom writes a line should not hold a buffer of 64 KiB.
                 buffer = Vec::new();
             }
+        }
+    }
+
+    /// Waits for a write that a dropped [`Capture::pump`] has left behind. On a hung disk, that write would make
+    /// [`Capture::finish`] block the runtime.
+    pub(crate) async fn until_written(&self) {
+        while self.state.is_locked() {
+            tokio::time::sleep(WRITE_CHECK_INTERVAL).await;
         }
     }
 

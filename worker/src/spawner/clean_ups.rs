@@ -1,22 +1,39 @@
 //! Runs the [`CleanUp`] commands of processes that have ended.
 
 use super::clock::boot_ms;
+use super::complaints::complain;
 use super::messages::CleanUp;
 use super::processes;
+use super::starts::Start;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 /// A command that takes longer than this is killed, in ms.
 const LIMIT_MS: u64 = 30_000;
 
-/// Locks the lifeline of a container, until the returned file is closed.
-pub(super) fn hold_lifeline(clean_up: &CleanUp) -> io::Result<File> {
+/// The locked file without which a container ends.
+pub(super) struct Lifeline(File);
+
+impl Drop for Lifeline {
+    fn drop(&mut self) {
+        // To close the file is not enough: a process whose start hangs has a copy of each descriptor.
+        self.0.unlock().ok();
+    }
+}
+
+/// Locks the lifeline of a container, until the result is dropped.
+pub(super) fn hold_lifeline(clean_up: &CleanUp) -> io::Result<Lifeline> {
     let file = File::open(&clean_up.lifeline)?;
     file.try_lock()?;
-    Ok(file)
+    Ok(Lifeline(file))
+}
+
+struct RunningCommand {
+    token: u64,
+    deadline_ms: u64,
+    start: Start,
 }
 
 /// The commands that wait for the end of their processes, and those that run.
@@ -24,8 +41,8 @@ pub(super) fn hold_lifeline(clean_up: &CleanUp) -> io::Result<File> {
 pub(super) struct CleanUps {
     /// By the token of the process.
     waiting: BTreeMap<u64, CleanUp>,
-    /// The token and the deadline, by the process id of the command.
-    running: BTreeMap<i32, (u64, u64)>,
+    /// By the process id of the command.
+    running: BTreeMap<i32, RunningCommand>,
 }
 
 impl CleanUps {
@@ -37,11 +54,23 @@ impl CleanUps {
     pub(super) fn start(&mut self, token: u64) {
         let Some(CleanUp { program, arguments, env, .. }) = self.waiting.remove(&token) else { return };
         let mut command = Command::new(&program);
-        command.args(arguments).env_clear().envs(env).current_dir("/").process_group(0);
-        match command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(child) => drop(self.running.insert(child.id() as i32, (token, boot_ms() + LIMIT_MS))),
-            Err(error) => eprintln!("relais: can't run {} to clean up after a job: {error}", program.display()),
+        command.args(arguments).env_clear().envs(env).current_dir("/");
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        match Start::begin(command) {
+            Ok(start) => {
+                self.running.insert(start.pid, RunningCommand { token, deadline_ms: boot_ms() + LIMIT_MS, start });
+            }
+            Err(error) => complain(&format!("can't run {} to clean up after a job: {error}", program.display())),
         }
+    }
+
+    /// Drops the command of a process that never ran.
+    pub(super) fn forget(&mut self, token: u64) {
+        self.waiting.remove(&token);
+    }
+
+    pub(super) fn is_any_running(&self) -> bool {
+        !self.running.is_empty()
     }
 
     /// Starts all commands. Returns whether there were any.
@@ -53,7 +82,7 @@ impl CleanUps {
 
     /// Returns whether a process has a command that has not ended.
     pub(super) fn is_open(&self, token: u64) -> bool {
-        self.waiting.contains_key(&token) || self.running.values().any(|(own, _)| *own == token)
+        self.waiting.contains_key(&token) || self.running.values().any(|command| command.token == token)
     }
 
     /// Returns whether a child is one of the commands.
@@ -66,8 +95,19 @@ impl CleanUps {
         self.running.remove(&pid);
     }
 
-    pub(super) fn kill_overdue(&self) {
-        let overdue = self.running.iter().filter(|(_, (_, deadline))| *deadline <= boot_ms());
-        overdue.for_each(|(pid, _)| processes::kill_group(*pid));
+    /// Kills the commands that take too long. Nothing waits for their end, since they may hang in the kernel.
+    pub(super) fn kill_overdue(&mut self) {
+        self.running.retain(|pid, command| {
+            if let Some(error) = command.start.take_error() {
+                complain(&format!("can't run the command that cleans up after a job: {error}"));
+                return false;
+            }
+
+            let is_overdue = command.deadline_ms <= boot_ms();
+            if is_overdue {
+                processes::kill_group(*pid);
+            }
+            !is_overdue
+        });
     }
 }

@@ -14,7 +14,6 @@ use std::collections::HashMap;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -123,7 +122,7 @@ impl Spawner {
         let shared = Arc::new(Shared::default());
         let (queue, receiver) = mpsc::unbounded_channel();
         let first = Child::start(&program, &args)?;
-        shared.pid.store(first.process.id(), Ordering::Relaxed);
+        shared.pid.store(first.pid, Ordering::Relaxed);
         tokio::spawn(run_spawner(program, args, first, receiver, Arc::clone(&shared)));
         Ok(Self { queue, shared })
     }
@@ -175,6 +174,36 @@ impl Spawner {
         self.shared.stopping.load(Ordering::Relaxed)
     }
 
+    /// Checks that this node can start processes now. It runs no program and touches no user's file, so it is cheap
+    /// enough for every few seconds. It waits for as long as the spawner is silent: the caller sets the time limit.
+    ///
+    /// # Errors
+    /// Says why no process can be started.
+    pub async fn check(&self) -> Result<(), String> {
+        let (reader, writer) = io::pipe().map_err(|error| format!("can't open a pipe: {error}"))?;
+        let mut process = self.run(ProcessSpec {
+            program: "/".into(),
+            argv: vec!["check".to_owned()],
+            env: Vec::new(),
+            cwd: "/".into(),
+            stdin: None,
+            stdout: writer.into(),
+            stderr: reader.into(),
+            leased: false,
+            group: None,
+            user: None,
+            umask: None,
+            clean_up: None,
+        });
+
+        match process.exit().await {
+            // Only a process that was created can find out that a folder is no program.
+            Ok(_) | Err(SpawnError::Refused { errno: Some(nix::libc::EACCES), .. }) => Ok(()),
+            Err(SpawnError::Refused { message, .. }) => Err(message),
+            Err(SpawnError::SpawnerDied) => Err("the spawner process has died".to_owned()),
+        }
+    }
+
     /// Returns the process id of the spawner.
     #[must_use]
     pub fn pid(&self) -> u32 {
@@ -210,7 +239,8 @@ impl Drop for Process {
 
 /// A spawner process and the node's end of its socket.
 struct Child {
-    process: std::process::Child,
+    process: tokio::process::Child,
+    pid: u32,
     socket: UnixStream,
 }
 
@@ -219,13 +249,14 @@ impl Child {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let socket = UnixStream::from_std(ours)?;
-        let process = std::process::Command::new(program)
+        let process = tokio::process::Command::new(program)
             .args(args)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, socket })
+        let pid = process.id().ok_or_else(|| io::Error::other("the spawner process has no id"))?;
+        Ok(Self { process, pid, socket })
     }
 }
 
@@ -249,23 +280,23 @@ async fn run_spawner(
             }
             continue;
         };
-        shared.pid.store(child.process.id(), Ordering::Relaxed);
-        let is_done = serve(&child.socket, &mut queue, &shared).await;
+        shared.pid.store(child.pid, Ordering::Relaxed);
+        let is_done = tokio::select! {
+            biased;
+            is_done = serve(&child.socket, &mut queue, &shared) => is_done,
+            // A process whose start hangs keeps the socket of a dead spawner open.
+            Ok(_) = child.process.wait() => false,
+        };
         // Closing the socket tells a healthy spawner to exit.
         drop(child.socket);
         if is_done {
-            await_end(child.process).await;
+            child.process.wait().await.ok();
             return;
         }
-        child.process.kill().ok();
-        await_end(child.process).await;
+        child.process.kill().await.ok();
         tracing::error!("the spawner process died; its jobs are lost, and it will be restarted");
         fail_pending(&mut queue, &shared).await;
     }
-}
-
-async fn await_end(mut process: std::process::Child) {
-    tokio::task::spawn_blocking(move || process.wait()).await.ok();
 }
 
 /// Communicates with one spawner process. Returns `true` if it is no longer needed, `false` if it died.

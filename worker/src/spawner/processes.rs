@@ -1,5 +1,6 @@
 //! System calls on processes: children, descendants, signals, and the tags of attempts.
 
+use super::proc_files;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
@@ -27,7 +28,6 @@ const COMMAND_LINE_CHARS: usize = 80;
 /// How long to wait for a process that starts another program. It is short, because the spawner also enforces leases.
 const EXEC_WAIT_MS: u32 = 20;
 /// The numbers of fields in proc_pid_stat(5).
-const STAT_PARENT: usize = 4;
 const STAT_START_TIME: usize = 22;
 const STAT_MEMORY_SIZE: usize = 23;
 const STAT_START_OF_CODE: usize = 26;
@@ -65,10 +65,15 @@ pub(super) fn is_marked_to_spare(pid: i32) -> bool {
 
 /// Reads the environment that a process was started with. It is empty if that is not possible.
 fn environment(pid: i32) -> Vec<u8> {
-    read_between_execs(pid, "environ")
+    read_memory(pid, "environ")
 }
 
-/// Reads a file of `/proc` that shows the memory of a process. While the process starts another program, such a file is
+/// Reads a file of `/proc` that shows the memory of a process. It is empty if the process is gone or hangs.
+fn read_memory(pid: i32, name: &'static str) -> Vec<u8> {
+    proc_files::unless_hung(pid, name, move || read_between_execs(pid, name)).unwrap_or_default()
+}
+
+/// Reads such a file until it is whole. While the process starts another program, the file is
 /// empty or cut short. That is common at the end of a job whose last line is `setsid server &`.
 fn read_between_execs(pid: i32, name: &str) -> Vec<u8> {
     let read = || fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default();
@@ -108,7 +113,7 @@ pub(super) fn belongs_to(pid: i32, group: i32, tag: Option<&AttemptTag>) -> bool
 
 /// Describes a process for people, such as `sleep 1000 (pid 123)`. Returns `None` if it has ended.
 pub(super) fn describe(pid: i32) -> Option<String> {
-    let bytes = Some(read_between_execs(pid, "cmdline")).filter(|bytes| !bytes.is_empty())?;
+    let bytes = Some(read_memory(pid, "cmdline")).filter(|bytes| !bytes.is_empty())?;
     let text = String::from_utf8_lossy(&bytes).trim_end_matches('\0').replace(char::is_control, " ");
     let mut shown: String = text.chars().take(COMMAND_LINE_CHARS).collect();
     if shown.len() < text.len() {
@@ -199,7 +204,7 @@ impl Children {
         Self { list: File::open(format!("/proc/self/task/{own_pid}/children")).ok(), own_pid }
     }
 
-    /// Returns the direct children.
+    /// Returns the children of the main thread, which adopts all orphans. Those of other threads may be missing.
     pub(super) fn direct(&self) -> Vec<i32> {
         match self.list.as_ref().map(read_from_start) {
             Some(Ok(text)) => text.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
@@ -223,6 +228,15 @@ impl Children {
             false
         };
         parents.keys().copied().filter(|pid| is_ours(*pid)).collect()
+    }
+}
+
+/// Returns the youngest child of a thread of this process. If the kernel has no list of them, returns all children of this
+/// process.
+pub(super) fn youngest_children(thread: i32) -> Vec<i32> {
+    match fs::read_to_string(format!("/proc/self/task/{thread}/children")) {
+        Ok(list) => list.split_ascii_whitespace().rev().take(1).filter_map(|pid| pid.parse().ok()).collect(),
+        Err(_) => Children::open().direct(),
     }
 }
 
@@ -257,9 +271,9 @@ pub(super) fn with_descendants(mut unvisited: Vec<i32>) -> BTreeSet<i32> {
     found
 }
 
-/// Returns when a process was started, in clock ticks, or `None` if it is gone.
+/// Returns when a process was started, in clock ticks, or `None` if it is gone or hangs.
 pub(super) fn start_time(pid: i32) -> Option<u64> {
-    stat_field(pid, STAT_START_TIME)
+    proc_files::unless_hung(pid, "stat", move || stat_field(pid, STAT_START_TIME))?
 }
 
 /// Returns all visible processes of the machine.
@@ -270,6 +284,6 @@ pub(super) fn all() -> Vec<i32> {
 
 /// Returns the parent of each process.
 fn parents() -> HashMap<i32, i32> {
-    let parent = |pid: i32| stat_field(pid, STAT_PARENT)?.try_into().ok();
+    let parent = |pid: i32| proc_files::status(pid, "PPid")?.parse::<i32>().ok();
     all().into_iter().filter_map(|pid| Some((pid, parent(pid)?))).collect()
 }

@@ -4,6 +4,7 @@
 //! An end is reported when no process of the job is left: its process group and the orphans known to belong to it are
 //! killed and have been waited for. Most jobs leave nothing behind; then this costs four short system calls.
 
+mod hanging;
 mod running;
 mod stopping;
 
@@ -14,6 +15,7 @@ use super::messages::{Event, Exit, LeftRunning, Request, StartRequest};
 use super::node_socket::NodeSocket;
 use super::orphans::Orphans;
 use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
+use super::starts::Start;
 use crate::control_groups::{self, AttemptGroup, MemoryKills, OomScore};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
@@ -176,7 +178,7 @@ impl Supervisor {
             }
             drain(wakeups);
             ended |= self.reap();
-            if ended || self.check_again {
+            if ended || self.check_again || self.may_any_hang() {
                 self.settle();
             }
             self.socket.queue(&mut self.events)?;
@@ -250,16 +252,17 @@ impl Supervisor {
         process
             .stdin(stdin.map_or_else(Stdio::null, Stdio::from))
             .stdout(Stdio::from(stdout))
-            .stderr(Stdio::from(stderr))
-            .process_group(0);
-        let spawned = if launch.is_some() { process.spawn() } else { self.oom_score.start_child(|| process.spawn()) };
+            .stderr(Stdio::from(stderr));
+        let begin = || Start::begin(process);
+        let spawned = if launch.is_some() { begin() } else { self.oom_score.start_child(begin) };
         own_umask.map(umask);
         match spawned {
-            Ok(child) => {
-                let pid = child.id() as i32;
+            Ok(start) => {
+                let pid = start.pid;
                 self.orphans.started(token, tag.clone());
                 let running = Running {
                     pid,
+                    start,
                     tag,
                     leased: command.leased,
                     keeps,
@@ -372,7 +375,13 @@ impl Supervisor {
             if let Some(pid) = pid {
                 self.end_group(pid);
             }
-            let Some((taken, status)) = processes::reap(pid) else { return any };
+            let Some((taken, status)) = processes::reap(pid) else {
+                // The thread of a failed start has waited for this child first.
+                if pid.is_some() {
+                    continue;
+                }
+                return any;
+            };
             if pid.is_none() {
                 self.end_group(taken);
             }
@@ -430,24 +439,31 @@ impl Supervisor {
         };
         match self.running.get_mut(&token) {
             Some(running) if running.grace.is_some() => running.leader_status = Some(status),
-            _ => self.end_job(token, status),
+            _ => self.end_job(token, Some(status)),
         }
     }
 
-    fn end_job(&mut self, token: u64, status: WaitStatus) {
-        let Some(running) = self.running.remove(&token) else { return };
-        if let Some(error) = running.launch.as_ref().and_then(Launch::error) {
-            self.orphans.ended(token, running.tag);
-            return self.failed(token, error.errno, &error.message);
+    /// Ends a job. It has no `status` if its leader hangs in the kernel after SIGKILL.
+    fn end_job(&mut self, token: u64, status: Option<WaitStatus>) {
+        let Some(mut running) = self.running.remove(&token) else { return };
+        if status.is_some()
+            && let Some(error) = running.start.take_final_error()
+        {
+            return self.never_ran(token, running, error.raw_os_error(), &error.to_string());
         }
+        if let Some(error) = running.launch.as_ref().and_then(Launch::error) {
+            return self.never_ran(token, running, error.errno, &error.message);
+        }
+
+        let code = status.and_then(|status| status.exit_status());
+        let signal = status.map_or(Some(Signal::KILL.as_raw()), |status| status.terminating_signal());
         let is_released = self.is_released(&running);
         let group = self.groups.get(&token);
         // A shell reports the signal of its last command as 128 + N.
-        let signal = status.terminating_signal().or(status.exit_status().map(|code| code - 128));
-        let was_killed = signal == Some(Signal::KILL.as_raw());
+        let was_killed = signal.or(code.map(|code| code - 128)) == Some(Signal::KILL.as_raw());
         let exit = Exit {
-            code: status.exit_status(),
-            signal: status.terminating_signal(),
+            code,
+            signal,
             signalled: running.signalled,
             fenced: running.fenced,
             spawner_signalled: self.spawner_signalled.load(Ordering::Relaxed),
@@ -479,6 +495,8 @@ impl Supervisor {
     /// Kills the remaining processes of ended jobs, and reports the jobs that have none.
     fn settle(&mut self) {
         let any_has_grace = self.end_grace_periods();
+        self.end_failed_starts();
+        self.give_up_on_unkillable();
         let groups_left: Vec<bool> = self.ended_jobs.iter().map(|job| processes::group_exists(job.pid)).collect();
         // After the groups were checked, the children of their last members have become children of this process.
         self.register_orphans();
@@ -504,13 +522,15 @@ impl Supervisor {
         self.ended_jobs = left;
         self.clean_ups.kill_overdue();
         self.groups.retain(|token, group| self.running.contains_key(token) || !group.remove());
-        self.check_again = any_has_grace || !self.ended_jobs.is_empty() || !to_kill.is_empty();
+        self.check_again = any_has_grace || !self.ended_jobs.is_empty() || !to_kill.is_empty() || self.may_any_hang();
     }
 
-    /// Kills all descendants, in any process group, until none is left but those that may go on.
+    /// Kills all descendants, in any process group, until none is left but those that may go on or hang.
     fn end_all(&mut self, wakeups: &mut UnixStream) {
         self.running.values_mut().for_each(|running| running.signal(Signal::KILL));
+        let give_up_at_ms = boot_ms() + hanging::KILL_LIMIT_MS;
         loop {
+            let is_last_round = boot_ms() >= give_up_at_ms && !self.clean_ups.is_any_running();
             self.register_orphans();
             let left = self.children.descendants(|pid| self.orphans.is_released(pid) || self.clean_ups.has(pid));
             left.into_iter().for_each(processes::kill_process);
@@ -529,7 +549,10 @@ impl Supervisor {
                     }
                 }
             }
-            if self.children.direct().into_iter().all(|pid| self.orphans.is_released(pid)) {
+            let is_released = |pid: i32| self.orphans.is_released(pid);
+            let is_done = self.children.direct().into_iter().all(is_released)
+                && self.children.descendants(is_released).is_empty();
+            if is_done || is_last_round {
                 return;
             }
             let mut fds = [PollFd::new(wakeups.as_fd(), PollFlags::POLLIN)];

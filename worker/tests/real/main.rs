@@ -1,6 +1,7 @@
 //! Tests of the executors with real processes, real files, and a real HTTP server on loopback.
 
 mod exec;
+mod hanging;
 mod http;
 mod limits;
 mod node;

@@ -27,6 +27,7 @@ const PROCESSORS: [(u16, &str); 7] =
     [(3, "x86"), (21, "powerpc64"), (22, "s390x"), (40, "arm"), (62, "x86_64"), (183, "aarch64"), (243, "riscv64")];
 
 /// A started command, as far as an explanation needs it.
+#[derive(Debug)]
 pub(super) struct Command {
     program: PathBuf,
     argument: Option<String>,

@@ -276,6 +276,13 @@ impl AttemptFiles {
         }
     }
 
+    /// Removes the files of an attempt whose command has not started.
+    pub(super) fn discard(self) {
+        if let Err(error) = self.remove() {
+            tracing::warn!(%error, "failed to remove the private folder of an attempt that could not start");
+        }
+    }
+
     /// Removes all files of the attempt.
     ///
     /// # Errors

@@ -79,10 +79,11 @@ impl Surroundings {
         let argv: Vec<String> = self.prefix.iter().chain(command).cloned().collect();
         let path = self.env.iter().find(|(name, _)| name == "PATH").map_or("", |(_, path)| path);
         let name = argv.first().map_or("", String::as_str);
-        let found = super::program::search(name, if name.contains('/') { "" } else { path }, &self.cwd);
+        let path = if name.contains('/') { "" } else { path };
+        let found = super::program::search_in_background(name.to_owned(), path.to_owned(), self.cwd.clone()).await;
         let nowhere = || File::options().write(true).open("/dev/null").map_err(|error| error.to_string());
         let start = ProcessSpec {
-            program: found.map_err(|_| format!("its command `{name}` was not found"))?,
+            program: found.ok_or_else(|| format!("its command `{name}` was not found"))?,
             env: self.env.clone(),
             cwd: self.cwd.clone(),
             stdin: None,

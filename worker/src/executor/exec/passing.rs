@@ -1,9 +1,10 @@
 //! Passes files from step to step: fetches the large ones before a command, and stores all that it keeps after it.
 
+use super::blocking;
 use super::files::AttemptFiles;
 use super::job_files::FileStore;
 use super::kept;
-use crate::executor::{AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits};
+use crate::executor::{AttemptStatus, Outcome, StopSignal, Task, run_with_limits};
 use relais_protocol::job::ErrorKind;
 use relais_protocol::role::JobRole;
 use std::path::Path;
@@ -41,8 +42,8 @@ pub(super) async fn keep(
     let folder = files.folder.clone().unwrap_or_default();
     let files = Arc::clone(files);
     let received = task.fields.files().cloned().unwrap_or_default();
-    let read = tokio::task::spawn_blocking(move || kept::read(&files, &paths, &received)).await;
-    let kept = read.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown))?;
+    let reading = blocking::call(move || kept::read(&files, &paths, &received));
+    let kept = blocking::after_end(reading, task.timeout_ms, stop.clone()).await?;
     let kept = kept.map_err(|why| AttemptStatus::failed(ErrorKind::Worker, why))?;
 
     let store = required(store).map_err(AttemptStatus::node_fault)?;

@@ -153,6 +153,18 @@ impl AttemptContext {
         &self.name
     }
 
+    /// Names what [`AttemptContext::make_files`] looks up.
+    pub(super) fn user_subject(&self) -> String {
+        format!("{:?} {:?}", self.user, self.user_rule)
+    }
+
+    /// Names what [`prepare`] looks up. If that hangs for one attempt, it hangs for all with the same subject.
+    pub(super) fn subject(&self, payload: &ExecPayload) -> String {
+        let program = payload.command.first();
+        let path = payload.env.iter().find(|(name, _)| name == "PATH");
+        format!("{} {program:?} {path:?} {:?} {:?}", self.user_subject(), payload.cwd, payload.container.mounts)
+    }
+
     /// Creates the files of the attempt, with a private folder if `private` is set. This call blocks.
     pub(super) fn make_files(&self, private: bool) -> Result<AttemptFiles, PrepareError> {
         let user = match &self.user_rule {
@@ -236,9 +248,7 @@ pub(super) fn prepare(
     match started {
         Ok((start, stdout, stderr, report)) => Ok(PreparedProcess { start, stdout, stderr, files, report }),
         Err(error) => {
-            if let Err(error) = files.remove() {
-                tracing::warn!(%error, "failed to remove the private folder of an attempt that could not start");
-            }
+            files.discard();
             Err(error)
         }
     }

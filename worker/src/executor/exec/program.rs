@@ -1,5 +1,6 @@
 //! Finds the program of a command, and says what is wrong if there is none that can run.
 
+use super::blocking;
 use nix::unistd::AccessFlags;
 use rustix::fs::StatVfsMountFlags;
 use std::io;
@@ -57,6 +58,12 @@ pub(super) fn find_program(name: &str, path: &str, cwd: &Path, node: &str) -> Re
 pub(super) fn search(name: &str, path: &str, cwd: &Path) -> Result<PathBuf, Option<PathBuf>> {
     let files = || path.split(':').map(|folder| cwd.join(folder).join(name));
     files().find(|file| is_runnable(file)).ok_or_else(|| files().find(|file| file.is_file()))
+}
+
+/// Like [`search`], for callers that must not block.
+pub(super) async fn search_in_background(name: String, path: String, cwd: PathBuf) -> Option<PathBuf> {
+    let subject = format!("{name:?} {path:?} {cwd:?}");
+    blocking::call_about(subject, move || search(&name, &path, &cwd).ok()).await.ok()?
 }
 
 fn is_runnable(file: &Path) -> bool {

@@ -1,15 +1,20 @@
 //! What the spawner knows of a job that runs.
 
+use crate::spawner::clean_ups::Lifeline;
+use crate::spawner::clock::boot_ms;
 use crate::spawner::grace::GracePeriod;
 use crate::spawner::launcher::Launch;
 use crate::spawner::messages::LeftRunning;
 use crate::spawner::processes::{self, AttemptTag};
+use crate::spawner::starts::Start;
 use rustix::process::{Signal, WaitStatus};
-use std::fs::File;
 
 #[derive(Default)]
 pub(super) struct Running {
     pub(super) pid: i32,
+    pub(super) start: Start,
+    /// When it first got SIGKILL.
+    pub(super) killed_at_ms: Option<u64>,
     pub(super) tag: Option<AttemptTag>,
     pub(super) leased: bool,
     pub(super) signalled: bool,
@@ -20,7 +25,7 @@ pub(super) struct Running {
     /// The launcher that starts its command, if it needs one.
     pub(super) launch: Option<Launch>,
     /// The locked file without which its container ends.
-    pub(super) lifeline: Option<File>,
+    pub(super) lifeline: Option<Lifeline>,
     /// Set between SIGTERM and SIGKILL.
     pub(super) grace: Option<GracePeriod>,
     /// How its first process has ended, while the others use the grace period.
@@ -37,6 +42,7 @@ impl Running {
             None => processes::signal_group(self.pid, signal.as_raw()),
         }
         if signal == Signal::KILL {
+            self.killed_at_ms.get_or_insert_with(boot_ms);
             self.grace = None;
             self.lifeline = None;
         }

@@ -12,6 +12,9 @@ impl Supervisor {
         }
         let Some(running) = self.running.get_mut(&token) else { return };
 
+        // It has nothing to save, and must not begin its work during the grace period.
+        let signal = if signal == Signal::TERM && running.start.is_loading() { Signal::KILL } else { signal };
+
         // An engine would pass it on, and complain in the job's output if the container has already ended.
         if signal == Signal::CONT && running.lifeline.is_some() {
             return;
@@ -45,7 +48,7 @@ impl Supervisor {
             if let Some(group) = self.groups.get(&token) {
                 group.kill();
             }
-            self.end_job(token, status);
+            self.end_job(token, Some(status));
         }
         any_waits
     }

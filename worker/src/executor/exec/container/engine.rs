@@ -2,7 +2,8 @@
 
 use super::own_program::OwnProgram;
 use super::{ContainerSettings, complaint};
-use crate::executor::exec::program::search;
+use crate::executor::exec::blocking;
+use crate::executor::exec::program::search_in_background;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::path::PathBuf;
@@ -41,7 +42,16 @@ impl Engine {
         let path = std::env::var("PATH").unwrap_or_default();
         let here = std::env::current_dir().unwrap_or_default();
         let names = settings.program.as_deref().map_or(vec!["podman", "docker"], |name| vec![name]);
-        let program = names.iter().find_map(|name| search(name, &path, &here).ok()).ok_or_else(|| {
+        let mut found = None;
+        for name in &names {
+            let searching = search_in_background((*name).to_owned(), path.clone(), here.clone());
+            let searched = tokio::time::timeout(CALL_LIMIT, searching).await;
+            found = searched.map_err(|_| format!("the search for {name} hangs; check the network shares in PATH"))?;
+            if found.is_some() {
+                break;
+            }
+        }
+        let program = found.ok_or_else(|| {
             format!("{} was not found; install it, or give its path with --container-runtime", names.join(" or "))
         })?;
 
@@ -111,7 +121,14 @@ impl Engine {
         let mut command = Command::new(&self.program);
         command.args(arguments).env_clear().envs(self.env.clone()).current_dir("/").process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut call = Call(command.spawn().map_err(|error| error.to_string())?);
+
+        // The start waits for the file of the program.
+        let runtime = tokio::runtime::Handle::current();
+        let starting = blocking::call_about(self.program.display().to_string(), move || {
+            let _context = runtime.enter();
+            command.spawn().map(Call).map_err(|error| error.to_string())
+        });
+        let mut call = starting.await.map_err(|error| error.to_string())??;
         let (mut stdout, stderr) = call.0.stdout.take().zip(call.0.stderr.take()).ok_or("it has no output")?;
 
         let mut output = String::new();

@@ -3,6 +3,7 @@
 //! A socket is another program's if it was there before the instance started, or if only processes outside of the instance
 //! hold it. If the node may not see who holds a new socket, it takes that for the instance's.
 
+use crate::executor::exec::blocking;
 use relais_protocol::ids::JobId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -38,7 +39,7 @@ impl PortWatch {
     /// Fails if only other programs can have answered a check.
     pub(super) async fn check_owner(&self) -> Result<(), String> {
         let watch = self.clone();
-        if spawn_blocking(move || watch.is_taken()).await.map_err(|error| error.to_string())? {
+        if blocking::call(move || watch.is_taken()).await.map_err(|error| error.to_string())? {
             return Err(format!(
                 "another program has its port {}; `ss -ltnp` on the node names that program",
                 self.port
