@@ -99,6 +99,8 @@ pub enum Feature {
     RepeatedLeaseRequests,
     /// A retry waits for a node on which its job has not failed. Nodes can be suspended for a queue, and unfit ones have alerts.
     Fitness,
+    /// The lease of an attempt grows with its age.
+    GrownLeases,
 }
 
 impl Feature {
@@ -145,7 +147,7 @@ impl Feature {
             | Self::Pipelines
             | Self::Teams
             | Self::JointLeaseEnds => 7,
-            Self::ReportedTimeouts | Self::RepeatedLeaseRequests | Self::Fitness => 8,
+            Self::ReportedTimeouts | Self::RepeatedLeaseRequests | Self::Fitness | Self::GrownLeases => 8,
         }
     }
 

@@ -10,7 +10,7 @@ use crate::job_checkpoint::JobCheckpoint;
 use crate::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeasePoll};
 use crate::network::{Link, NodeAddress};
 use crate::node::NodeFacts;
-use crate::record::{Finish, Outcomes, Record};
+use crate::record::{Finish, GrownLease, Outcomes, Record};
 use crate::secret::{Plaintext, SealedFor};
 use crate::spec::{OnDisconnect, Origin};
 use crate::time::{Mono, UnixMs};
@@ -309,6 +309,32 @@ pub enum ReportAnswer {
     NotDispatcher(Option<NodeId>),
     /// The journal does not respond at the moment. Try again.
     Busy,
+    /// Like `Taken`, for the heartbeat of a worker whose attempts have grown leases.
+    TakenWithLeases {
+        /// As in `Taken`.
+        dispatcher_term: DispatcherTerm,
+        /// As in `Taken`.
+        lease_ms: u64,
+        /// As in `Taken`.
+        settled: Vec<(JobId, Fence)>,
+        /// As in `Taken`.
+        stop: Vec<(JobId, Fence)>,
+        /// The grown leases, which count from `sent_at`, too.
+        grown: Vec<GrownLease>,
+    },
+}
+
+impl ReportAnswer {
+    /// Adds grown leases to `Taken`. Without any, the answer stays one that version 0.7.0 can read.
+    #[must_use]
+    pub fn with_leases(self, grown: Vec<GrownLease>) -> Self {
+        match self {
+            Self::Taken { dispatcher_term, lease_ms, settled, stop } if !grown.is_empty() => {
+                Self::TakenWithLeases { dispatcher_term, lease_ms, settled, stop, grown }
+            }
+            other => other,
+        }
+    }
 }
 
 /// [`Call::Propose`] with borrowed records, for sending.

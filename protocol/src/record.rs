@@ -303,6 +303,21 @@ pub enum Record {
     },
     /// Like a `LeaseEnd` for each of them.
     LeaseEnds(Vec<LeaseEnd>),
+    /// Makes the leases of attempts on nodes longer.
+    LeasesGrown(Vec<GrownLease>),
+    /// Declares attempts lost whose grown leases have expired.
+    LeasesExpired(Vec<(JobId, Fence)>),
+}
+
+/// The lease of an attempt that has run for long. The attempt may go on while either this lease or that of its node lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrownLease {
+    /// The job.
+    pub job: JobId,
+    /// The attempt.
+    pub fence: Fence,
+    /// The length of the lease.
+    pub ms: u64,
 }
 
 /// The value of a secret under two keys.
@@ -391,6 +406,7 @@ impl Record {
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
             Self::LeaseEnds(_) => Some(Feature::JointLeaseEnds),
+            Self::LeasesGrown(_) | Self::LeasesExpired(_) => Some(Feature::GrownLeases),
             Self::Cleanup(_) => Some(Feature::History),
             Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),

@@ -6,6 +6,7 @@
 
 use crate::alert_rule::CHANNELS_MAX;
 use crate::document::check_name;
+use crate::feature::Feature;
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::kept::KeepIn;
@@ -41,6 +42,10 @@ pub struct Settings {
     pub lease_ms: u64,
     /// The same for a pair. It must be longer than a takeover.
     pub pair_lease_ms: u64,
+    /// Up to which length the lease of an attempt grows with its age, in ms.
+    pub max_lease_ms: u64,
+    /// How long a retry waits for a node on which its job has not failed, in ms. With 0 it does not wait.
+    pub retry_elsewhere_ms: u64,
     /// The number of voters once the cluster has that many nodes: 1, 3, 5 or 7.
     pub voters: usize,
     /// How long a voter must be unreachable before another node replaces it, in ms.
@@ -155,6 +160,8 @@ impl Default for Settings {
             takeover_after_ms: 3_000,
             lease_ms: 3_000,
             pair_lease_ms: 6_000,
+            max_lease_ms: 120_000,
+            retry_elsewhere_ms: 300_000,
             voters: 5,
             replace_after_ms: 60_000,
             drill: false,
@@ -187,12 +194,14 @@ impl Default for Settings {
 
 impl Settings {
     /// All names, in display order.
-    pub const KEYS: [&'static str; 31] = [
+    pub const KEYS: [&'static str; 33] = [
         "name",
         "takeover",
         "takeover_after",
         "lease",
         "pair_lease",
+        "max_lease",
+        "retry_elsewhere",
         "voters",
         "replace_after",
         "drill",
@@ -247,6 +256,8 @@ impl Settings {
             "takeover_after" => self.takeover_after_ms = span("takeover_after", text, 1_000, 3_600_000)?,
             "lease" => self.lease_ms = span("lease", text, 2_000, 300_000)?,
             "pair_lease" => self.pair_lease_ms = span("pair_lease", text, 3_500, 4_000_000)?,
+            "max_lease" => self.max_lease_ms = span_or_zero("max_lease", text, 600_000)?,
+            "retry_elsewhere" => self.retry_elsewhere_ms = span_or_zero("retry_elsewhere", text, 86_400_000)?,
             "voters" => self.voters = checked("voters", text, voters)?,
             "replace_after" => self.replace_after_ms = span("replace_after", text, 1_000, 30 * 86_400_000)?,
             "drill" => self.drill = checked("drill", text, switch)?,
@@ -347,6 +358,8 @@ impl Settings {
             "takeover_after" => duration_text(self.takeover_after_ms),
             "lease" => duration_text(self.lease_ms),
             "pair_lease" => duration_text(self.pair_lease_ms),
+            "max_lease" => duration_text(self.max_lease_ms),
+            "retry_elsewhere" => duration_text(self.retry_elsewhere_ms),
             "voters" => self.voters.to_string(),
             "replace_after" => duration_text(self.replace_after_ms),
             "drill" => self.drill.to_string(),
@@ -379,6 +392,16 @@ impl Settings {
         })
     }
 
+    /// Returns the feature that a setting needs, if the last release does not know the setting.
+    #[must_use]
+    pub fn feature_of(key: &str) -> Option<Feature> {
+        match key {
+            "max_lease" => Some(Feature::GrownLeases),
+            "retry_elsewhere" => Some(Feature::Fitness),
+            _ => None,
+        }
+    }
+
     /// Returns the lease in a cluster of `voters` voters, in ms.
     #[must_use]
     pub fn lease_of_ms(&self, voters: usize) -> u64 {
@@ -406,6 +429,11 @@ fn span(key: &'static str, text: &str, min_ms: u64, max_ms: u64) -> Result<u64, 
         Ok(_) => Err(format!("is out of range; use {} to {}", duration_text(min_ms), duration_text(max_ms))),
         Err(_) => Err("is not a duration; write it like \"3s\", \"1m30s\" or \"500ms\"".to_owned()),
     })
+}
+
+/// Reads a duration that 0 switches off. Zero is the same in every unit, so it needs none.
+fn span_or_zero(key: &'static str, text: &str, max_ms: u64) -> Result<u64, SettingError> {
+    if text == "0" { Ok(0) } else { span(key, text, 0, max_ms) }
 }
 
 fn pools(text: &str) -> Result<Units, String> {

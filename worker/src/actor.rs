@@ -347,7 +347,7 @@ impl WorkerActor {
         let kills = effects.iter().any(|effect| matches!(effect, Effect::Stop { kill: true, .. }));
         if let Some(spawner) = self.parts.spawner.as_ref().filter(|_| may_change_lease && left > 0 && !kills) {
             // The remaining time, not the full lease: the lease counts from when the report was sent.
-            spawner.lease_until(boot_ms.saturating_add(left));
+            spawner.set_leases(boot_ms, left, self.parts.core.grown_leases(now));
         }
         for effect in effects {
             self.perform(effect, ctx);

@@ -4,19 +4,21 @@
 //! - **Terms.** The worker obeys the highest dispatcher term that it has seen, and refuses orders of lower ones.
 //! - **Leases.** Nothing runs without a lease, unless this node is the whole cluster. A lease counts from when the
 //!   report that renewed it was *sent*. Attempts that must not outlive the lease are killed [`WorkerConfig::margin_ms`]
-//!   before it ends.
+//!   before it ends. An old attempt has a longer lease of its own.
 //! - **Results.** Each result is reported until the dispatcher has settled it, that is, committed it to the journal.
 //!   Settled attempts are remembered for a while, so that a late or repeated order does not run them again.
 
 mod claims;
 mod flights;
+mod leases;
 mod report;
 
 use claims::{Claim, claims_of};
 use flights::{Flights, InFlight};
+use leases::lease_expired_result;
 use relais_planted::is_planted;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
+use relais_protocol::job::AttemptOutcome;
 use relais_protocol::kind::JobKind;
 use relais_protocol::message::{Order, Orders, OrdersAnswer, Report, ReportAnswer, StartOrder};
 use relais_protocol::node::NodeFacts;
@@ -129,6 +131,8 @@ pub struct WorkerCounts {
 struct Running {
     fence: Fence,
     on_disconnect: OnDisconnect,
+    /// The end of its own lease, once that has grown beyond the lease of the node.
+    grown_lease_until: Option<Mono>,
     /// Whether it is a process. The spawner suspends processes whose lease expired during a sleep.
     is_process: bool,
     /// Whether it was asked to stop.
@@ -169,10 +173,6 @@ pub struct Worker {
     counts: WorkerCounts,
 }
 
-/// How many heartbeats a worker sends in the time of one lease.
-const HEARTBEATS_PER_LEASE: u64 = 6;
-/// If no input was processed for this long, this process or the machine was asleep.
-const SLEPT_MS: u64 = 250;
 /// How long a leaving worker waits for the answer to its goodbye, in ms.
 const GOODBYE_MS: u64 = 2_000;
 
@@ -281,12 +281,6 @@ impl Worker {
         self.counts
     }
 
-    /// Returns whether the worker has a valid lease.
-    #[must_use]
-    pub fn is_leased(&self, now: Mono) -> bool {
-        self.alone || self.lease_until.is_some_and(|until| now.plus(self.config.margin_ms) < until)
-    }
-
     /// Returns whether the worker asks for no more attempts.
     #[must_use]
     pub fn is_finishing(&self) -> bool {
@@ -297,29 +291,6 @@ impl Worker {
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.alone
-    }
-
-    /// Returns how long the lease lasts from now on, in ms. The spawner gets this value, since it enforces the same
-    /// lease. The lease counts from when the report that renewed it was sent. A single-node cluster needs no lease.
-    #[must_use]
-    pub fn lease_left_ms(&self, now: Mono) -> u64 {
-        if self.alone {
-            return u64::MAX;
-        }
-        self.lease_until.map_or(0, |until| until.since(now))
-    }
-
-    /// Detects that this process was asleep. Then the lease may have expired, but perhaps the whole cluster was asleep
-    /// and no other node has taken over. So the worker asks the dispatcher before it kills any process.
-    fn detect_sleep(&mut self, now: Mono) {
-        let slept = now.since(std::mem::replace(&mut self.last_input_at, now)) >= SLEPT_MS;
-        if slept && !self.running.is_empty() && !self.is_leased(now) {
-            self.confirm_until = now.plus(self.config.confirm_ms);
-            // The answer to an earlier report would not renew the lease.
-            self.in_flight.forget();
-            self.heartbeat_at = now;
-            self.no_report_before = now;
-        }
     }
 
     fn accept_term(&mut self, dispatcher_term: DispatcherTerm, effects: &mut Vec<Effect>) {
@@ -388,6 +359,7 @@ impl Worker {
                 let running = Running {
                     fence: start.fence,
                     on_disconnect: start.on_disconnect,
+                    grown_lease_until: None,
                     is_process: JobKind::named(&start.kind).runs_program(),
                     stopping: false,
                     claims,
@@ -421,7 +393,7 @@ impl Worker {
         // If this process was stopped for a while, the spawner may have killed the attempt because the lease expired.
         // That is not a failure of the job.
         let by_itself = !matches!(finish.outcome, AttemptOutcome::Failed | AttemptOutcome::Cancelled);
-        let killed = running.on_disconnect == OnDisconnect::Stop && !self.is_leased(now) && !by_itself;
+        let killed = running.needs_node_lease(now.plus(self.config.margin_ms)) && !self.is_leased(now) && !by_itself;
         self.running.remove(&key.0);
         self.counts.fenced += u64::from(killed);
         self.unreported.insert(key);
@@ -429,18 +401,22 @@ impl Worker {
     }
 
     fn on_answered(&mut self, now: Mono, sent: &InFlight, answer: ReportAnswer, effects: &mut Vec<Effect>) {
+        if let ReportAnswer::TakenWithLeases { dispatcher_term, grown, .. } = &answer
+            && *dispatcher_term >= self.dispatcher_term
+        {
+            self.renew_grown_leases(sent, grown);
+        }
+
         match answer {
-            ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop } => {
+            ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }
+            | ReportAnswer::TakenWithLeases { dispatcher_term, lease_ms, settled, stop, .. } => {
                 if dispatcher_term < self.dispatcher_term {
                     self.retry_report(now);
                     return;
                 }
                 self.accept_term(dispatcher_term, effects);
                 if self.in_flight.note_taken(sent) {
-                    let from = if is_planted("lease-from-answer") { now } else { sent.sent_at };
-                    // This can shorten it: a pair has longer leases, and the next dispatcher of three won't wait for those.
-                    self.lease_until = Some(from.plus(lease_ms));
-                    self.config.heartbeat_ms = lease_ms / HEARTBEATS_PER_LEASE;
+                    self.renew_lease(now, sent, lease_ms);
                 }
                 for key in settled {
                     self.settle(key);
@@ -491,27 +467,6 @@ impl Worker {
         }
     }
 
-    /// Kills the attempts that must not outlive the lease, and reports them as lost. Otherwise the dispatcher might
-    /// conclude that its order never arrived, and send it again.
-    fn enforce_lease(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if self.is_leased(now) || self.running.is_empty() {
-            return;
-        }
-        let is_confirming = now < self.confirm_until;
-        let stops =
-            |running: &Running| running.on_disconnect == OnDisconnect::Stop && !(is_confirming && running.is_process);
-        let fenced = self.running.iter().filter(|(_, running)| stops(running));
-        for key in fenced.map(|(job, running)| (*job, running.fence)).collect::<Vec<_>>() {
-            self.counts.fenced += 1;
-            if is_planted("fenced-not-reported") {
-                continue;
-            }
-            self.unreported.insert(key);
-            self.unsettled.insert(key, lease_expired_result(self.me, key));
-        }
-        self.kill_attempts(effects, stops);
-    }
-
     fn kill_attempts(&mut self, effects: &mut Vec<Effect>, which: impl Fn(&Running) -> bool) {
         self.running.retain(|job, running| {
             let killed = which(running);
@@ -520,23 +475,6 @@ impl Worker {
             }
             !killed
         });
-    }
-}
-
-/// Returns the result of an attempt that was killed because the lease expired.
-fn lease_expired_result(node: NodeId, (job, fence): (JobId, Fence)) -> Finish {
-    let message = "the lease of its node expired, so the node killed the attempt".to_owned();
-    Finish {
-        job,
-        fence,
-        node,
-        outcome: AttemptOutcome::Lost,
-        exit_code: None,
-        signal: None,
-        error: Some(JobError { kind: ErrorKind::Lost, message }),
-        result: None,
-        progress: None,
-        output_tail: Vec::new(),
     }
 }
 

@@ -54,6 +54,8 @@ pub struct DispatcherConfig {
     /// How long a worker may run jobs after it sent a heartbeat, in ms. Follows the cluster setting, and the
     /// [distance](crate::network::LeaseExtension) between the nodes.
     pub lease_ms: u64,
+    /// The lease of an attempt grows to this part of its age, up to the setting `max_lease`.
+    pub lease_percent_of_age: u64,
     /// How long after the end of a lease its attempts are given up, in ms.
     pub lost_after_ms: u64,
     /// How long a node can be silent before it gets no new jobs, in ms.
@@ -75,6 +77,7 @@ impl Default for DispatcherConfig {
     fn default() -> Self {
         Self {
             lease_ms: 3_000,
+            lease_percent_of_age: 5,
             lost_after_ms: 1_000,
             suspect_after_ms: 1_500,
             reorder_ms: 1_000,

@@ -98,7 +98,7 @@ pub enum Refusal {
     Silent {
         /// Its name.
         name: String,
-        /// The setting `lease`, in seconds.
+        /// The longest lease of its jobs, in seconds.
         lease_s: u64,
     },
     /// The change of the journal's members was not committed.
@@ -137,8 +137,9 @@ pub struct Removal {
 }
 
 /// Whether no attempt can run on a node: it has stopped, its leases have expired, or it has never served.
-fn is_at_rest(row: &NodeRow) -> bool {
+fn is_at_rest(ledger: &Ledger, row: &NodeRow) -> bool {
     matches!(row.node_state, NodeState::Left | NodeState::Offline | NodeState::Joining)
+        && ledger.grown_leases_on(row.id).next().is_none()
 }
 
 impl Removal {
@@ -176,11 +177,11 @@ impl Removal {
         let Request { node, force, dry_run } = self.request;
         let name = self.row.name.clone();
         let row = ledger.node(node).ok_or_else(|| Refusal::AlreadyRemoved(name.clone()))?;
-        let is_heard = row.node_state != NodeState::Suspect && facts.reaches(node);
+        let is_heard = !matches!(row.node_state, NodeState::Suspect | NodeState::Offline) && facts.reaches(node);
         match self.phase {
-            Phase::Checking if force || is_at_rest(row) || is_heard => {
+            Phase::Checking if force || is_at_rest(ledger, row) || is_heard => {
                 let running = ledger.running_on(node).count();
-                if !(force || is_at_rest(row) || row.draining && running == 0) {
+                if !(force || is_at_rest(ledger, row) || row.draining && running == 0) {
                     Err(Refusal::Online { name, running })
                 } else if dry_run {
                     Ok(Step::Done)
@@ -191,17 +192,19 @@ impl Removal {
                 }
             }
             Phase::Releasing if facts.members.is_without(node) || is_planted("removed-while-member") => {
-                if is_at_rest(&self.row) {
+                if is_at_rest(ledger, &self.row) {
                     self.enter(Phase::Retiring, Step::Wait);
                     self.next(facts, ledger)
                 } else {
                     Ok(self.enter(Phase::Retiring, Step::Retire))
                 }
             }
-            Phase::Retiring if is_at_rest(row) || is_planted("removed-while-working") => Ok(Step::Commit),
+            Phase::Retiring if is_at_rest(ledger, row) || is_planted("removed-while-working") => Ok(Step::Commit),
             Phase::Releasing if waited_ms >= RELEASE_LIMIT_MS => Err(Refusal::StillMember(name)),
             _ if waited_ms >= SILENCE_LIMIT_MS => {
-                Err(Refusal::Silent { name, lease_s: ledger.settings().lease_ms / 1_000 })
+                let grown = ledger.grown_leases_on(node).map(|lease| lease.ms);
+                let longest_ms = grown.fold(ledger.settings().lease_ms, u64::max);
+                Err(Refusal::Silent { name, lease_s: longest_ms / 1_000 })
             }
             _ => Ok(Step::Wait),
         }

@@ -249,10 +249,13 @@ fields! {
     pub Confined(Box<Confinement>) as confinement, since Teams, of [Requires StartOrder AttemptInput];
     /// Of a run: the token or the person that has last continued it.
     pub ContinuedBy(String) as continued_by, since Teams, of [JobSpec NextRound];
-    /// Of the last attempt of a queued job, and of the job's class in its queue: the job waits for a node other than these.
+    /// Of the last attempt of a queued job, and of the job's class in its queue: the job waits for a node other than these. The list
+    /// becomes empty when the wait is over.
     pub FailedOn(Vec<NodeId>) as failed_on, since Fitness, of [Attempt Requires];
     /// Of requirements during a placement: the nodes that must not get the job now.
     pub ExcludedNodes(Vec<NodeId>) as excluded_nodes, since Fitness, of [Requires];
     /// Of a node: the queues whose last attempts have failed there.
     pub FailureStreaks(failure_streak::FailureStreaks) as failure_streaks, since Fitness, of [NodeRow];
+    /// Of an attempt: the length to which its lease has grown, in ms.
+    pub GrownLease(u64) as grown_lease, since GrownLeases, of [Attempt];
 }

@@ -19,6 +19,8 @@ fn settings_round_trip_through_text() {
         ("takeover_after", "4s"),
         ("lease", "5s"),
         ("pair_lease", "1m30s"),
+        ("max_lease", "10m"),
+        ("retry_elsewhere", "0"),
         ("voters", "7"),
         ("replace_after", "2m"),
         ("drill", "on"),

@@ -1,5 +1,7 @@
 //! Tests of the worker's core: leases, fencing, settled results, and late orders.
 
+mod lease_lengths;
+
 use super::*;
 use relais_protocol::ids::{Epoch, Generation};
 use relais_protocol::message::StartOrder;

@@ -5,6 +5,7 @@ mod external_workers;
 mod failover;
 mod gates;
 mod gathering;
+mod grown_leases;
 mod large;
 mod merges;
 mod rest;

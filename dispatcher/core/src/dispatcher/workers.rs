@@ -1,10 +1,13 @@
 //! The dispatcher's view of the workers on nodes: their leases, the orders sent to them, and reports that wait for a
 //! commit.
 
+mod grown_leases;
+
 use super::batches::is_stale;
 use super::{DispatcherCore, Effect, Now, Ticket};
 use crate::ledger::{Event, Ledger, NodeRow};
 use crate::planted::is_planted;
+use grown_leases::Growth;
 use relais_protocol::codec;
 use relais_protocol::feature::rules_of;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
@@ -19,19 +22,37 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Worker {
     heard_at: Mono,
     lease_until: Mono,
+    /// The silence that its last lease has allowed, in ms. It keeps the pace of that lease until it hears of a shorter one.
+    allowed_silence_ms: u64,
     /// Whether a change of the node's state was proposed.
     state_proposed: bool,
     /// The run of the node's process that was proposed to be given up.
     giving_up: Option<Incarnation>,
     /// The attempts that were ordered, and when.
     ordered: BTreeMap<JobId, (Fence, Mono)>,
+    /// The attempts whose leases grow.
+    growing: BTreeMap<(JobId, Fence), Growth>,
+    /// The attempts with grown leases that were proposed to be given up.
+    expiring: Vec<(JobId, Fence)>,
 }
 
 impl Worker {
     /// Returns a worker that was heard at `now` and got a full lease.
     fn leased(now: Mono, lease_ms: u64) -> Self {
-        let lease_until = now.plus(lease_ms);
-        Self { heard_at: now, lease_until, state_proposed: false, giving_up: None, ordered: BTreeMap::new() }
+        Self {
+            heard_at: now,
+            lease_until: now.plus(lease_ms),
+            allowed_silence_ms: 0,
+            state_proposed: false,
+            giving_up: None,
+            ordered: BTreeMap::new(),
+            growing: BTreeMap::new(),
+            expiring: Vec::new(),
+        }
+    }
+
+    fn suspect_at(&self, suspect_after_ms: u64) -> Mono {
+        self.heard_at.plus(suspect_after_ms.max(self.allowed_silence_ms))
     }
 }
 
@@ -150,25 +171,31 @@ impl DispatcherCore {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;
         };
-        if report.incarnation < row.incarnation || self.is_giving_up(row, report.incarnation) {
+        if report.incarnation < row.incarnation || self.is_giving_up(ledger, row, report.incarnation) {
             effects.push(Effect::Answer(ticket, ReportAnswer::Busy));
             return;
         }
+        let is_heartbeat = report.running.is_some() && report.incarnation == row.incarnation;
+        let grown = if is_heartbeat { self.grown_leases_to_grant(now.mono, ledger, row.id) } else { Vec::new() };
         if self.batches.is_stopped() {
             self.renew(now.mono, &report);
-            let (settled, stop) = (Vec::new(), Vec::new());
-            effects.push(Effect::Answer(ticket, ReportAnswer::Taken { dispatcher_term, lease_ms, settled, stop }));
+            let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: Vec::new(), stop: Vec::new() };
+            effects.push(Effect::Answer(ticket, answer.with_leases(grown)));
             return;
         }
         let node_state = self.state_records(ledger, &report);
         self.renew(now.mono, &report);
+        if is_heartbeat {
+            self.grow_leases(now.mono, ledger, row.id);
+        }
         let settled: Vec<_> = report.finished.iter().map(|finish| (finish.job, finish.fence)).collect();
         let stop = self.reconcile(now, ledger, &report, effects);
         let new = report.finished.into_iter().filter(|f| self.workers.finishing.insert((f.job, f.fence)));
         // The ends of attempts go first. If the node has left or restarted, only the remaining attempts are given up.
         let ends = new.map(|finish| Record::Finish(Box::new(finish.bounded())));
         let records: Vec<Record> = ends.chain(node_state).collect();
-        let answer = ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop };
+        let answer =
+            ReportAnswer::Taken { dispatcher_term, lease_ms, settled: settled.clone(), stop }.with_leases(grown);
         if records.is_empty() && settled.is_empty() {
             effects.push(Effect::Answer(ticket, answer));
             return;
@@ -190,9 +217,11 @@ impl DispatcherCore {
     /// Returns whether the attempts of this run of a node's process are about to be given up. It gets no new lease
     /// until that is committed. Otherwise, it could start orders for attempts that the next entry gives to another
     /// node.
-    fn is_giving_up(&self, row: &NodeRow, incarnation: Incarnation) -> bool {
-        let giving_up = self.workers.workers.get(&row.id).and_then(|worker| worker.giving_up);
-        giving_up == Some(incarnation) && row.incarnation == incarnation && row.node_state != NodeState::Offline
+    fn is_giving_up(&self, ledger: &Ledger, row: &NodeRow, incarnation: Incarnation) -> bool {
+        let Some(worker) = self.workers.workers.get(&row.id) else { return false };
+        let goes_offline = worker.giving_up == Some(incarnation) && row.node_state != NodeState::Offline;
+        let loses_attempts = worker.expiring.iter().any(|(job, fence)| ledger.running_job(*job, *fence).is_some());
+        row.incarnation == incarnation && (goes_offline || loses_attempts)
     }
 
     /// Returns the records that update the node's state according to the report.
@@ -227,10 +256,12 @@ impl DispatcherCore {
         let fresh = || Worker::leased(now, lease_ms);
         let worker = self.workers.workers.entry(report.node).or_insert_with(fresh);
         worker.heard_at = now;
+        worker.allowed_silence_ms = self.config.suspect_after_ms;
         // A lease is never shortened after it was granted.
         worker.lease_until = worker.lease_until.max(now.plus(lease_ms));
         worker.state_proposed = false;
         worker.giving_up = None;
+        worker.expiring.clear();
     }
 
     /// Compares the attempts that the worker runs with those in the ledger. Repeats orders that the worker never
@@ -305,13 +336,17 @@ impl DispatcherCore {
         }
         let lost_after_ms = self.lost_after_ms();
         for row in ledger.nodes() {
-            if matches!(row.node_state, NodeState::Left | NodeState::Joining | NodeState::Offline) {
+            if row.node_state == NodeState::Offline {
+                self.expire_grown_leases(now.mono, ledger, row.id);
+                continue;
+            }
+            if matches!(row.node_state, NodeState::Left | NodeState::Joining) {
                 continue;
             }
             let lease_ms = self.config.lease_ms;
             let worker = self.workers.workers.entry(row.id).or_insert_with(|| Worker::leased(now.mono, lease_ms));
             let expired = now.mono >= worker.lease_until.plus(lost_after_ms);
-            let silent = now.mono.since(worker.heard_at) >= self.config.suspect_after_ms;
+            let silent = now.mono >= worker.suspect_at(self.config.suspect_after_ms);
             let node_state = match row.node_state {
                 _ if expired => NodeState::Offline,
                 NodeState::Online if silent && is_planted("lost-on-suspicion") => NodeState::Offline,
@@ -336,9 +371,10 @@ impl DispatcherCore {
     /// Returns when the first node is suspected or given up, unless it reports before.
     pub(super) fn next_silent_node_at(&self, ledger: &Ledger) -> Option<Mono> {
         let deadline = |row: &NodeRow| match (row.node_state, self.workers.workers.get(&row.id)) {
-            (NodeState::Left | NodeState::Joining | NodeState::Offline, _) => None,
+            (NodeState::Left | NodeState::Joining, _) => None,
+            (NodeState::Offline, _) => self.next_expiry_at(ledger, row.id),
             (_, None) => Some(Mono(0)),
-            (NodeState::Online, Some(worker)) => Some(worker.heard_at.plus(self.config.suspect_after_ms)),
+            (NodeState::Online, Some(worker)) => Some(worker.suspect_at(self.config.suspect_after_ms)),
             (_, Some(worker)) => Some(worker.lease_until.plus(self.lost_after_ms())),
         };
         ledger.nodes().filter_map(deadline).min()

@@ -4,9 +4,10 @@ use super::*;
 use crate::rows::MemoryRows;
 use crate::voters::tests::cluster;
 use relais_protocol::feature::RULES;
-use relais_protocol::ids::{ClusterId, Incarnation, Index};
+use relais_protocol::ids::{ClusterId, Incarnation, Index, JobId};
 use relais_protocol::node::NodeFacts;
-use relais_protocol::record::{Batch, Join, Outcome, Record};
+use relais_protocol::record::{Batch, GrownLease, Join, Outcome, Record, Submit};
+use relais_protocol::spec::{JobSpec, QueueName};
 use relais_protocol::time::UnixMs;
 use relais_protocol::token::{Token, TokenRole};
 use std::sync::Arc;
@@ -142,4 +143,33 @@ fn a_refusal_names_the_node_that_is_in_the_way() {
     fixture.facts.connected.remove(&NodeId(2));
     let refusal = fixture.try_begin(FORCE).unwrap_err().to_string();
     assert!(refusal.contains("no majority, because n2 can't be reached"), "{refusal}");
+}
+
+#[test]
+fn an_offline_node_is_removed_only_after_the_grown_leases_of_its_attempts() {
+    let mut fixture = Fixture::new();
+    let facts = Box::new(NodeFacts { slots: 1, journal: 1, ..NodeFacts::default() });
+    fixture.apply(Record::NodeUp { node: N3, incarnation: Incarnation(1), facts });
+    let spec = JobSpec {
+        kind: "noop".into(),
+        queue: QueueName::default(),
+        priority: 50,
+        name: String::new(),
+        payload: "{}".into(),
+        options: None,
+        fields: Default::default(),
+    };
+    fixture.apply(Record::Submit(Box::new(Submit { id: JobId(1), spec, body_hash: 0, submitted_by: String::new() })));
+    let (job, fence) = fixture.ledger.running_on(N3).next().unwrap();
+    fixture.apply(Record::LeasesGrown(vec![GrownLease { job, fence, ms: 90_000 }]));
+    fixture.set_state(NodeState::Offline);
+    fixture.leave_journal();
+
+    let mut removal = fixture.begin(FORCE);
+    let steps = [0, 0, 0, SILENCE_LIMIT_MS].map(|ms| fixture.after(ms, &mut removal));
+    let silent = Err(Refusal::Silent { name: "n3".into(), lease_s: 90 });
+    assert_eq!(steps, [Ok(Step::Release), Ok(Step::Retire), Ok(Step::Wait), silent]);
+
+    fixture.apply(Record::LeasesExpired(vec![(job, fence)]));
+    assert_eq!(fixture.first_step(GENTLY), Ok(Step::Release));
 }

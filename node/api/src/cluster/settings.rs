@@ -1,6 +1,6 @@
 //! The settings of the cluster. Durations are strings, as in job specs.
 
-use crate::commit::{commit_or_fail, wait_until_applied};
+use crate::commit::{check_feature, commit_or_fail, wait_until_applied};
 use crate::http::problem::{FieldError, Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
@@ -46,6 +46,11 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await;
     let mut settings = api.backend.ledger().settings().clone();
     let keys = apply(&mut settings, &changes)?;
+    for key in &keys {
+        if let Some(feature) = Settings::feature_of(key) {
+            check_feature(api, feature, &pointer(key))?;
+        }
+    }
     if keys.contains(&"alert_to") {
         check_channels(api, &settings.alert_to)?;
     }

@@ -1,6 +1,7 @@
 //! The settings of the cluster over HTTP.
 
 use super::harness::{TestResponse, TestServer};
+use relais_protocol::record::Record;
 use serde_json::json;
 
 async fn patch(server: &TestServer, body: &str) -> TestResponse {
@@ -19,7 +20,7 @@ async fn settings_can_be_changed_and_reset() {
         "plain_http": "allow", "backup_folder": "none", "backup_every": "1d", "backup_keep": 7,
         "backup_passphrase_file": "none", "output_copies": 2, "alert_to": "none", "alert_late": "none",
         "heartbeat_url": "none", "page_url": "none", "paused": false, "resources": "none", "keep_in": "none",
-        "isolation": "optional", "service_slots": "none"});
+        "isolation": "optional", "service_slots": "none", "max_lease": "2m", "retry_elsewhere": "5m"});
     assert_eq!(defaults, expected);
     let response = patch(&server, r#"{"takeover":"tiebreak:gw:22","takeover_after":"5s","pair_lease":"8s"}"#).await;
     assert_eq!((response.status, &response.json()["takeover_after"]), (200, &json!("5s")), "{}", response.text);
@@ -68,5 +69,17 @@ async fn settings_require_the_admin_role() {
     for method in ["GET", "PATCH"] {
         let request = server.request(method, "/v1/cluster/settings").bearer_auth(token["token"].as_str().unwrap());
         server.send(request).await.problem(403);
+    }
+}
+
+#[actix_web::test]
+async fn new_settings_are_refused_until_the_upgrade_is_finished() {
+    let server = TestServer::with_slots(0);
+    for (rules, status) in [("7", 409), ("8", 200)] {
+        server.node.apply(vec![Record::Setting { key: "upgrade_rules".into(), value: rules.into() }]);
+        for change in [r#"{"max_lease":"1m"}"#, r#"{"retry_elsewhere":"0s"}"#] {
+            let response = patch(&server, change).await;
+            assert_eq!(response.status, status, "{}", response.text);
+        }
     }
 }

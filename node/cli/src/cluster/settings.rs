@@ -72,6 +72,8 @@ fn description(key: &str) -> &'static str {
         "takeover_after" => "how long the other node must be unreachable before that",
         "lease" => "how long jobs continue without contact to the dispatcher",
         "pair_lease" => "the same for a cluster of two nodes",
+        "max_lease" => "up to which length the lease of an attempt grows with its age",
+        "retry_elsewhere" => "how long a retry waits for a node on which its job has not failed",
         "voters" => "number of nodes that store the journal and vote: 1, 3, 5 or 7",
         "replace_after" => "how long a voter must be unreachable before another node replaces it",
         "priority_aging" => "how long a job can be overtaken, for each point of priority below 100",
