@@ -6,6 +6,7 @@
 //! empty that it can't observe.
 
 use relais_core::ledger::ClockError;
+use relais_protocol::failure_streak::Verdict;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::AttemptOutcome;
 use relais_protocol::queue::Rate;
@@ -13,6 +14,7 @@ use relais_protocol::spec::{Concurrency, Labels, QueueName, Requires};
 use relais_protocol::state::StateName;
 use relais_protocol::time::UnixMs;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Milliseconds since the start of the run, by the observer's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -51,6 +53,14 @@ pub struct History {
     pub capacities: Vec<NodeCapacity>,
     /// Where attempts were placed, in journal order.
     pub started: Vec<Started>,
+    /// How attempts on nodes ended, in journal order.
+    pub ended: Vec<Ended>,
+    /// The instances of services, with their requirements.
+    pub instances: BTreeMap<JobId, Requires>,
+    /// Every value of the setting `retry_elsewhere`, in ms and in journal order.
+    pub retry_waits: Vec<(Index, u64)>,
+    /// What was wrong with the nodes; `None` if the test has faults that this can't describe.
+    pub troubles: Option<Troubles>,
     /// Every execution.
     pub executions: Vec<Execution>,
     /// Every dispatcher term.
@@ -210,8 +220,10 @@ pub struct NodeCapacity {
     pub memory_bytes: u64,
     /// Labels.
     pub labels: Labels,
-    /// Whether it is online and not drained.
+    /// Whether it is online, fit and not drained.
     pub takes_jobs: bool,
+    /// The queues for which it is on probation or suspended.
+    pub held_back: BTreeMap<QueueName, Verdict>,
 }
 
 /// The placement of an attempt.
@@ -223,6 +235,34 @@ pub struct Started {
     pub job: JobId,
     /// Where.
     pub node: NodeId,
+}
+
+/// The end of an attempt, as the record shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ended {
+    /// The entry.
+    pub index: Index,
+    /// When it was observed.
+    pub at: At,
+    /// The job.
+    pub job: JobId,
+    /// The attempt.
+    pub fence: Fence,
+    /// Where.
+    pub node: NodeId,
+    /// How.
+    pub outcome: AttemptOutcome,
+}
+
+/// Everything that was wrong with the nodes of a cluster that always had a majority.
+#[derive(Clone, Debug, Default)]
+pub struct Troubles {
+    /// The nodes that stayed up, and spoiled attempts for a while.
+    pub sick: BTreeSet<NodeId>,
+    /// When the process of a node died.
+    pub crashes: Vec<(NodeId, At)>,
+    /// When a node had no network.
+    pub cuts: Vec<(NodeId, Range<At>)>,
 }
 
 /// One execution of a job, as its executor sees it.

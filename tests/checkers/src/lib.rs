@@ -6,8 +6,10 @@ pub mod history;
 pub mod jobs;
 pub mod placement;
 pub mod queues;
+mod replay;
 pub mod replicas;
 pub mod retention;
+pub mod sick_nodes;
 pub mod starvation;
 
 use crate::history::History;
@@ -34,7 +36,7 @@ type Check = fn(&History) -> Vec<String>;
 /// Runs all checkers and returns all violations.
 #[must_use]
 pub fn check_all(history: &History) -> Vec<Violation> {
-    let all: [(&'static str, Check); 16] = [
+    let all: [(&'static str, Check); 19] = [
         ("acked-is-kept", jobs::acknowledged_jobs_are_kept),
         ("one-terminal", jobs::one_terminal_state),
         ("job-history", jobs::legal_state_changes),
@@ -43,6 +45,9 @@ pub fn check_all(history: &History) -> Vec<Violation> {
         ("queues-hold", queues::rates_and_pauses_hold),
         ("room-holds", placement::capacity_holds),
         ("no-job-waits-for-ever", starvation::large_jobs_get_room),
+        ("retries-go-elsewhere", sick_nodes::retries_go_elsewhere),
+        ("healthy-work-goes-on", sick_nodes::connected_nodes_keep_their_attempts),
+        ("only-the-sick-are-suspended", sick_nodes::only_sick_nodes_are_suspended),
         ("each-node-once", placement::one_member_per_node),
         ("forgets-by-rule", retention::only_expired_jobs_are_deleted),
         ("ends-are-true", executions::recorded_outcomes_are_true),

@@ -36,7 +36,7 @@ fn miscounted(group: &EachNodeGroup, members: &BTreeMap<JobId, Option<NodeId>>) 
     (!is_sound).then(|| format!("{group:?} has the members {members:?}"))
 }
 
-/// No job starts on a node that lacks the slots, cores, memory or labels that it requires.
+/// No job starts on a node that takes no jobs, or that lacks the slots, cores, memory or labels that it requires.
 #[must_use]
 pub fn capacity_holds(history: &History) -> Vec<String> {
     let asked: BTreeMap<JobId, &Requires> = history.requirements.iter().map(|one| (one.job, &one.requires)).collect();
@@ -62,6 +62,9 @@ pub fn capacity_holds(history: &History) -> Vec<String> {
             || own.cpu_millis > 0 && cpu > u64::from(room.cpu_millis)
             || own.memory_bytes > 0 && memory > room.memory_bytes;
         let bears = own.labels.iter().all(|(key, value)| room.labels.get(key) == Some(value));
+        if !room.takes_jobs {
+            seen.push(format!("{} starts at index {} on node {node}, which takes no jobs", step.job, step.index));
+        }
         if !bears {
             seen.push(format!("{} asks for {:?} and starts on {room:?}", step.job, own.labels));
         }

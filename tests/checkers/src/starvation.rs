@@ -4,87 +4,78 @@
 //! a large one was nearest to getting. Without such steps, that room only grows, and the large job starts when the jobs that
 //! were running there have ended. With them, a steady stream of small jobs keeps it out for ever.
 
-use super::placement::room_at;
-use crate::history::{History, JobRequirements};
-use relais_protocol::ids::{Index, JobId, NodeId};
-use relais_protocol::lease::EXTERNAL;
-use relais_protocol::spec::Requires;
+use crate::history::{History, JobRequirements, NodeCapacity};
+use crate::replay::{Amounts, Replay, needs_of, size_of_node};
+use relais_protocol::ids::{Index, JobId};
 use relais_protocol::state::StateName;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-fn amounts(requires: &Requires) -> [u64; 3] {
-    [requires.slots.into(), requires.cpu_millis.into(), requires.memory_bytes]
+const ONE_SLOT: Amounts = [1, 0, 0];
+
+/// Returns what a job takes on its node. A job for external workers waits for no node, so it is never large.
+fn demand(replay: &Replay<'_>, job: JobId) -> Amounts {
+    let on_a_node = replay.requirements(job).filter(|asked| !asked.requires.is_external());
+    on_a_node.map_or(ONE_SLOT, |asked| needs_of(&asked.requires))
 }
 
-struct Replay<'a> {
-    history: &'a History,
-    asked: BTreeMap<JobId, &'a JobRequirements>,
-    running: BTreeMap<JobId, NodeId>,
+/// Returns how much a job lacks on a node, in thousandths of what it needs.
+fn lack(replay: &Replay<'_>, needs: Amounts, room: &NodeCapacity) -> u64 {
+    let share = |part: usize| {
+        let used: u64 = replay.jobs_on(room.node).map(|job| demand(replay, job)[part]).sum();
+        let free = size_of_node(room)[part].saturating_sub(used);
+        needs[part].saturating_sub(free) * 1_000 / needs[part].max(1)
+    };
+    (0..3).map(share).sum()
 }
 
-impl Replay<'_> {
-    /// Returns what a job takes on its node. A job for external workers waits for no node, so it is never large.
-    fn demand(&self, job: JobId) -> [u64; 3] {
-        let on_a_node = |one: &&&JobRequirements| one.requires.kind.as_deref() != Some(EXTERNAL);
-        self.asked.get(&job).filter(on_a_node).map_or([1, 0, 0], |one| amounts(&one.requires))
-    }
-
-    /// Returns how much a job lacks on the node that is nearest to having room, in thousandths of what it needs.
-    fn least_lack(&self, large: &Requires, index: Index) -> Option<u64> {
-        let (nodes, needs): (BTreeSet<NodeId>, _) =
-            (self.history.capacities.iter().map(|room| room.node).collect(), amounts(large));
-        let lack = |node: NodeId| {
-            let room = room_at(self.history, node, index).filter(|room| room.takes_jobs)?;
-            let has = [room.slots.into(), room.cpu_millis.into(), room.memory_bytes];
-            let used = |part: usize| {
-                self.running.iter().filter(|(_, on)| **on == node).map(|(job, _)| self.demand(*job)[part]).sum()
-            };
-            let share = |part: usize| {
-                needs[part].saturating_sub(has[part].saturating_sub(used(part))) * 1_000 / needs[part].max(1)
-            };
-            let fits = (0..3).all(|part| needs[part] <= has[part]);
-            (fits && large.labels.iter().all(|(key, value)| room.labels.get(key) == Some(value)))
-                .then(|| (0..3).map(share).sum())
-        };
-        nodes.into_iter().filter_map(lack).min()
-    }
+/// Returns the lack on the node that is nearest to having room, among the fewest and among the most nodes that a job may use.
+fn least_lacks(replay: &Replay<'_>, large: &JobRequirements, index: Index) -> [Option<u64>; 2] {
+    let needs = needs_of(&large.requires);
+    let usable = replay.usable_nodes(large, index);
+    [usable.at_least, usable.at_most].map(|nodes| nodes.into_iter().map(|room| lack(replay, needs, room)).min())
 }
 
-/// While a large job waits, no job that is behind it in its queue takes the room that it is nearest to getting. Several large
-/// jobs take turns, so only the times in which one waits alone are checked.
+/// While a large job waits, no job that is behind it in its queue takes the room that it is nearest to getting. Room on a node
+/// that the large job must avoid is free for others. Several large jobs take turns, so only the times in which one waits alone
+/// are checked.
 #[must_use]
 pub fn large_jobs_get_room(history: &History) -> Vec<String> {
-    let asked = history.requirements.iter().map(|one| (one.job, one)).collect();
-    let mut replay = Replay { history, asked, running: BTreeMap::new() };
+    let mut replay = Replay::new(history);
     let limits: BTreeMap<JobId, _> = history.limits.iter().map(|one| (one.job, one)).collect();
-    let started: BTreeMap<(Index, JobId), NodeId> =
-        history.started.iter().map(|one| ((one.index, one.job), one.node)).collect();
+
     // The first step of each job, and the step since which each large one is queued.
-    let (mut first, mut waiting, mut seen) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut first: BTreeMap<JobId, usize> = BTreeMap::new();
+    let mut waiting: BTreeMap<JobId, usize> = BTreeMap::new();
+    let mut seen = Vec::new();
+
     for (number, step) in history.steps.iter().enumerate() {
         let born = *first.entry(step.job).or_insert(number);
-        replay.running.remove(&step.job);
         waiting.remove(&step.job);
-        if step.state == StateName::Queued && replay.demand(step.job) != [1, 0, 0] {
+        if step.state == StateName::Queued && demand(&replay, step.job) != ONE_SLOT {
             waiting.insert(step.job, number);
         }
-        let Some(node) = started.get(&(step.index, step.job)).filter(|_| step.state == StateName::Running) else {
-            continue;
-        };
-        let overtaken = waiting.first_key_value().filter(|_| waiting.len() == 1).and_then(|(large, since)| {
-            let (own, other) = (*replay.asked.get(large)?, replay.asked.get(&step.job)?);
+
+        let overtaken = waiting.first_key_value().and_then(|(large, since)| {
+            let own = replay.requirements(*large)?;
+            let is_behind = born > *since && replay.requirements(step.job)?.priority <= own.priority;
             let is_in_line =
                 limits.get(large)?.queue == limits.get(&step.job)?.queue && limits.get(large)?.concurrency.is_none();
             // A clock that was ahead can queue a job before its start time. Once the clock is corrected, that time gives its place.
             let may_be_early = own.has_start_time && first.get(large) == Some(since);
-            (is_in_line && !may_be_early && born > *since && other.priority <= own.priority).then_some(own)
+            (waiting.len() == 1 && is_in_line && !may_be_early && is_behind).then_some(own)
         });
-        let before = overtaken.and_then(|large| replay.least_lack(&large.requires, step.index));
-        replay.running.insert(step.job, *node);
-        if let Some(large) = overtaken.filter(|large| replay.least_lack(&large.requires, step.index) > before) {
-            let (job, index) = (step.job, step.index);
+        let Some((large, node)) = overtaken.zip(replay.node_of_start(step)) else {
+            replay.take(step);
+            continue;
+        };
+
+        let before = least_lacks(&replay, large, step.index);
+        replay.take(step);
+        let after = least_lacks(&replay, large, step.index);
+        if after.iter().zip(&before).all(|(after, before)| after > before) {
             seen.push(format!(
-                "{job} starts at index {index} on node {node}, and takes the room that {large:?} waits for"
+                "{} starts at index {} on node {node}, and takes the room that {large:?} waits for",
+                step.job, step.index
             ));
         }
     }

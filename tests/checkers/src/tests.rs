@@ -1,6 +1,7 @@
 //! Each checker accepts a correct history and finds its violation in a wrong one.
 
 mod retention;
+mod sick_nodes;
 
 use super::*;
 use crate::history::{
@@ -178,6 +179,7 @@ fn exceeded_capacity_is_found() {
             h.capacities = vec![
                 NodeCapacity {
                     takes_jobs: true,
+                    held_back: Default::default(),
                     index: Index(1),
                     node,
                     slots: 2,
@@ -187,6 +189,7 @@ fn exceeded_capacity_is_found() {
                 },
                 NodeCapacity {
                     takes_jobs: true,
+                    held_back: Default::default(),
                     index: Index(99),
                     node,
                     slots: 0,

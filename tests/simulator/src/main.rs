@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const STEP: u64 = 2_000;
 
 const USAGE: &str =
-    "usage: relais-sweep [--world any|pair|leases|journals|outside] [--seeds N] [--threads N] [--file PATH]";
+    "usage: relais-sweep [--world any|pair|leases|journals|outside|sick] [--seeds N] [--threads N] [--file PATH]";
 
 struct Arguments {
     profile: Profile,

@@ -17,10 +17,10 @@
 //! The log is purged and sends snapshots, voters change through joint sets, and a journal that lost synced entries is
 //! put aside. There are other [profiles](Profile): a pair that forks its journal and merges it again, one with faults
 //! that aim at leases, one with external workers, two with workflows, two with services, one that removes nodes,
-//! one with the networks that people have, one with journals alone, and one with the replacement of the certificate authority
-//! alone.
+//! one with the networks that people have, one with sick nodes, one with journals alone, and one with the replacement of the
+//! certificate authority alone.
 //!
-//! Not modelled: the output of jobs, gossip, and the encoding of messages.
+//! Not modelled: the output of jobs, the messages of gossip, and the encoding of messages.
 
 mod coverage;
 mod events;
@@ -36,12 +36,13 @@ mod raft;
 mod records;
 mod report;
 mod rotations;
+mod sickness;
 mod sweep;
 mod topology;
 mod trace;
 mod workload;
 
-pub use coverage::{FEATURES, SERVICE_FEATURES, WORKFLOW_FEATURES};
+pub use coverage::{FEATURES, SERVICE_FEATURES, SICK_FEATURES, WORKFLOW_FEATURES};
 pub use pair::PairCounts;
 pub use plan::Profile;
 pub use report::Report;
@@ -58,7 +59,7 @@ use plan::initial_entries;
 use plan::{FaultKind, Plan};
 use raft::log::Log;
 use relais_checkers::Violation;
-use relais_checkers::history::History;
+use relais_checkers::history::{History, Troubles};
 use relais_core::dispatcher::Ticket;
 use relais_protocol::ids::{DispatcherTerm, NodeId};
 use relais_protocol::schedule::ScheduleSet;
@@ -131,11 +132,11 @@ pub(crate) struct Simulation {
 impl Simulation {
     fn new(profile: Profile, seed: u64, with_text: bool) -> Self {
         let mut rng = profile.rng(seed);
-        let plan = profile.plan(&mut rng.split());
+        let plan = profile.plan(&mut rng.split(), seed);
         let pair = profile.is_pair().then(|| Box::new(Pair::new(&plan)));
         let ids: Vec<NodeId> = (1..=plan.nodes).map(NodeId).collect();
         let initial_entries = initial_entries(&plan);
-        let planned_load = PlannedLoad::of_seed(profile, seed, plan.nodes);
+        let planned_load = PlannedLoad::of_seed(profile, seed, &plan);
         let nodes = ids.iter().map(|id| {
             let mut node = Node::new(*id, plan.slots[id.0 as usize - 1], rng.range(0, 400) as i64 - 200);
             if id.0 <= plan.founders {
@@ -156,7 +157,7 @@ impl Simulation {
             nodes,
             network: Network::new(),
             clients,
-            history: History::default(),
+            history: History { troubles: (profile == Profile::Sick).then(Troubles::default), ..History::default() },
             trace: Trace::new(with_text),
             faults: BTreeMap::new(),
             active_faults: BTreeMap::new(),

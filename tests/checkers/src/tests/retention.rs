@@ -151,6 +151,7 @@ fn wrong_labels_and_retries_after_a_fatal_failure_are_found() {
             let (slots, cpu_millis, memory_bytes) = (2, 0, 0);
             h.capacities = vec![NodeCapacity {
                 takes_jobs: true,
+                held_back: Default::default(),
                 index: Index(1),
                 node,
                 slots,

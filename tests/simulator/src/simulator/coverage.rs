@@ -133,6 +133,24 @@ pub const SERVICE_FEATURES: &[&str] = &[
     "alert: refused",
 ];
 
+/// The same for the profile with sick nodes.
+pub const SICK_FEATURES: &[&str] = &[
+    "sick: attempt fails fast",
+    "sick: attempt hangs",
+    "sick: attempt is slow",
+    "sick: node flaps",
+    "sick: node reports it",
+    "sick: on probation",
+    "sick: suspended",
+    "sick: trusted again",
+    "sick: dispatcher hands over",
+    "retry: on another node",
+    "retry: on the same node",
+    "setting: retry_elsewhere",
+    "setting: lease",
+    "lease: outlasts a cut",
+];
+
 /// How often each feature was used.
 pub(crate) type FeatureCounts = BTreeMap<&'static str, u32>;
 
@@ -356,12 +374,16 @@ pub(crate) fn features_of(record: &Record, outcome: &Outcome) -> Vec<&'static st
         (Record::Queue(change), Outcome::Done | Outcome::Purged(_)) => features_of_queue(&change.act),
         (Record::Setting { key, .. }, Outcome::Done) => match key.as_str() {
             "priority_aging" => vec!["priority: aging set"],
+            "retry_elsewhere" => vec!["setting: retry_elsewhere"],
             "lease" => vec!["setting: lease"],
             "retention" | "retention_count" => vec!["setting: retention"],
             _ => Vec::new(),
         },
         (Record::NodeSet(change), Outcome::Done) => {
             chosen([("node: slots set", change.slots.is_some()), ("node: labels set", !change.labels.is_empty())])
+        }
+        (Record::NodeUp { facts, .. }, Outcome::Done) if facts.fields.unhealthy().is_some() => {
+            vec!["sick: node reports it"]
         }
         (Record::Drain { on: true, .. }, Outcome::Done) => vec!["node: drained"],
         (Record::Delivered(_), Outcome::Done) => vec!["webhook: told"],

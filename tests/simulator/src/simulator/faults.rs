@@ -6,7 +6,7 @@ use super::network::HEALTHY;
 use super::node::Node;
 use super::plan::FaultKind::*;
 use super::plan::{FaultKind, FaultPlan};
-use relais_core::election::Input as ElectionInput;
+use relais_core::election::{Fitness, Input as ElectionInput};
 use relais_protocol::ids::{NodeId, RaftId};
 use relais_protocol::record::Record;
 use relais_protocol::schedule::Missed;
@@ -25,6 +25,7 @@ pub(crate) struct ActiveFault {
     slow: Vec<NodeId>,
     drained: Vec<NodeId>,
     full: Vec<NodeId>,
+    unfit: Option<NodeId>,
     disturbed: bool,
     /// The node whose clock is wrong for a while, and its error.
     skewed: Option<(NodeId, i64)>,
@@ -56,6 +57,7 @@ impl Simulation {
             return;
         }
         *self.faults.entry(plan.kind).or_default() += 1;
+        self.record_trouble(plan, dispatcher);
         let struck = match plan.kind {
             CrashDispatcher | QuickRestart => self.crash_nodes(&[dispatcher]),
             CrashNode => self.crash_nodes(&[plan.node]),
@@ -85,6 +87,11 @@ impl Simulation {
                 self.stop(plan.node);
                 ActiveFault::down(&[plan.node])
             }
+            Unfit => self.make_unfit(plan.node, plan.strength),
+            // Its disk still works, so there is always a voter that can lead.
+            UnfitDispatcher => self.make_unfit(dispatcher, 0),
+            // These act on each attempt that starts while they last.
+            FailsFast | Hangs | RunsSlowly | FailsAtTimes => ActiveFault::default(),
             Join | CrashInChange | Removal => ActiveFault::default(),
         };
         self.active_faults.insert(number, struck);
@@ -104,6 +111,9 @@ impl Simulation {
                 let link = self.network.link(from, to);
                 *link = super::network::Link { cuts: link.cuts, holds: link.holds, ..HEALTHY };
             }
+        }
+        if let Some(node) = struck.unfit {
+            self.node(node).fitness = Fitness::Fit;
         }
         if let Some((node, by)) = struck.skewed {
             self.node(node).skew -= by;
@@ -166,6 +176,11 @@ impl Simulation {
             self.crash(*node);
         }
         ActiveFault::down(nodes)
+    }
+
+    fn make_unfit(&mut self, node: NodeId, strength: u64) -> ActiveFault {
+        self.node(node).fitness = if strength > 60 { Fitness::CannotWrite } else { Fitness::Unfit };
+        ActiveFault { unfit: Some(node), ..ActiveFault::default() }
     }
 
     fn pause_node(&mut self, node: NodeId) -> ActiveFault {

@@ -150,6 +150,7 @@ impl Simulation {
     pub(crate) fn write_finals(&mut self) {
         self.apply_what_was_committed();
         self.check_services();
+        self.cover_sickness();
         self.uses_all(self.stored.as_ref().map(StoredWorkflows::features).unwrap_or_default());
         for node in self.ids.clone() {
             self.digest(node);

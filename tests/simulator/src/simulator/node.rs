@@ -28,12 +28,13 @@ use http::HeldRequests;
 use links::NetworkState;
 use reads::Reads;
 use relais_core::dispatcher::{DispatcherConfig, DispatcherCore, Now};
-use relais_core::election::{Election, ElectionConfig, Input as ElectionInput, JournalView};
+use relais_core::election::{Election, ElectionConfig, Fitness, Input as ElectionInput, JournalView};
 use relais_core::ledger::Ledger;
 use relais_core::planted::is_planted as planted;
 use relais_core::rows::MemoryRows;
 use relais_core::voters::Reconciler;
 use relais_protocol::fields::field;
+use relais_protocol::fitness::Unfitness;
 use relais_protocol::ids::{DispatcherTerm, Generation, Incarnation, Index, NodeId, RaftId};
 use relais_protocol::network::NodeAddress;
 use relais_protocol::node::NodeFacts;
@@ -87,6 +88,8 @@ pub(crate) struct Node {
     pub(crate) sync_free_at: u64,
     /// True if its disk is nearly full. Then it must not be the dispatcher.
     pub(crate) limited: bool,
+    /// How it judges itself. A sick node need not notice anything.
+    pub(crate) fitness: Fitness,
     /// True if the next sync fails.
     pub(crate) sync_fails: bool,
     pub(crate) process: Option<Box<NodeProcess>>,
@@ -155,6 +158,7 @@ impl Node {
             sync_ms: (1, 4),
             sync_free_at: 0,
             limited: false,
+            fitness: Fitness::Fit,
             sync_fails: false,
             process: None,
             paused: false,
@@ -307,7 +311,7 @@ pub(crate) fn zone(node: NodeId) -> &'static str {
 /// fits on every node.
 pub(crate) fn facts(node: &Node) -> NodeFacts {
     let parts = node.slots.max(2);
-    NodeFacts {
+    let mut facts = NodeFacts {
         name: format!("n{}", node.id),
         slots: node.slots,
         cpu_millis: parts * 1_000,
@@ -317,7 +321,15 @@ pub(crate) fn facts(node: &Node) -> NodeFacts {
         labels: [(ZONE.to_owned(), zone(node.id).to_owned())].into(),
         fields: [field::Units([("gpu".to_owned(), vec!["0".to_owned(), "1".to_owned()])].into())].into_iter().collect(),
         ..NodeFacts::default()
+    };
+
+    if node.fitness != Fitness::Fit {
+        let reason = "it is sick".to_owned();
+        let can_write = node.fitness != Fitness::CannotWrite;
+        facts.fields.set(field::Unhealthy(reason.clone()));
+        facts.fields.set(field::Unfit(Unfitness { reason, can_write, stops_services: false }));
     }
+    facts
 }
 
 impl Simulation {

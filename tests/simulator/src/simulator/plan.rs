@@ -4,6 +4,7 @@ pub(crate) mod leases;
 pub(crate) mod networks;
 pub(crate) mod pair;
 pub(crate) mod removals;
+pub(crate) mod sick;
 
 use super::raft::log::{Entry, Membership, Payload};
 use crate::rng::{Rng, mix};
@@ -230,10 +231,16 @@ pub(crate) enum FaultKind {
     Join,
     CrashInChange,
     Removal,
+    FailsFast,
+    Hangs,
+    RunsSlowly,
+    FailsAtTimes,
+    Unfit,
+    UnfitDispatcher,
 }
 
 impl FaultKind {
-    /// The kinds that are chosen at random. Joins, removals and a crash during a voter change are part of the plan.
+    /// The kinds that are chosen at random. Joins, removals, sickness and a crash during a voter change are part of the plan.
     pub(crate) const ALL: [Self; 35] = [
         CrashDispatcher,
         CrashNode,
@@ -337,11 +344,13 @@ pub enum Profile {
     PairServices,
     /// Long round trips, loss, NAT and new addresses, and then the loss of a node that the status has promised to survive.
     Networks,
+    /// Nodes that stay up and spoil their attempts, leases that change, and short cuts during long attempts.
+    Sick,
 }
 
 impl Profile {
     /// All of them.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Any,
         Self::Pair,
         Self::Leases,
@@ -354,6 +363,7 @@ impl Profile {
         Self::Services,
         Self::PairServices,
         Self::Networks,
+        Self::Sick,
     ];
 
     /// Returns the name for commands and reports.
@@ -372,6 +382,7 @@ impl Profile {
             Self::Services => "services",
             Self::PairServices => "pair-services",
             Self::Networks => "networks",
+            Self::Sick => "sick",
         }
     }
 
@@ -393,7 +404,7 @@ impl Profile {
     }
 
     /// Returns the plan of a seed. Journals and rotations alone don't use it.
-    pub(crate) fn plan(self, rng: &mut Rng) -> Plan {
+    pub(crate) fn plan(self, rng: &mut Rng, seed: u64) -> Plan {
         match self {
             Self::Journals | Self::Rotations | Self::Workflows | Self::Services => Plan::new(rng),
             Self::Removals => removals::plan(rng),
@@ -404,6 +415,7 @@ impl Profile {
             Self::Pair | Self::PairWorkflows | Self::PairServices => pair::plan(rng),
             Self::Leases => leases::plan(rng),
             Self::Networks => networks::plan(rng),
+            Self::Sick => sick::plan(rng, seed),
             Self::Outside => {
                 let any = Plan::new(rng);
                 Plan { external_workers: rng.range(2, 4) as usize, ..any }

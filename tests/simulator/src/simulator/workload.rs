@@ -13,14 +13,16 @@ pub(crate) mod pipeline;
 pub(crate) mod runs;
 pub(crate) mod schedules;
 pub(crate) mod services;
+mod sick;
 pub(crate) mod stored;
 
-use super::plan::Profile;
+use super::plan::{Plan, Profile};
 use groups::PlannedSubmit;
 use operator::Operator;
 use relais_protocol::schedule::ScheduleSet;
 
 /// The load besides the clients.
+#[derive(Default)]
 pub(crate) struct PlannedLoad {
     pub(crate) planned_submits: Vec<PlannedSubmit>,
     pub(crate) schedules: Vec<ScheduleSet>,
@@ -34,7 +36,12 @@ pub(crate) struct PlannedLoad {
 impl PlannedLoad {
     /// Returns the load of a seed. Pairs have no plain schedules, since the tests of the ledger cover their merge. Profiles
     /// that aim at leases or removals have no operator, and no groups with a member on each node.
-    pub(crate) fn of_seed(profile: Profile, seed: u64, nodes: u32) -> Self {
+    pub(crate) fn of_seed(profile: Profile, seed: u64, plan: &Plan) -> Self {
+        if profile == Profile::Sick {
+            return Self { operator: sick::operator(seed, plan), ..Self::default() };
+        }
+
+        let nodes = plan.nodes;
         // Most of a run on a planned network is waiting, and a schedule would fill that time with thousands of jobs.
         let schedules = if profile.is_pair() || profile == Profile::Networks {
             Vec::new()

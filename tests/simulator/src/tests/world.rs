@@ -4,7 +4,9 @@
 //! `RELAIS_TRACE=file` writes its trace. `RELAIS_REPLAY=file` runs a trace again and shows where the runs differ.
 
 use super::{is_long, number, seed_count, threads};
-use crate::simulator::{Profile, SERVICE_FEATURES, WORKFLOW_FEATURES, one_seed, replay, search, sweep, write_trace};
+use crate::simulator::{
+    Profile, SERVICE_FEATURES, SICK_FEATURES, WORKFLOW_FEATURES, one_seed, replay, search, sweep, write_trace,
+};
 use std::path::Path;
 use std::process::Command;
 use tokio::time::Instant;
@@ -57,6 +59,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("limit-in-memory", "ledger", Profile::Any, 1),
     ("memory-ignored", "ledger", Profile::Any, 1),
     ("no-node-kept-free", "ledger", Profile::Any, 6),
+    ("retry-returns-to-failed-node", "ledger", Profile::Sick, 1),
     ("cancel-not-kept", "ledger", Profile::Any, 22),
     ("late-report-accepted", "ledger", Profile::Any, 28),
     ("terminal-overwritten", "ledger", Profile::Any, 287),
@@ -160,6 +163,7 @@ fn has_no_violation(profile: Profile, quick: u64, long: u64) {
     let wanted = match profile {
         Profile::Workflows | Profile::PairWorkflows => WORKFLOW_FEATURES,
         Profile::Services | Profile::PairServices => SERVICE_FEATURES,
+        Profile::Sick => SICK_FEATURES,
         _ => &[],
     };
     let used = swept.features();
@@ -196,6 +200,11 @@ fn services_in_pairs_have_no_violation() {
 #[test]
 fn leases_have_no_violation() {
     has_no_violation(Profile::Leases, 15, 120);
+}
+
+#[test]
+fn sick_nodes_cause_no_violation() {
+    has_no_violation(Profile::Sick, 16, 300);
 }
 
 #[test]

@@ -267,7 +267,9 @@ impl Simulation {
             node.process.as_deref().filter(|process| process.raft.is_voter()).map(|process| process.raft.last())
         };
         let mine = last(self.node(id));
-        let target = self.nodes.iter().filter(|node| node.id != id && last(node) == mine).map(|node| node.id).next();
+        let wanted = self.fitter_successor(id);
+        let mut up_to_date = self.nodes.iter().filter(|node| node.id != id && last(node) == mine).map(|node| node.id);
+        let target = up_to_date.find(|node| wanted.is_none_or(|wanted| wanted == *node));
         self.trace.line(self.now, id.0.into(), || format!("hands over to {target:?}"));
         if let Some(target) = target {
             self.send(id, target, Message::StartElection);

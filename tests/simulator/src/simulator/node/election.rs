@@ -5,7 +5,7 @@ use crate::simulator::Simulation;
 use crate::simulator::events::{Event, Message, ProcessEvent, Timer};
 use relais_checkers::history::{At, Candidacy};
 use relais_core::dispatcher::Input as DispatcherInput;
-use relais_core::election::{Effect, Input};
+use relais_core::election::{Effect, Fitness, Input};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::Heartbeat;
 use relais_worker::core::Input as WorkerInput;
@@ -126,6 +126,7 @@ impl Simulation {
     pub(crate) fn heartbeat(&mut self, id: NodeId) {
         let now = self.now;
         let node_limited = self.node(id).limited;
+        let is_fit = self.node(id).fitness == Fitness::Fit;
         let Some(process) = self.node(id).process.as_deref_mut() else { return };
         process.heartbeats += 1;
         let mono = process.mono(now);
@@ -143,7 +144,7 @@ impl Simulation {
             dispatcher: leads,
             goodbye: process.leaving,
             voter: process.raft.is_voter(),
-            ready: !node_limited && !process.leaving,
+            ready: !node_limited && !process.leaving && (is_fit || process.election.can_dispatch()),
             last_log: process.raft.last(),
             hears: process.election.heard_dispatcher(mono),
         };
@@ -224,6 +225,7 @@ impl Simulation {
             Timer::Worker => self.on_worker_tick(id),
             Timer::Voters => {
                 self.on_network_tick(id);
+                self.spread_fitness(id);
                 self.continue_removal(id);
                 self.reconcile_voters(id);
             }

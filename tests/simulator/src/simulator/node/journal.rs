@@ -25,7 +25,7 @@ const ABANDON_BATCHES_MS: u64 = 500;
 const DIGEST_EVERY: u64 = 8;
 /// The number of entries between two checks of a ledger's invariants.
 const INVARIANTS_EVERY: u64 = 4;
-/// The same with stored workflows or services. Each check reads all of their many jobs, which would take half of the time.
+/// The same with stored workflows, services or sick nodes. Each check reads all of their many jobs, which would take half of the time.
 const INVARIANTS_EVERY_IF_LARGE: u64 = 16;
 
 impl Simulation {
@@ -239,7 +239,8 @@ impl Simulation {
     /// Records the effects of an entry, and checks the ledger's invariants.
     fn observe_entry(&mut self, id: NodeId, index: u64, batch: &Batch, before: DispatcherTerm, applied: &Effects) {
         let proposed = DispatcherTerm { generation: batch.generation, epoch: batch.epoch };
-        let is_large = self.stored.is_some() || self.pipeline.is_some() || !self.services.is_empty();
+        let is_large =
+            self.stored.is_some() || self.pipeline.is_some() || !self.services.is_empty() || self.has_sick_nodes();
         let invariants_every = if is_large { INVARIANTS_EVERY_IF_LARGE } else { INVARIANTS_EVERY };
         if (index + u64::from(id.0)).is_multiple_of(invariants_every) {
             let process = self.node(id).process.as_deref();
@@ -258,6 +259,7 @@ impl Simulation {
         }
         self.observed_index = index;
         self.record_capacity(id, index, &batch.records, applied);
+        self.record_ends(id, index, &batch.records, applied);
         self.cover_entry(id, index, batch, applied);
         for (record, outcome) in batch.records.iter().zip(&applied.outcomes.each) {
             let begins = matches!(record, Record::Promote { .. } | Record::Bootstrap { .. });
@@ -276,7 +278,8 @@ impl Simulation {
                 LedgerEvent::State { job, state } => {
                     self.history.steps.push(StateChange { index: Index(index), job, state });
                 }
-                LedgerEvent::Promoted { dispatcher_term, node, incarnation, .. } => {
+                LedgerEvent::Promoted { dispatcher_term, node, incarnation, before } => {
+                    self.cover_promotion(before, node);
                     self.history.terms.push(TermStart { index: Index(index), dispatcher_term, node, incarnation });
                 }
                 LedgerEvent::NodeRemoved(node) => self.observe_removal(node),

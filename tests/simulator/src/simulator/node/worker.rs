@@ -186,7 +186,7 @@ impl Simulation {
     }
 
     fn start_job(&mut self, id: NodeId, order: &StartOrder) {
-        let script = Script::parse(&order.payload);
+        let script = self.script_on(id, Script::parse(&order.payload));
         let fails = match script.fails {
             BY_CHANCE => mix(order.job.0 as u64 ^ order.fence.0).is_multiple_of(3),
             first => u64::from(order.fence.number()) <= first,

@@ -5,10 +5,11 @@ use crate::rng::Rng;
 use crate::simulator::Simulation;
 use crate::simulator::node::worker::work_ms;
 use crate::simulator::node::{SLOT_BYTES, ZONE, zone};
-use relais_checkers::history::{JobLimits, JobRequirements, NodeCapacity, Started};
+use relais_checkers::history::{At, Ended, JobLimits, JobRequirements, NodeCapacity, Started};
 use relais_core::ledger::{Effects, Event as LedgerEvent};
 use relais_protocol::ids::{Index, NodeId};
-use relais_protocol::node::{NodeChange, NodeState};
+use relais_protocol::job::AttemptOutcome;
+use relais_protocol::node::{NodeChange, NodeRow, NodeState};
 use relais_protocol::queue::{QueueChange, QueueCommand, QueueConfig};
 use relais_protocol::record::{Outcome, Record, Submit};
 use relais_protocol::spec::{
@@ -155,26 +156,71 @@ impl Simulation {
             }
         }
         let Some(process) = self.nodes[id.0 as usize - 1].process.as_deref() else { return };
+        let ledger = &process.ledger;
+        let index = Index(index);
+
+        let wait_ms = ledger.settings().retry_elsewhere_ms;
+        if self.history.retry_waits.last().is_none_or(|(_, last_ms)| *last_ms != wait_ms) {
+            self.history.retry_waits.push((index, wait_ms));
+        }
+
         for event in &applied.events {
             match *event {
                 LedgerEvent::Node(node) => {
-                    let row = process.ledger.node(node);
-                    let room = row.map(|row| NodeCapacity {
-                        index: Index(index),
-                        node,
-                        slots: row.slots(),
-                        cpu_millis: row.facts.cpu_millis,
-                        memory_bytes: row.facts.memory_bytes,
-                        labels: row.labels(),
-                        takes_jobs: row.node_state == NodeState::Online && !row.draining,
-                    });
-                    self.history.capacities.extend(room);
+                    self.history.capacities.extend(ledger.node(node).map(|row| capacity_of(row, index)));
+                }
+                LedgerEvent::NodeRemoved(node) => {
+                    let last = self.history.capacities.iter().rfind(|room| room.node == node).cloned();
+                    self.history.capacities.extend(last.map(|last| NodeCapacity { index, takes_jobs: false, ..last }));
                 }
                 LedgerEvent::Started { job, node, .. } => {
-                    self.history.started.push(Started { index: Index(index), job, node });
+                    self.history.started.push(Started { index, job, node });
+                    if let Some(row) = ledger.job(job)
+                        && row.role().instance().is_some()
+                    {
+                        self.history.instances.insert(job, row.spec.options().requires.clone());
+                    }
                 }
                 _ => {}
             }
         }
+    }
+
+    /// Records the attempts that an entry has ended.
+    pub(crate) fn record_ends(&mut self, id: NodeId, index: u64, records: &[Record], applied: &Effects) {
+        let Some(process) = self.nodes[id.0 as usize - 1].process.as_deref() else { return };
+        let at = At(self.now);
+        let ended = |job, fence, node, outcome| Ended { index: Index(index), at, job, fence, node, outcome };
+
+        for applied_record in records.iter().zip(&applied.outcomes.each) {
+            let (Record::Finish(finish), Outcome::Done) = applied_record else { continue };
+
+            // The record counts an attempt as lost if its node has stopped it unasked.
+            let recorded = process.ledger.job(finish.job).and_then(|job| {
+                let attempt = job.attempts.iter().find(|attempt| attempt.fence == finish.fence)?;
+                attempt.end.as_ref().map(|end| end.outcome)
+            });
+            self.history.ended.push(ended(finish.job, finish.fence, finish.node, recorded.unwrap_or(finish.outcome)));
+        }
+
+        for event in &applied.events {
+            if let LedgerEvent::AttemptLost { job, node, fence } = *event {
+                self.history.ended.push(ended(job, fence, node, AttemptOutcome::Lost));
+            }
+        }
+    }
+}
+
+fn capacity_of(row: &NodeRow, index: Index) -> NodeCapacity {
+    let holding = row.failure_streaks().filter(|(_, streak)| streak.holds_back());
+    NodeCapacity {
+        index,
+        node: row.id,
+        slots: row.slots(),
+        cpu_millis: row.facts.cpu_millis,
+        memory_bytes: row.facts.memory_bytes,
+        labels: row.labels(),
+        takes_jobs: row.node_state == NodeState::Online && !row.draining && row.facts.fields.unhealthy().is_none(),
+        held_back: holding.map(|(queue, streak)| (queue.clone(), streak.verdict)).collect(),
     }
 }

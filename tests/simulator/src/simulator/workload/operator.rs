@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const SEEDS_PERCENT: u64 = 50;
 /// Makes these random numbers independent of all others.
 const OWN_SEED: u64 = 0x0b5e_55ed_5eed_0001;
-/// The submitter of manually triggered jobs.
-const NAME: &str = "operator";
+/// The submitter of the jobs that the operator starts.
+pub(super) const NAME: &str = "operator";
 
 /// A change that the operator makes once.
 #[derive(Debug)]
@@ -69,15 +69,19 @@ impl Operator {
         operator
     }
 
+    pub(super) fn without_tasks() -> Self {
+        Self { is_there: true, ..Self::default() }
+    }
+
     pub(crate) fn is_away(&self) -> bool {
         !self.is_there
     }
 
-    fn plan(&mut self, at: u64, record: Record) {
+    pub(super) fn plan(&mut self, at: u64, record: Record) {
         self.planned_changes.push(PlannedChange { at, record, done: false });
     }
 
-    fn set(&mut self, at: u64, key: &str, value: String) {
+    pub(super) fn set(&mut self, at: u64, key: &str, value: String) {
         self.plan(at, Record::Setting { key: key.to_owned(), value });
     }
 
