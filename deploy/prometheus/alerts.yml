@@ -63,8 +63,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is limited"
-          description: "It is low on disk space or file descriptors, its clock is wrong, or one of its actors keeps crashing."
+          description: "Its disk is full or broken, it lacks file descriptors or processes, its health command fails, its clock is wrong, or one of its actors keeps crashing."
           next_step: "Run `relais nodes` to see the reason, and `relais doctor` on that machine for details."
+
+      - alert: RelaisNodeSuspended
+        expr: max(relais_nodes_suspended{job="relais"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node is suspended for a queue"
+          description: "It keeps failing jobs that succeed on other nodes, so it gets only single jobs of that queue."
+          next_step: "Run `relais nodes` to see the node, the queue and the last job that has failed."
 
       - alert: RelaisFailsOverOften
         expr: max(delta(relais_epoch{job="relais"}[1h])) > 3

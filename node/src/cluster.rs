@@ -7,6 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod departure;
 pub(crate) mod duplicate_guard;
 pub(crate) mod failover;
+pub(crate) mod fitness;
 pub(crate) mod forwarding;
 pub(crate) mod health_command;
 pub(crate) mod links;

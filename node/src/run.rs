@@ -26,6 +26,7 @@ mod worker;
 
 use crate::base::logging::print_error;
 use crate::base::restart;
+use crate::base::vital;
 use crate::run::runtime::CoreRuntime;
 use relais_host::config::StartConfig;
 use relais_worker::executor::handler::Handlers;
@@ -65,6 +66,7 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
                 let data_dir = node.services.node.folders.path().to_owned();
                 Ok((stop::run_until_end(node, signals).await, data_dir))
             });
+            vital::note_stop();
             runtime.into_iter().for_each(Runtime::shutdown_background);
             core.stop();
             ended

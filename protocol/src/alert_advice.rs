@@ -16,6 +16,7 @@ impl AlertState {
         let subject = &self.alert.subject;
         let arguments = match (self.work.kind, self.facts.whole) {
             (WorkKind::Approval, run) => format!("approve {} {}", run?, self.work.step.as_ref()?),
+            (WorkKind::Fitness, _) => format!("node show {}", subject.name()?),
             (WorkKind::Worker, _) => "workers".to_owned(),
             (WorkKind::ScheduledRuns | WorkKind::Run | WorkKind::Job, Some(id)) => match subject {
                 _ if self.alert.event == AlertEvent::Failed => format!("retry {id}"),

@@ -29,12 +29,14 @@ pub enum WorkKind {
     Worker,
     /// The failures for which their group had no more room. Only a person can close this alert.
     Others,
+    /// A node that is unfit, or suspended for a queue.
+    Fitness,
 }
 
 impl WorkKind {
     /// The names that the API uses, in the order of the values.
-    pub const NAMES: [&str; 9] =
-        ["subject", "scheduled_runs", "run", "job", "scan", "approval", "expected_file", "worker", "others"];
+    pub const NAMES: [&str; 10] =
+        ["subject", "scheduled_runs", "run", "job", "scan", "approval", "expected_file", "worker", "others", "fitness"];
 
     /// Returns the name that the API uses.
     #[must_use]
@@ -224,6 +226,8 @@ impl AlertState {
             (WorkKind::ExpectedFile, _) => format!("{what} has not come"),
             (WorkKind::Worker, AlertEvent::Recovered) => format!("{what} no longer wait for a worker"),
             (WorkKind::Worker, _) => format!("{what} have no worker"),
+            (WorkKind::Fitness, AlertEvent::Recovered) => format!("{what} is fit again"),
+            (WorkKind::Fitness, _) => format!("{what} is unfit"),
             (WorkKind::Others, _) => format!("{what} has had trouble {} times", current.count),
             (_, AlertEvent::Waiting) => match &self.facts.params {
                 Some(params) => format!("{what} waits for an approval, with {params}"),
@@ -242,7 +246,7 @@ impl AlertState {
         let Facts { name, queue, time, params, .. } = &self.facts;
 
         let whole = match self.work.kind {
-            WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval => owner,
+            WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness => owner,
             WorkKind::Run => {
                 let time = time.map(|time| format!(" for {time}")).unwrap_or_default();
                 let params = params.as_ref().map(|params| format!(" with {params}")).unwrap_or_default();

@@ -22,6 +22,7 @@ pub mod failure_streak;
 pub mod feature;
 pub mod fields;
 pub mod file;
+pub mod fitness;
 pub mod grant;
 pub mod group;
 pub mod history;

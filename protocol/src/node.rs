@@ -1,12 +1,12 @@
 //! Nodes as stored in the ledger: what each reported at its start, and what an operator has overridden since.
 
-use crate::failure_streak::{FailureStreak, Verdict};
-use crate::queue_name::QueueName;
 use crate::confinement::Confinement;
+use crate::failure_streak::{FailureStreak, Verdict};
 use crate::feature::{Feature, rules_of};
 use crate::fields::{Fields, of};
 use crate::history::Stamp;
 use crate::ids::{Incarnation, NodeId};
+use crate::queue_name::QueueName;
 use crate::spec::Labels;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -214,6 +214,20 @@ impl NodeRow {
             && !self.draining
             && !self.facts.witness
             && self.facts.fields.unhealthy().is_none()
+    }
+
+    /// Returns why the node judges itself unfit. A node of 0.7.0 reports only the failure of its health command.
+    #[must_use]
+    pub fn why_unfit(&self) -> Option<&String> {
+        let fields = &self.facts.fields;
+        fields.unfit().map(|unfit| &unfit.reason).or(fields.unhealthy())
+    }
+
+    /// Returns whether the node is unfit in a way that ends its instances of services.
+    #[must_use]
+    pub fn stops_services(&self) -> bool {
+        let fields = &self.facts.fields;
+        fields.unfit().map_or(fields.unhealthy().is_some(), |unfit| unfit.stops_services)
     }
 
     /// Returns the queues whose last attempts have failed on this node.

@@ -19,13 +19,14 @@
 //! dead. This is the pre-vote of Ongaro's thesis (section 9.6) with a different question. The vote of the journal is
 //! what counts in the end: this module can't create two dispatchers with the same epoch.
 
+mod fitness;
 mod patience;
 mod prevote;
 mod ranking;
 mod types;
 mod unready;
 
-pub use types::{Candidate, CandidateStatus, Cause, Effect, ElectionConfig, Input, JournalView};
+pub use types::{Candidate, CandidateStatus, Cause, Effect, ElectionConfig, Fitness, Input, JournalView};
 
 use patience::Patience;
 use prevote::PromisedVote;
@@ -80,6 +81,10 @@ pub struct Election {
     seed: u64,
     journal: JournalView,
     ready: bool,
+    fitness: Fitness,
+    fit_nodes: BTreeSet<NodeId>,
+    /// Whether a fit voter could take the role, as of the last input.
+    has_fit_rival: bool,
     dispatcher_term: DispatcherTerm,
     dispatcher: Option<NodeId>,
     heard_at: Mono,
@@ -119,6 +124,9 @@ impl Election {
             seed,
             journal: JournalView::default(),
             ready: true,
+            fitness: Fitness::Fit,
+            fit_nodes: BTreeSet::new(),
+            has_fit_rival: false,
             dispatcher_term: DispatcherTerm::default(),
             dispatcher: None,
             heard_at: now,
@@ -153,6 +161,8 @@ impl Election {
             Input::Gone(node) => self.on_gone(now, node),
             Input::Journal(view) => self.on_journal(now, view, &mut effects),
             Input::Ready(ready) => self.ready = ready,
+            Input::Fitness(fitness) => self.fitness = fitness,
+            Input::FitNodes(nodes) => self.fit_nodes = nodes,
             Input::RoundTrip(round_trip) => self.config = self.local_config.at_distance(round_trip),
             Input::Promoted { dispatcher_term, node, ours } => {
                 self.on_promoted(now, dispatcher_term, node, ours, &mut effects)
@@ -169,6 +179,7 @@ impl Election {
             Input::Overtaken(overtaken) => self.on_overtaken(overtaken, &mut effects),
             Input::Forked { cause, suspected_at } => self.on_forked(cause, suspected_at),
         }
+        self.has_fit_rival = self.fitness != Fitness::Fit && self.best_fit_voter(now).is_some();
         self.advance(now, &mut effects);
         effects
     }

@@ -73,7 +73,7 @@ pub struct Facts {
     pub nodes: Vec<NodeView>,
     /// The other nodes to which the dispatcher has a connection.
     pub connected: BTreeSet<NodeId>,
-    /// The nodes that must not become voters, because they and the voters have not reached each other.
+    /// The nodes that should not vote: they and the voters have not reached each other, or they judge themselves unfit.
     pub unfit: BTreeSet<NodeId>,
     /// The settings.
     pub rules: Rules,
@@ -100,8 +100,14 @@ impl Facts {
         let nodes = ledger.nodes().filter(|row| row.facts.journal > 0 && !row.is_worker_only()).map(view).collect();
         let rules = Rules { voters: ledger.settings().voters, replace_after_ms: ledger.settings().replace_after_ms };
 
-        let facts = Self { now, members, nodes, connected, unfit: BTreeSet::new(), rules };
-        Self { unfit: fitness::unfit(&facts, links), ..facts }
+        let mut facts = Self { now, members, nodes, connected, unfit: BTreeSet::new(), rules };
+        facts.unfit = fitness::unfit(&facts, links);
+
+        let judgements: BTreeMap<NodeId, _> =
+            ledger.nodes().filter_map(|row| Some((row.id, row.facts.fields.unfit()?))).collect();
+        let passed_over = fitness::passed_over(&facts, &judgements);
+        facts.unfit.extend(passed_over);
+        facts
     }
 
     /// Returns whether `node` is the dispatcher itself, or connected to it.

@@ -288,6 +288,10 @@ pub struct OutputQuery {
 pub trait Backend: Send + Sync + 'static {
     /// The node that answers and the dispatcher that it knows, for the headers of each response.
     fn response_metadata(&self) -> ResponseMetadata;
+    /// Starts a task that the API can't do without. A real node exits if the task dies.
+    fn spawn_vital(&self, _part: &'static str, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
     /// The current wall-clock time.
     fn now(&self) -> UnixMs;
     /// Creates a job id.

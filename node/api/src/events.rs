@@ -50,7 +50,8 @@ impl EventFeed {
     pub(crate) fn of(backend: &Arc<dyn Backend>) -> Self {
         let buffer = Arc::new(Mutex::new(EventBuffer::default()));
         let (notifier, new_events) = watch::channel(());
-        tokio::spawn(run(Arc::downgrade(backend), backend.events(), buffer.clone(), notifier));
+        let collecting = run(Arc::downgrade(backend), backend.events(), buffer.clone(), notifier);
+        backend.spawn_vital("events", Box::pin(collecting));
         Self { buffer, new_events }
     }
 }

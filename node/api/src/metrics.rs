@@ -77,6 +77,8 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
     let queues: Vec<QueueView> = ledger.queues().collect();
 
     let standings: Vec<NodeState> = ledger.nodes().map(|row| row.node_state).collect();
+    let online = ledger.nodes().filter(|row| row.node_state == NodeState::Online);
+    let suspended = online.filter(|row| row.suspensions().next().is_some()).count();
 
     drop(ledger);
     page.gauges("relais_jobs", "Jobs by state.", |row| {
@@ -88,6 +90,7 @@ fn add_cluster_state(api: &Api, page: &mut Page) {
 
     let nodes_in_state = |standing| standings.iter().filter(|known| **known == standing).count() as f64;
     page.gauge("relais_nodes_online", "Nodes that can run jobs.", nodes_in_state(NodeState::Online));
+    page.gauge("relais_nodes_suspended", "Nodes that are suspended for at least one queue.", suspended as f64);
     page.gauges("relais_nodes", "Nodes by state.", |row| {
         for (standing, name) in NODE_STATES {
             row(&[("standing", name)], nodes_in_state(standing));

@@ -7,8 +7,9 @@ pub(crate) mod update;
 use crate::backend::{ActorState, NodeStatus};
 use crate::commit::commit_and_wait;
 use crate::http::problem::Problem;
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
+use crate::http::route::Permission;
 use crate::{Api, read, schema};
 use relais_core::ledger::{Ledger, NodeRow};
 use relais_protocol::ids::NodeId;
@@ -31,6 +32,8 @@ pub(crate) struct NodeView {
     #[schema(value_type = schema::NodeStatus)]
     status: &'static str,
     reason: Option<String>,
+    /// The queues of which it gets only single jobs, because it fails work that succeeds elsewhere.
+    suspended: Vec<SuspensionView>,
     version: String,
     machine: String,
     pid: u32,
@@ -76,6 +79,39 @@ pub(crate) struct NodeView {
     drain_deadline: Option<schema::Time>,
     /// The node's actors and threads; null in lists, and if the node does not answer.
     actors: Option<Vec<ActorView>>,
+}
+
+/// The suspension of a node for one queue.
+#[derive(Serialize, ToSchema)]
+#[schema(as = NodeSuspension)]
+struct SuspensionView {
+    queue: String,
+    /// When the first of the attempts failed.
+    since: schema::Time,
+    /// The attempts that have failed in a row.
+    failures: u32,
+    /// The job of the last one.
+    last_job: schema::Id,
+    /// From then on, one job may test the node again.
+    next_probe_at: schema::Time,
+}
+
+/// Returns the suspensions for the queues that the caller may read. The token of a worker may list the nodes, but no jobs.
+fn suspensions(row: &NodeRow, caller: &Caller) -> Vec<SuspensionView> {
+    let mut reader = caller.clone();
+    if !reader.narrow_to(Permission::Read) {
+        return Vec::new();
+    }
+
+    let visible = row.suspensions().filter(|(queue, _)| reader.may_use(queue.as_str()));
+    let views = visible.map(|(queue, streak)| SuspensionView {
+        queue: queue.to_string(),
+        since: schema::Time(streak.since),
+        failures: streak.failures,
+        last_job: schema::Id(streak.last_job),
+        next_probe_at: schema::Time(streak.next_probe_at()),
+    });
+    views.collect()
 }
 
 /// A counted resource of a node.
@@ -134,7 +170,7 @@ pub(crate) struct NodePage {
     nodes: Vec<NodeView>,
 }
 
-fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus]) -> NodeView {
+fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus], caller: &Caller) -> NodeView {
     let unknown = NodeStatus::default();
     let live = statuses.iter().find(|status| status.id == row.id);
     let is_self = live.is_some_and(|live| live.last_heard_ms.is_none());
@@ -155,6 +191,7 @@ fn view(ledger: &Ledger, row: &NodeRow, statuses: &[NodeStatus]) -> NodeView {
         },
         status,
         reason,
+        suspended: suspensions(row, caller),
         version: row.facts.version.clone(),
         machine: row.facts.machine.clone(),
         pid: row.facts.pid,
@@ -221,7 +258,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let statuses = api.backend.cluster_status().nodes;
     let ledger = api.backend.ledger();
-    let nodes = NodePage { nodes: ledger.nodes().map(|row| view(&ledger, row, &statuses)).collect() };
+    let nodes = NodePage { nodes: ledger.nodes().map(|row| view(&ledger, row, &statuses, &request.caller)).collect() };
     drop(ledger);
     Ok(Response::json(&nodes)?.with_staleness(freshness.stale_ms))
 }
@@ -229,18 +266,18 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 /// `GET /v1/nodes/{name}`.
 pub(crate) async fn one(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
-    show(api, name)
+    show(api, request, name)
         .await
         .map_err(|problem| freshness.not_found(problem))
         .map(|response| response.with_staleness(freshness.stale_ms))
 }
 
-pub(crate) async fn show(api: &Api, name: &str) -> HandlerResult {
+pub(crate) async fn show(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let statuses = api.backend.cluster_status().nodes;
     let (id, mut node) = {
         let ledger = api.backend.ledger();
         let row = ledger.nodes().find(|row| row.name == name).ok_or_else(|| Problem::no_such_node(name))?;
-        (row.id, view(&ledger, row, &statuses))
+        (row.id, view(&ledger, row, &statuses, &request.caller))
     };
     let actors = api.backend.actors(id).await;
     node.actors = actors.map(|actors| actors.into_iter().map(ActorView::of).collect());
@@ -259,19 +296,20 @@ pub(crate) struct DrainBody {
 /// `POST /v1/nodes/{name}:drain`.
 pub(crate) async fn drain(api: &Api, request: &Request) -> HandlerResult {
     let Some(deadline) = json::read_optional::<DrainBody>(&request.body)?.deadline else {
-        return change(api, &request.object, |node| Record::Drain { node, on: true }).await;
+        return change(api, request, |node| Record::Drain { node, on: true }).await;
     };
     let ms = parse_duration_ms(&deadline).map_err(|why| Problem::invalid_field("/deadline", why))?;
-    change(api, &request.object, |node| Record::DrainWithin(node, ms)).await
+    change(api, request, |node| Record::DrainWithin(node, ms)).await
 }
 
 /// `POST /v1/nodes/{name}:undrain`.
-pub(crate) async fn undrain(api: &Api, name: &str) -> HandlerResult {
-    change(api, name, |node| Record::Drain { node, on: false }).await
+pub(crate) async fn undrain(api: &Api, request: &Request) -> HandlerResult {
+    change(api, request, |node| Record::Drain { node, on: false }).await
 }
 
-async fn change(api: &Api, name: &str, record: impl FnOnce(NodeId) -> Record) -> HandlerResult {
+async fn change(api: &Api, request: &Request, record: impl FnOnce(NodeId) -> Record) -> HandlerResult {
+    let name = &request.object;
     let node = read::find_node(api, name).await?;
     commit_and_wait(api, record(node)).await?;
-    show(api, name).await
+    show(api, request, name).await
 }

@@ -33,7 +33,7 @@ impl Waiters {
 
     /// Starts the task that notifies the waiters, until the node stops.
     pub(crate) fn follow(&self, backend: &dyn Backend) {
-        tokio::spawn(run(self.0.clone(), backend.events()));
+        backend.spawn_vital("waiters", Box::pin(run(self.0.clone(), backend.events())));
     }
 }
 

@@ -81,7 +81,7 @@ enum Command {
         #[arg(long, value_name = "DURATION", value_parser = crate::args::duration)]
         deadline: Option<std::time::Duration>,
     },
-    /// Start jobs on a drained node again
+    /// Start jobs on a drained or suspended node again
     #[command(after_help = "Example:\n  relais node undrain n2")]
     Undrain {
         /// The name of the node
@@ -152,8 +152,17 @@ fn print_nodes(printer: Printer, nodes: &[types::Node]) -> Result<(), Failure> {
         if let Some(reason) = node.reason.as_ref().filter(|reason| !reason.is_empty()) {
             printer.line(&one_line(&format!("{}: {reason}", node.name)))?;
         }
+        for suspension in &node.suspended {
+            printer.line(&one_line(&format!("{}: suspended {}", node.name, describe_suspension(suspension))))?;
+        }
     }
     Ok(())
+}
+
+/// Returns the words that follow "suspended".
+pub(crate) fn describe_suspension(suspension: &types::NodeSuspension) -> String {
+    let types::NodeSuspension { queue, failures, last_job, .. } = suspension;
+    format!("for the queue `{queue}`, after {failures} failed attempts in a row; the last was of job {last_job}")
 }
 
 /// Creates the table of nodes.
@@ -271,6 +280,10 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     let mut table = Table::key_values(printer);
     for name in ["name", "role", "status", "reason", "version", "http", "machine"] {
         table.field(name, text(name));
+    }
+    for suspension in response.json::<types::Node>()?.suspended {
+        table.field("suspended", &describe_suspension(&suspension));
+        table.field("next probe", &suspension.next_probe_at);
     }
     if node["worker_only"] == true {
         table.field("worker-only", "it never votes");

@@ -8,8 +8,7 @@
 //!
 //! With three clocks or more, a clock is wrong if it is off the median (of the voters, if there are three of them).
 //! With two clocks it is not known which one is wrong. Leases and elections use the monotonic clock, but timestamps and
-//! schedules use the wall clock. So a node with a wrong clock is limited: it hands the dispatcher role over and is not
-//! elected.
+//! schedules use the wall clock. So a node with a wrong clock is [unfit](crate::base::fitness).
 
 use crate::base::node::Node;
 use futures::StreamExt;

@@ -1,4 +1,4 @@
-//! Gossip between the nodes: their status, for placement and for people. It never decides that a node is dead.
+//! Gossip between the nodes: their fitness, for the election, and their load, for people. It never decides that a node is dead.
 
 use crate::base::membership::Member;
 use crate::base::membership::Membership;
@@ -41,6 +41,8 @@ impl Gossip {
 
     /// Runs the gossip, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
+        assert!(!relais_core::planted::is_planted("gossip-panics"), "a planted bug");
+
         let mut sampler = MetricsSampler::new();
         let mut sampled = tokio::time::Instant::now() - SAMPLE_INTERVAL;
         loop {
@@ -72,7 +74,7 @@ impl Gossip {
         NodeStatus {
             incarnation: self.node.incarnation,
             role: if view.is_dispatcher { RoleHint::Dispatcher } else { RoleHint::Worker },
-            ready: self.shortages.reason().is_none(),
+            ready: self.node.fitness.reason().is_none(),
             slots: facts.slots,
             running: u32::try_from(self.node.worker.state().running).unwrap_or(u32::MAX),
             cpu_percent: metrics.cpu_percent,

@@ -8,6 +8,7 @@
 //! ```
 
 use crate::base::election::{ElectionHandle, ElectionView};
+use crate::base::fitness::OwnFitness;
 use crate::base::network::Network;
 use crate::base::sign_of_life::SignOfLife;
 use crate::base::state_writer::StateWriter;
@@ -93,6 +94,8 @@ pub(crate) struct Node {
     pub sign_of_life: SignOfLife,
     /// Actors that died and were restarted.
     pub health: Arc<Health>,
+    /// Whether this node is fit.
+    pub fitness: OwnFitness,
     /// Counters for the metrics.
     pub counters: Counters,
     /// Notified when nodes may have been removed from the cluster.
@@ -197,6 +200,7 @@ impl Node {
             folders: parts.folders,
             state_file: parts.state_file,
             health: Arc::default(),
+            fitness: OwnFitness::default(),
             counters: Counters::default(),
             removals,
             transport: OnceLock::new(),

@@ -1,8 +1,6 @@
-//! The resources that this node may lack: disk space, file descriptors, working actors, a correct clock. A node that
-//! lacks one is `limited`: it is not elected, and a dispatcher hands the role over.
+//! The disk space and the file descriptors of this node, and the disk space of a majority of the voters.
 
 use crate::base::membership::LimitStatus;
-use parking_lot::RwLock;
 use relais_core::dispatcher::Space;
 use relais_host::metrics::RESERVED_FILE_DESCRIPTORS;
 use relais_protocol::record::Record;
@@ -22,14 +20,9 @@ pub(crate) struct Shortages {
     pub(crate) space_low: AtomicBool,
     pub(crate) files_short: AtomicBool,
     pub(crate) sync_us: AtomicU64,
-    pub(crate) is_handing_over: AtomicBool,
-    /// Whether this node lacks something that another voter has.
-    pub(crate) unfit: AtomicBool,
-    /// Whether another voter has enough space.
-    pub(crate) space_elsewhere: AtomicBool,
+    /// Whether this journal is closed for lack of space, while another voter has enough.
+    pub(crate) leaves_writing_to_others: AtomicBool,
     pub(crate) space: watch::Sender<Space>,
-    /// Why this node is limited, if it is.
-    pub(crate) reason: RwLock<Option<String>>,
 }
 
 impl Shortages {
@@ -53,12 +46,6 @@ impl Shortages {
         }
     }
 
-    /// Whether this node may be the dispatcher. A resource that all voters lack does not count.
-    #[must_use]
-    pub(crate) fn may_dispatch(&self) -> bool {
-        !self.unfit.load(Ordering::Relaxed)
-    }
-
     /// Returns the limits that gossip publishes.
     #[must_use]
     pub(crate) fn reported(&self) -> LimitStatus {
@@ -68,12 +55,6 @@ impl Shortages {
             files_short: self.files_short.load(Ordering::Relaxed),
             sync_us: self.sync_us.load(Ordering::Relaxed),
         }
-    }
-
-    /// Returns the reason why this node is limited, if it is.
-    #[must_use]
-    pub(crate) fn reason(&self) -> Option<String> {
-        self.reason.read().clone()
     }
 
     /// Records the free disk space, in bytes.

@@ -9,6 +9,7 @@
 //!
 //! The process ends if the highest dispatcher term can't be written: a worker that forgot it could obey an older one.
 
+use crate::base::vital;
 use parking_lot::{Condvar, Mutex};
 use relais_host::data_dir::{DataDir, Folders, NodeFile, write_atomically};
 use relais_protocol::ids::DispatcherTerm;
@@ -62,7 +63,7 @@ impl StateWriter {
         let pending = Mutex::default();
         let shared = Arc::new(Shared { pending, changed: Condvar::new(), written, required_rules: AtomicU16::new(0) });
         let writer = Writer { shared: shared.clone(), dir, folders };
-        std::thread::Builder::new().name("relais-state".to_owned()).spawn(move || writer.run())?;
+        vital::spawn_thread("relais-state", move || writer.run())?;
         Ok(Self(shared))
     }
 

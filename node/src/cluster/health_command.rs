@@ -1,9 +1,10 @@
-//! Runs the command of `relais start --health-command`. While it fails, the facts of this node say so.
+//! Runs the command of `relais start --health-command`. While it fails, this node is unfit.
 
+use crate::base::fitness::Trouble;
 use crate::base::node::Node;
+use crate::base::vital;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use relais_protocol::fields::field;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// Checks once, and then for as long as the node runs. Returns after the first check.
 pub(crate) async fn start(node: Arc<Node>, command: String) {
     check(&node, &command).await;
-    node.runtime.clone().spawn(async move {
+    vital::spawn(&node.runtime.clone(), "health command", async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
             check(&node, &command).await;
@@ -27,15 +28,7 @@ pub(crate) async fn start(node: Arc<Node>, command: String) {
 
 async fn check(node: &Node, command: &str) {
     let failure = run(command).await.err().map(|why| format!("its health command {why}"));
-    if node.facts.read().fields.unhealthy() == failure.as_ref() {
-        return;
-    }
-    {
-        let fields = &mut node.facts.write().fields;
-        fields.remove::<field::Unhealthy>();
-        fields.extend(failure.map(field::Unhealthy));
-    }
-    node.report_facts();
+    node.fitness.note(Trouble::HealthCommand, failure);
 }
 
 async fn run(command: &str) -> Result<(), String> {

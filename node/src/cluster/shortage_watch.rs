@@ -1,4 +1,4 @@
-//! Watches for shortages, such as of disk space.
+//! Watches the disk space and the file descriptors.
 //!
 //! ```text
 //!   free < limit ──► the journal here is closed: heartbeats and votes continue, entries wait at the leader
@@ -10,20 +10,15 @@
 //!
 //! The limit keeps the disk from filling up: a failed write ends the process with exit code 74.
 
-use crate::base::clocks::Clocks;
+use crate::base::fitness::Trouble;
 use crate::base::gossip::Gossip;
-use crate::base::lost_journals::LostJournals;
 use crate::base::membership::LimitStatus;
 use crate::base::membership::MemberState;
 use crate::base::node::Node;
 use crate::base::shortages::{Shortages, reason};
 use crate::base::shortages::{hardly_any_left, space_of, space_of_majority};
-use crate::cluster::failover::handover::Handover;
-use crate::cluster::failover::slow_disk::SlowDisk;
-use ::relais_journal;
 use relais_core::dispatcher::{Input, Space};
-use relais_host::metrics::{free_bytes, open_files_max, process_metrics};
-use relais_journal::Journal;
+use relais_host::metrics::{MetricsError, free_bytes, open_files_max, process_metrics};
 use relais_protocol::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +29,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The checks are more frequent by this factor while the space is low, because small records still need some.
 const LOW_SPACE_FACTOR: u32 = 5;
-/// File descriptors, sync times and the ballast are checked, and a handover is tried, with every so many checks of the
-/// space.
+/// File descriptors are counted with every so many checks of the space.
 const SLOW_CHECKS: u64 = 4;
 
 /// Watches for shortages of this node.
@@ -43,117 +37,82 @@ pub(crate) struct ShortageWatch {
     node: Arc<Node>,
     shortages: Arc<Shortages>,
     gossip: Arc<Gossip>,
-    clocks: Arc<Clocks>,
-    lost_journals: Arc<LostJournals>,
-    handover: Arc<Handover>,
 }
 
 impl ShortageWatch {
     /// Creates the service. It does nothing until its methods are called.
     #[must_use]
-    pub(crate) fn new(
-        node: Arc<Node>,
-        shortages: Arc<Shortages>,
-        gossip: Arc<Gossip>,
-        clocks: Arc<Clocks>,
-        lost_journals: Arc<LostJournals>,
-        handover: Arc<Handover>,
-    ) -> Arc<Self> {
-        Arc::new(Self { node, shortages, gossip, clocks, lost_journals, handover })
+    pub(crate) fn new(node: Arc<Node>, shortages: Arc<Shortages>, gossip: Arc<Gossip>) -> Arc<Self> {
+        Arc::new(Self { node, shortages, gossip })
     }
 
-    /// Checks the disk space of this node now. Returns whether it is low.
+    /// Returns whether the disk space of this node is low. It waits for the disk, so only the start calls it.
     pub(crate) fn is_space_low(&self) -> bool {
-        match free_bytes(self.node.folders.path()) {
-            Ok(free) => self.shortages.set_free_bytes(free),
-            Err(error) => tracing::debug!(%error, "free space can't be read"),
-        }
-        self.shortages.space_low.load(Ordering::Acquire)
+        self.note_free_bytes(free_bytes(self.node.folders.path()))
     }
 
     /// Watches, as long as the node runs.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut slow = SlowDisk::default();
         let mut low = false;
         for check in 0u64.. {
             let times = if low { LOW_SPACE_FACTOR } else { 1 };
             for _ in 0..times {
                 self.node.next_check(INTERVAL / times).await;
-                low = self.check_space();
+
+                let node = self.node.clone();
+                if let Ok(free) = tokio::task::spawn_blocking(move || free_bytes(node.folders.path())).await {
+                    low = self.note_free_bytes(free);
+                }
+                self.open_or_close_journal(low);
             }
-            let second = check % SLOW_CHECKS == 0 || self.node.election.view().is_non_voter();
-            if second {
+
+            if check % SLOW_CHECKS == 0 || self.node.election.view().is_non_voter() {
                 self.check_files();
-                self.keep_ballast(low).await;
-            }
-            self.publish();
-            self.lost_journals.log();
-            if second {
-                self.clone().hand_over_if_limited(&mut slow);
             }
         }
     }
 
-    /// Checks the disk space here and on other voters, and opens or closes the journal. Returns whether the space here
-    /// is low.
-    fn check_space(&self) -> bool {
-        let low = self.is_space_low();
-        self.publish_space();
-        if let Some(journal) = self.node.journal() {
-            // If a majority has enough space, it needs no other voter. If it has little, it needs all that have some
-            // left.
-            let is_needed = self.shortages.space() == Space::Low && space_of(&self.shortages.reported()) == Space::Low;
-            journal.close(low && !is_needed);
+    /// Returns whether the space is low.
+    fn note_free_bytes(&self, free: Result<u64, MetricsError>) -> bool {
+        match free {
+            Ok(free) => self.shortages.set_free_bytes(free),
+            Err(error) => tracing::debug!(%error, "free space can't be read"),
         }
-        low
+
+        let limits = LimitStatus { files_short: false, ..self.shortages.reported() };
+        self.node.fitness.note(Trouble::LowSpace, reason(&limits));
+        limits.closed
+    }
+
+    fn open_or_close_journal(&self, low: bool) {
+        let voters = self.node.election.view().voters.clone();
+        let spaces = self.space_of_voters(&voters);
+        self.publish_space(&voters, &spaces);
+
+        // If a majority has enough space, it needs no other voter. If it has little, it needs all that have some left.
+        let is_needed = self.shortages.space() == Space::Low && space_of(&self.shortages.reported()) == Space::Low;
+        let is_closed = low && !is_needed;
+        if let Some(journal) = self.node.journal() {
+            journal.close(is_closed);
+        }
+
+        // If all voters are full, one of them must still dispatch, to renew the leases.
+        let has_space_elsewhere = spaces.values().any(|space| *space == Space::Enough);
+        self.shortages.leaves_writing_to_others.store(is_closed && has_space_elsewhere, Ordering::Relaxed);
     }
 
     fn check_files(&self) {
         if let (Ok(metrics), Ok(max)) = (process_metrics(), open_files_max()) {
-            self.shortages.files_short.store(hardly_any_left(metrics.open_fds, max), Ordering::Relaxed);
-        }
-    }
+            let files_short = hardly_any_left(metrics.open_fds, max);
+            self.shortages.files_short.store(files_short, Ordering::Relaxed);
 
-    /// Creates the ballast file again, once there is enough space.
-    async fn keep_ballast(&self, low: bool) {
-        let folder = self.node.folders.journal().join("current");
-        if !low && let Ok(Err(error)) = tokio::task::spawn_blocking(move || relais_journal::keep_ballast(&folder)).await
-        {
-            tracing::warn!(%error, "cannot create the ballast file of the journal");
-        }
-    }
-
-    /// Publishes whether this node can be the dispatcher, and why it is limited.
-    fn publish(&self) {
-        let limits = self.shortages.reported();
-        let lacks = reason(&LimitStatus { closed: false, ..limits }).or_else(|| self.node.health.first_problem());
-        let lacks = lacks.or_else(|| self.clocks.why_own_is_wrong());
-        let lacks = lacks.or_else(|| self.node.facts.read().fields.unhealthy().cloned());
-        let unfit = lacks.is_some() || limits.closed && self.shortages.space_elsewhere.load(Ordering::Relaxed);
-        if self.shortages.unfit.swap(unfit, Ordering::Relaxed) != unfit {
-            self.node.election.set_ready(!unfit);
-        }
-        let reason = reason(&limits).or(lacks);
-        let changed = {
-            let mut limited = self.shortages.reason.write();
-            let changed = limited.is_some() != reason.is_some();
-            limited.clone_from(&reason);
-            changed
-        };
-        if changed {
-            tracing::warn!(
-                reason = reason.as_deref().unwrap_or("all resources are available again"),
-                "readiness changed"
-            );
+            let limits = LimitStatus { files_short, ..LimitStatus::default() };
+            self.node.fitness.note(Trouble::FewDescriptors, reason(&limits));
         }
     }
 
     /// Updates the disk space of a majority. It decides which records are accepted.
-    fn publish_space(&self) {
-        let voters = self.node.election.view().voters.clone();
-        let spaces = self.space_of_voters(&voters);
-        let elsewhere = spaces.iter().any(|(node, space)| *node != self.node.id && *space == Space::Enough);
-        self.shortages.space_elsewhere.store(elsewhere, Ordering::Relaxed);
+    fn publish_space(&self, voters: &BTreeSet<NodeId>, spaces: &BTreeMap<NodeId, Space>) {
         let space = space_of_majority(voters.len(), spaces.values().copied());
         let changed = self.shortages.space.send_if_modified(|was| std::mem::replace(was, space) != space);
         if changed {
@@ -171,50 +130,5 @@ impl ShortageWatch {
         let others = others.map(|(node, status)| (node, space_of(&status.limits)));
         let own = (self.node.id, space_of(&self.shortages.reported()));
         others.chain([own]).filter(|(node, _)| voters.contains(node)).collect()
-    }
-
-    /// Returns the voters that could take the role, with their sync times in µs (0: unknown).
-    fn ready_voters(&self) -> Vec<(NodeId, u64)> {
-        let voters = self.node.election.view().voters.clone();
-        let connected = self.node.transport().map(|net| net.connected()).unwrap_or_default();
-        let members = self.gossip.members().into_iter().filter(|member| member.state == MemberState::Alive);
-        members
-            .filter(|member| voters.contains(&member.node) && connected.contains(&member.node))
-            .filter_map(|member| Some((member.node, member.status?)))
-            .filter(|(_, status)| status.ready)
-            .map(|(node, status)| (node, status.limits.sync_us))
-            .collect()
-    }
-
-    /// Hands the role over if this dispatcher lacks something, or if its disk is much slower than another voter's.
-    fn hand_over_if_limited(self: Arc<Self>, slow: &mut SlowDisk) {
-        let Some(journal) = self.node.journal() else { return };
-        let counters = journal.counters();
-        let own = slow.sample(counters.log_syncs.load(Ordering::Relaxed), counters.log_sync_us.load(Ordering::Relaxed));
-        if let Some(own) = own {
-            self.shortages.sync_us.store(own, Ordering::Relaxed);
-        }
-        let leads = self.node.election.view().is_dispatcher;
-        let fit = if leads { self.ready_voters() } else { Vec::new() };
-        let faster = slow.faster(self.node.clock.mono(), leads, own, &fit);
-        let limited = self.shortages.reason().filter(|_| leads && self.shortages.space() == Space::Enough);
-        let (target, why) = match (limited, faster) {
-            (Some(why), _) => (fit.iter().min_by_key(|(_, sync_us)| *sync_us).map(|(node, _)| *node), why),
-            (None, Some(node)) => (Some(node), "the disk here is much slower than another voter's".to_owned()),
-            (None, None) => return,
-        };
-        let Some(target) = target else { return };
-        if self.shortages.is_handing_over.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        tracing::warn!(%target, why, "handing the dispatcher role over");
-        let runtime = self.node.runtime.clone();
-        runtime.spawn(async move {
-            match self.handover.clone().hand_over_here(Some(target)).await {
-                Ok(node) => tracing::info!(%node, "handed the dispatcher role over"),
-                Err(reason) => tracing::warn!(%reason, "could not hand the dispatcher role over; trying again"),
-            }
-            self.shortages.is_handing_over.store(false, Ordering::Release);
-        });
     }
 }

@@ -12,6 +12,7 @@ mod notice;
 pub(crate) mod outages;
 mod pagerduty;
 mod transport;
+mod unfit_nodes;
 pub(crate) mod watch;
 
 use crate::base::node::Node;

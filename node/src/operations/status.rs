@@ -1,6 +1,7 @@
 //! The status of the cluster and of this node, for the API, the command line and the page.
 
 mod actors;
+mod fitness;
 mod metrics;
 mod samples;
 
@@ -21,7 +22,7 @@ use relais_api::samples::Samples;
 use relais_core::dispatcher::Space;
 use relais_core::election::{Candidate, CandidateStatus};
 use relais_core::ledger::NodeRow;
-use relais_core::network::{Links, SurvivalNode, survival};
+use relais_core::network::{Links, SurvivalNode};
 use relais_host::config::FAILURE_DOMAIN_LABEL;
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::node::NodeState;
@@ -147,11 +148,13 @@ impl Status {
             last_at: backups.written_at,
             overdue: backup::is_overdue(&settings, &backups, now),
         };
-        let survival_nodes: Vec<SurvivalNode> = rows.iter().map(|row| survival_node(row, &view.voters, &up)).collect();
         let links = self.node.network.links.read().clone();
-        let survival = survival(&survival_nodes, &links, &settings);
+        let stalled = self.stalled_voters(&rows, &(&view.voters & &up));
+        let survival_nodes = rows.iter().map(|row| survival_node(row, &view.voters, &up)).collect();
+        let survival = fitness::survival_without(&stalled, survival_nodes, &links, &settings);
         let mut warnings: Vec<String> = self.clocks.cluster_time_warning().into_iter().chain(backup_warning).collect();
         warnings.extend(of_alerts);
+        warnings.extend(fitness::warnings(&rows, &up, &stalled));
         warnings.extend(self.network_warnings(&links));
         let voters_up = view.voters.intersection(&up).count();
         let (status, reason) = self.headline(&nodes, voters_up, &missing, &up);
@@ -250,12 +253,9 @@ impl Status {
                 voter: view.voters.contains(&row.id),
                 suspect: member.is_some_and(|m| m.state == MemberState::Suspect),
                 limited: if own {
-                    self.shortages.reason()
+                    self.node.fitness.reason()
                 } else {
-                    status
-                        .as_ref()
-                        .and_then(|v| shortages::reason(&v.limits))
-                        .or_else(|| row.facts.fields.unhealthy().cloned())
+                    status.as_ref().and_then(|v| shortages::reason(&v.limits)).or_else(|| row.why_unfit().cloned())
                 },
                 clock: clocks.get(&row.id).cloned(),
                 round_trips_us: round_trips_us(row.id),
@@ -339,7 +339,7 @@ impl Status {
         let is_active = now.since(self.node.network.progress_expected_at(Mono(progress))) < 2_000
             || self.shortages.space() == Space::Out;
         let dispatcher = self.node.health.problem_of("dispatcher");
-        let limited = self.shortages.reason();
+        let limited = self.node.fitness.reason();
         let gossip = self.gossip.members().len();
         let journal = match (self.replica.has_ledger(), self.node.ledger.uses_cluster_metadata()) {
             (true, _) => (true, "applies entries".to_owned()),

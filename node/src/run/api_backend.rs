@@ -1,5 +1,6 @@
 //! The HTTP API's access to its node.
 
+use crate::base::vital;
 use crate::operations::drill;
 use crate::run::services::Services;
 use bytes::Bytes;
@@ -74,6 +75,10 @@ impl<T> Drop for AbortOnDrop<T> {
 }
 
 impl Backend for ApiBackend {
+    fn spawn_vital(&self, part: &'static str, task: BoxFuture<'static, ()>) {
+        vital::spawn(&self.0.node.runtime, part, task);
+    }
+
     fn response_metadata(&self) -> ResponseMetadata {
         let view = self.0.node.election.view();
         let staleness_ms = if view.is_dispatcher { 0 } else { self.0.node.clock.mono().since(view.fresh_at) };

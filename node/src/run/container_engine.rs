@@ -2,6 +2,7 @@
 //! engine, and runs its other jobs in any case.
 
 use crate::base::node::Node;
+use crate::base::vital;
 use relais_host::config::StartConfig;
 use relais_protocol::fields::field;
 use relais_worker::executor::{ContainerSettings, Containers};
@@ -21,7 +22,7 @@ pub(super) fn start(node: &Arc<Node>, config: &StartConfig) -> Option<Arc<Contai
         pull_timeout_ms: config.pull_timeout_ms,
         node: format!("{cluster:.8}-{}", node.id),
     }));
-    node.runtime.spawn(follow(node.clone(), containers.clone(), config.images.clone()));
+    vital::spawn(&node.runtime, "container engine", follow(node.clone(), containers.clone(), config.images.clone()));
     Some(containers)
 }
 

@@ -3,6 +3,7 @@
 
 use crate::base::election::{ElectionHandle, Message};
 use crate::base::election::{JOURNAL_HEARD_MS, journal_view, last_log};
+use crate::base::vital;
 use crate::run::services::Services;
 use bytes::Bytes;
 use relais_core::dispatcher::{Input as DispatcherInput, Space};
@@ -61,8 +62,7 @@ pub(crate) fn start(services: &Arc<Services>, seed: u64) -> std::io::Result<()> 
     let handle = services.node.election.clone();
     let Some(inputs) = handle.take_inputs() else { return Ok(()) };
     let thread = ElectionThread::new(handle, Arc::downgrade(services), seed);
-    std::thread::Builder::new().name("relais-election".to_owned()).spawn(move || thread.run(&inputs))?;
-    Ok(())
+    vital::spawn_thread("relais-election", move || thread.run(&inputs))
 }
 
 struct ElectionThread {
@@ -82,7 +82,6 @@ struct ElectionThread {
     overtaken: bool,
     is_sending_heartbeat: Arc<AtomicBool>,
     is_handing_over: Arc<AtomicBool>,
-    witness: bool,
 }
 
 impl ElectionThread {
@@ -109,7 +108,6 @@ impl ElectionThread {
             overtaken: false,
             is_sending_heartbeat: Arc::default(),
             is_handing_over: Arc::default(),
-            witness,
         }
     }
 
@@ -387,7 +385,7 @@ impl ElectionThread {
             dispatcher: leads,
             goodbye: self.is_leaving,
             voter: is_voter,
-            ready: services.shortages.may_dispatch() && !self.is_leaving && !self.witness,
+            ready: self.election.can_dispatch() && !self.is_leaving,
             last_log: self.journal.last_log,
             hears: self.election.heard_dispatcher(now),
         });
@@ -437,6 +435,7 @@ impl ElectionThread {
             view.voters.clone_from(&self.journal.voters);
             view.heard_at.clone_from(&self.heard_at);
             view.candidates = candidates;
+            view.fitter_successor = self.election.fitter_successor(now);
         });
         if has_other_roles {
             self.handle.roles_changed.send_replace(());

@@ -7,6 +7,7 @@ use crate::base::lost_journals::LostJournals;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
 use crate::base::shortages::Shortages;
+use crate::base::vital;
 use crate::cluster::addresses::Addresses;
 use crate::cluster::admission::Admission;
 use crate::cluster::certificates::Certificates;
@@ -16,6 +17,7 @@ use crate::cluster::failover::handover::Handover;
 use crate::cluster::failover::recovery::Recovery;
 use crate::cluster::failover::rejoin::Rejoin;
 use crate::cluster::failover::takeover::PairTakeover;
+use crate::cluster::fitness::{self, FitnessWatch};
 use crate::cluster::forwarding::Forwarding;
 use crate::cluster::links;
 use crate::cluster::removal::Removal;
@@ -49,6 +51,8 @@ pub(crate) struct Services {
     pub shortages: Arc<Shortages>,
     /// Watches what it lacks.
     pub shortage_watch: Arc<ShortageWatch>,
+    /// Publishes whether it is fit.
+    pub fitness_watch: Arc<FitnessWatch>,
     /// This node's replica of the journal.
     pub replica: Arc<Replica>,
     /// Gossip with the other nodes.
@@ -141,7 +145,8 @@ impl Services {
         );
         let inputs = JobInputs::new(node.clone(), client.clone(), Secrets::new(node.clone(), keys.clone()));
         Arc::new(Self {
-            shortage_watch: ShortageWatch::new(
+            shortage_watch: ShortageWatch::new(node.clone(), shortages.clone(), gossip.clone()),
+            fitness_watch: FitnessWatch::new(
                 node.clone(),
                 shortages.clone(),
                 gossip.clone(),
@@ -178,44 +183,58 @@ impl Services {
 
     /// Starts the loops of the services. They end with the process.
     pub(crate) fn run(&self) {
+        // A node that starts unfit must say so in its first report.
+        self.fitness_watch.publish();
+
         let runtime = &self.node.runtime;
-        runtime.spawn(self.replica.clone().watch_journal());
-        runtime.spawn(self.replica.clone().run());
-        runtime.spawn(Addresses::new(self.node.clone(), self.replica.clone()).run());
-        runtime.spawn(links::run(self.node.clone(), self.replica.clone()));
-        runtime.spawn(links::extend_leases(self.node.clone()));
-        runtime.spawn(self.voters.clone().run());
-        runtime.spawn(self.removal.clone().run());
-        runtime.spawn(self.shortage_watch.clone().run());
-        runtime.spawn(self.takeover.clone().run());
-        runtime.spawn(self.rejoin.clone().run());
-        runtime.spawn(self.gossip.clone().run());
-        runtime.spawn(self.inputs.secrets.keys.clone().run());
-        runtime.spawn(self.inputs.clone().run());
-        runtime.spawn(self.inputs.checkpoints.clone().run());
-        runtime.spawn(replica_check::run(self.node.clone()));
-        runtime.spawn(self.backups.clone().run());
-        runtime.spawn(self.clocks.clone().run());
-        runtime.spawn(self.certificates.clone().run());
-        runtime.spawn(self.status.clone().record_samples());
-        runtime.spawn(self.output.clone().remove_deleted());
-        runtime.spawn(self.output.clone().enforce_quota());
-        runtime.spawn(self.output.clone().copy_to_others());
-        runtime.spawn(self.external_output.clone().run());
-        runtime.spawn(workflows::drive(self.node.clone()));
-        runtime.spawn(scans::submit_when_due(self.node.clone()));
-        runtime.spawn(kept_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()));
-        runtime.spawn(instances::report_health(self.node.clone(), self.client.clone()));
-        runtime.spawn(upgrade::run(self.node.clone()));
-        runtime.spawn(alerts::deliver(self.node.clone(), self.inputs.secrets.keys.clone()));
-        runtime.spawn(alerts::outages::run(self.node.clone(), self.client.clone()));
-        runtime.spawn(alerts::watch::run(self.node.clone(), self.client.clone()));
-        runtime.spawn(webhooks::deliver(
-            self.node.clone(),
-            self.client.clone(),
-            self.replica.clone(),
-            self.progress.deliveries.clone(),
-            self.inputs.secrets.clone(),
-        ));
+        vital::spawn(runtime, "fitness", self.fitness_watch.clone().run());
+        vital::spawn(runtime, "handover", self.fitness_watch.clone().hand_over_when_due());
+        vital::spawn(runtime, "disk check", fitness::disk::watch(self.node.clone()));
+        vital::spawn(runtime, "journal status", self.replica.clone().watch_journal());
+        vital::spawn(runtime, "replica", self.replica.clone().run());
+        vital::spawn(runtime, "addresses", Addresses::new(self.node.clone(), self.replica.clone()).run());
+        vital::spawn(runtime, "links", links::run(self.node.clone(), self.replica.clone()));
+        vital::spawn(runtime, "lease extension", links::extend_leases(self.node.clone()));
+        vital::spawn(runtime, "voters", self.voters.clone().run());
+        vital::spawn(runtime, "removal", self.removal.clone().run());
+        vital::spawn(runtime, "shortages", self.shortage_watch.clone().run());
+        vital::spawn(runtime, "takeover", self.takeover.clone().run());
+        vital::spawn(runtime, "rejoin", self.rejoin.clone().run());
+        vital::spawn(runtime, "gossip", self.gossip.clone().run());
+        vital::spawn(runtime, "secret keys", self.inputs.secrets.keys.clone().run());
+        vital::spawn(runtime, "job inputs", self.inputs.clone().run());
+        vital::spawn(runtime, "checkpoints", self.inputs.checkpoints.clone().run());
+        vital::spawn(runtime, "replica check", replica_check::run(self.node.clone()));
+        vital::spawn(runtime, "backups", self.backups.clone().run());
+        vital::spawn(runtime, "clocks", self.clocks.clone().run());
+        vital::spawn(runtime, "certificates", self.certificates.clone().run());
+        vital::spawn(runtime, "samples", self.status.clone().record_samples());
+        vital::spawn(runtime, "output removal", self.output.clone().remove_deleted());
+        vital::spawn(runtime, "output quota", self.output.clone().enforce_quota());
+        vital::spawn(runtime, "output copies", self.output.clone().copy_to_others());
+        vital::spawn(runtime, "external output", self.external_output.clone().run());
+        vital::spawn(runtime, "workflows", workflows::drive(self.node.clone()));
+        vital::spawn(runtime, "scans", scans::submit_when_due(self.node.clone()));
+        vital::spawn(
+            runtime,
+            "kept files",
+            kept_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()),
+        );
+        vital::spawn(runtime, "instances", instances::report_health(self.node.clone(), self.client.clone()));
+        vital::spawn(runtime, "upgrade", upgrade::run(self.node.clone()));
+        vital::spawn(runtime, "alerts", alerts::deliver(self.node.clone(), self.inputs.secrets.keys.clone()));
+        vital::spawn(runtime, "outages", alerts::outages::run(self.node.clone(), self.client.clone()));
+        vital::spawn(runtime, "alert watch", alerts::watch::run(self.node.clone(), self.client.clone()));
+        vital::spawn(
+            runtime,
+            "webhooks",
+            webhooks::deliver(
+                self.node.clone(),
+                self.client.clone(),
+                self.replica.clone(),
+                self.progress.deliveries.clone(),
+                self.inputs.secrets.clone(),
+            ),
+        );
     }
 }

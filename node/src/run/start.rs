@@ -7,7 +7,9 @@ use crate::base::node::{Node, NodeParts};
 use crate::base::state_writer::StateWriter;
 use crate::base::supervisor;
 use crate::base::supervisor::Shutdown;
+use crate::base::vital;
 use crate::cluster::certificates::http_names;
+use crate::cluster::fitness;
 use crate::run::StartFailed;
 use crate::run::actors::NodeOfDispatcher;
 use crate::run::api_backend::ApiBackend;
@@ -21,6 +23,7 @@ use crate::run::services::{Services, ServicesParts};
 use crate::run::worker::{CustomHandlers, JobSetup, start_worker};
 use ::{relais_api, relais_journal};
 use actix_rt::ArbiterHandle;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use relais_api::CertificateFiles;
 use relais_core::dispatcher::DispatcherConfig;
@@ -185,7 +188,10 @@ pub(super) async fn start(
         crate::cluster::health_command::start(node.clone(), command).await;
     }
     services.run();
-    runtime.spawn(own_address::follow(node.clone(), Arc::new(config.clone())));
+    if let Some(spawner) = &spawner {
+        vital::spawn(runtime, "process check", fitness::processes::watch(node.clone(), spawner.clone()));
+    }
+    vital::spawn(runtime, "own address", own_address::follow(node.clone(), Arc::new(config.clone())));
     election_thread::start(&services, seed)
         .map_err(|e| StartFailed(format!("cannot start the election thread: {e}")))?;
     let join_line = if is_new_cluster { Some(first_join_line(&services).await?) } else { None };
@@ -325,6 +331,7 @@ fn start_transport(config: &StartConfig, services: &Arc<Services>) -> Result<Net
     )
     .map_err(StartFailed::of)?;
     node.set_transport(net.clone());
+    node.runtime.spawn(net.until_dead().map(|()| vital::died("transport")));
     Ok(net)
 }
 
@@ -443,7 +450,14 @@ fn start_http(
     }
     services.forwarding.set_api(&api);
     let handle = server.handle();
-    actix_rt::spawn(server);
+    let serving = actix_rt::spawn(server);
+    actix_rt::spawn(async move {
+        let ended = serving.await;
+        if !matches!(ended, Ok(Ok(()))) {
+            tracing::error!(?ended, "the HTTP server has failed");
+            vital::died("HTTP server");
+        }
+    });
     Ok(handle)
 }
 

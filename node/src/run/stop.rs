@@ -3,6 +3,7 @@
 use crate::base::exit::Ending;
 use crate::base::node::Node;
 use crate::base::restart;
+use crate::base::vital;
 use crate::cluster::upgrade;
 use crate::run::service_manager;
 use crate::run::start::{Running, StopSignals};
@@ -158,6 +159,7 @@ async fn stop(node: Running) {
              again"
         );
     }
+    vital::note_stop();
     if let Some(system) = actix_rt::System::try_current() {
         system.stop();
     }

@@ -55,7 +55,7 @@ use bytes::Bytes;
 use counters::count;
 use credentials::Credentials;
 use dialler::Dialler;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, try_join_all};
 use handshake::Hello;
 use quic::CLOSE_GOODBYE;
 use quic::partition::{Partition, PartitionSocket};
@@ -72,6 +72,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
 
 /// The longest datagram, in bytes. It fits into the smallest packet that every QUIC path supports.
 pub const DATAGRAM_BYTES_MAX: usize = 1_150;
@@ -206,16 +207,16 @@ impl Net {
             has_just_joined: config.has_just_joined,
         };
         let (tunnels, tunnel_requests) = mpsc::unbounded_channel();
-        runtime.spawn(tunnel::dial_tunnels(dialler.clone(), tunnel_requests));
+        let tunnelling = runtime.spawn(tunnel::dial_tunnels(dialler.clone(), tunnel_requests));
         let (seeds, seed_updates) = watch::channel(Vec::new());
-        runtime.spawn(seeds::dial_seeds(dialler.clone(), seed_updates));
+        let seeding = runtime.spawn(seeds::dial_seeds(dialler.clone(), seed_updates));
         let (peers, peer_updates) = watch::channel(Vec::new());
         let (closing, close) = watch::channel(Shutdown::None);
         let (running, ended) = watch::channel(());
         std::thread::Builder::new()
             .name("relais-net".to_owned())
             .spawn(move || {
-                run(runtime, dialler, peer_updates, close);
+                run(runtime, vec![tunnelling, seeding], dialler, peer_updates, close);
                 drop(running);
             })
             .map_err(NetError::Thread)?;
@@ -296,6 +297,20 @@ impl Net {
                 turned();
             }
         });
+    }
+
+    /// Completes if the transport's thread ends although nobody has closed the transport.
+    pub fn until_dead(&self) -> BoxFuture<'static, ()> {
+        let mut ended = self.inner.ended.clone();
+        let closing = self.inner.closing.subscribe();
+        Box::pin(async move {
+            while ended.changed().await.is_ok() {}
+
+            let was_closed = *closing.borrow() != Shutdown::None;
+            if was_closed {
+                std::future::pending::<()>().await;
+            }
+        })
     }
 
     /// Returns the number of tasks that wait to be started on the transport's thread.
@@ -449,8 +464,14 @@ fn hello_of(config: &NetConfig, local_addr: SocketAddr) -> Hello {
     }
 }
 
-/// The main function of the transport's thread.
-fn run(runtime: Runtime, dialler: Dialler, peers: watch::Receiver<Vec<Peer>>, mut closing: watch::Receiver<Shutdown>) {
+/// The main function of the transport's thread. It ends early if one of its `tasks` panics.
+fn run(
+    runtime: Runtime,
+    mut tasks: Vec<JoinHandle<()>>,
+    dialler: Dialler,
+    peers: watch::Receiver<Vec<Peer>>,
+    mut closing: watch::Receiver<Shutdown>,
+) {
     let shared = dialler.shared.clone();
     runtime.block_on(async {
         let endpoint = dialler.endpoint.clone();
@@ -458,10 +479,13 @@ fn run(runtime: Runtime, dialler: Dialler, peers: watch::Receiver<Vec<Peer>>, mu
         let following = credentials::follow(shared.clone(), endpoint.clone(), dialler.credentials.clone());
         let following = tokio::spawn(following);
         let dialling = tokio::spawn(dial::dial_peers(dialler, peers));
-        let ending = closing.wait_for(|ending| *ending != Shutdown::None).await.map(|ending| *ending);
-        following.abort();
-        dialling.abort();
-        accepting.abort();
+        tasks.extend([following, dialling, accepting]);
+
+        let ending = tokio::select! {
+            ending = closing.wait_for(|ending| *ending != Shutdown::None) => ending.map(|ending| *ending),
+            Err(_) = try_join_all(tasks.iter_mut()) => Ok(Shutdown::Goodbye),
+        };
+        tasks.iter().for_each(JoinHandle::abort);
         if !matches!(ending, Ok(Shutdown::Abrupt)) {
             endpoint.close(VarInt::from_u32(CLOSE_GOODBYE), b"goodbye");
             let _ = tokio::time::timeout(GOODBYE_TIMEOUT, endpoint.wait_idle()).await;

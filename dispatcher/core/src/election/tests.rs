@@ -4,6 +4,7 @@ mod histories;
 mod promised_votes;
 mod slow_disks;
 mod two_leaders;
+mod unfit_voters;
 
 use super::*;
 use relais_protocol::ids::{Epoch, Incarnation, RaftId};
@@ -168,7 +169,7 @@ impl World {
                 dispatcher: node.leads(),
                 goodbye: false,
                 voter: true,
-                ready: !self.unready.contains(&id),
+                ready: !self.unready.contains(&id) && node.can_dispatch(),
                 last_log: self.log(id),
                 hears: node.heard_dispatcher(Mono(self.now)),
             };

@@ -114,6 +114,18 @@ impl JournalView {
     }
 }
 
+/// How a node judges itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fitness {
+    /// Nothing is wrong with it.
+    #[default]
+    Fit,
+    /// It is unfit, but its journal works. It dispatches only if no voter is fit.
+    Unfit,
+    /// Its journal takes no entries, so it can't dispatch.
+    CannotWrite,
+}
+
 /// An event that the election must handle.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -125,8 +137,12 @@ pub enum Input {
     Gone(NodeId),
     /// The state of the journal changed.
     Journal(JournalView),
-    /// Whether this node can become the dispatcher.
+    /// Whether this node may become the dispatcher. A node that stops may not, however fit it is.
     Ready(bool),
+    /// The fitness of this node has changed.
+    Fitness(Fitness),
+    /// The other nodes that are fit, as far as gossip knows.
+    FitNodes(BTreeSet<NodeId>),
     /// The longest round trip from this node to a voter has changed.
     RoundTrip(RoundTrip),
     /// A `Promote` record was applied.

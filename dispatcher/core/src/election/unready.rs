@@ -38,11 +38,6 @@ pub(super) fn is_needed(me: NodeId, voters: usize, up: &[RunningVoter]) -> bool 
 }
 
 impl Election {
-    /// Returns whether this node can be the dispatcher.
-    pub(super) fn can_dispatch(&self) -> bool {
-        self.ready && !self.config.witness
-    }
-
     /// Returns whether this node must stand although it can't be the dispatcher.
     pub(super) fn must_stand(&self, now: Mono) -> bool {
         let mine = RunningVoter { node: self.me, last_log: self.journal.last_log, can_dispatch: self.can_dispatch() };

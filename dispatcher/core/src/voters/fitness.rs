@@ -7,8 +7,9 @@
 use super::{Facts, NodeView};
 use crate::network::{Links, Reach, RoundTrip};
 use crate::planted::is_planted;
+use relais_protocol::fitness::Unfitness;
 use relais_protocol::ids::NodeId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the nodes without a vote that must not get one now.
 pub(super) fn unfit(facts: &Facts, links: &Links) -> BTreeSet<NodeId> {
@@ -36,6 +37,18 @@ pub(super) fn unfit(facts: &Facts, links: &Links) -> BTreeSet<NodeId> {
     unfit
 }
 
+/// Returns those of the nodes that judge themselves unfit which count as down. A node that can still write is a better voter than
+/// none, so it only gives way to a fit node.
+pub(super) fn passed_over(facts: &Facts, judgements: &BTreeMap<NodeId, &Unfitness>) -> BTreeSet<NodeId> {
+    let has_fit_spare = facts.nodes.iter().any(|view| {
+        let node = view.raft.node();
+        let is_spare = view.is_online && facts.reaches(node) && !view.witness && !facts.members.has_voter(node);
+        is_spare && !facts.unfit.contains(&node) && !judgements.contains_key(&node)
+    });
+
+    judgements.iter().filter(|(_, unfit)| has_fit_spare || !unfit.can_write).map(|(node, _)| *node).collect()
+}
+
 fn is_dialled_by(links: &Links, node: NodeId, voter: &NodeView) -> bool {
     let Some(link) = links.link(node, voter.raft.node()) else { return false };
     let is_near_enough = RoundTrip::of(&link) <= RoundTrip::SUPPORTED;
@@ -55,6 +68,15 @@ mod tests {
 
     fn unfit_ids(facts: &Facts, links: &Links) -> Vec<u32> {
         unfit(facts, links).into_iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn an_unfit_node_that_can_write_gives_way_only_to_a_fit_one() {
+        for (nodes, can_write, is_passed_over) in [(3, true, false), (3, false, true), (4, true, true)] {
+            let judgement = Unfitness { reason: "it is ill".to_owned(), can_write, stops_services: false };
+            let passed = passed_over(&cluster(nodes, &[1, 2], &[]), &BTreeMap::from([(NodeId(3), &judgement)]));
+            assert_eq!(passed.contains(&NodeId(3)), is_passed_over, "{nodes} nodes, {judgement:?}");
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResu
     } else {
         commit_and_wait(api, Record::NodeSet(Box::new(change))).await?;
     }
-    show(api, name).await
+    show(api, request, name).await
 }
 
 fn change(row: &NodeRow, changes: &Map<String, Value>) -> Result<NodeChange, Problem> {

@@ -65,9 +65,7 @@ fn nodes() -> Vec<Operation> {
             .response(200, node(), "The node.")
             .problems(&[409]),
         operation("POST", "/v1/nodes/{name}:undrain", "undrainNode", "Send new jobs to a node again")
-            .served(Permission::Admin, QueueAccess::Refused, |api, request| {
-                nodes::undrain(api, &request.object).boxed()
-            })
+            .served(Permission::Admin, QueueAccess::Refused, |api, request| nodes::undrain(api, request).boxed())
             .idempotent()
             .counted_as("/v1/nodes/{name}:drain")
             .response(200, node(), "The node."),

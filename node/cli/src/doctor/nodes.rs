@@ -3,6 +3,7 @@
 use crate::args::ClientOptions;
 use crate::doctor::{Finding, PROBE_TIMEOUT};
 use crate::failure::Failure;
+use crate::nodes::describe_suspension;
 use crate::output::humanize::{format_ms, plural};
 use futures::{StreamExt, stream};
 use relais_client::url::Address;
@@ -35,6 +36,7 @@ pub(super) async fn check_nodes(
         .collect::<Vec<_>>()
         .await;
     findings.extend(nodes.iter().filter_map(check_node_status));
+    findings.extend(nodes.iter().flat_map(check_suspensions));
     let differences: Vec<_> = probes.iter().filter_map(|(name, _, ms)| Some((name.clone(), (*ms)?))).collect();
     let uncompared: Vec<&str> = probes.iter().filter(|(.., ms)| ms.is_none()).map(|(name, ..)| name.as_str()).collect();
     let skipped_clocks = (!uncompared.is_empty() && !differences.is_empty()).then(|| {
@@ -48,6 +50,16 @@ pub(super) async fn check_nodes(
     findings.push(check_clocks(&differences));
     findings.extend(skipped_clocks);
     Ok(findings)
+}
+
+fn check_suspensions(node: &types::Node) -> Vec<Finding> {
+    let name = &node.name;
+    let finding = |suspension: &types::NodeSuspension| {
+        let detail = format!("suspended {}", describe_suspension(suspension));
+        let next = format!("mend the node; it returns by itself, or at once with `relais node undrain {name}`");
+        Finding::warning(format!("node {name}"), detail, next)
+    };
+    node.suspended.iter().map(finding).collect()
 }
 
 fn check_node_status(node: &types::Node) -> Option<Finding> {
@@ -222,6 +234,13 @@ mod tests {
     use super::*;
     use crate::doctor::{Level, parse};
     use serde_json::{Value, json};
+
+    #[test]
+    fn a_suspension_names_its_queue() {
+        let findings = check_suspensions(&parse(json!({"name": "b", "suspended": [{"queue": "etl", "failures": 7}]})));
+        assert_eq!(findings[0].level, Level::Warning);
+        assert!(findings[0].detail.starts_with("suspended for the queue `etl`, after 7 "), "{findings:?}");
+    }
 
     #[test]
     fn different_versions_clocks_and_unhealthy_parts_are_reported() {

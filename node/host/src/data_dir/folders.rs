@@ -1,5 +1,6 @@
 //! The paths in a data directory. No function here accesses a file.
 
+use super::marker::Marker;
 use std::path::{Path, PathBuf};
 
 /// The paths in a data directory.
@@ -17,6 +18,12 @@ impl Folders {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Returns the file that marks the data directory.
+    #[must_use]
+    pub fn marker(&self) -> PathBuf {
+        self.0.join(Marker::FILE_NAME)
     }
 
     /// Returns the folder of certificates and keys.

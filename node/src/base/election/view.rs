@@ -27,6 +27,8 @@ pub(crate) struct ElectionView {
     pub heard_at: BTreeMap<NodeId, Mono>,
     /// The candidates for the dispatcher role, best first, each with its status.
     pub candidates: Vec<Candidate>,
+    /// The voter to which this node should hand its role, if it is an unfit dispatcher.
+    pub fitter_successor: Option<NodeId>,
     /// When the ledger here was last known to be current.
     pub fresh_at: Mono,
     /// The number of elections that this node has started.

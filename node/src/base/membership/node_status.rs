@@ -36,7 +36,7 @@ pub struct NodeStatus {
     pub incarnation: Incarnation,
     /// The role that it believes to have.
     pub role: RoleHint,
-    /// Whether it can be the dispatcher.
+    /// Whether it judges itself fit.
     pub ready: bool,
     /// The number of its slots.
     pub slots: u32,

@@ -1,9 +1,10 @@
-//! Reports the trouble that the ledger can't see itself: a time without a majority, overdue backups, and missing workers and files.
+//! Reports the trouble that the ledger can't see itself: a time without a majority, overdue backups, unfit nodes, and missing workers and files.
 //! For the trouble that no node lives to report, it calls the `heartbeat_url`, so that a monitor outside notices the silence.
 
 use super::missing_files::MissingFiles;
 use super::missing_workers::MissingWorkers;
 use super::outages::OUTAGE_MS_MIN;
+use super::unfit_nodes::UnfitNodes;
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::operations::backup;
@@ -33,6 +34,7 @@ struct Watch {
     heartbeat: Option<(Mono, String)>,
     workers: MissingWorkers,
     files: MissingFiles,
+    unfit: UnfitNodes,
 }
 
 /// Watches as long as the node runs.
@@ -47,16 +49,18 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<DispatcherClient>) {
         heartbeat: None,
         workers: MissingWorkers::default(),
         files: MissingFiles::default(),
+        unfit: UnfitNodes::default(),
     };
     loop {
         watch.node.next_check(INTERVAL).await;
         watch.check_majority().await;
         if watch.node.election.view().is_dispatcher && !watch.node.ledger.read().settings().paused {
             watch.check_backups().await;
-            watch.check_workers_and_files().await;
+            watch.check_conditions().await;
             watch.send_heartbeat();
         } else {
             watch.workers = MissingWorkers::default();
+            watch.unfit = UnfitNodes::default();
         }
     }
 }
@@ -106,7 +110,7 @@ impl Watch {
         drop(self.node.commit_here(records).await);
     }
 
-    async fn check_workers_and_files(&mut self) {
+    async fn check_conditions(&mut self) {
         if !Feature::AlertsByWork.is_in(self.node.ledger.read().rules()) {
             return;
         }
@@ -114,6 +118,7 @@ impl Watch {
         let workers = self.client.live_workers();
         let mut records = self.workers.check(&self.node.ledger.read(), &workers, self.node.clock.mono());
         records.extend(self.files.check(&self.node));
+        records.extend(self.unfit.check(&self.node.ledger.read()));
         if !records.is_empty() {
             // If this fails, the next check finds the same.
             drop(self.node.commit_here(records).await);

@@ -1,9 +1,10 @@
 //! The metrics of this node, beside those of the ledger. Counters begin at zero when the process starts.
 
+use crate::base::logging::lost_lines;
 use crate::operations::backup::is_overdue;
 use crate::operations::status::Status;
 use relais_api::exposition::Page;
-use relais_host::metrics::{free_bytes, open_files_max, process_metrics, process_times};
+use relais_host::metrics::{open_files_max, process_metrics, process_times};
 use relais_journal::Journal;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -45,6 +46,7 @@ impl Status {
         self.write_replicas(page);
         self.write_backups(page);
         self.write_transport(page);
+        page.counter("relais_log_lines_lost_total", "Lines of the log that could not be written.", lost_lines());
         put_process(page);
     }
 
@@ -58,8 +60,8 @@ impl Status {
         );
         page.gauge("relais_election_heard_voters", "Other voters heard within a lease.", view.heard_voters as f64);
         page.gauge("relais_has_dispatcher", "Whether this node hears a dispatcher.", view.dispatcher.is_some().into());
-        let lacks = self.shortages.reason().is_some();
-        page.gauge("relais_limited", "Whether this node is limited because it lacks a resource.", lacks.into());
+        let is_unfit = self.node.fitness.reason().is_some();
+        page.gauge("relais_limited", "Whether this node judges itself unfit.", is_unfit.into());
         let survives = self.cluster().high_availability;
         page.gauge(
             "relais_high_availability",
@@ -177,7 +179,10 @@ impl Status {
             votes.into(),
         );
         page.gauge("relais_journal_log_bytes", "Bytes in the log.", journal.log_bytes() as f64);
-        if let Ok(free) = free_bytes(self.node.folders.path()) {
+
+        // A scrape must not wait for a disk that hangs, so this is the last reading, if there is one.
+        let free = self.shortages.reported().disk_free_bytes;
+        if free != u64::MAX {
             page.gauge("relais_data_free_bytes", "Free space where the data directory is.", free as f64);
         }
     }

@@ -251,7 +251,8 @@ impl Ledger {
         match trouble {
             Some(_) if is_known => {}
             Some(text) => {
-                let event = if kind == WorkKind::Subject { AlertEvent::Failed } else { AlertEvent::Late };
+                let has_failed = matches!(kind, WorkKind::Subject | WorkKind::Fitness);
+                let event = if has_failed { AlertEvent::Failed } else { AlertEvent::Late };
                 if let Some(target) = self.target_of_condition(subject, kind) {
                     self.report(target, event, Cause { text, ..Cause::default() });
                 }

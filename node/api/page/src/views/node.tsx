@@ -34,6 +34,12 @@ export function NodeView({ name }: { name: string }) {
         <p class="job-state" id="node-state" data-state={node.status}><StateBadge state={node.status} />{node.reason && <span><Prose text={node.reason} /></span>}</p>
         <div class="buttons"><NodeActions row={node} onDone={again} /><a class="button" href={hrefOf("jobs", { node: node.name })}>All its jobs</a>{may("admin") && <button type="button" onClick={() => remove(node)}>Remove …</button>}</div>
       </div>
+      {node.suspended?.map(({ queue, failures, last_job }) => (
+        <p key={queue}>
+          <b>Suspended for queue {queue}</b> after {plural(failures, "failed attempt")} in a row. Single jobs test the node again.{" "}
+          <a href={hrefOfJob(last_job)}>Show the last job</a>
+        </p>
+      ))}
       <div class="columns">
         <Panel title="Resources" id="resources"><Resources node={node} /></Panel>
         <Panel title="Settings" id="settings"><Settings node={node} /></Panel>

@@ -1,0 +1,108 @@
+//! Decides what follows from the troubles of this node for its jobs, its services and its vote.
+
+use crate::base::fitness::{Trouble, Troubles};
+use relais_core::election::Fitness;
+use relais_protocol::fields::field;
+use relais_protocol::fitness::Unfitness;
+use relais_protocol::node::NodeFacts;
+
+/// What an unfit node must know of the rest of its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Surroundings {
+    /// Whether another node is fit and takes jobs.
+    pub(super) has_fit_worker: bool,
+    /// Whether the journal here is closed for lack of space, while another voter has enough.
+    pub(super) leaves_writing_to_others: bool,
+    /// Whether all nodes can read the field [`field::Unfit`].
+    pub(super) knows_fitness: bool,
+}
+
+/// All that the consequences depend on. The descriptions are left out: their figures change all the time, and each change of the
+/// facts costs a journal entry.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Judgement {
+    troubles: Vec<Trouble>,
+    surroundings: Surroundings,
+}
+
+impl Judgement {
+    pub(super) fn new(troubles: &Troubles, surroundings: Surroundings) -> Self {
+        Self { troubles: troubles.keys().copied().collect(), surroundings }
+    }
+
+    pub(super) fn fitness(&self) -> Fitness {
+        if self.troubles.is_empty() {
+            return Fitness::Fit;
+        }
+
+        // A full disk refuses the writes of its check, too. Its journal is then closed, not broken.
+        let is_broken = self.troubles.contains(&Trouble::BrokenDisk) && !self.troubles.contains(&Trouble::LowSpace);
+        if is_broken || self.surroundings.leaves_writing_to_others { Fitness::CannotWrite } else { Fitness::Unfit }
+    }
+
+    /// Puts the judgement into the facts that this node reports.
+    pub(super) fn write(&self, troubles: &Troubles, facts: &mut NodeFacts) {
+        facts.fields.remove::<field::Unhealthy>();
+        facts.fields.remove::<field::Unfit>();
+        let Some(reason) = troubles.values().next() else { return };
+        let failed_command = troubles.get(&Trouble::HealthCommand);
+
+        // The rules of 0.7.0 would stop the services of this node, whatever the trouble is.
+        if !self.surroundings.knows_fitness {
+            facts.fields.extend(failed_command.cloned().map(field::Unhealthy));
+            return;
+        }
+
+        // Accepted jobs must not wait for ever, least of all the one that would free the disk.
+        let lets_jobs_run = self.troubles.iter().all(|trouble| trouble.lets_jobs_run());
+        if self.surroundings.has_fit_worker || !lets_jobs_run {
+            facts.fields.set(field::Unhealthy(reason.clone()));
+        }
+
+        facts.fields.set(field::Unfit(Unfitness {
+            reason: reason.clone(),
+            can_write: self.fitness() != Fitness::CannotWrite,
+            stops_services: failed_command.is_some(),
+        }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALONE: Surroundings =
+        Surroundings { has_fit_worker: false, leaves_writing_to_others: false, knows_fitness: true };
+    const AMONG_FIT: Surroundings = Surroundings { has_fit_worker: true, ..ALONE };
+
+    fn facts(trouble: Trouble, surroundings: Surroundings) -> NodeFacts {
+        let troubles = Troubles::from([(trouble, "it is ill".to_owned())]);
+        let mut facts = NodeFacts::default();
+        Judgement::new(&troubles, surroundings).write(&troubles, &mut facts);
+        facts
+    }
+
+    #[test]
+    fn a_node_that_is_short_of_something_takes_jobs_only_if_no_node_is_fit() {
+        assert!(facts(Trouble::LowSpace, AMONG_FIT).fields.unhealthy().is_some());
+        assert!(facts(Trouble::LowSpace, ALONE).fields.unhealthy().is_none());
+        assert!(facts(Trouble::LowSpace, ALONE).fields.unfit().is_some());
+        assert!(facts(Trouble::BrokenDisk, ALONE).fields.unhealthy().is_some());
+    }
+
+    #[test]
+    fn the_health_command_stops_services_and_a_broken_disk_stops_writing() {
+        let unfit = |trouble| facts(trouble, AMONG_FIT).fields.unfit().cloned().unwrap();
+        assert!(unfit(Trouble::HealthCommand).stops_services && unfit(Trouble::HealthCommand).can_write);
+        assert!(!unfit(Trouble::BrokenDisk).stops_services && !unfit(Trouble::BrokenDisk).can_write);
+    }
+
+    #[test]
+    fn during_an_upgrade_the_facts_are_those_of_the_last_release() {
+        let upgrading = Surroundings { knows_fitness: false, ..AMONG_FIT };
+        assert_eq!(facts(Trouble::LowSpace, upgrading), NodeFacts::default());
+
+        let fields = facts(Trouble::HealthCommand, upgrading).fields;
+        assert!(fields.unhealthy().is_some() && fields.unfit().is_none());
+    }
+}
