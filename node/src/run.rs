@@ -73,6 +73,7 @@ pub(crate) fn run(config: StartConfig, handlers: &Handlers) -> ExitCode {
         }
         Err(failed) => Err(failed),
     };
+    crate::base::logging::flush();
     match ended {
         Ok(_) if restart::is_requested() => restart::start_again(std::env::args_os().skip(1)),
         Ok((ending, data_dir)) => ending.finish(&data_dir),

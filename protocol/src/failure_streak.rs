@@ -133,7 +133,8 @@ impl FailureStreak {
         let Some(succeeds_since) = self.succeeds_since else { return false };
 
         // If the work also fails elsewhere now and then, even a mended node might never last without a failure.
-        let was_clearly_at_fault = self.holds_back() && self.failures_elsewhere == 0 && self.chance() < PROBATION_CHANCE;
+        let was_clearly_at_fault =
+            self.holds_back() && self.failures_elsewhere == 0 && self.chance() < PROBATION_CHANCE;
         !was_clearly_at_fault || now.since(succeeds_since) >= RECOVERY_MS
     }
 

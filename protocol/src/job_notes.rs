@@ -3,9 +3,9 @@
 //! It is no part of what a client has submitted, so only a [`Job`] shows it, and orders don't carry it. Its bytes lie among
 //! the fields of the spec, where released versions have put them.
 
-use crate::ids::NodeId;
 use crate::fields::{Fields, field, of};
 use crate::file::JobFile;
+use crate::ids::NodeId;
 use crate::job::Job;
 use crate::spec::JobSpec;
 use crate::step::{Marks, Rounds};

@@ -394,6 +394,7 @@ impl Record {
             | Self::LeaseEnd(_)
             | Self::SubmitGroup(_)
             | Self::CancelGroup { .. } => None,
+            Self::AlertCondition(_, crate::alert_state::WorkKind::Fitness, _) => Some(Feature::Fitness),
             Self::AlertsDismissed { .. } | Self::Silenced(_) | Self::AlertCondition(..) => Some(Feature::AlertsByWork),
             Self::InstanceProven(..) | Self::ServiceRolledBack(..) => Some(Feature::Deploys),
             Self::ScheduleSet(set) if set.schedule.field_that_needs_deploys().is_some() => Some(Feature::Deploys),

@@ -198,6 +198,12 @@ fn setting(key: &str) -> (Value, &'static str) {
         }
         "lease" => (duration(), "How long a worker may continue after its last heartbeat: 2s to 5m."),
         "pair_lease" => (duration(), "The same as `lease`, for a pair: more than `takeover_after` plus 2s."),
+        "max_lease" => {
+            (duration(), "The lease of an attempt grows to a twentieth of its age, up to this: 0s (off) to 10m.")
+        }
+        "retry_elsewhere" => {
+            (duration(), "How long a retry waits for a node on which its job has not failed: 0s (off) to 1d.")
+        }
         "voters" => {
             (json!({"type": "integer", "enum": [1, 3, 5, 7]}), "The number of voters, if the cluster has enough nodes.")
         }

@@ -60,6 +60,13 @@ pub(crate) fn refuse_copy(reason: &str) -> ! {
     std::process::exit(EXIT_FAILURE);
 }
 
+/// Ends the process because its data directory lacks what it has acknowledged. Another start would not help.
+pub(crate) fn refuse_old_data(reason: &str) -> ! {
+    tracing::error!(reason, "stops: its data directory was set back");
+    print_error(reason);
+    std::process::exit(EXIT_STORAGE);
+}
+
 /// Ends the process because an actor can't be kept running.
 pub(crate) fn give_up(reason: &str) -> ! {
     tracing::error!(reason, "stops");

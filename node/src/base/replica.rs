@@ -6,6 +6,7 @@
 //! and for the voters. A node switches between the two by the dispatcher's answer, which names the members.
 
 mod history;
+mod set_back;
 
 pub(crate) use history::History;
 
@@ -21,6 +22,7 @@ use relais_protocol::ids::{Generation, Index, NodeId};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::node::NodeState;
 use relais_protocol::time::Mono;
+use set_back::TwinWait;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -276,9 +278,11 @@ impl Replica {
 
     /// Keeps the cluster metadata up to date while this node is not a member, as long as it runs.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut twin_wait = TwinWait::default();
         loop {
             let pause =
                 if self.node.election.view().is_dispatcher { REFRESH_INTERVAL } else { self.refresh_metadata().await };
+            self.recover_if_set_back(&mut twin_wait).await;
             tokio::select! {
                 () = self.node.next_tick(pause) => {}
                 () = self.metadata.journal_changed.notified() => {}

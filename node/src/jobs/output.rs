@@ -13,6 +13,7 @@ mod search;
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::base::replica::Replica;
+use crate::base::vital;
 use bytes::Bytes;
 use relais_api::backend::OutputQuery;
 use relais_host::failure::OutputFailed;
@@ -127,8 +128,8 @@ impl JobOutput {
         }
 
         // Both need to know all stored output.
-        self.node.runtime.spawn(self.clone().keep_sorted());
-        self.node.runtime.spawn(self.clone().remove_orphans());
+        vital::spawn(&self.node.runtime, "output sorting", self.clone().keep_sorted());
+        vital::spawn(&self.node.runtime, "orphaned output", self.clone().remove_orphans());
 
         loop {
             self.node.next_check(QUOTA_INTERVAL).await;

@@ -87,6 +87,7 @@ async fn inject(node: &Node, fault: DrillFault, duration: Duration) {
 /// Ends all work of this process at once, and starts it again after `delay`. Returns only if that failed.
 #[must_use]
 fn kill_and_restart(delay: Duration) -> io::Error {
+    crate::base::logging::flush();
     match restart::program() {
         Ok(program) => {
             let arguments = std::env::args_os().skip(1);

@@ -1,6 +1,7 @@
 //! The identity of a node: loaded from its data directory, created with a new cluster, or received from the cluster
 //! that it joins.
 
+use crate::base::logging::print_line;
 use crate::cluster::certificate_request::{CERTIFICATE_DAYS, JoinRequest};
 use crate::run::StartFailed;
 use crate::run::addresses::{check_advertise, check_peers, join_addresses};
@@ -135,9 +136,9 @@ async fn join(
     known.retain(|peer| peer.node != node);
     // Nothing is saved if this fails. The next start joins as the same node, because it uses the same key.
     check_peers(config.listen, addr, &known)?;
-    println!("joined the cluster as node {node} `{}`; its nodes:", config.name);
+    print_line(&format!("joined the cluster as node {node} `{}`; its nodes:", config.name));
     for peer in &known {
-        println!("  {:<4} {:<20} {}", peer.node, peer.name, peer.text());
+        print_line(&format!("  {:<4} {:<20} {}", peer.node, peer.name, peer.text()));
     }
     save(&identity, config, dir, known)?;
     Ok(identity)

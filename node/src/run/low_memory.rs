@@ -3,6 +3,7 @@
 //! the environment when a process starts. So the process restarts itself with other settings, under the same pid.
 //! Settings of the operator are not changed.
 
+use crate::base::logging::print_error;
 use crate::base::node::Node;
 use nix::libc;
 use std::ops::Range;
@@ -61,7 +62,7 @@ pub(crate) fn restart_with_less_memory() {
         command.arg0(name);
     }
     let error = command.args(arguments).envs([JEMALLOC, ARENAS, TRIM]).exec();
-    eprintln!(
-        "relais: the witness could not restart with less memory ({error}); it continues with the default settings"
-    );
+    print_error(&format!(
+        "the witness could not restart with less memory ({error}); it continues with the default settings"
+    ));
 }

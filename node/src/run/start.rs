@@ -3,6 +3,7 @@
 use super::{addresses, identity, own_address};
 use crate::base::exit::storage_failed;
 use crate::base::journal_link::JournalLink;
+use crate::base::logging::print_line;
 use crate::base::node::{Node, NodeParts};
 use crate::base::state_writer::StateWriter;
 use crate::base::supervisor;
@@ -489,14 +490,20 @@ fn origin_of(url: &str) -> Option<String> {
 
 /// Prints the node's addresses and, for a new cluster, the command with which other machines join.
 fn print_addresses(config: &StartConfig, node: &Node, join_line: Option<&str>) {
-    println!("node {} `{}`: http://{}  QUIC {}", node.id, node.name, config.http, node.addresses.read().own().text());
+    print_line(&format!(
+        "node {} `{}`: http://{}  QUIC {}",
+        node.id,
+        node.name,
+        config.http,
+        node.addresses.read().own().text()
+    ));
     if let Some(line) = join_line {
         match config.listen.ip().is_loopback() && config.advertise.is_none() {
-            true => println!(
+            true => print_line(&format!(
                 "another node on this machine joins with (for 24 h; other machines can't reach --listen {}):\n  {line}",
                 config.listen
-            ),
-            false => println!("another machine joins with (for 24 h):\n  {line}"),
+            )),
+            false => print_line(&format!("another machine joins with (for 24 h):\n  {line}")),
         }
     }
 }

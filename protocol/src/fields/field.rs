@@ -13,6 +13,7 @@ use crate::alert_rule::AlertRule;
 use crate::confinement::Confinement;
 use crate::feature::Feature;
 use crate::file::JobFile;
+use crate::fitness::Unfitness;
 use crate::history::Stamp;
 use crate::ids::{JobId, NodeId};
 use crate::queue_name::QueuePattern;
@@ -185,7 +186,7 @@ fields! {
     pub Image(String) as image, since Services, of [Requires];
     /// Of a node's facts: the images that it allows, each a name, or its beginning and a star.
     pub Images(Vec<String>) as images, since Services, of [NodeFacts];
-    /// Of a node's facts: how its health command has failed.
+    /// Of a node's facts: why it takes no jobs. Without [`Unfit`], its health command has failed.
     pub Unhealthy(String) as unhealthy, since Services, of [NodeFacts];
     /// Of a node that drains: when the attempts that still run there are stopped.
     pub Deadline(UnixMs) as deadline, since Services, of [NodeRow];
@@ -258,4 +259,6 @@ fields! {
     pub FailureStreaks(failure_streak::FailureStreaks) as failure_streaks, since Fitness, of [NodeRow];
     /// Of an attempt: the length to which its lease has grown, in ms.
     pub GrownLease(u64) as grown_lease, since GrownLeases, of [Attempt];
+    /// Of a node's facts: why the node judges itself unfit.
+    pub Unfit(Unfitness) as unfit, since Fitness, of [NodeFacts];
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 /// Each struct or variant that has added fields, and their names.
 pub(crate) const OWNERS: &[(&str, &str)] = &[
-    ("Attempt", "units output_at failed_on"),
+    ("Attempt", "units output_at failed_on grown_lease"),
     ("AttemptInput", "limits waits_for confined"),
     ("DocumentChange", "owner project"),
     ("DocumentRow", "set_at set_stamp created_at owner project"),
@@ -26,7 +26,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by",
     ),
-    ("NodeFacts", "units images unhealthy"),
+    ("NodeFacts", "units images unhealthy unfit"),
     ("NodeRow", "deadline worker_only failure_streaks"),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots"),
     ("QueueRow", "set_at"),

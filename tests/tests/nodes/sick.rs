@@ -26,7 +26,11 @@ impl Fleet {
     fn start(nodes: usize, timeout: &'static str) -> Self {
         let cluster = Cluster::start(nodes, Options { slots: 4, ..Options::default() });
         let receiver = Receiver::start();
-        cluster.retry_until_accepted("PUT", "/v1/channels/ops", &json!({"type": "webhook", "url": receiver.url("/hook")}));
+        cluster.retry_until_accepted(
+            "PUT",
+            "/v1/channels/ops",
+            &json!({"type": "webhook", "url": receiver.url("/hook")}),
+        );
         cluster.retry_until_accepted("PATCH", "/v1/cluster/settings", &json!({"alert_to": "ops"}));
 
         let fleet = Self { cluster, receiver, timeout };
@@ -65,12 +69,14 @@ impl Fleet {
     }
 
     fn alerts_about_nodes(&self) -> Vec<String> {
-        let bodies = self.receiver.of("/hook").into_iter().map(|message| serde_json::from_str::<Value>(&message.body).unwrap());
+        let bodies =
+            self.receiver.of("/hook").into_iter().map(|message| serde_json::from_str::<Value>(&message.body).unwrap());
         bodies.filter(|body| body["data"]["subject"] == "node").map(|body| body.to_string()).collect()
     }
 
     fn await_alerts(&self, count: usize) -> Vec<String> {
-        let alerts = until("alerts about nodes", LIMIT, || Some(self.alerts_about_nodes()).filter(|all| all.len() >= count));
+        let alerts =
+            until("alerts about nodes", LIMIT, || Some(self.alerts_about_nodes()).filter(|all| all.len() >= count));
         assert_eq!(alerts.len(), count, "{alerts:#?}");
         alerts
     }

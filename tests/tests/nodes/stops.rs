@@ -17,7 +17,9 @@ const SLEEP: Duration = Duration::from_secs(8);
 
 /// Returns the children of a process.
 fn children(pid: i32) -> Vec<i32> {
-    let list = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let list: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
     list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect()
 }
 

@@ -19,13 +19,13 @@ fn plan_with_limited_token(cluster: &Cluster) -> Node {
     node
 }
 
-fn plan_worker(cluster: &Cluster) -> Node {
+pub(super) fn plan_worker(cluster: &Cluster) -> Node {
     let mut worker = plan_with_limited_token(cluster);
     worker.set_worker_only();
     worker
 }
 
-fn add(cluster: &mut Cluster, mut node: Node) {
+pub(super) fn add(cluster: &mut Cluster, mut node: Node) {
     node.start();
     cluster.nodes.push(node);
     await_online(cluster, cluster.nodes.len() - 1);

@@ -9,6 +9,7 @@ use super::node_socket::DESCRIPTORS_MAX;
 use super::processes::{self, AttemptTag};
 use crate::control_groups::GroupSpec;
 use parking_lot::Mutex;
+use relais_protocol::record::GrownLease;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -79,7 +80,7 @@ pub enum SpawnError {
 enum QueuedRequest {
     Start(u64, Box<ProcessSpec>),
     Signal(u64, i32),
-    Lease(u64),
+    Lease(u64, Vec<(AttemptTag, u64)>),
 }
 
 struct PendingProcess {
@@ -151,8 +152,16 @@ impl Spawner {
 
     /// Like [`Spawner::lease`], with the end by [`boot_ms`](super::boot_ms). An end in the past gives no lease.
     pub fn lease_until(&self, until_ms: u64) {
+        self.set_leases(0, until_ms, []);
+    }
+
+    /// Sets the lease of the node, and replaces the grown leases of its attempts. All count from `from_ms` by
+    /// [`boot_ms`](super::boot_ms).
+    pub fn set_leases(&self, from_ms: u64, lease_ms: u64, grown: impl IntoIterator<Item = GrownLease>) {
+        let end_of = |lease: GrownLease| (AttemptTag::new(lease.job, lease.fence), from_ms.saturating_add(lease.ms));
+        let request = QueuedRequest::Lease(from_ms.saturating_add(lease_ms), grown.into_iter().map(end_of).collect());
         // The channel is closed only when the runtime shuts down. Then the spawner ends, too.
-        self.queue.send(QueuedRequest::Lease(until_ms)).ok();
+        self.queue.send(request).ok();
     }
 
     /// From now on SIGTERM and SIGINT do not end this process. They only set a flag, see [`Spawner::is_stopping`]. Jobs
@@ -324,7 +333,7 @@ async fn send_requests(
         let is_pending = |request: &QueuedRequest| match request {
             // Skip processes that have already failed because the previous spawner died.
             QueuedRequest::Start(token, _) => shared.pending.lock().contains_key(token),
-            QueuedRequest::Signal(..) | QueuedRequest::Lease(_) => true,
+            QueuedRequest::Signal(..) | QueuedRequest::Lease(..) => true,
         };
         let requests: Vec<Request> =
             batch.drain(..).filter(is_pending).map(|request| into_request(request, &mut descriptors)).collect();
@@ -386,7 +395,7 @@ fn into_request(request: QueuedRequest, descriptors: &mut Vec<OwnedFd>) -> Reque
             })
         }
         QueuedRequest::Signal(token, signal) => Request::Signal { token, signal },
-        QueuedRequest::Lease(until_ms) => Request::Lease { until_ms },
+        QueuedRequest::Lease(until_ms, grown) => Request::Lease { until_ms, grown },
     }
 }
 

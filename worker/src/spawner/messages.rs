@@ -3,6 +3,7 @@
 //! Both sides are the same program on the same machine, so the messages have no version, and their sender is trusted.
 //! The length is still limited, so that a bug can't use up all memory.
 
+use super::processes::AttemptTag;
 use crate::control_groups::{GroupSpec, MemoryShortage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ pub(super) enum Request {
     Lease {
         /// The end by [`boot_ms`](super::boot_ms). A duration would grow by the time that the request waits.
         until_ms: u64,
+        /// The attempts that have a grown lease, each with its end. Their processes live until both leases have ended.
+        grown: Vec<(AttemptTag, u64)>,
     },
 }
 

@@ -1,7 +1,9 @@
 //! System calls on processes: children, descendants, signals, and the tags of attempts.
 
 use super::proc_files;
+use relais_protocol::ids::{Fence, JobId};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::fs::File;
@@ -10,7 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 /// Identifies the attempt that a process belongs to, by two environment variables: the job id and the fencing token.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub(super) struct AttemptTag {
     job: String,
     fence: String,
@@ -33,6 +35,10 @@ const STAT_MEMORY_SIZE: usize = 23;
 const STAT_START_OF_CODE: usize = 26;
 
 impl AttemptTag {
+    pub(super) fn new(job: JobId, fence: Fence) -> Self {
+        Self { job: job.to_string(), fence: fence.to_string() }
+    }
+
     /// Returns the tag in an environment if it has both variables.
     pub(super) fn of<'a>(env: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Self> {
         let (mut job, mut fence) = (None, None);

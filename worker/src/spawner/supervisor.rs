@@ -5,6 +5,7 @@
 //! killed and have been waited for. Most jobs leave nothing behind; then this costs four short system calls.
 
 mod hanging;
+mod leases;
 mod running;
 mod stopping;
 
@@ -17,11 +18,12 @@ use super::orphans::Orphans;
 use super::processes::{self, AttemptTag, Children, EndedChild, KEEP_VARIABLE};
 use super::starts::Start;
 use crate::control_groups::{self, AttemptGroup, MemoryKills, OomScore};
+use leases::GrownLeases;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
 use running::Running;
 use rustix::process::{Signal, WaitStatus};
-use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
+use rustix::time::{TimerfdClockId, TimerfdFlags};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -37,14 +39,8 @@ const CLEANUP_INTERVAL_MS: u16 = 20;
 /// After this many checks (two seconds) the end is reported anyway: a process that survives SIGKILL for so long hangs
 /// in the kernel.
 const CLEANUP_CHECKS_MAX: u32 = 100;
-/// If the end of the lease is noticed this late, the machine or all processes of the node were asleep.
-const SLEPT_MS: u64 = 250;
-/// How long leased processes are suspended after a sleep, while the node asks whether its jobs were reassigned.
-const SUSPENDED_MS: u64 = 6_000;
 /// How many of the processes that a command has left running are described.
 const DESCRIBED_MAX: usize = 5;
-/// The longest lease: about thirty years.
-const LEASE_MS_MAX: u64 = 1 << 40;
 
 /// An ended job that may have left processes behind.
 struct EndedJob {
@@ -70,8 +66,9 @@ struct Supervisor {
     oom_score: OomScore,
     memory_kills: MemoryKills,
     lease: OwnedFd,
-    /// When the lease expires, by a clock that includes the time asleep.
+    /// When the next lease expires, by a clock that includes the time asleep.
     lease_until_ms: u64,
+    grown_leases: GrownLeases,
     /// Whether the leased processes were killed, and no new lease has come since.
     fenced: bool,
     /// Whether the leased processes are suspended.
@@ -103,6 +100,7 @@ pub(super) fn serve() -> io::Result<()> {
         memory_kills: MemoryKills::default(),
         lease: rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?,
         lease_until_ms: 0,
+        grown_leases: GrownLeases::default(),
         fenced: false,
         suspended: false,
         spawner_signalled,
@@ -215,7 +213,7 @@ impl Supervisor {
             match request {
                 Request::Start(command) => self.start(command, &mut descriptors),
                 Request::Signal { token, signal } => self.signal(token, signal),
-                Request::Lease { until_ms } => self.on_lease(until_ms)?,
+                Request::Lease { until_ms, grown } => self.on_lease(until_ms, grown)?,
             }
         }
         Ok(())
@@ -231,12 +229,12 @@ impl Supervisor {
         if command.stdin && stdin.is_none() {
             return self.failed(token, Some(nix::errno::Errno::EMFILE as i32), "too many open files");
         }
-        // The node was paused after it had decided to start this process. The job may run elsewhere by now.
-        if command.leased && (self.fenced || self.suspended) {
-            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the lease of its node has expired");
-        }
         let variables = || command.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let (tag, keeps) = (AttemptTag::of(variables()), variables().any(|variable| variable == KEEP_VARIABLE));
+        // The node was paused after it had decided to start this process. The job may run elsewhere by now.
+        if command.leased && (self.fenced || self.suspended) && !self.grown_leases.covers(tag.as_ref()) {
+            return self.failed(token, Some(nix::errno::Errno::EIO as i32), "the lease of its node has expired");
+        }
         let lifeline = match command.clean_up.as_ref().map(hold_lifeline).transpose() {
             Ok(lifeline) => lifeline,
             Err(error) => return self.failed(token, error.raw_os_error(), &error.to_string()),
@@ -305,61 +303,6 @@ impl Supervisor {
 
     fn failed(&mut self, token: u64, errno: Option<i32>, message: &str) {
         self.events.push(Event::SpawnFailed { token, errno, message: message.to_owned() });
-    }
-
-    fn on_lease(&mut self, until_ms: u64) -> io::Result<()> {
-        // The request has waited in a paused node. Its jobs may run elsewhere by now.
-        if until_ms <= boot_ms() && (self.fenced || self.suspended) {
-            return Ok(());
-        }
-        self.fenced = false;
-        if std::mem::take(&mut self.suspended) {
-            self.suspend(Signal::CONT);
-        }
-        self.arm_lease(until_ms)
-    }
-
-    fn arm_lease(&mut self, until_ms: u64) -> io::Result<()> {
-        self.lease_until_ms = until_ms;
-        // 0 would disable the timer instead of expiring it at once.
-        let ms = until_ms.saturating_sub(boot_ms()).clamp(1, LEASE_MS_MAX);
-        let value = Timespec { tv_sec: (ms / 1000) as i64, tv_nsec: (ms % 1000 * 1_000_000) as i64 };
-        let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
-        rustix::time::timerfd_settime(&self.lease, TimerfdTimerFlags::empty(), &once)?;
-        Ok(())
-    }
-
-    fn on_lease_expired(&mut self) -> io::Result<()> {
-        let mut expirations = [0; 8];
-        // A new lease may have been set since the poll. Then there is nothing to read.
-        if rustix::io::read(&self.lease, &mut expirations).is_err() {
-            return Ok(());
-        }
-        let slept = boot_ms().saturating_sub(self.lease_until_ms) >= SLEPT_MS;
-        if slept && !self.suspended {
-            self.suspended = true;
-            self.suspend(Signal::STOP);
-            return self.arm_lease(boot_ms() + SUSPENDED_MS);
-        }
-        (self.suspended, self.fenced) = (false, true);
-        for running in self.running.values_mut().filter(|running| running.leased) {
-            running.fenced = true;
-            running.signal(Signal::KILL);
-        }
-        Ok(())
-    }
-
-    /// Suspends or resumes all leased processes. This includes descendants that have left their process group but carry
-    /// the tag of their attempt.
-    fn suspend(&mut self, signal: Signal) {
-        self.running.values_mut().filter(|running| running.leased).for_each(|running| running.signal(signal));
-        let leased = self.running.values().filter(|running| running.leased);
-        let tags: Vec<&AttemptTag> = leased.filter_map(|running| running.tag.as_ref()).collect();
-        for pid in self.children.descendants(|_| false) {
-            if AttemptTag::of_process(pid).is_some_and(|tag| tags.contains(&&tag)) {
-                processes::signal_process(pid, signal);
-            }
-        }
     }
 
     /// Waits for all ended children. Returns whether there were any.

@@ -5,6 +5,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use relais_protocol::fields::field;
 use relais_protocol::job::ErrorKind;
+use relais_protocol::record::GrownLease;
 use relais_worker::executor::{AttemptResult, Outcome, StopReason};
 use serde_json::json;
 use std::time::Duration;
@@ -360,4 +361,27 @@ async fn kept_processes_outlive_the_job_and_the_node() {
     until("the spawner is gone", || !is_alive(spawner)).await;
     assert!(kept.iter().all(|pid| is_alive(*pid)), "{kept:?}");
     kept.iter().for_each(|pid| signal(*pid, Signal::SIGKILL));
+}
+
+#[tokio::test]
+async fn the_spawner_kills_each_process_at_the_end_of_its_own_lease() {
+    let node = Node::start();
+    let begin = |name: &str, ms: u64| {
+        let mut task = node.shell(&format!("echo $$ > {}; exec sleep 600", node.path(name).display()));
+        task.leased = true;
+        let lease = GrownLease { job: task.job, fence: task.fence, ms };
+        let (ended, stop) = node.begin(task);
+        (lease, ended, stop)
+    };
+    let (short_lease, younger, _stop) = begin("younger", 300);
+    let (long_lease, older, _stop) = begin("older", 600_000);
+    until("both run", || ["younger", "older"].iter().all(|name| pids(&node.path(name)).len() == 1)).await;
+
+    node.spawner.set_leases(relais_worker::spawner::boot_ms(), 100, [short_lease, long_lease]);
+    assert_eq!(younger.await.unwrap().stopped, Some(StopReason::Fenced));
+    assert!(is_alive(pids(&node.path("older"))[0]));
+
+    node.spawner.lease(600_000);
+    node.spawner.lease(0);
+    assert_eq!(older.await.unwrap().stopped, Some(StopReason::Fenced));
 }

@@ -154,7 +154,10 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
         JobState::Running { node, .. } if job.cancel.is_some() => {
             format!("it runs on {}, which was told to stop it and has not confirmed this yet", names.name(node))
         }
-        JobState::Running { node, .. } => format!("it runs on {}", names.name(node)),
+        JobState::Running { node, .. } => {
+            let silence = api.backend.ledger().explain_silent_node(job);
+            silence.unwrap_or_else(|| format!("it runs on {}", names.name(node)))
+        }
         JobState::Retrying { at } => {
             format!("{}; {}; the next attempt starts at {at}", last_end(job, names), counts(job))
         }

@@ -177,7 +177,7 @@ impl Node {
     }
 
     /// Starts the process. The first inputs to its cores have no effects until their first tick.
-    pub(crate) fn start_node(&mut self, now: u64, rng: &mut Rng, clock_compared: bool) {
+    pub(crate) fn start_node(&mut self, now: u64, rng: &mut Rng, config: DispatcherConfig) {
         self.open_journal();
         self.disk.incarnation += 1;
         let incarnation = Incarnation(self.disk.incarnation);
@@ -216,11 +216,7 @@ impl Node {
             worker_follows: None,
             contact: None,
             ledger,
-            core: DispatcherCore::new(
-                DispatcherConfig { clock_compared, overlap_records, ..DispatcherConfig::default() },
-                self.id,
-                incarnation,
-            ),
+            core: DispatcherCore::new(DispatcherConfig { overlap_records, ..config }, self.id, incarnation),
             dispatcher: DispatcherState::default(),
             worker,
             requests: HeldRequests::default(),
@@ -341,7 +337,12 @@ impl Simulation {
         let now = self.now;
         let mut rng = self.rng.split();
         let compared = self.has_scheduled_times();
-        self.node(id).start_node(now, &mut rng, compared);
+        let mut config = DispatcherConfig { clock_compared: compared, ..DispatcherConfig::default() };
+        if self.plan.grows_leases {
+            // Some leases then end within a fault, and others outlast it.
+            config.lease_percent_of_age = 300;
+        }
+        self.node(id).start_node(now, &mut rng, config);
         self.trace.line(now, id.0.into(), || "boots".to_owned());
         self.start_pair_state(id);
         let ledger = self

@@ -59,6 +59,8 @@ pub(crate) struct Plan {
     pub(crate) crash_in_change: bool,
     /// True if jobs run longer than a lease.
     pub(crate) long_jobs: bool,
+    /// True if leases grow so fast that attempts of a few seconds have their own.
+    pub(crate) grows_leases: bool,
     /// In a pair with a tie-break: how often it says yes, in percent.
     pub(crate) tie_break: Option<u64>,
     /// The number of external workers.
@@ -101,6 +103,7 @@ impl Plan {
             faults,
             crash_in_change: rng.chance(25),
             long_jobs: false,
+            grows_leases: false,
             tie_break: None,
             external_workers: 0,
             checkpoint_every: rng.range(3, 60),

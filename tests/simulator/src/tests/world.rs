@@ -51,6 +51,7 @@ const PLANTED: &[(&str, &str, Profile, u64)] = &[
     ("epoch-not-raised", "ledger", Profile::Any, 1),
     ("lease-not-regranted", "dispatcher's core", Profile::Any, 76),
     ("lease-without-majority", "dispatcher's core", Profile::Leases, 46),
+    ("grown-lease-ignored", "ledger", Profile::Leases, 1),
     ("lost-on-suspicion", "dispatcher's core", Profile::Any, 2),
     ("report-answered-early", "dispatcher's core", Profile::Any, 2),
     ("stamp-of-the-wall-clock", "dispatcher's core", Profile::Any, 77),

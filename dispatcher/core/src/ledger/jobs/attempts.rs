@@ -77,10 +77,11 @@ impl Ledger {
         Outcome::Done
     }
 
-    /// Declares the attempts on `node` lost. Unless `all` is set, jobs with `on_disconnect: continue` are left out.
+    /// Declares the attempts on `node` lost. Unless `all` is set, jobs with `on_disconnect: continue` or a grown lease
+    /// are left out.
     pub(in crate::ledger) fn lose_attempts_on(&mut self, node: NodeId, all: bool) {
-        let spared = |on_disconnect| !all && on_disconnect == OnDisconnect::Continue;
-        let running = self.nodes.jobs_on(node).filter(|(_, on_disconnect)| !spared(*on_disconnect));
+        let may_go_on = |job, on_disconnect| on_disconnect == OnDisconnect::Continue || self.outlasts_node_lease(job);
+        let running = self.nodes.jobs_on(node).filter(|(job, on_disconnect)| all || !may_go_on(*job, *on_disconnect));
         for job in running.map(|(job, _)| job).collect::<Vec<JobId>>() {
             self.lose_attempt(job);
         }

@@ -8,6 +8,7 @@ mod attempts;
 mod checkpoints;
 mod debounce;
 mod filter;
+mod grown_leases;
 mod idempotency;
 mod index;
 mod key_filter;

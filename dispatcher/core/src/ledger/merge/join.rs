@@ -122,15 +122,16 @@ fn join_attempts(a: &[Attempt], b: &[Attempt]) -> Vec<Attempt> {
 }
 
 /// Orders two versions of an attempt. The lower one is kept: a reported end, then a lost attempt, then one without an
-/// end. If both have the same kind of end, the earlier one is kept.
-fn attempt_order(attempt: &Attempt) -> (u8, Option<(UnixMs, AttemptOutcome)>, Vec<u8>) {
+/// end. If both have the same kind of end, the earlier one is kept. Then the longer lease is kept, since a worker may hold it.
+fn attempt_order(attempt: &Attempt) -> impl Ord + use<> {
     let rank = match attempt.end.as_ref().map(|end| end.outcome) {
         Some(AttemptOutcome::Lost) => 1,
         Some(_) => 0,
         None => 2,
     };
     let end = attempt.end.as_ref().map(|end| (end.finished_at, end.outcome));
-    (rank, end, codec::encode(codec::FORMAT, attempt))
+    let lease_ms = attempt.fields.grown_lease().copied();
+    (rank, end, Reverse(lease_ms), codec::encode(codec::FORMAT, attempt))
 }
 
 /// Collects the ends of both versions that were not chosen.

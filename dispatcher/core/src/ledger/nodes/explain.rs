@@ -1,11 +1,11 @@
 //! Explains why a job is not placed.
 
-use relais_protocol::feature::Feature;
-use relais_protocol::failure_streak::Verdict;
 use super::is_match;
 use super::resources::Resources;
 use crate::ledger::Ledger;
 use relais_protocol::confinement::UserRule;
+use relais_protocol::failure_streak::Verdict;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::job::Job;
 use relais_protocol::node::{NodeRow, NodeState};

@@ -56,9 +56,8 @@ impl Ledger {
         }
 
         let requires = self.needs_of(&job.spec);
-        let is_compared = |row: &&NodeRow| {
-            row.id != attempt.node && row.failure_streak(queue).is_some() && is_match(row, &requires)
-        };
+        let is_compared =
+            |row: &&NodeRow| row.id != attempt.node && row.failure_streak(queue).is_some() && is_match(row, &requires);
         let compared: Vec<NodeId> = self.nodes.rows().filter(is_compared).map(|row| row.id).collect();
         for node in compared {
             self.change_streak(node, queue, |streak| streak.note_result_elsewhere(has_succeeded));

@@ -9,7 +9,7 @@ use relais_protocol::node::{NodeRow, NodeState};
 impl Ledger {
     /// Returns whether an instance stays on its leaving node for now.
     pub(super) fn outlasts_jobs(&self, open: &Open, node: &NodeRow) -> bool {
-        let is_fit = !node.draining && node.facts.fields.unhealthy().is_none();
+        let is_fit = !node.draining && !node.stops_services();
         self.entry_has(Feature::Deploys) && is_fit && self.nodes.runs_jobs(node.id) && self.node_for(open).is_none()
     }
 

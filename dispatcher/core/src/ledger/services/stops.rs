@@ -44,7 +44,7 @@ impl Ledger {
         if node.node_state == NodeState::Leaving {
             return (!self.outlasts_jobs(open, node)).then_some("its node is stopping");
         }
-        if node.facts.fields.unhealthy().is_some() {
+        if node.stops_services() {
             return Some("the health command of its node fails");
         }
 

@@ -215,7 +215,7 @@ impl Simulation {
         let Some(caller) = self.caller(id, ticket, true) else { return };
         let report = self.reports.remove(&(id, ticket)).unwrap_or_default();
         match &answer {
-            ReportAnswer::Taken { dispatcher_term, .. } => {
+            ReportAnswer::Taken { dispatcher_term, .. } | ReportAnswer::TakenWithLeases { dispatcher_term, .. } => {
                 self.record_action(id, TermActionKind::TookReport { by: *dispatcher_term, report })
             }
             ReportAnswer::StaleTerm(_) => self.refused.reports += 1,

@@ -70,6 +70,8 @@ struct ChildProcess {
     version: u32,
     outcome: AttemptOutcome,
     leased: bool,
+    /// The end of its grown lease, as the process supervisor knows it; 0 if it has none.
+    grown_until: u64,
     script: Script,
     killed: bool,
     claims: Vec<Claim>,
@@ -160,17 +162,34 @@ impl Simulation {
         let now = self.now;
         let Some(process) = self.node(id).process.as_deref() else { return };
         let left = process.worker.lease_left_ms(process.mono(now));
+        let grown: Vec<_> = process.worker.grown_leases(process.mono(now)).collect();
+        if left == 0 {
+            return;
+        }
+
         let until = now + left;
-        if left > 0 && until > self.node(id).worker_state.lease_until {
-            self.node(id).worker_state.lease_until = until;
+        if std::mem::replace(&mut self.node(id).worker_state.lease_until, until) != until {
             self.schedule(left, Event::SpawnerLeaseExpires(id, until));
+        }
+        for lease in grown {
+            if let Some(child) = self.node(id).worker_state.children.get_mut(&(lease.job, lease.fence)) {
+                child.grown_until = now + lease.ms;
+            }
         }
     }
 
+    /// Kills the processes that have no lease any more, if the lease of their node has ended at `until`.
     pub(crate) fn on_spawner_lease(&mut self, id: NodeId, until: u64) {
-        if self.node(id).worker_state.lease_until == until {
-            let leased = |child: &ChildProcess| child.leased;
-            self.kill_jobs(id, leased);
+        if self.node(id).worker_state.lease_until != until {
+            return;
+        }
+
+        let now = self.now;
+        self.kill_jobs(id, |child| child.leased && child.grown_until <= now);
+        let ends = self.node(id).worker_state.children.values().map(|child| child.grown_until);
+        let next_end = ends.filter(|end| *end > now).min();
+        if let Some(end) = next_end {
+            self.schedule(end - now, Event::SpawnerLeaseExpires(id, until));
         }
     }
 
@@ -216,6 +235,7 @@ impl Simulation {
             version: 0,
             outcome,
             leased,
+            grown_until: 0,
             script,
             killed: false,
             claims,
@@ -292,7 +312,7 @@ impl Simulation {
         let now = self.now;
         let node = self.node(id);
         let Some(child) = node.worker_state.children.remove(&(job, fence)) else { return };
-        let over = node.worker_state.lease_until;
+        let over = node.worker_state.lease_until.max(child.grown_until);
         node.worker_state.ends.insert((job, fence), finish(id, (job, fence), child.outcome, child.script.exit_code));
         self.trace.line(now, id.0.into(), || format!("ends {job} fence {fence}: {:?}", child.outcome));
         let execution = &mut self.history.executions[child.execution];

@@ -49,6 +49,7 @@ pub(crate) fn plan(rng: &mut Rng) -> Plan {
         faults,
         crash_in_change: false,
         long_jobs: true,
+        grows_leases: rng.chance(35),
         ..any
     }
 }

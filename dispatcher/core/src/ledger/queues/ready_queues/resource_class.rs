@@ -1,15 +1,15 @@
 //! Jobs of one queue with the same requirements. If no node has room for the first of them, none of the others fits,
 //! either.
 
-use std::borrow::Cow;
-use relais_protocol::fields::field;
-use relais_protocol::spec::Requires;
 use super::compact_set::{Arrival, CompactSet};
 use super::lane::Lane;
 use super::order::{LaneId, SchedulingKey, arrival};
+use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
+use relais_protocol::spec::Requires;
 use relais_protocol::time::UnixMs;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the requirements that make the class of a queued job. Those of a retry include the nodes that it avoids.
