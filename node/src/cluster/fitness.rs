@@ -28,8 +28,6 @@ use relais_core::election::Input;
 use relais_journal::Journal;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::NodeId;
-use relais_protocol::node::{NodeRow, NodeState};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -92,7 +90,7 @@ impl FitnessWatch {
             let members = self.gossip.members();
             let fit_nodes = members.iter().filter(|member| is_fit(member)).map(|member| member.node).collect();
             self.node.election.input(Input::FitNodes(fit_nodes));
-            judgement = Judgement::new(&troubles, self.surroundings(&members));
+            judgement = Judgement::new(&troubles, self.surroundings());
         }
 
         let mut published = self.published.lock();
@@ -104,21 +102,9 @@ impl FitnessWatch {
         }
     }
 
-    fn surroundings(&self, members: &[Member]) -> Surroundings {
-        // The ledger of a node with a full disk is out of date, so gossip has the last word.
-        let is_doubtful = |member: &&Member| {
-            member.state == MemberState::Down || member.status.as_ref().is_some_and(|status| !status.ready)
-        };
-        let doubtful: BTreeSet<NodeId> = members.iter().filter(is_doubtful).map(|member| member.node).collect();
-        let is_fit_worker = |row: &NodeRow| {
-            let is_worker = row.node_state == NodeState::Online && !row.draining && row.slots() > 0;
-            is_worker && row.id != self.node.id && !doubtful.contains(&row.id)
-        };
-
+    fn surroundings(&self) -> Surroundings {
         let ledger = self.node.ledger.read();
-        let has_fit_worker = ledger.nodes().any(is_fit_worker);
         Surroundings {
-            has_fit_worker,
             leaves_writing_to_others: self.shortages.leaves_writing_to_others.load(Ordering::Relaxed),
             // An empty ledger allows all rules.
             knows_fitness: ledger.node(self.node.id).is_some() && Feature::Fitness.is_in(ledger.rules()),

@@ -77,10 +77,18 @@ impl<'a> Replay<'a> {
         self.running.iter().filter(move |(_, on)| **on == node).map(|(job, _)| *job)
     }
 
-    /// Returns the nodes on which a job has failed or timed out, up to an entry.
+    /// Returns the nodes on which a job has failed, has timed out or was lost twice, up to an entry.
     pub(crate) fn failed_on(&self, job: JobId, index: Index) -> BTreeSet<NodeId> {
         let ends = self.history.ended.iter().filter(|end| end.job == job && end.index <= index);
-        let failures = ends.filter(|end| matches!(end.outcome, AttemptOutcome::Failed | AttemptOutcome::TimedOut));
+        // A late result replaces the loss of its attempt.
+        let last_ends: BTreeMap<_, _> = ends.map(|end| (end.fence, end)).collect();
+
+        let mut lost_on = BTreeSet::new();
+        let failures = last_ends.into_values().filter(|end| match end.outcome {
+            AttemptOutcome::Failed | AttemptOutcome::TimedOut => true,
+            AttemptOutcome::Lost => end.node != NodeId::EXTERNAL_WORKER && !lost_on.insert(end.node),
+            AttemptOutcome::Succeeded | AttemptOutcome::Cancelled => false,
+        });
         failures.map(|end| end.node).collect()
     }
 

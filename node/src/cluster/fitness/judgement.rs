@@ -9,8 +9,6 @@ use relais_protocol::node::NodeFacts;
 /// What an unfit node must know of the rest of its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Surroundings {
-    /// Whether another node is fit and takes jobs.
-    pub(super) has_fit_worker: bool,
     /// Whether the journal here is closed for lack of space, while another voter has enough.
     pub(super) leaves_writing_to_others: bool,
     /// Whether all nodes can read the field [`field::Unfit`].
@@ -53,9 +51,8 @@ impl Judgement {
             return;
         }
 
-        // Accepted jobs must not wait for ever, least of all the one that would free the disk.
-        let lets_jobs_run = self.troubles.iter().all(|trouble| trouble.lets_jobs_run());
-        if self.surroundings.has_fit_worker || !lets_jobs_run {
+        // With milder trouble, the node stays a last resort for jobs that no other node can run.
+        if !self.troubles.iter().all(|trouble| trouble.lets_jobs_run()) {
             facts.fields.set(field::Unhealthy(reason.clone()));
         }
 
@@ -71,9 +68,7 @@ impl Judgement {
 mod tests {
     use super::*;
 
-    const ALONE: Surroundings =
-        Surroundings { has_fit_worker: false, leaves_writing_to_others: false, knows_fitness: true };
-    const AMONG_FIT: Surroundings = Surroundings { has_fit_worker: true, ..ALONE };
+    const USUAL: Surroundings = Surroundings { leaves_writing_to_others: false, knows_fitness: true };
 
     fn facts(trouble: Trouble, surroundings: Surroundings) -> NodeFacts {
         let troubles = Troubles::from([(trouble, "it is ill".to_owned())]);
@@ -83,23 +78,22 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_short_of_something_takes_jobs_only_if_no_node_is_fit() {
-        assert!(facts(Trouble::LowSpace, AMONG_FIT).fields.unhealthy().is_some());
-        assert!(facts(Trouble::LowSpace, ALONE).fields.unhealthy().is_none());
-        assert!(facts(Trouble::LowSpace, ALONE).fields.unfit().is_some());
-        assert!(facts(Trouble::BrokenDisk, ALONE).fields.unhealthy().is_some());
+    fn a_node_that_is_short_of_something_still_accepts_jobs_and_a_broken_one_does_not() {
+        assert!(facts(Trouble::LowSpace, USUAL).fields.unhealthy().is_none());
+        assert!(facts(Trouble::LowSpace, USUAL).fields.unfit().is_some());
+        assert!(facts(Trouble::BrokenDisk, USUAL).fields.unhealthy().is_some());
     }
 
     #[test]
     fn the_health_command_stops_services_and_a_broken_disk_stops_writing() {
-        let unfit = |trouble| facts(trouble, AMONG_FIT).fields.unfit().cloned().unwrap();
+        let unfit = |trouble| facts(trouble, USUAL).fields.unfit().cloned().unwrap();
         assert!(unfit(Trouble::HealthCommand).stops_services && unfit(Trouble::HealthCommand).can_write);
         assert!(!unfit(Trouble::BrokenDisk).stops_services && !unfit(Trouble::BrokenDisk).can_write);
     }
 
     #[test]
     fn during_an_upgrade_the_facts_are_those_of_the_last_release() {
-        let upgrading = Surroundings { knows_fitness: false, ..AMONG_FIT };
+        let upgrading = Surroundings { knows_fitness: false, ..USUAL };
         assert_eq!(facts(Trouble::LowSpace, upgrading), NodeFacts::default());
 
         let fields = facts(Trouble::HealthCommand, upgrading).fields;

@@ -122,6 +122,7 @@ fn new_records_and_fields_are_refused_until_the_upgrade_is_finished() {
     fixture.rejection_of(fixture.ledger.begin_upgrade().unwrap());
     assert!(fixture.lease_of_version(env!("CARGO_PKG_VERSION")).is_some());
     let records = new_records(&LAST_RELEASE);
+    assert!(!records.is_empty());
     assert_eq!(fixture.rejection_of(Record::put_state(relais_protocol::document::SECRET_KEY, "7 0".into())), None);
     for record in &records {
         let index = fixture.index;

@@ -36,6 +36,12 @@ fn is_held_back(row: &NodeRow, queue: &QueueName) -> bool {
     row.failure_streak(queue).is_some_and(FailureStreak::holds_back)
 }
 
+/// An unfit node still accepts work if its trouble is mild, such as little disk space. It gets the jobs that have no other node,
+/// among them the one that frees its disk.
+fn is_unfit(row: &NodeRow) -> bool {
+    row.facts.fields.unfit().is_some()
+}
+
 /// Only half of the jobs seek out a node to test it. Otherwise the first job of each night would always be the probe, and if
 /// that job is broken, its node would never return.
 fn volunteers_as_probe(job: &Job) -> bool {
@@ -64,18 +70,22 @@ impl Ledger {
     /// `avoided` is set for a retry. Each rule applies only if it leaves the job a node.
     fn nodes_to_exclude(&self, queue: &QueueName, requires: &Requires, avoided: Option<&[NodeId]>) -> Vec<NodeId> {
         let is_retry = avoided.is_some();
-        if !is_retry && !self.nodes.rows().any(|row| is_held_back(row, queue)) {
+        let is_sound = |row: &NodeRow| !is_unfit(row) && !is_held_back(row, queue);
+        if !is_retry && self.nodes.rows().all(is_sound) {
             return Vec::new();
         }
 
         let mut remaining: Vec<&NodeRow> = self.nodes.with_room_later(requires).collect();
         let mut excluded = Vec::new();
 
+        if remaining.iter().any(|row| is_sound(row)) {
+            excluded.extend(remaining.extract_if(.., |row| is_unfit(row)).map(|row| row.id));
+        }
+
         if remaining.iter().any(|row| !is_held_back(row, queue)) {
             // A retry is never a probe, because it may be the last chance of its job.
             let is_closed = |row: &NodeRow| is_held_back(row, queue) && (is_retry || !self.is_probe_due(row, queue));
-            excluded.extend(remaining.iter().filter(|row| is_closed(row)).map(|row| row.id));
-            remaining.retain(|row| !is_closed(row));
+            excluded.extend(remaining.extract_if(.., |row| is_closed(row)).map(|row| row.id));
         }
 
         if let Some(avoided) = avoided

@@ -185,6 +185,9 @@ impl Ledger {
         let excluded = self.excluded_nodes(job);
         let row = self.nodes.with_room(&requires).find(|row| excluded.contains(&row.id))?;
         let name = &row.name;
+        if let Some(reason) = row.why_unfit() {
+            return Some(format!("node {name} has room, but is unfit: {reason}"));
+        }
 
         let queue = &job.spec.queue;
         let Some(streak) = row.failure_streak(queue).filter(|streak| streak.holds_back()) else {

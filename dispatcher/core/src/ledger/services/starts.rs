@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 /// How well a node suits an instance. Lower is better, and earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    is_unfit: bool,
     /// The services that run with this one, but could not run on the node.
     followers_left_behind: usize,
     /// The other instances there, if a deploy replaces this one anyway. So it spreads those that have bunched.
@@ -130,6 +131,7 @@ impl Ledger {
         let spreads = self.deploying(instance).is_some() && instance.past.failures == 0 && !instance.past.moves;
 
         Rank {
+            is_unfit: row.facts.fields.unfit().is_some(),
             followers_left_behind: followers.iter().filter(|requires| !self.suits(row, requires)).count(),
             crowding: if spreads { siblings } else { 0 },
             distance_from_last_node: Distance::to(row.id, &instance.past),

@@ -2,6 +2,8 @@
 
 use super::*;
 use relais_protocol::failure_streak::Verdict;
+use relais_protocol::fields::field;
+use relais_protocol::fitness::Unfitness;
 use relais_protocol::spec::Requires;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -146,6 +148,22 @@ fn a_job_avoids_a_node_that_has_lost_it_twice() {
     end(&mut fixture, 1, AttemptOutcome::Lost);
     end(&mut fixture, 2, AttemptOutcome::Succeeded);
     assert_eq!(nodes_of(&fixture, 1), [1, 1, 2]);
+}
+
+#[test]
+fn a_node_with_little_space_gets_only_the_jobs_that_have_no_other_node() {
+    let mut fixture = cluster(2, 1);
+    let Record::NodeUp { node, incarnation, mut facts } = up(1, 1, 1) else { unreachable!() };
+    facts.fields.set(field::Unfit(Unfitness { reason: "it is full".into(), can_write: true, stops_services: false }));
+    fixture.apply(Record::NodeUp { node, incarnation, facts });
+
+    fixture.apply(submit(1, attempts(1)));
+    fixture.apply(submit(2, attempts(1)));
+    assert!(explanation(&fixture, 2).ends_with("n1 has room, but is unfit: it is full"));
+
+    fixture
+        .apply(submit(3, JobOptions { requires: Requires { node: Some(SICK), ..Requires::default() }, ..attempts(1) }));
+    assert_eq!(nodes_of(&fixture, 3), [1]);
 }
 
 #[test]
