@@ -176,7 +176,7 @@ fn settings(to_change: bool) -> Value {
         return json!({"type": "object", "additionalProperties": false, "properties": fields,
             "description": "The settings to change. null restores the default."});
     }
-    json!({"type": "object", "required": All::KEYS, "properties": fields,
+    json!({"type": "object", "required": All::KEYS.as_slice(), "properties": fields,
         "description": "The settings of the cluster."})
 }
 
