@@ -1,4 +1,4 @@
-//! What a node tells the cluster while it judges itself unfit.
+//! The report of a node that judges itself unfit.
 
 use serde::{Deserialize, Serialize};
 

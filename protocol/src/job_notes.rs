@@ -35,7 +35,8 @@ impl Job {
     #[must_use]
     #[inline]
     pub fn avoided_nodes(&self) -> Option<&[NodeId]> {
-        self.attempts.last()?.fields.failed_on().map(Vec::as_slice)
+        // A job gets its next attempt just before it leaves its queue, so the note need not be in the last attempt.
+        self.attempts.iter().rev().find_map(|attempt| attempt.fields.failed_on()).map(Vec::as_slice)
     }
 
     /// Returns when an instance became healthy.

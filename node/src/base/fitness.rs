@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// What can be wrong with a node. Of several troubles the first one is named, since it often causes the later ones.
+/// A fault that makes a node unfit. Of several troubles the first one is named, since it often causes the later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trouble {
     LowSpace,
@@ -32,7 +32,7 @@ impl Trouble {
 /// The present troubles of a node, each with its description.
 pub(crate) type Troubles = BTreeMap<Trouble, String>;
 
-/// What the checks of this node have found.
+/// The findings of this node's checks.
 #[derive(Default)]
 pub(crate) struct OwnFitness {
     troubles: RwLock<Troubles>,

@@ -59,7 +59,7 @@ pub struct History {
     pub instances: BTreeMap<JobId, Requires>,
     /// Every value of the setting `retry_elsewhere`, in ms and in journal order.
     pub retry_waits: Vec<(Index, u64)>,
-    /// What was wrong with the nodes; `None` if the test has faults that this can't describe.
+    /// The faults of the nodes; `None` if the test has faults that this can't describe.
     pub troubles: Option<Troubles>,
     /// Every execution.
     pub executions: Vec<Execution>,

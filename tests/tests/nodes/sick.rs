@@ -42,6 +42,12 @@ impl Fleet {
         self.cluster.retry_until_accepted("GET", path, &Value::Null)
     }
 
+    fn send_with(&self, token: &Value, method: &str, path: &str, body: &str) -> Value {
+        let bearer = format!("Bearer {}", token["token"].as_str().unwrap());
+        let headers = [("Authorization", bearer.as_str())];
+        self.cluster.nodes[0].client().send(method, path, &headers, body.as_bytes()).unwrap().json()
+    }
+
     fn set_sickness(&self, code: &str) {
         std::fs::write(self.cluster.folder().join("sickness"), code).unwrap();
     }
@@ -94,8 +100,15 @@ fn a_node_that_fails_all_jobs_is_suspended_and_their_retries_succeed() {
     let alert = &fleet.await_alerts(1)[0];
     assert!(alert.contains(SICK) && alert.contains("suspended") && alert.contains("127"), "{alert}");
 
-    fleet.cluster.retry_until_accepted("POST", &format!("/v1/nodes/{SICK}:undrain"), &json!({}));
-    assert!(!fleet.is_suspended(SICK));
+    let admin = fleet.cluster.retry_until_accepted("POST", "/v1/tokens", &json!({"role": "admin"}));
+    let node = format!("/v1/nodes/{SICK}");
+    for (queue, visible) in [("default", 1), ("other", 0)] {
+        let rights = json!({"role": "read", "queues": [queue]}).to_string();
+        let reader = fleet.send_with(&admin, "POST", "/v1/tokens", &rights);
+        assert_eq!(fleet.send_with(&reader, "GET", &node, "")["suspended"].as_array().unwrap().len(), visible);
+    }
+
+    assert_eq!(fleet.send_with(&admin, "POST", &format!("{node}:undrain"), "{}")["suspended"], json!([]));
 }
 
 /// Runs 1,000 jobs without a retry and 1,000 with one. Neither batch profits from what the other has shown.

@@ -6,7 +6,7 @@ use relais_protocol::fields::field;
 use relais_protocol::fitness::Unfitness;
 use relais_protocol::node::NodeFacts;
 
-/// What an unfit node must know of the rest of its cluster.
+/// The facts about its cluster that an unfit node needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Surroundings {
     /// Whether the journal here is closed for lack of space, while another voter has enough.

@@ -1,4 +1,4 @@
-//! What unfit and suspended nodes mean for the promises and the warnings of the status.
+//! The effect of unfit and suspended nodes on the promises and the warnings of the status.
 
 use crate::operations::status::Status;
 use relais_core::network::{Links, Survival, SurvivalNode, survival};

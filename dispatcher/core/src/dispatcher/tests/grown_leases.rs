@@ -1,6 +1,7 @@
 //! Tests of leases that grow with the age of their attempts, and of leases that become shorter.
 
 use super::*;
+use crate::ledger::tests::deploys::web;
 use relais_protocol::spec::OnDisconnect;
 
 const NODE: NodeId = NodeId(1);
@@ -87,6 +88,14 @@ fn a_job_that_needs_no_lease_gets_none_that_could_expire() {
     let mut fixture = Fixture::new();
     fixture.submit_with(OLD.0, JobOptions { on_disconnect: OnDisconnect::Continue, ..JobOptions::default() });
     assert!(age(&mut fixture, HOUR_MS).is_empty());
+}
+
+#[test]
+fn the_instance_of_a_service_keeps_its_short_lease() {
+    let mut fixture = Fixture::new();
+    fixture.input(Input::Propose(Ticket(9), vec![web(1, 1, |_| {})]));
+    assert!(age(&mut fixture, HOUR_MS).is_empty());
+    assert_eq!(fixture.ledger.running_on(NODE).count(), 1);
 }
 
 #[test]

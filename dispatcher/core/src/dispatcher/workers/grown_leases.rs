@@ -14,7 +14,7 @@ use relais_protocol::time::Mono;
 /// A lease grows by at least this part of itself, because each step writes the row of its job.
 const STEP_DIVISOR: u64 = 8;
 
-/// Where this dispatcher has taken up the growth of a lease. The stored start of the attempt is not used, because a wall clock
+/// The point at which this dispatcher has taken up the growth of a lease. The stored start of the attempt is not used, because a wall clock
 /// that jumps would make a young attempt look old.
 #[derive(Clone, Copy)]
 pub(super) struct Growth {

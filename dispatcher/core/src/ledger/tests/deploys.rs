@@ -10,7 +10,7 @@ use relais_protocol::service::Service;
 use relais_protocol::spec::OnDisconnect;
 
 /// The definition of the service `web`. Its payload is the number `version`.
-pub(super) fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)) -> Record {
+pub(crate) fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)) -> Record {
     let mut options = JobOptions::default();
     options.retry.on_lost = OnLost::Fail;
     options.requires.slots = 0;

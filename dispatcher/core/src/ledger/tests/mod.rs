@@ -25,7 +25,7 @@ mod audit_trail;
 mod cleanup;
 mod clocks;
 mod dependencies;
-mod deploys;
+pub(crate) mod deploys;
 mod documents;
 mod due;
 mod files;

@@ -1,4 +1,4 @@
-//! What the operator does in a cluster with sick nodes: enough jobs to judge the nodes by, and changes of the settings.
+//! The operator's actions in a cluster with sick nodes: enough jobs to judge the nodes by, and changes of the settings.
 
 use super::operator::{NAME, Operator};
 use crate::rng::Rng;
