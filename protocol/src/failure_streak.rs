@@ -10,6 +10,9 @@
 //! A node that is not trusted gets only single jobs of the queue, called *probes*. Probation exists because a broken node can fail
 //! a thousand jobs before a healthy one has finished its first. It proves nothing yet, so nobody is alerted.
 //!
+//! A node that lacks one program still runs the others. So while all failures are those of one program, the successes of other
+//! programs don't interrupt the streak.
+//!
 //! The ledger applies these rules, so a change of a number needs a new [`Feature`](crate::feature::Feature).
 
 use crate::ids::JobId;
@@ -33,6 +36,22 @@ const PROBE_PAUSES_S: [u64; 6] = [1, 3, 10, 30, 90, 300];
 /// A node that was clearly at fault must pass its probes for so long, in ms. A node that flaps would otherwise fill all its slots
 /// and fail them, again and again.
 const RECOVERY_MS: u64 = 30_000;
+/// If a probe has been due for so long, in ms, the program that has failed is no longer awaited. Any success then counts.
+const PROGRAM_AWAITED_MS: u64 = 30_000;
+
+/// A hash of the program that a job runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProgramHash(pub u64);
+
+/// The programs that have failed in a streak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum FailedPrograms {
+    /// No other program has ended on the node.
+    One(ProgramHash),
+    /// Other programs succeed on the node, so only the results of this one are compared.
+    OneAmongGood(ProgramHash),
+    Several,
+}
 
 /// The streaks of one node.
 pub type FailureStreaks = BTreeMap<QueueName, FailureStreak>;
@@ -65,6 +84,7 @@ pub struct FailureStreak {
     pub probe: Option<JobId>,
     /// When the first attempt began that has succeeded after the last failure.
     pub succeeds_since: Option<UnixMs>,
+    programs: FailedPrograms,
     failed_probes: u32,
     successes_elsewhere: u32,
     failures_elsewhere: u32,
@@ -73,7 +93,7 @@ pub struct FailureStreak {
 impl FailureStreak {
     /// Returns the streak that begins with a failed attempt of `job`.
     #[must_use]
-    pub fn new(job: JobId, now: UnixMs) -> Self {
+    pub fn new(job: JobId, program: ProgramHash, now: UnixMs) -> Self {
         Self {
             verdict: Verdict::Trusted,
             failures: 1,
@@ -82,6 +102,7 @@ impl FailureStreak {
             last_job: job,
             probe: None,
             succeeds_since: None,
+            programs: FailedPrograms::One(program),
             failed_probes: 0,
             successes_elsewhere: 0,
             failures_elsewhere: 0,
@@ -102,7 +123,15 @@ impl FailureStreak {
     }
 
     /// Counts a further failure on the node.
-    pub fn note_failure(&mut self, job: JobId, now: UnixMs) {
+    pub fn note_failure(&mut self, job: JobId, program: ProgramHash, now: UnixMs) {
+        if self.ignores(program) && !self.holds_back() {
+            *self = Self::new(job, program, now);
+            return;
+        }
+        if self.only_program() != Some(program) {
+            self.programs = FailedPrograms::Several;
+        }
+
         self.failures = self.failures.saturating_add(1);
         self.last_failed_at = now;
         self.last_job = job;
@@ -120,7 +149,19 @@ impl FailureStreak {
     }
 
     /// Counts a success on the node.
-    pub fn note_success(&mut self, started_at: UnixMs) {
+    pub fn note_success(&mut self, program: ProgramHash, started_at: UnixMs, now: UnixMs) {
+        if let Some(failing) = self.only_program()
+            && failing != program
+            && now < self.next_probe_at().plus(PROGRAM_AWAITED_MS)
+        {
+            if self.programs == FailedPrograms::One(failing) {
+                // They may have been successes of the good programs.
+                self.successes_elsewhere = 0;
+                self.programs = FailedPrograms::OneAmongGood(failing);
+            }
+            return;
+        }
+
         // A long attempt may have begun while its node still worked.
         if !self.holds_back() || started_at >= self.since {
             self.succeeds_since.get_or_insert(started_at);
@@ -139,7 +180,11 @@ impl FailureStreak {
     }
 
     /// Counts an attempt of the queue that has ended on another node.
-    pub fn note_result_elsewhere(&mut self, has_succeeded: bool) {
+    pub fn note_result_elsewhere(&mut self, program: ProgramHash, has_succeeded: bool) {
+        if self.ignores(program) {
+            return;
+        }
+
         if has_succeeded {
             self.successes_elsewhere += 1;
         } else {
@@ -151,6 +196,17 @@ impl FailureStreak {
             self.failures_elsewhere /= 2;
         }
         self.review_probation();
+    }
+
+    fn only_program(&self) -> Option<ProgramHash> {
+        match self.programs {
+            FailedPrograms::One(program) | FailedPrograms::OneAmongGood(program) => Some(program),
+            FailedPrograms::Several => None,
+        }
+    }
+
+    fn ignores(&self, program: ProgramHash) -> bool {
+        matches!(self.programs, FailedPrograms::OneAmongGood(failing) if failing != program)
     }
 
     fn review_probation(&mut self) {

@@ -27,6 +27,7 @@ mod groups;
 mod jobs;
 mod merge;
 mod nodes;
+mod program;
 mod queues;
 mod schedules;
 mod services;

@@ -283,7 +283,7 @@ fn print_node(printer: Printer, response: &Response) -> Result<(), Failure> {
     }
     for suspension in response.json::<types::Node>()?.suspended {
         table.field("suspended", &describe_suspension(&suspension));
-        table.field("next probe", &suspension.next_probe_at);
+        table.field("probes from", &suspension.next_probe_at);
     }
     if node["worker_only"] == true {
         table.field("worker-only", "it never votes");

@@ -95,11 +95,13 @@ impl<'a> Replay<'a> {
     pub(crate) fn usable_nodes(&self, asked: &JobRequirements, index: Index) -> UsableNodes<'a> {
         let history = self.history;
         let nodes: BTreeSet<NodeId> = history.capacities.iter().map(|room| room.node).collect();
-        let rooms = nodes.into_iter().filter_map(|node| room_at(history, node, index));
+        let rooms = nodes.iter().filter_map(|node| room_at(history, *node, index));
+        let is_any_away = rooms.clone().any(|room| !room.takes_jobs);
         let suitable: Vec<&NodeCapacity> = rooms.filter(|room| self.suits(room, &asked.requires)).collect();
 
         let facts = history.facts.get(&asked.job);
-        let trusted = prefer(&suitable, |room| facts.is_none_or(|facts| !room.held_back.contains_key(&facts.queue)));
+        let is_trusted = |room: &NodeCapacity| facts.is_none_or(|facts| !room.held_back.contains_key(&facts.queue));
+        let trusted = prefer(&suitable, is_trusted);
 
         let failed_on = self.failed_on(asked.job, index);
         if failed_on.is_empty() {
@@ -108,7 +110,10 @@ impl<'a> Replay<'a> {
 
         let untried = prefer(&trusted, |room| !failed_on.contains(&room.node));
         let at_most = if self.is_within_retry_wait(asked.job, index) { untried.clone() } else { trusted };
-        UsableNodes { at_least: untried, at_most }
+
+        // Rather than go to a node that is held back, a retry may wait for one that is away.
+        let at_least = untried.into_iter().filter(|room| is_trusted(room) || !is_any_away).collect();
+        UsableNodes { at_least, at_most }
     }
 
     /// Returns whether a node could run a job once its other jobs have ended. Instances of services don't end.

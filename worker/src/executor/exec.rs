@@ -173,7 +173,8 @@ impl Exec {
         let context = Arc::clone(context);
         let subject = context.user_subject();
         let make = move || context.make_files(true).map(|files| Unclaimed::new(files, AttemptFiles::discard));
-        let made = blocking::before_start(blocking::call_about(subject, make), task, stop.clone()).await?;
+        let making = blocking::call_about(subject, make);
+        let made = blocking::before_start(making, task.timeout_ms, &task.node_name, stop.clone()).await?;
         let files = made.map_err(|error| not_prepared(&error))?.claim();
 
         let folder = files.folder.clone().unwrap_or_default();
@@ -254,11 +255,12 @@ impl Exec {
             let prepared = prepare(payload, &env, &context, placed.map(Unclaimed::claim), group, container);
             prepared.map(|prepared| Unclaimed::new(prepared, |late: PreparedProcess| late.files.discard()))
         });
-        let prepared = match blocking::before_start(preparing.boxed(), task, stop.clone()).await {
-            Ok(Ok(prepared)) => prepared.claim(),
-            Ok(Err(error)) => return not_prepared(&error),
-            Err(status) => return status,
-        };
+        let prepared =
+            match blocking::before_start(preparing.boxed(), task.timeout_ms, &task.node_name, stop.clone()).await {
+                Ok(Ok(prepared)) => prepared.claim(),
+                Ok(Err(error)) => return not_prepared(&error),
+                Err(status) => return status,
+            };
         let PreparedProcess { start, stdout, stderr, files, report } = prepared;
         let files = Arc::new(files);
         let command = Command::of(&start);

@@ -6,6 +6,9 @@ use relais_protocol::message::{LogPosition, PreVoteReply, PreVoteRequest, Verdic
 use relais_protocol::time::Mono;
 use std::collections::BTreeSet;
 
+/// A candidate that asks so often for the same vote does not get the other votes that it needs.
+const REQUESTS_IN_VAIN: u32 = 3;
+
 /// A vote that was promised to a candidate. Until it expires, other candidates are refused.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PromisedVote {
@@ -16,6 +19,8 @@ pub(super) struct PromisedVote {
     /// Until then not even a better candidate gets the vote. Repeated requests do not extend this. Otherwise, a
     /// candidate that can't win because others have longer logs could block a vote that the best candidate needs.
     binding_until: Mono,
+    /// The number of times that the candidate has asked for it.
+    requests: u32,
 }
 
 impl Election {
@@ -96,6 +101,9 @@ impl Election {
         let (candidate, mine) = ((request.last_log, request.candidate), (self.journal.last_log, self.me));
         let gives_way = if vote.to == self.me {
             candidate > mine && matches!(self.phase, Phase::PreVote { .. } | Phase::Following)
+        } else if vote.requests >= REQUESTS_IN_VAIN {
+            // Two equal candidates without a link between them can't give way to each other, and would each keep half of the votes.
+            candidate > (vote.last_log, vote.to) && now >= vote.binding_until
         } else {
             // If the new candidate's log is not longer, it can't do better, and there would only be two candidates.
             request.last_log > vote.last_log && now >= vote.binding_until
@@ -107,7 +115,8 @@ impl Election {
         let until = now.plus(self.config.confirm_hold_ms);
         let again = self.promised.filter(|vote| vote.to == to && vote.until > now);
         let binding_until = again.map_or(until, |vote| vote.binding_until);
-        self.promised = Some(PromisedVote { to, last_log, until, binding_until });
+        let requests = again.map_or(1, |vote| vote.requests.saturating_add(1));
+        self.promised = Some(PromisedVote { to, last_log, until, binding_until, requests });
     }
 
     pub(super) fn on_prevote_answer(&mut self, now: Mono, answer: &PreVoteReply) {

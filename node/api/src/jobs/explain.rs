@@ -155,8 +155,12 @@ fn explanation(api: &Api, job: &Job, names: &NodeNames) -> String {
             format!("it runs on {}, which was told to stop it and has not confirmed this yet", names.name(node))
         }
         JobState::Running { node, .. } => {
-            let silence = api.backend.ledger().explain_silent_node(job);
-            silence.unwrap_or_else(|| format!("it runs on {}", names.name(node)))
+            let name = names.name(node);
+            let ledger = api.backend.ledger();
+            ledger.explain_silent_node(job).unwrap_or_else(|| match ledger.node(node).and_then(|row| row.why_unfit()) {
+                Some(reason) => format!("it runs on {name}, which is unfit: {reason}"),
+                None => format!("it runs on {name}"),
+            })
         }
         JobState::Retrying { at } => {
             format!("{}; {}; the next attempt starts at {at}", last_end(job, names), counts(job))

@@ -152,9 +152,11 @@ fn check_status(cluster: &types::Cluster) -> Vec<Finding> {
     let detail = reason.map_or_else(|| cluster.status.clone(), |reason| format!("{}: {reason}", cluster.status));
     let status = match cluster.status.as_str() {
         "running" => Finding::good("cluster", format!("{detail}, mode {}", cluster.mode)),
-        "running (limited)" => {
-            Finding::warning("cluster", detail, "start the missing nodes; `relais nodes` lists them")
-        }
+        "running (limited)" => Finding::warning(
+            "cluster",
+            detail,
+            "start the missing nodes, and mend the unfit ones; `relais nodes` lists them",
+        ),
         _ => {
             Finding::bad("cluster", detail, "start nodes until a majority of the voters is online; see `relais nodes`")
         }

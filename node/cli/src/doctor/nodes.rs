@@ -65,7 +65,7 @@ fn check_suspensions(node: &types::Node) -> Vec<Finding> {
 fn check_node_status(node: &types::Node) -> Option<Finding> {
     let subject = format!("node {}", node.name);
     let reason = node.reason.clone().unwrap_or_default();
-    let detail = format!("{} {reason}", node.status);
+    let detail = if reason.is_empty() { node.status.clone() } else { format!("{}: {reason}", node.status) };
     match node.status.as_str() {
         // The cluster has found that its clock is wrong.
         "online" if !reason.is_empty() => Some(Finding::warning(subject, reason, "")),

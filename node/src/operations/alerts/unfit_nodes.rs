@@ -84,7 +84,7 @@ fn describe_suspension(ledger: &Ledger, row: &NodeRow) -> Option<String> {
     let attempts = ledger.job(streak.last_job).into_iter().flat_map(|job| job.attempts);
     let mut errors = attempts.filter(|attempt| attempt.node == row.id).filter_map(|attempt| attempt.end?.error);
     if let Some(error) = errors.next_back() {
-        text.push_str(". The last error: ");
+        text.push_str(&format!(". The last error, of job {}: ", streak.last_job));
         text.extend(error.message.chars().take(ERROR_CHARS));
     }
     Some(text)

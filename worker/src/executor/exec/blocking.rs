@@ -3,7 +3,7 @@
 //! Nothing can interrupt it, so the attempt ends without it. The calls have threads of their own, since they would use up
 //! those of the runtime.
 
-use crate::executor::{AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits, timeout, wait_for_stop};
+use crate::executor::{AttemptStatus, Outcome, StopReason, StopSignal, run_with_limits, timeout, wait_for_stop};
 use crate::spawner::threads::Threads;
 use parking_lot::Mutex;
 use relais_protocol::job::ErrorKind;
@@ -16,6 +16,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 /// How long an attempt that has to end still waits for its files. A busy machine must not lose a result.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// An attempt whose preparation hangs for so long is given back, in ms. Without a timeout, it would never reach another node.
+const PREPARATION_MAX_MS: u64 = 60_000;
 /// The most threads that wait for the same files.
 const CALLS_PER_SUBJECT: usize = 16;
 
@@ -69,15 +71,24 @@ fn turns_of(subject: String) -> Arc<Semaphore> {
 /// Waits for a call before the command starts. A stop comes first, so the command never starts after it.
 pub(super) async fn before_start<T>(
     call: impl Future<Output = Result<T, RecvError>>,
-    task: &Task,
+    timeout_ms: Option<u64>,
+    node: &str,
     mut stop: StopSignal,
 ) -> Result<T, AttemptStatus> {
     tokio::select! {
         biased;
         reason = wait_for_stop(&mut stop, None) => Err(AttemptStatus::stopped(reason)),
         result = call => result.map_err(|_| AttemptStatus::stopped(StopReason::Shutdown)),
-        ms = timeout(task.timeout_ms) => Err(never_started(ms, &task.node_name)),
+        ms = timeout(timeout_ms) => Err(never_started(ms, node)),
+        ms = timeout(Some(PREPARATION_MAX_MS)) => Err(given_back(ms, node)),
     }
+}
+
+fn given_back(after_ms: u64, node: &str) -> AttemptStatus {
+    AttemptStatus::node_fault(format!(
+        "node `{node}` could not prepare the job within {}; check its disk and its network shares",
+        duration_text(after_ms)
+    ))
 }
 
 fn never_started(timeout_ms: u64, node: &str) -> AttemptStatus {
@@ -151,6 +162,13 @@ mod tests {
         let begun = gates.iter().filter(|release| release.send(()).is_ok()).count();
         assert_eq!(begun, CALLS_PER_SUBJECT);
         assert_eq!(call_about("hung".to_owned(), || 8).await.unwrap(), 8);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_without_a_timeout_is_given_back_if_it_can_not_be_prepared() {
+        let (_sender, stop) = tokio::sync::watch::channel(None);
+        let ended = before_start::<()>(std::future::pending(), None, "n1", stop).await;
+        assert!(ended.is_err_and(|status| status.outcome == Outcome::NodeFault));
     }
 
     #[tokio::test(start_paused = true)]

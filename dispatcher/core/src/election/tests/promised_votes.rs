@@ -21,17 +21,32 @@ fn request(candidate: u32, index: u64) -> PreVoteRequest {
     asked_by(candidate, position(index))
 }
 
-#[test]
-fn repeated_requests_do_not_extend_a_promised_vote() {
+/// Returns a function that asks one voter: at a time, for a candidate, and with the length of that candidate's log.
+fn asking_one_voter() -> impl FnMut(u64, u32, u64) -> Option<Verdict> {
     let mut node = voter(3, 79);
-    let mut verdict = |at, candidate, index| {
+    move |at, candidate, index| {
         let effects = node.handle(Mono(at), Input::Asked(request(candidate, index)));
         let answer = |effect| match effect {
             Effect::Answer(_, answer) => Some(answer.verdict),
             _ => None,
         };
         effects.into_iter().find_map(answer)
-    };
+    }
+}
+
+#[test]
+fn a_vote_leaves_a_candidate_that_keeps_failing_for_an_equal_one_with_a_higher_id() {
+    let mut verdict = asking_one_voter();
+    for at in [1_000, 1_110, 1_220] {
+        assert_eq!(verdict(at, 4, 113), Some(Verdict::Yes));
+    }
+    assert_eq!(verdict(1_225, 2, 113), Some(Verdict::ConfirmedAnother));
+    assert_eq!(verdict(1_230, 5, 113), Some(Verdict::Yes));
+}
+
+#[test]
+fn repeated_requests_do_not_extend_a_promised_vote() {
+    let mut verdict = asking_one_voter();
     assert_eq!(verdict(1_000, 5, 113), Some(Verdict::Yes));
     assert_eq!(verdict(1_050, 4, 114), Some(Verdict::ConfirmedAnother), "the first candidate may be about to stand");
     assert_eq!(verdict(1_110, 5, 113), Some(Verdict::Yes));

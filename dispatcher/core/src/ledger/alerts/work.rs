@@ -1,6 +1,7 @@
 //! Says which piece of work a job or a run is, and whose rule applies to it.
 
 use crate::ledger::Ledger;
+use crate::ledger::program::program_name;
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::alert_state::{Facts, Work, WorkKind};
@@ -82,13 +83,11 @@ fn work_of_job(spec: &JobSpec) -> (Work, String) {
         return (Work::identified(WorkKind::Job, &format!("{}\n{payload}", spec.kind)), spec.kind.clone());
     }
 
-    // Arguments can hold passwords, so the name has only the program and its script.
     let Some(command) = payload.get("command") else {
         return (Work::identified(WorkKind::Job, &spec.payload), spec.kind.clone());
     };
-    let is_file = |word: &&str| word.contains('.') && word.chars().all(|c| c.is_alphanumeric() || "./_".contains(c));
-    let words = [payload["image"].as_str(), command[0].as_str(), command[1].as_str().filter(is_file)];
-    let name = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    // Arguments can hold passwords, so the name has only the program and its script.
+    let name = program_name(&payload);
 
     let identity = format!("{command}\n{}\n{}", payload["image"], payload["cwd"]);
     (Work::identified(WorkKind::Job, &identity), format!("`{name:.VALUE_CHARS$}`"))

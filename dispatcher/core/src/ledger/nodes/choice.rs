@@ -1,6 +1,6 @@
 //! Chooses the node for a job: first the nodes that must not get it, then the best of the others.
 
-use super::Resources;
+use super::{Resources, is_match};
 use crate::ledger::Ledger;
 use relais_protocol::failure_streak::FailureStreak;
 use relais_protocol::fields::field;
@@ -67,7 +67,7 @@ impl Ledger {
         (!excluded.is_empty()).then_some(field::ExcludedNodes(excluded))
     }
 
-    /// `avoided` is set for a retry. Each rule applies only if it leaves the job a node.
+    /// `avoided` is set for a retry. Each rule applies only if it leaves the job a node, or one to wait for.
     fn nodes_to_exclude(&self, queue: &QueueName, requires: &Requires, avoided: Option<&[NodeId]>) -> Vec<NodeId> {
         let is_retry = avoided.is_some();
         let is_sound = |row: &NodeRow| !is_unfit(row) && !is_held_back(row, queue);
@@ -82,7 +82,10 @@ impl Ledger {
             excluded.extend(remaining.extract_if(.., |row| is_unfit(row)).map(|row| row.id));
         }
 
-        if remaining.iter().any(|row| !is_held_back(row, queue)) {
+        // While the good node is patched or restarted, the broken one would use up all retries within seconds.
+        let may_wait = avoided.is_some_and(|avoided| !avoided.is_empty());
+        let has_trusted_node = remaining.iter().any(|row| !is_held_back(row, queue));
+        if has_trusted_node || (may_wait && self.is_trusted_node_away(queue, requires)) {
             // A retry is never a probe, because it may be the last chance of its job.
             let is_closed = |row: &NodeRow| is_held_back(row, queue) && (is_retry || !self.is_probe_due(row, queue));
             excluded.extend(remaining.extract_if(.., |row| is_closed(row)).map(|row| row.id));
@@ -94,6 +97,11 @@ impl Ledger {
             excluded.extend(remaining.iter().map(|row| row.id).filter(|node| avoided.contains(node)));
         }
         excluded
+    }
+
+    fn is_trusted_node_away(&self, queue: &QueueName, requires: &Requires) -> bool {
+        let mut away = self.nodes.rows().filter(|row| !row.accepts_work() && !row.facts.witness);
+        away.any(|row| is_match(row, requires) && !is_held_back(row, queue))
     }
 
     /// Returns the best node that has room for a job.

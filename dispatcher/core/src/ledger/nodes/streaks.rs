@@ -2,9 +2,10 @@
 
 use super::is_match;
 use crate::ledger::cluster::ClockError;
+use crate::ledger::program::program_hash;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
-use relais_protocol::failure_streak::{FailureStreak, FailureStreaks, Verdict};
+use relais_protocol::failure_streak::{FailureStreak, FailureStreaks, ProgramHash, Verdict};
 use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::ids::NodeId;
@@ -49,10 +50,11 @@ impl Ledger {
         }
         let Some(attempt) = job.attempts.last() else { return };
 
+        let program = program_hash(&job.spec);
         if has_succeeded {
-            self.note_success_on_node(queue, attempt);
+            self.note_success_on_node(queue, program, attempt);
         } else if self.suits_another_node(job, attempt.node) {
-            self.note_failure_on_node(job, attempt.node);
+            self.note_failure_on_node(job, program, attempt.node);
         }
 
         let requires = self.needs_of(&job.spec);
@@ -60,7 +62,7 @@ impl Ledger {
             |row: &&NodeRow| row.id != attempt.node && row.failure_streak(queue).is_some() && is_match(row, &requires);
         let compared: Vec<NodeId> = self.nodes.rows().filter(is_compared).map(|row| row.id).collect();
         for node in compared {
-            self.change_streak(node, queue, |streak| streak.note_result_elsewhere(has_succeeded));
+            self.change_streak(node, queue, |streak| streak.note_result_elsewhere(program, has_succeeded));
         }
     }
 
@@ -76,24 +78,24 @@ impl Ledger {
         self.nodes.with_room_later(&self.needs_of(&job.spec)).any(|row| row.id != node)
     }
 
-    fn note_success_on_node(&mut self, queue: &QueueName, attempt: &Attempt) {
+    fn note_success_on_node(&mut self, queue: &QueueName, program: ProgramHash, attempt: &Attempt) {
         let now = self.now();
         self.change_streaks(attempt.node, |streaks| {
             let Some(streak) = streaks.get_mut(queue) else { return };
-            streak.note_success(attempt.started_at);
+            streak.note_success(program, attempt.started_at, now);
             if streak.is_over(now) {
                 streaks.remove(queue);
             }
         });
     }
 
-    fn note_failure_on_node(&mut self, job: &Job, node: NodeId) {
+    fn note_failure_on_node(&mut self, job: &Job, program: ProgramHash, node: NodeId) {
         let now = self.now();
         self.change_streaks(node, |streaks| match streaks.get_mut(&job.spec.queue) {
-            Some(streak) => streak.note_failure(job.id, now),
+            Some(streak) => streak.note_failure(job.id, program, now),
             None => {
                 make_room(streaks);
-                streaks.insert(job.spec.queue.clone(), FailureStreak::new(job.id, now));
+                streaks.insert(job.spec.queue.clone(), FailureStreak::new(job.id, program, now));
             }
         });
     }

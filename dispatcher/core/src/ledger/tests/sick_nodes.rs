@@ -55,11 +55,31 @@ struct Ran {
 
 /// Submits jobs, and plays their workers until all have ended.
 fn run(fixture: &mut Fixture, jobs: u32, options: &JobOptions, behaviour: Behaviour) -> Ran {
-    let count = |fixture: &Fixture, state: StateName| fixture.ledger.counts()[state as usize];
-    let failed_before = count(fixture, StateName::Failed);
     for _ in 0..jobs {
         fixture.apply_unchecked(submit(1_000 + u128::from(fixture.index), options.clone()));
     }
+    play(fixture, behaviour)
+}
+
+/// Runs 300 jobs without retries. Each third one has a program that works everywhere.
+fn run_two_programs(fixture: &mut Fixture, behaviour: Behaviour) -> Ran {
+    for id in 1..=300 {
+        let Record::Submit(mut job) = submit(id, attempts(1)) else { panic!("no submit") };
+        let program = if has_good_program(job.id) { "true" } else { "dbt" };
+        job.spec.kind = "exec".into();
+        job.spec.payload = format!(r#"{{"command":["{program}","{id}"]}}"#);
+        fixture.apply_unchecked(Record::Submit(job));
+    }
+    play(fixture, behaviour)
+}
+
+fn has_good_program(job: JobId) -> bool {
+    job.0.is_multiple_of(3)
+}
+
+fn play(fixture: &mut Fixture, behaviour: Behaviour) -> Ran {
+    let count = |fixture: &Fixture, state: StateName| fixture.ledger.counts()[state as usize];
+    let failed_before = count(fixture, StateName::Failed);
 
     let mut has_suspended = false;
     while let Some((at, record)) = next_end(&fixture.ledger, behaviour) {
@@ -251,4 +271,38 @@ fn a_restart_an_undrain_or_a_long_time_ends_a_suspension() {
         fixture.apply(record);
         assert_eq!(verdict(&fixture), Verdict::Trusted);
     }
+}
+
+#[test]
+fn the_successes_of_other_programs_do_not_hide_a_missing_one() {
+    let lacks_one: Behaviour =
+        |node, job| if has_good_program(job) { (10, AttemptOutcome::Succeeded) } else { FAILS_FAST(node, job) };
+    let mut fixture = cluster(3, 4);
+    let ran = run_two_programs(&mut fixture, lacks_one);
+    assert!(ran.has_suspended && ran.failed <= 12, "{} have failed", ran.failed);
+
+    run(&mut fixture, 1_000, &attempts(1), HEALTHY);
+    assert_eq!(verdict(&fixture), Verdict::Trusted, "the queue no longer has that program");
+}
+
+#[test]
+fn a_program_that_fails_everywhere_beside_a_good_one_suspends_nobody() {
+    let one_is_broken: Behaviour =
+        |node, job| if has_good_program(job) { HEALTHY(node, job) } else { FAILS_EVERYWHERE(node, job) };
+    assert!(!run_two_programs(&mut cluster(3, 4), one_is_broken).has_suspended);
+}
+
+#[test]
+fn a_retry_waits_for_a_drained_node_rather_than_return_to_a_suspended_one() {
+    let mut fixture = with_suspended_node();
+    fixture.apply(Record::Drain { node: NodeId(2), on: true });
+    fixture.apply(submit(1, attempts(3)));
+    end(&mut fixture, 1, AttemptOutcome::Failed);
+    assert!(explanation(&fixture, 1).contains("is suspended"), "{}", explanation(&fixture, 1));
+
+    fixture.now += fixture.ledger.settings().retry_elsewhere_ms;
+    fixture.apply(Record::Tick);
+    end(&mut fixture, 1, AttemptOutcome::Failed);
+    fixture.apply(Record::Drain { node: NodeId(2), on: false });
+    assert_eq!(nodes_of(&fixture, 1), [1, 1, 2]);
 }
