@@ -27,13 +27,15 @@ const FAILURES_MIN: u32 = 5;
 const FAILURES_WEIGHED: u32 = 64;
 /// Beyond so many results of other nodes, the counts are halved, so that recent results weigh more.
 const RESULTS_KEPT: u32 = 200;
-/// A streak that bad luck explains less often than this leads to probation.
+/// A streak that bad luck explains less often than this outlasts some successes. So the short bursts of a flapping node add up.
+const SUSPICION_CHANCE: f64 = 1e-3;
+/// The same limit for probation.
 const PROBATION_CHANCE: f64 = 1e-4;
 /// The same for a suspension. It wakes a person, and a busy queue has many streaks a day.
 const SUSPENSION_CHANCE: f64 = 1e-6;
 /// The pauses before the probes, in seconds. The last one repeats. They grow fast, because each probe may cost a job.
 const PROBE_PAUSES_S: [u64; 6] = [1, 3, 10, 30, 90, 300];
-/// A node that was clearly at fault must pass its probes for so long, in ms. A node that flaps would otherwise fill all its slots
+/// A node that was clearly at fault must succeed for so long, in ms. A node that flaps would otherwise fill all its slots
 /// and fail them, again and again.
 const RECOVERY_MS: u64 = 30_000;
 /// If a probe has been due for so long, in ms, the program that has failed is no longer awaited. Any success then counts.
@@ -174,8 +176,7 @@ impl FailureStreak {
         let Some(succeeds_since) = self.succeeds_since else { return false };
 
         // If the work also fails elsewhere now and then, even a mended node might never last without a failure.
-        let was_clearly_at_fault =
-            self.holds_back() && self.failures_elsewhere == 0 && self.chance() < PROBATION_CHANCE;
+        let was_clearly_at_fault = self.failures_elsewhere == 0 && self.chance() < SUSPICION_CHANCE;
         !was_clearly_at_fault || now.since(succeeds_since) >= RECOVERY_MS
     }
 

@@ -306,3 +306,19 @@ fn a_retry_waits_for_a_drained_node_rather_than_return_to_a_suspended_one() {
     fixture.apply(Record::Drain { node: NodeId(2), on: false });
     assert_eq!(nodes_of(&fixture, 1), [1, 1, 2]);
 }
+
+#[test]
+fn bursts_of_four_failures_add_up() {
+    // Twenty jobs run at a time, and the sick node spoils every second round.
+    let flaps: Behaviour = |node, job| {
+        let fails = node == SICK && (job.0 / 20).is_multiple_of(2);
+        (1_000, if fails { AttemptOutcome::Failed } else { AttemptOutcome::Succeeded })
+    };
+    let mut fixture = cluster(5, 4);
+    for id in 20..1_020 {
+        fixture.apply_unchecked(submit(id, attempts(1)));
+    }
+
+    let ran = play(&mut fixture, flaps);
+    assert!(ran.has_suspended && ran.failed <= 20, "{} have failed", ran.failed);
+}
