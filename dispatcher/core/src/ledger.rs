@@ -27,7 +27,6 @@ mod groups;
 mod jobs;
 mod merge;
 mod nodes;
-mod program;
 mod queues;
 mod schedules;
 mod services;

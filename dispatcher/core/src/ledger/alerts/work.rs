@@ -1,7 +1,7 @@
 //! Says which piece of work a job or a run is, and whose rule applies to it.
 
 use crate::ledger::Ledger;
-use crate::ledger::program::program_name;
+use crate::ledger::jobs::program::program_name;
 use relais_protocol::alert::Subject;
 use relais_protocol::alert_rule::AlertRule;
 use relais_protocol::alert_state::{Facts, Work, WorkKind};

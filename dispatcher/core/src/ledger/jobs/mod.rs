@@ -15,6 +15,7 @@ mod key_filter;
 mod leases;
 mod lifecycle;
 mod merge;
+pub(in crate::ledger) mod program;
 mod queries;
 mod retention;
 mod retry_elsewhere;

@@ -2,7 +2,7 @@
 
 use super::is_match;
 use crate::ledger::cluster::ClockError;
-use crate::ledger::program::program_hash;
+use crate::ledger::jobs::program::program_hash;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
 use relais_protocol::failure_streak::{FailureStreak, FailureStreaks, ProgramHash, Verdict};

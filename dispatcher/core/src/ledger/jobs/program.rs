@@ -6,7 +6,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns the image, the program and the script of a payload, such as `python3 load.py`.
-pub(super) fn program_name(payload: &Value) -> String {
+pub(in crate::ledger) fn program_name(payload: &Value) -> String {
     let command = &payload["command"];
     let is_file = |word: &&str| word.contains('.') && word.chars().all(|c| c.is_alphanumeric() || "./_".contains(c));
     let words = [payload["image"].as_str(), command[0].as_str(), command[1].as_str().filter(is_file)];
@@ -14,7 +14,7 @@ pub(super) fn program_name(payload: &Value) -> String {
 }
 
 /// A kind of job that runs no command counts as one program.
-pub(super) fn program_hash(spec: &JobSpec) -> ProgramHash {
+pub(in crate::ledger) fn program_hash(spec: &JobSpec) -> ProgramHash {
     if spec.kind().runs_program()
         && let Ok(payload) = serde_json::from_str(&spec.payload)
     {
