@@ -4,7 +4,8 @@ use crate::jobs::webhook_receiver::Receiver;
 use relais_tests::cluster::wait::until;
 use relais_tests::cluster::{Cluster, Options, TestPermit};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const SICK: &str = "n2";
 const LIMIT: Duration = Duration::from_secs(600);
