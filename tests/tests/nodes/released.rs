@@ -142,6 +142,12 @@ fn data_opens(version: &str) {
         let counts = cluster.nodes[0].read("/v1/jobs:count")?;
         (counts["groups"]["running"] == 0 && counts["groups"]["failed"] == 2).then_some(())
     });
+    if version == "0.1.0" {
+        // That release exits if it lists a long value while the checkpoint writes it.
+        cluster.until("the checkpoint", |cluster| {
+            cluster.nodes[0].figure("relais_journal_checkpoints_total").filter(|count| *count > 0)
+        });
+    }
     let token = client.json("POST", "/v1/tokens", &json!({"role": "admin", "name": "kept"}));
     client.token = token["token"].as_str().expect("a token").to_owned();
     let (before, token) = (client.stored(), client.token.clone());
