@@ -37,6 +37,7 @@ LEFT_OUT = {
     "page": "the page has tests of its own, in a browser",
 }
 CHANGED = [
+    "whole numbers are written as 3, not as 3.0, which the API refuses",
     "jobs, steps and services run `true` alone, requests and messages go to a closed port, paths to a temporary folder",
     "waits are cut to 100 ms, arrays to 5 jobs, follow to what is there",
     "recover only plans; takeover by a fence, drill, voters, lease, retention, plain HTTP and backups are not changed",

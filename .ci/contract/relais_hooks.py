@@ -87,11 +87,23 @@ def tame_settings(body):
             body[key] = usual
 
 
+def write_whole_numbers(value: object) -> None:
+    """To a schema, 3.0 is an integer. The API takes only 3, which no schema can say."""
+    if not isinstance(value, (dict, list)):
+        return
+    for key, item in list(value.items() if isinstance(value, dict) else enumerate(value)):
+        if isinstance(item, float) and item.is_integer() and abs(item) < 2**64:
+            value[key] = int(item)
+        else:
+            write_whole_numbers(item)
+
+
 @schemathesis.hook
 def before_call(context, case, kwargs):
     path = case.operation.path
     tame_wait(case.query)
     body = case.body
+    write_whole_numbers(body)
     if isinstance(body, (dict, list)):
         tame(body)
     if isinstance(body, dict):
