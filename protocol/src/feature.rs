@@ -101,6 +101,12 @@ pub enum Feature {
     Fitness,
     /// The lease of an attempt grows with its age.
     GrownLeases,
+    /// In a merge, successes and open work beat failures, and the state of a run or a group follows from its merged parts.
+    MergeKeepsWork,
+    /// The token of a request and the times of a backfill are checked again where they are committed.
+    ChecksAtCommit,
+    /// The receipt of a commit in a database belongs to the step of a run.
+    StepReceipts,
 }
 
 impl Feature {
@@ -147,7 +153,13 @@ impl Feature {
             | Self::Pipelines
             | Self::Teams
             | Self::JointLeaseEnds => 7,
-            Self::ReportedTimeouts | Self::RepeatedLeaseRequests | Self::Fitness | Self::GrownLeases => 8,
+            Self::ReportedTimeouts
+            | Self::RepeatedLeaseRequests
+            | Self::Fitness
+            | Self::GrownLeases
+            | Self::MergeKeepsWork
+            | Self::ChecksAtCommit
+            | Self::StepReceipts => 8,
         }
     }
 
