@@ -8,7 +8,7 @@ use crate::file::JobFile;
 use crate::ids::NodeId;
 use crate::job::Job;
 use crate::spec::JobSpec;
-use crate::step::{Marks, Rounds};
+use crate::step::{Marks, ReceiptRounds, Rounds};
 use crate::time::UnixMs;
 
 impl JobSpec {
@@ -127,6 +127,13 @@ impl Job {
         self.rounds().and_then(|all| all.get(step)?.last().copied()).unwrap_or(self.rerun)
     }
 
+    /// Returns the receipt of a step of this run. If 0.7.0 has continued the run, each repeated step has got a new one.
+    #[must_use]
+    pub fn receipt_of(&self, step: &str) -> ReceiptRounds {
+        let noted = self.spec.fields.hidden::<field::Receipts>().and_then(|all| all.get(step));
+        noted.copied().unwrap_or_else(|| ReceiptRounds::since(self.rounds_of(step)[0]))
+    }
+
     /// Returns the marks with which the current round of this run has begun.
     #[must_use]
     pub fn marks(&self) -> Option<&Marks> {
@@ -145,6 +152,7 @@ impl Job {
         let mut spec = (*self.spec).clone();
         spec.fields.remove_hidden::<field::Aborted>();
         spec.fields.remove_hidden::<field::Marks>();
+        spec.fields.remove_hidden::<field::Receipts>();
         spec.fields.remove_hidden::<field::TimedOut>();
         spec.fields.remove_hidden::<field::Descendants>();
         spec.fields.remove::<field::Latest>();

@@ -69,6 +69,26 @@ pub enum Skip {
 /// succeeded. A step that is not listed belongs to the current round.
 pub type Rounds = BTreeMap<String, Vec<u16>>;
 
+/// The rounds that identify the receipt which a step leaves in a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReceiptRounds {
+    /// The jobs of the step since this round share one receipt.
+    pub first: u16,
+    /// The last round that has repeated work before the step. That work may have undone an older commit, or changed its data.
+    pub inputs: u16,
+}
+
+impl ReceiptRounds {
+    /// Returns those of a receipt that is new in this round.
+    #[must_use]
+    pub fn since(round: u16) -> Self {
+        Self { first: round, inputs: round }
+    }
+}
+
+/// The receipts of a continued run, by step.
+pub type Receipts = BTreeMap<String, ReceiptRounds>;
+
 /// The executions that a step builds on: a hash for each earlier step, by its name.
 pub type Basis = BTreeMap<String, u64>;
 

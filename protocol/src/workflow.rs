@@ -18,7 +18,7 @@ use crate::submit::Submit;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-pub use crate::step::{Basis, Mark, Marks, Rounds, Skip, Step, Version};
+pub use crate::step::{Basis, Mark, Marks, ReceiptRounds, Receipts, Rounds, Skip, Step, Version};
 
 /// The kind of runs. Only their field [`Version`] tells them from the jobs of a handler with the same name.
 pub const WORKFLOW: &str = "workflow";

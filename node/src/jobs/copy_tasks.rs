@@ -19,7 +19,7 @@ use relais_protocol::time::UnixMs;
 use relais_spec::access::labels_for;
 use relais_worker::executor::InputError;
 use relais_worker::executor::payload::{Background, ExecPayload};
-use relais_workflow::Versions;
+use relais_workflow::{Versions, receipts};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -151,6 +151,8 @@ pub(crate) async fn input(
                 secrets,
                 far,
                 job_id: job.id.to_string(),
+                receipt: None,
+                receipt_check: Default::default(),
                 fence: fence.0,
                 shard_index,
                 shard_count: spec.shards(),
@@ -166,6 +168,13 @@ pub(crate) async fn input(
 
             step_copies::set_window(&node.ledger.read(), job, &mut copy);
             files = step_copies::files(&node.ledger.read(), job, &spec, &copy);
+            if spec.table.as_ref().is_some_and(|table| table.load().is_some()) {
+                let loaded = files.as_deref().unwrap_or_default();
+                let found = receipts::of_job(&node.ledger.read(), job, loaded, |id| id.to_string());
+                let (key, check) = found.map_err(InputError::Unavailable)?;
+                copy.receipt = Some(key);
+                copy.receipt_check = check;
+            }
             if spec.is_incremental() && job.role().step().is_some() {
                 step_copies::recall(node, versions, job, &spec, &mut copy).map_err(refused)?;
             } else if spec.is_incremental() {

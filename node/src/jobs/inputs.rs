@@ -187,7 +187,7 @@ impl JobInputs {
                 copy_tasks::input(&self.node, &self.versions, &mut access, fence, node, Side::Near).await?
             }
             JobKind::FileWait => file_wait::input(&mut access).await?,
-            JobKind::Sql => sql::input(&mut access).await?,
+            JobKind::Sql => sql::input(&self.node, &mut access).await?,
             JobKind::Message => message::input(&self.node, &mut access).await?,
             JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => {
                 let names_secrets = !references(&job.spec.kind, &job.spec.payload).is_empty();

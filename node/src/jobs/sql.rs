@@ -1,28 +1,35 @@
 //! Prepares the attempts of jobs with SQL on the dispatcher, which knows how their earlier attempts have ended.
 
+use crate::base::node::Node;
 use crate::jobs::secrets::Access;
 use relais_copy_spec::{SqlSpec, SqlTask, Task, TestTask};
 use relais_protocol::fields::{Fields, field};
-use relais_protocol::job::{Attempt, AttemptOutcome, Job};
+use relais_protocol::ids::JobId;
+use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
+use relais_protocol::state::StateName;
 use relais_worker::executor::InputError;
+use relais_workflow::receipts;
 
 /// The exit code with which the engine leaves the next attempt to a person.
 const FINAL: i32 = 2;
 
 /// Returns the input of an attempt. Its payload is the task of the engine.
-pub(crate) async fn input(access: &mut Access<'_>) -> Result<AttemptInput, InputError> {
+pub(crate) async fn input(node: &Node, access: &mut Access<'_>) -> Result<AttemptInput, InputError> {
     let job = access.job;
     let spec = SqlSpec::parse(&job.spec.payload).map_err(|wrong| InputError::Refused(wrong.to_string()))?;
     let TestTask { connection, secrets } = access.connection(&spec.connection).await?;
     let masked = secrets.values().cloned().map(Plaintext).collect();
 
+    let found = receipts::of_job(&node.ledger.read(), job, &[], |id| receipt_key(job, id));
+    let (receipt, receipt_check) = found.map_err(InputError::Unavailable)?;
     let task = Task::Sql(SqlTask {
         payload: job.spec.payload.clone(),
         connection,
         secrets,
-        receipt: receipt(job),
+        receipt,
+        receipt_check,
         is_repeated: job.attempts.len() > 1,
         follows_loss: follows_loss(job),
     });
@@ -35,16 +42,14 @@ pub(crate) async fn input(access: &mut Access<'_>) -> Result<AttemptInput, Input
 }
 
 /// A job that is retried after a success runs its statements again. One that has only seemed to fail does not.
-fn receipt(job: &Job) -> String {
-    let has_succeeded =
-        |attempt: &&Attempt| attempt.end.as_ref().is_some_and(|end| end.outcome == AttemptOutcome::Succeeded);
-    let has_all_attempts = job.attempts.first().is_some_and(|first| first.number == 1);
-    let turn = match job.attempts.iter().rfind(has_succeeded) {
-        Some(success) => format!("after-{}", success.number),
-        None if has_all_attempts || job.rerun == 0 => "first".to_owned(),
-        None => format!("retry-{}", job.rerun),
+fn receipt_key(job: &Job, id: JobId) -> String {
+    // A job forgets its oldest attempts, but none of its endings.
+    let successes = job.endings.iter().filter(|end| end.state == StateName::Succeeded && end.rerun < job.rerun);
+    let turn = match successes.filter_map(|end| end.fence).map(|fence| fence.number()).max() {
+        Some(number) => format!("after-{number}"),
+        None => "first".to_owned(),
     };
-    format!("{:013}-{}-{turn}", job.id.unix_ms(), job.id)
+    format!("{:013}-{id}-{turn}", id.unix_ms())
 }
 
 fn follows_loss(job: &Job) -> bool {

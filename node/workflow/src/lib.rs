@@ -19,6 +19,7 @@ pub mod links;
 pub mod marks;
 pub mod params;
 pub mod periods;
+pub mod receipts;
 pub mod rounds;
 pub mod state;
 pub mod vars;

@@ -1,13 +1,17 @@
 //! Continues a run: finds the steps and items that stay, and those that are decided again.
 
+mod receipts;
+
 use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
 use crate::rules::{Gate, gate, is_unfinished};
 use crate::state::{Progress, Source, StepState, groups_of};
+use receipts::NextReceipts;
+use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::history::Side;
 use relais_protocol::job::Job;
 use relais_protocol::state::StateName;
-use relais_protocol::workflow::{ODD_SIDE, Rounds};
+use relais_protocol::workflow::{ODD_SIDE, Receipts, Rounds};
 use std::fmt;
 
 /// How somebody wants a run to go on.
@@ -77,6 +81,16 @@ pub struct Plan {
     pub repeated: Vec<Repetition>,
     /// The ways in which the run could succeed without all of its work.
     pub warnings: Vec<String>,
+    /// The [receipts](crate::receipts) of all steps. During an upgrade there are none.
+    pub receipts: Option<Receipts>,
+}
+
+impl Plan {
+    /// Adds what the run stores of this plan to the fields of its next round.
+    #[must_use]
+    pub fn add_to(&self, fields: Fields<of::NextRound>) -> Fields<of::NextRound> {
+        fields.with(field::Rounds(self.rounds.clone())).with_optional(self.receipts.clone().map(field::Receipts))
+    }
 }
 
 /// Why a run can't go on as wished.
@@ -153,6 +167,7 @@ pub fn next(
     let side = if source.ledger().side() == Side::Odd { ODD_SIDE } else { 0 };
 
     let mut plan = Plan { warnings: dropped_failures(source, run, old, new), ..Plan::default() };
+    let mut receipts = NextReceipts::new(run, new, wish);
     let mut is_repeated = vec![false; new.steps.len()];
     // How each step ends if all that start succeed.
     let mut expected = vec![Progress::Pending; new.steps.len()];
@@ -210,15 +225,18 @@ pub fn next(
             Gate::Skip(skip, _) => Progress::Skipped(skip),
             Gate::Start | Gate::Wait => Progress::Succeeded,
         };
-        plan.repeated.push(Repetition {
+        let repetition = Repetition {
             step: step.name.clone(),
             reason,
             repeats_success,
             kept_items: if keeps_items { succeeded_items } else { 0 },
             continues_children,
             is_conditional: step.has_condition() || expected[at] != Progress::Succeeded,
-        });
+        };
+        plan.warnings.extend(receipts.add(source, at, progress, &repetition));
+        plan.repeated.push(repetition);
     }
+    plan.receipts = receipts.finish(&source.ledger());
 
     let has_succeeded = run.state.name() == StateName::Succeeded;
     if has_succeeded && plan.repeated.is_empty() { Err(PlanError::NothingToDo) } else { Ok(plan) }

@@ -1,6 +1,7 @@
 //! How the steps of a run stand, by their jobs and groups in the ledger.
 
 use crate::definition::Step;
+use crate::definition::links::Wait;
 use crate::long_numbers::parse_result;
 use relais_core::ledger::{GroupView, JobFilter, Ledger};
 use relais_protocol::group::GroupId;
@@ -202,6 +203,25 @@ pub(crate) fn item_in_words(index: usize, value: &str) -> String {
 pub fn groups_of(source: &impl Source, run: &Job, step: &Step) -> Vec<GroupView> {
     let ids = run.rounds_of(&step.name).into_iter().map(|round| step_ids(run.id, round, &step.name).0);
     ids.filter_map(|id| source.ledger().group(id)).collect()
+}
+
+/// Returns the children of a step that have ended without success, `limit` at most.
+pub fn unfinished_children(source: &impl Source, run: &Job, step: &Step, limit: usize) -> Vec<Job> {
+    if !matches!(step.wait(), Some(Wait::Child(_))) {
+        return Vec::new();
+    }
+
+    let ledger = source.ledger();
+    let state = StepState::read(&ledger, run, step);
+    let mut waits = Vec::from_iter(state.job);
+    if let Some(group) = state.group {
+        let states = vec![StateName::Failed, StateName::Cancelled];
+        let filter = JobFilter { states, group: Some(group.row.id), ..JobFilter::default() };
+        waits = ledger.list(&filter, None, limit, 20 * JOBS_PER_READ).0;
+    }
+
+    let children = waits.iter().filter_map(|wait| ledger.job(wait.child_id()?));
+    children.filter(|child| child.state.is_terminal() && child.state.name() != StateName::Succeeded).collect()
 }
 
 /// Calls `visit` for each item of a group that has succeeded.

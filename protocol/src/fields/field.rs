@@ -261,4 +261,6 @@ fields! {
     pub GrownLease(u64) as grown_lease, since GrownLeases, of [Attempt];
     /// Of a node's facts: why the node judges itself unfit.
     pub Unfit(Unfitness) as unfit, since Fitness, of [NodeFacts];
+    /// Of a run that was continued: the receipts that its steps leave in databases.
+    pub Receipts(step::Receipts) as receipts, since StepReceipts, of [NextRound], hidden in [JobSpec];
 }

@@ -51,7 +51,7 @@ pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut
     let files = ends::open_for_table(task, spec, &table.direction).await?;
     let file = host::scratch_file()?;
     let folder = table.bad_rows.as_ref().map(|end| ends::path_of(end, task)).transpose()?;
-    let name = |folder: String| format!("{}{BAD_ROWS}{}.ndjson", as_folder(&folder), short_hash(&task.job_id));
+    let name = |folder: String| format!("{}{BAD_ROWS}{}.ndjson", as_folder(&folder), short_hash(task.receipt_key()));
     let attempt = Attempt {
         task,
         spec,
@@ -131,7 +131,12 @@ impl Attempt<'_> {
     }
 
     fn load_job(&self, is_incremental: bool) -> LoadJob {
-        LoadJob { id: self.task.job_id.clone(), dry_run: self.spec.dry_run, is_incremental }
+        LoadJob {
+            receipt: self.task.receipt_key().to_owned(),
+            receipt_check: self.task.receipt_check.clone(),
+            dry_run: self.spec.dry_run,
+            is_incremental,
+        }
     }
 
     async fn timed<T>(&self, stage: Stage, work: impl Future<Output = T>) -> T {

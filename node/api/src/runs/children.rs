@@ -4,6 +4,7 @@ use crate::Api;
 use relais_protocol::job::Job;
 use relais_workflow::children;
 use relais_workflow::rounds::{Plan, Repetition};
+use relais_workflow::state::unfinished_children;
 
 /// A preview looks at so many children of one step, and at so many in all. The items of a step mostly fail alike.
 const OF_STEP_MAX: usize = 20;
@@ -38,7 +39,7 @@ impl ChildRounds {
         let continuing = plan.repeated.iter().filter(|step| step.continues_children);
         for position in continuing.filter_map(|repeated| workflow.position(&repeated.step).ok()) {
             let step = &workflow.steps[position];
-            for child in children::unfinished(&|| api.backend.ledger(), run, step, OF_STEP_MAX) {
+            for child in unfinished_children(&|| api.backend.ledger(), run, step, OF_STEP_MAX) {
                 if self.children_seen == CHILDREN_MAX {
                     return;
                 }

@@ -90,7 +90,7 @@ pub(super) struct NextRound {
 
 impl NextRound {
     pub(super) fn into_record(self) -> Record {
-        record(&self.run, RunChange::Continue(self.fields.with(field::Rounds(self.plan.rounds))))
+        record(&self.run, RunChange::Continue(self.plan.add_to(self.fields)))
     }
 
     /// Returns the ways in which work could be left out or done twice.

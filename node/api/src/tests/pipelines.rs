@@ -2,6 +2,7 @@
 
 mod children;
 mod followers;
+mod receipts;
 mod rights;
 mod waits;
 

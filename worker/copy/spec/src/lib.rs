@@ -12,6 +12,7 @@ mod json;
 mod kept;
 mod path;
 mod payload;
+mod receipt;
 mod scan;
 mod sql;
 mod task;
@@ -31,6 +32,7 @@ pub use json::Invalid;
 pub use kept::{KeepPattern, KeptAction, KeptStore, KeptTask, LargeFile};
 pub use path::check_name;
 pub use payload::Payload;
+pub use receipt::{ReceiptCheck, SQL_RECEIPT_DAYS};
 pub use scan::{NewFile, QUIET_MS_MAX, ScanResult, ScanSpec};
 pub use sql::{Expect, SqlResult, SqlSpec, SqlTask};
 pub use task::{

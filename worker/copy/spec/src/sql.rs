@@ -6,6 +6,7 @@ pub use expect::Expect;
 
 use crate::connection::{self, Connection, Service};
 use crate::json::{Field, Invalid};
+use crate::receipt::ReceiptCheck;
 use crate::statement::{self, Dialect, Statement};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -71,7 +72,10 @@ pub struct SqlTask {
     pub secrets: BTreeMap<String, String>,
     /// The same for all attempts of which only one may commit. It begins with the time of the submit in ms, in 13 digits.
     pub receipt: String,
-    /// Whether there was an attempt before this one.
+    /// How to check a receipt that exists.
+    #[serde(default)]
+    pub receipt_check: ReceiptCheck,
+    /// Whether there was an attempt before this one. An engine of 0.7.0 looks for the receipt only then.
     pub is_repeated: bool,
     /// Whether such an attempt has ended without saying how far it had come.
     pub follows_loss: bool,

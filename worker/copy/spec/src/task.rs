@@ -1,6 +1,7 @@
 //! The input of the engine. It holds the values of secrets, so its types don't implement `Debug`.
 
 use crate::kept::KeptTask;
+use crate::receipt::ReceiptCheck;
 use crate::sql::SqlTask;
 use relais_protocol::ids::NodeId;
 use relais_protocol::run::Run;
@@ -71,6 +72,11 @@ pub struct CopyTask {
     pub far: Option<FarEnd>,
     /// The id of the job.
     pub job_id: String,
+    /// The key of a load's receipt. A dispatcher of 0.7.0 does not say it.
+    pub receipt: Option<String>,
+    /// How to check a receipt that exists.
+    #[serde(default)]
+    pub receipt_check: ReceiptCheck,
     /// The fencing token of the attempt.
     pub fence: u64,
     /// The number of this shard, from 0.
@@ -97,6 +103,12 @@ pub struct CopyTask {
 }
 
 impl CopyTask {
+    /// Returns the key that is the same for all attempts of which only one may commit.
+    #[must_use]
+    pub fn receipt_key(&self) -> &str {
+        self.receipt.as_deref().unwrap_or(&self.job_id)
+    }
+
     /// Replaces the placeholders for the date and the time: with the time of the run in its zone, or that of the submit in UTC.
     #[must_use]
     pub fn expand(&self, text: &str) -> String {

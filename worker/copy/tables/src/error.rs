@@ -49,6 +49,14 @@ impl Error {
         }
     }
 
+    /// A success would hide that the job's work is not done, and a second commit could double the rows.
+    pub(crate) fn other_work(delete_receipt: &str) -> Self {
+        Self::Fatal(format!(
+            "an earlier attempt has committed, but the work has changed or an earlier step was repeated since; check the \
+             data, and then mark the step as done, or commit again by a retry after `{delete_receipt}`"
+        ))
+    }
+
     pub(crate) fn no_tls() -> Self {
         Self::Fatal("the server offers no TLS; turn it on there, or set the connection's `tls` to off".to_owned())
     }

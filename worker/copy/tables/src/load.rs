@@ -20,7 +20,7 @@ use mapping::Mapping;
 pub(crate) use mark::Mark;
 pub use new_table::NewTable;
 use receipt::Receipt;
-use relais_copy_spec::{FileType, Load, TableCopy};
+use relais_copy_spec::{FileType, Load, ReceiptCheck, TableCopy};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
@@ -29,8 +29,10 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// The job that a load belongs to.
 pub struct LoadJob {
-    /// Its id.
-    pub id: String,
+    /// The key of its receipt.
+    pub receipt: String,
+    /// How to check a receipt that exists.
+    pub receipt_check: ReceiptCheck,
     /// Whether it writes nothing.
     pub dry_run: bool,
     /// Whether it takes only the files that its schedule has not loaded yet.
@@ -85,7 +87,8 @@ impl Loader {
         if !mapping.key.is_empty() {
             session.check_key(table, &mapping.key)?;
         }
-        let receipt = writes.then(|| Receipt::prepare(&mut *session, table, &job.id)).transpose()?;
+        let receipt =
+            writes.then(|| Receipt::prepare(&mut *session, table, &job.receipt, &job.receipt_check)).transpose()?;
         let loaded_files = if job.is_incremental { LoadedFiles::prepare(&mut *session, table, writes)? } else { None };
         if let Some(receipt) = &receipt {
             session.begin_writing()?;

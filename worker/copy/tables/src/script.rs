@@ -76,25 +76,34 @@ impl Script {
     /// If the database refuses a statement, the result is not as expected, or the changes might be made twice.
     pub fn run(&self, stopper: &Stopper, result: &mut Option<SqlResult>, tell: &dyn Fn(String)) -> Result<()> {
         let mut session = self.login.connect()?;
-        let session = &mut *session;
         *stopper.interrupt.lock() = Some(session.interrupter(&self.login));
-        let receipt = Receipt::new(session, self.dialect(), &self.task.receipt, self.now_ms)?;
+        let receipt = Receipt::new(&mut *session, self.dialect(), &self.task, self.now_ms)?;
 
-        let mut earlier = if self.task.is_repeated { receipt.find(session)? } else { None };
+        // After a restore or in a split, even a first attempt can follow a commit.
+        let mut earlier = receipt.find(&mut *session)?;
         if earlier.is_none() {
-            let Err(error) = self.apply(session, &receipt, stopper, result, tell) else { return Ok(()) };
-            // The attempt before may have committed while this one has waited for its locks.
-            if self.task.follows_loss && stopper.check().is_ok() {
-                earlier = self.login.connect().and_then(|mut other| receipt.find(&mut *other)).ok().flatten();
-            }
-            if earlier.is_none() {
+            let Err(error) = self.apply(&mut *session, &receipt, stopper, result, tell) else { return Ok(()) };
+            // Without a whole rollback, this attempt may have spoiled what another one has committed.
+            if stopper.check().is_err() || !self.is_atomic(&self.statements) {
                 return Err(error);
             }
+            drop(session);
+            earlier = Some(self.find_after(error, &receipt)?);
         }
 
-        tell("an earlier attempt has committed these statements; this is its result".to_owned());
+        tell("these statements are committed already; this is their stored result".to_owned());
         *result = earlier;
         Ok(())
+    }
+
+    /// Another attempt may have committed while this one has waited for its locks, or only the answer to the commit was lost.
+    fn find_after(&self, error: Error, receipt: &Receipt) -> Result<SqlResult> {
+        let Ok(mut session) = self.login.connect() else { return Err(error) };
+        match receipt.find(&mut *session) {
+            Ok(Some(result)) => Ok(result),
+            Err(refusal @ Error::Fatal(_)) => Err(refusal),
+            Ok(None) | Err(_) => Err(error),
+        }
     }
 
     fn dialect(&self) -> Dialect {
@@ -138,8 +147,10 @@ impl Script {
         stopper.check()?;
         session.end_script().map_err(|error| {
             let Error::Failed(why) = error else { return error };
-            let message = format!("the commit was not confirmed, so check the data before you continue: {why}");
-            if has_receipt { Error::Failed(message) } else { Error::Fatal(message) }
+            if has_receipt {
+                return Error::Failed(format!("the commit was not confirmed, but a retry commits only once: {why}"));
+            }
+            Error::Fatal(format!("the commit was not confirmed, so check the data before you continue: {why}"))
         })?;
 
         tell("committed".to_owned());

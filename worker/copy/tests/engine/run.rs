@@ -183,6 +183,8 @@ impl Copy {
             ]),
             secrets: from.secrets.clone().into_iter().chain(to.secrets.clone()).collect(),
             job_id: files.display().to_string(),
+            receipt: None,
+            receipt_check: Default::default(),
             fence: 0,
             run: None,
             shard_index: 0,

@@ -3,7 +3,7 @@
 use crate::run::{End, Ended, Folder, Running, wait_until};
 use crate::servers::KEY;
 use crate::servers::databases::{Database, all, mysql, postgres, sqlite};
-use relais_copy_spec::{SqlTask, Task};
+use relais_copy_spec::{ReceiptCheck, SqlTask, Task};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,6 +16,7 @@ fn task(end: &End, mut payload: Value) -> SqlTask {
         connection: end.connection.clone(),
         secrets: end.secrets.clone(),
         receipt: format!("job-{}", NEXT.fetch_add(1, Ordering::Relaxed)),
+        receipt_check: ReceiptCheck { work: Some(u64::MAX >> 1), ..ReceiptCheck::default() },
         is_repeated: false,
         follows_loss: false,
     }
@@ -120,6 +121,40 @@ fn a_lost_attempt_changes_nothing_twice() {
         attempt(&after_loss(&loose)).fails(2, "may have made its changes");
         assert_eq!(database.sql("SELECT n FROM t"), "3");
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn first_attempts_with_one_receipt_commit_once_and_refuse_other_work() {
+    for database in all() {
+        database.sql("CREATE TABLE t (n int); INSERT INTO t VALUES (0)");
+        let mut job = task(&database.end, json!({"query": "UPDATE t SET n = n + 1; SELECT n FROM t"}));
+        std::thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| assert_eq!(attempt(&job).ok().result, json!({"rows": [{"n": 1}], "changed": 1})));
+            }
+        });
+
+        job.receipt_check.work = Some(2);
+        attempt(&job).fails(2, "the work has changed");
+        assert_eq!(database.sql("SELECT n FROM t"), "1");
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_receipt_without_a_hash_counts_unless_the_step_has_changed() {
+    let database = sqlite();
+    database.sql(
+        r#"CREATE TABLE relais_sql (job varchar(100) PRIMARY KEY, done_at bigint, result text);
+           INSERT INTO relais_sql VALUES ('old', 0, '{"rows":[],"changed":7}')"#,
+    );
+    let mut job = task(&database.end, json!({"query": "DELETE FROM missing"}));
+    job.receipt_check.former_keys.push("old".to_owned());
+    assert_eq!(attempt(&job).ok().result["changed"], 7);
+
+    job.receipt_check.has_changed = true;
+    attempt(&job).fails(2, "WHERE job = 'old'");
 }
 
 #[test]

@@ -1,25 +1,33 @@
-//! A row in the table `relais_loads` that commits with the load, so that no job loads twice.
+//! A row in the table `relais_loads` that commits with the load, so that no job or step loads twice.
 //!
 //! Each loaded table has a row there, too. An attempt updates it first, so it waits until the load before it has ended.
+//!
+//! The hash of the work is in `good_rows` of a second row, because the user may have no right to add a column.
 
 use super::own_table::{self, literal};
 use crate::database::Session;
 use crate::error::{Error, Result};
+use relais_copy_spec::ReceiptCheck;
 
 const COLUMNS: &str = "job varchar(255) PRIMARY KEY, good_rows bigint, bad_rows bigint, \
     loaded_at timestamp DEFAULT CURRENT_TIMESTAMP";
 
 pub(super) struct Receipt {
     table: String,
-    /// The id of the job, as a literal.
-    job: String,
+    key: String,
+    check: ReceiptCheck,
     /// The key of the loaded table's row, as a literal.
     lock: String,
 }
 
 impl Receipt {
     /// Creates what is missing. Call it outside of a transaction.
-    pub(super) fn prepare(session: &mut dyn Session, target: &[String], job: &str) -> Result<Self> {
+    pub(super) fn prepare(
+        session: &mut dyn Session,
+        target: &[String],
+        key: &str,
+        check: &ReceiptCheck,
+    ) -> Result<Self> {
         let table = own_table::prepare(session, target, "relais_loads", COLUMNS)?;
         let lock = literal(&format!("table {:.200}", target[target.len() - 1].to_lowercase()));
         if session.values(&format!("SELECT job FROM {table} WHERE job = {lock}"))?.is_empty() {
@@ -29,27 +37,69 @@ impl Receipt {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Self { table, job: literal(job), lock })
+        Ok(Self { table, key: key.to_owned(), check: check.clone(), lock })
     }
 
     /// Waits for its turn, and inserts the row. If it exists, this ends the transaction and returns the numbers of good and bad rows.
     pub(super) fn claim(&self, session: &mut dyn Session) -> Result<Option<(u64, u64)>> {
-        let Self { table, job, lock } = self;
+        let Self { table, key, check, lock } = self;
         session.execute(&format!("UPDATE {table} SET loaded_at = CURRENT_TIMESTAMP WHERE job = {lock}"))?;
-        let refusal = match session.execute(&format!("INSERT INTO {table} (job) VALUES ({job})")) {
+        for former in &check.former_keys {
+            if let Some(counts) = self.find(session, former)? {
+                session.execute("ROLLBACK")?;
+                return Ok(Some(counts));
+            }
+        }
+
+        let refusal = match session.execute(&format!("INSERT INTO {table} (job) VALUES ({})", literal(key))) {
             Err(Error::BadRow(refusal)) => refusal,
             result => return result.map(|()| None),
         };
         session.execute("ROLLBACK")?;
-        let counts = session.values(&format!("SELECT good_rows, bad_rows FROM {table} WHERE job = {job}"))?;
-        match counts.iter().flatten().filter_map(|count| count.parse().ok()).collect::<Vec<_>>()[..] {
-            [rows, bad_rows] => Ok(Some((rows, bad_rows))),
-            _ => Err(Error::Fatal(format!("{refusal}; give {table} the columns {COLUMNS}"))),
+        match self.find(session, key)? {
+            Some(counts) => Ok(Some(counts)),
+            None => Err(Error::Fatal(format!("{refusal}; give {table} the columns {COLUMNS}"))),
+        }
+    }
+
+    /// Returns the counts of a receipt. Fails if the receipt is for other work.
+    fn find(&self, session: &mut dyn Session, key: &str) -> Result<Option<(u64, u64)>> {
+        let job = literal(key);
+        let Some(counts) = self.numbers(session, &job)? else { return Ok(None) };
+        let work = self.numbers(session, &work_row(key))?.map(|(work, _)| work);
+        if !self.check.accepts(work) {
+            return Err(Error::other_work(&format!(
+                "DELETE FROM {} WHERE job IN ({job}, {})",
+                self.table,
+                work_row(key)
+            )));
+        }
+        Ok(Some(counts))
+    }
+
+    fn numbers(&self, session: &mut dyn Session, job: &str) -> Result<Option<(u64, u64)>> {
+        let table = &self.table;
+        let values = session.values(&format!("SELECT good_rows, bad_rows FROM {table} WHERE job = {job}"))?;
+        let numbers: Vec<Option<u64>> = values.iter().map(|value| value.as_deref()?.parse().ok()).collect();
+        match numbers[..] {
+            [] => Ok(None),
+            [Some(good), Some(bad)] => Ok(Some((good, bad))),
+            _ => Err(Error::Fatal(format!("the receipt {job} can't be read; give {table} the columns {COLUMNS}"))),
         }
     }
 
     pub(super) fn fill(&self, session: &mut dyn Session, rows: u64, bad_rows: u64) -> Result<()> {
-        let Self { table, job, .. } = self;
+        let Self { table, key, check, .. } = self;
+        if let Some(work) = check.work {
+            let row = work_row(key);
+            session.execute(&format!("INSERT INTO {table} (job, good_rows, bad_rows) VALUES ({row}, {work}, 0)"))?;
+        }
+        let job = literal(key);
         session.execute(&format!("UPDATE {table} SET good_rows = {rows}, bad_rows = {bad_rows} WHERE job = {job}"))
     }
+}
+
+/// Returns the key of the row with the hash of the work, as a literal.
+fn work_row(key: &str) -> String {
+    literal(&format!("{key} work"))
 }

@@ -1,18 +1,21 @@
 //! A row in the table `relais_sql` that commits with the changes of a job, so that no later attempt repeats them.
+//!
+//! The hash of the work is a member of the stored result, because the user may have no right to add a column.
 
 use crate::database::Session;
 use crate::error::{Error, Result};
-use relais_copy_spec::SqlResult;
 use relais_copy_spec::statement::Dialect;
-use serde_json::json;
+use relais_copy_spec::{ReceiptCheck, SQL_RECEIPT_DAYS, SqlResult, SqlTask};
+use serde_json::{Value, json};
 
-const KEPT_MS: u64 = 30 * 86_400_000;
+const KEPT_MS: u64 = SQL_RECEIPT_DAYS * 86_400_000;
 
 pub(super) struct Receipt {
     dialect: Dialect,
     /// With its schema, because the statements can choose another one.
     table: String,
-    job: String,
+    key: String,
+    check: ReceiptCheck,
     now_ms: u64,
 }
 
@@ -25,7 +28,7 @@ pub(super) enum Written {
 }
 
 impl Receipt {
-    pub(super) fn new(session: &mut dyn Session, dialect: Dialect, job: &str, now_ms: u64) -> Result<Self> {
+    pub(super) fn new(session: &mut dyn Session, dialect: Dialect, task: &SqlTask, now_ms: u64) -> Result<Self> {
         let schema = match dialect {
             Dialect::Postgres => "SELECT current_schema()",
             Dialect::Mysql => "SELECT DATABASE()",
@@ -33,17 +36,48 @@ impl Receipt {
         };
         let names: Vec<String> =
             session.values(schema)?.into_iter().flatten().chain(["relais_sql".to_owned()]).collect();
-        Ok(Self { dialect, table: session.quote_table(&names), job: dialect.literal(&job.into()), now_ms })
+        let table = session.quote_table(&names);
+        Ok(Self { dialect, table, key: task.receipt.clone(), check: task.receipt_check.clone(), now_ms })
     }
 
-    /// Returns the result of the attempt that has committed. Call it outside of a transaction.
+    /// Returns the result of the attempt that has committed, and fails if that had other work. Call it outside of a transaction.
     pub(super) fn find(&self, session: &mut dyn Session) -> Result<Option<SqlResult>> {
-        match session.values(&format!("SELECT result FROM {} WHERE job = {}", self.table, self.job)) {
-            Ok(found) => Ok(found.into_iter().flatten().find_map(|text| serde_json::from_str(&text).ok())),
-            // There is no such table yet.
-            Err(Error::Fatal(_)) => Ok(None),
-            Err(error) => Err(error),
+        for key in std::iter::once(&self.key).chain(&self.check.former_keys) {
+            let text = match self.stored(session, key) {
+                Ok(Some(text)) => text,
+                Ok(None) => continue,
+                // There is no such table yet, or the user may not read it.
+                Err(Error::Fatal(_)) => return Ok(None),
+                Err(error) => return Err(error),
+            };
+
+            let delete = format!("DELETE FROM {} WHERE job = '{key}'", self.table);
+            let unreadable = |error: serde_json::Error| {
+                Error::Fatal(format!(
+                    "an earlier attempt has committed, but its result can't be read: {error}; to commit again, run `{delete}`"
+                ))
+            };
+            let stored: Value = serde_json::from_str(&text).map_err(unreadable)?;
+            if !self.check.accepts(stored["work"].as_u64()) {
+                return Err(Error::other_work(&delete));
+            }
+            return serde_json::from_value(stored).map(Some).map_err(unreadable);
         }
+        Ok(None)
+    }
+
+    fn stored(&self, session: &mut dyn Session, key: &str) -> Result<Option<String>> {
+        let literal = |text: &str| self.dialect.literal(&text.into());
+        // PostgreSQL logs each failed query, and a database that jobs only read never gets the table.
+        if self.dialect == Dialect::Postgres {
+            let query =
+                format!("SELECT 1 WHERE has_table_privilege(to_regclass({})::oid, 'SELECT')", literal(&self.table));
+            // A server that only speaks the same protocol may lack these functions.
+            if session.values(&query).is_ok_and(|found| found.is_empty()) {
+                return Ok(None);
+            }
+        }
+        Ok(session.values(&format!("SELECT result FROM {} WHERE job = {}", self.table, literal(key)))?.pop().flatten())
     }
 
     pub(super) fn create_table(&self) -> String {
@@ -55,8 +89,11 @@ impl Receipt {
     }
 
     pub(super) fn write(&self, session: &mut dyn Session, result: &SqlResult) -> Result<Written> {
-        let Self { dialect, table, job, now_ms } = self;
-        let result = dialect.literal(&json!(result));
+        let Self { dialect, table, key, check, now_ms } = self;
+        let mut stored = json!(result);
+        stored["work"] = json!(check.work);
+        let job = dialect.literal(&json!(key));
+        let result = dialect.literal(&stored);
         let insert = format!("INSERT INTO {table} (job, done_at, result) VALUES ({job}, {now_ms}, {result})");
 
         let written = attempt(session, &insert)?;

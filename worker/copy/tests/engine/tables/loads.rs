@@ -40,6 +40,30 @@ fn a_job_loads_once_whenever_its_attempt_is_lost() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
+fn jobs_with_one_receipt_load_once_and_refuse_other_work() {
+    for database in all() {
+        let folder = short_and_long_file();
+        database.sql("CREATE TABLE t (id int)");
+        let load = |key: &str, work: u64| {
+            let mut copy = database.load(&folder.end().at("a.csv"), "t");
+            copy.task.receipt = Some(key.to_owned());
+            copy.task.receipt_check.work = Some(work);
+            copy
+        };
+        let work = u64::MAX >> 1;
+        load("step", work).run().ok();
+        assert_eq!(load("step", work).run().ok().result["rows"], 2);
+        load("step", work - 1).run().fails(2, "the work has changed");
+
+        let mut upgraded = load("new", work);
+        upgraded.task.receipt_check.former_keys.push("step".to_owned());
+        upgraded.run().ok();
+        assert_eq!(database.sql("SELECT count(*) FROM t"), "2");
+    }
+}
+
+#[test]
 #[ignore = "needs PostgreSQL"]
 fn an_attempt_waits_for_an_earlier_one_that_still_runs() {
     let (database, folder) = (postgres(), short_and_long_file());
