@@ -25,6 +25,7 @@ pub mod file;
 pub mod fitness;
 pub mod grant;
 pub mod group;
+pub mod guard;
 pub mod history;
 pub mod ids;
 pub mod job;

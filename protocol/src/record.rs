@@ -10,6 +10,7 @@ use crate::feature::Feature;
 use crate::fields::{Fields, of};
 use crate::file::{FilePiece, JobFile};
 use crate::group::{GroupId, GroupSubmit};
+use crate::guard::Guard;
 use crate::history::Takeover;
 use crate::ids::{ClusterId, Epoch, Fence, Generation, Incarnation, Index, JobId, NodeId};
 use crate::job::{AttemptOutcome, JobError};
@@ -307,6 +308,8 @@ pub enum Record {
     LeasesGrown(Vec<GrownLease>),
     /// Declares attempts lost whose grown leases have expired.
     LeasesExpired(Vec<(JobId, Fence)>),
+    /// Refuses so many records after it in the same entry, unless its premises are true.
+    Guard(Box<Guard>, u32),
 }
 
 /// The lease of an attempt that has run for long. The attempt may go on while either this lease or that of its node lasts.
@@ -359,6 +362,12 @@ impl Record {
         Self::DocumentChanged(Box::new(DocumentChange::put(DocumentKind::State.named(name), text, None)))
     }
 
+    /// Returns whether it only guards other records.
+    #[must_use]
+    pub fn is_guard(&self) -> bool {
+        matches!(self, Self::Guard(..))
+    }
+
     /// Returns the newest feature that a replica must know to apply it; `None` if every version can.
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
@@ -408,6 +417,7 @@ impl Record {
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),
             Self::LeaseEnds(_) => Some(Feature::JointLeaseEnds),
             Self::LeasesGrown(_) | Self::LeasesExpired(_) => Some(Feature::GrownLeases),
+            Self::Guard(..) => Some(Feature::ChecksAtCommit),
             Self::Cleanup(_) => Some(Feature::History),
             Self::Wait(..) | Self::RunFollowed { .. } => Some(Feature::Pipelines),
             Self::JoinWorkerOnly(_) => Some(Feature::WorkerOnlyNodes),
@@ -639,6 +649,10 @@ pub enum Refusal {
     PartOfService(String),
     /// The join token admits only worker-only nodes, and the node is not one.
     WorkerOnlyToken,
+    /// Its [guard](crate::guard) has found that the request has no valid token.
+    AccessEnded,
+    /// Another premise of its guard is false. The same request may succeed when it is decided again.
+    PremiseChanged,
 }
 
 /// A batch that was committed and applied.

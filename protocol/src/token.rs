@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::grant::{Grant, Person, TokenRole};
 
+/// The document of the cluster's state that has the rules of sign-on. When sign-on is turned off, it becomes empty. It is never
+/// deleted, because it keeps the cluster closed.
+pub const SIGN_ON: &str = "sign_on";
+
 /// An API token. Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {

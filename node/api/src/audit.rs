@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use relais_host::failure::ProposeFailed;
 use relais_protocol::audit::{AuditEntry, AuditRecord, AuditResult};
 use relais_protocol::codec;
+use relais_protocol::guard::Guard;
 use relais_protocol::ids::{AuditId, Index};
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
 use relais_protocol::workflow::{RunChange, RunRecord};
@@ -126,13 +127,14 @@ pub(crate) fn changes_made(api: &Api) -> Option<u64> {
 }
 
 /// Commits records. If they belong to a request that comes into the trail, its entry is in the same journal entry.
-pub(crate) async fn propose(api: &Api, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
+pub(crate) async fn propose(api: &Api, mut guard: Guard, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
     // The files of a schedule are stored before it, and change nothing yet.
     let are_files = records.iter().all(|record| matches!(record, Record::FilePiece(_)));
     let Some(request) = CURRENT.try_with(Arc::clone).ok().filter(|_| !are_files) else {
-        return api.backend.propose(records).await;
+        return api.backend.propose(guard, records).await;
     };
     request.is_settled.store(true, Ordering::Relaxed);
+    guard.request = Some(request.entry.id);
     let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
     for mut part in codec::split(records, BATCH_RECORDS_MAX - 1, BATCH_BYTES_MAX - ENTRY_BYTES_MAX) {
         let count = part.len();
@@ -142,7 +144,7 @@ pub(crate) async fn propose(api: &Api, records: Vec<Record>) -> Result<Committed
             entry.target = named.join(", ").chars().take(TARGET_CHARS_MAX).collect();
         }
         part.push(new_record(api, entry, count as u32, 0));
-        let committed = api.backend.propose(part).await?;
+        let committed = api.backend.propose(guard.clone(), part).await?;
         all.index = committed.index;
         all.outcomes.epoch = committed.outcomes.epoch;
         all.outcomes.each.extend(committed.outcomes.each.into_iter().take(count));
@@ -194,7 +196,7 @@ fn new_record(api: &Api, entry: AuditEntry, records: u32, others: u64) -> Record
 /// Adds an entry without changes in the journal.
 async fn add(api: &Api, entry: AuditEntry, count: u64) {
     let (action, token) = (entry.action.clone(), entry.token.clone());
-    if let Err(error) = api.backend.propose(vec![new_record(api, entry, 0, count)]).await {
+    if let Err(error) = api.backend.propose(Guard::default(), vec![new_record(api, entry, 0, count)]).await {
         tracing::error!(%error, action, token, "the audit trail lacks a request, because it could not be committed");
     }
 }

@@ -25,8 +25,10 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, CallerDetails};
 use crate::http::route::{Permission, Route};
 use crate::{Api, read};
+use relais_protocol::document::DocumentKind;
+use relais_protocol::guard::Premise;
 use relais_protocol::time::UnixMs;
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::token::{SIGN_ON, Token, TokenRole};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -105,20 +107,25 @@ pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStat
     if first.token.is_some() || (hash.is_none() && first.any_token) {
         return first;
     }
-    if let Some(login) = hash.and_then(|hash| find_login(api, hash)) {
-        return TokenStatus { any_admin: first.any_admin, ..token_status_in(&[login], hash, now) };
+    if let Some((login, same_rules)) = hash.and_then(|hash| find_login(api, hash)) {
+        let mut status = TokenStatus { any_admin: first.any_admin, ..token_status_in(&[login], hash, now) };
+        if let Some(details) = &mut status.details {
+            details.same_rules = Some(Box::new(same_rules));
+        }
+        return status;
     }
 
     let mut status = token_status_in(&api.tokens.read(api, true), hash, now);
-    status.any_token = status.any_token || logins::is_closed(&api.backend.ledger());
+    status.any_token = status.any_token || api.backend.ledger().needs_token();
     status
 }
 
 /// There can be thousands of logins, so the cache has no copies of them. The time of comparing hashes tells nothing of a secret.
-fn find_login(api: &Api, hash: [u8; 32]) -> Option<Token> {
+fn find_login(api: &Api, hash: [u8; 32]) -> Option<(Token, Premise)> {
     let ledger = api.backend.ledger();
     let login = ledger.tokens().find(|token| token.hash == hash)?;
-    api.policy.read(&ledger).apply(login)
+    let login = api.policy.read(&ledger).apply(login)?;
+    Some((login, ledger.same_document(DocumentKind::State.named(SIGN_ON))))
 }
 
 fn has_sign_on(api: &Api) -> bool {
@@ -180,7 +187,9 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
     }
     if route.manages_tokens() && token.is_some_and(|token| is_local_access(api, token)) {
         tracing::warn!("the owner of the data directory manages tokens");
-        return Ok(unnamed());
+        let mut owner = unnamed();
+        owner.details.owns_data_dir = true;
+        return Ok(owner);
     }
     let token_status = token_status(api, token.map(hash_of)).await?;
     // Without an admin, `relais token` needs the secret of the data directory, and learns here where that is.
@@ -217,7 +226,7 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
 /// The warning for the operator if there is a proxy in front of a cluster without tokens. `node` is the name of this
 /// node.
 pub(crate) fn proxy_warning(api: &Api, node: &str) -> Option<String> {
-    let has_no_token = || !logins::is_closed(&api.backend.ledger());
+    let has_no_token = || !api.backend.ledger().needs_token();
     (api.has_proxy.load(Ordering::Relaxed) && has_no_token()).then(|| {
         format!(
             "node `{node}` gets requests through a proxy, but the cluster has no API token: a proxy that adds no \

@@ -14,6 +14,7 @@ use relais_core::ledger::{Event, Ledger};
 use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_protocol::authority::RotationStep;
+use relais_protocol::guard::Guard;
 use relais_protocol::ids::{DispatcherTerm, Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
 use relais_protocol::message::{Call, DrillFault, JournalSummary, NodeCertificates, Reply};
@@ -312,8 +313,8 @@ pub trait Backend: Send + Sync + 'static {
     fn remote_token_status(&self, hex: String) -> BoxFuture<'static, Result<Vec<u8>, DispatcherUnavailable>>;
     /// Commits records through the dispatcher, wherever it is. If there is no dispatcher, retries for up to 3 s. Up to
     /// [`relais_protocol::record::BATCH_RECORDS_MAX`] records or about [`relais_protocol::record::BATCH_BYTES_MAX`]
-    /// bytes become one atomic journal entry; more become several entries.
-    fn propose(&self, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>>;
+    /// bytes become one atomic journal entry; more become several entries. Each entry is under the guard.
+    fn propose(&self, guard: Guard, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>>;
     /// Requests job leases for an external worker from the dispatcher, wherever it is. Returns as soon as there are
     /// jobs, or after `wait`. Dropping the future withdraws the request and returns jobs that were already granted.
     fn lease(&self, ask: LeaseRequest, wait: Duration) -> BoxFuture<'static, Result<LeaseGrant, ProposeFailed>>;

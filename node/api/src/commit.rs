@@ -1,7 +1,7 @@
 //! Committing journal records and waiting until this node has applied them.
 
 use crate::http::problem::{FOREIGN_JOB, Problem, ProblemKind};
-use crate::{Api, audit, queue_access};
+use crate::{Api, audit, premises, queue_access};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::record::{Committed, Outcome, Record, Refusal};
@@ -49,12 +49,24 @@ pub(crate) fn only_outcome(mut committed: Committed) -> Result<(Outcome, Index),
     }
 }
 
-/// Commits records and returns their outcomes.
+/// Commits records and returns their outcomes. It is a problem if one of the request's [`premises`] is no longer true.
 pub(crate) async fn commit_all(api: &Api, records: Vec<Record>) -> Result<Committed, Problem> {
+    let committed = commit_guarded(api, records).await?;
+    for outcome in &committed.outcomes.each {
+        if let Outcome::Refused(refusal @ (Refusal::AccessEnded | Refusal::PremiseChanged)) = outcome {
+            return Err(refusal.clone().into());
+        }
+    }
+    Ok(committed)
+}
+
+/// Like [`commit_all`], but a false premise shows only in the outcomes.
+pub(crate) async fn commit_guarded(api: &Api, records: Vec<Record>) -> Result<Committed, Problem> {
     queue_access::check_reach(api, &records)?;
 
     let own: Vec<Option<JobId>> = records.iter().map(own_id).collect();
-    let mut committed = audit::propose(api, records).await?;
+    let guard = premises::guard(api, queue_access::premises_of(&records));
+    let mut committed = audit::propose(api, guard, records).await?;
     for (own, outcome) in own.into_iter().zip(&mut committed.outcomes.each) {
         // If this node had to send the records again, the ledger may already know the id. That is not a duplicate
         // submit.

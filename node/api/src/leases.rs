@@ -11,7 +11,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::jobs::view::{BriefJobView, JobView};
 use crate::read::NodeNames;
 use crate::schema::Time;
-use crate::{Api, large_work, queue_access, read};
+use crate::{Api, large_work, premises, queue_access, read};
 use relais_protocol::ids::Index;
 use relais_protocol::job::Job;
 use relais_protocol::lease::{Lease, LeaseEnd, LeaseGrant, LeaseOutcome, LeaseRequest};
@@ -100,7 +100,7 @@ async fn release(api: &Api, granted: &LeaseGrant) {
     let records: Vec<Record> = granted.leases.iter().map(|lease| Record::LeaseEnd(Box::new(end(lease)))).collect();
     if !records.is_empty() {
         // If this fails, they expire.
-        drop(commit_all(api, records).await);
+        drop(premises::without(commit_all(api, records)).await);
     }
 }
 
@@ -180,7 +180,7 @@ async fn time_if_late(api: &Api, jobs: &[(Lease, Job)]) -> Result<Option<UnixMs>
     }
 
     // The clock of this node may be wrong. Timeouts go by the ledger's time, which only an entry advances.
-    let committed = commit_all(api, vec![Record::Tick]).await?;
+    let committed = premises::without(commit_all(api, vec![Record::Tick])).await?;
     wait_until_applied(api, committed.index).await?;
     Ok(Some(api.backend.ledger().now()))
 }

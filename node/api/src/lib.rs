@@ -13,6 +13,7 @@
 //! | `sign_on` | logins of people through OpenID Connect |
 //! | `audit` | who changed what |
 //! | `read`, `commit` | access to the ledger for all handlers |
+//! | `premises` | what must still be true when a request is committed |
 //! | `jobs`, `queues`, `schedules`, … | the handlers, by the first part of the path |
 //! | `large_work` | the threads for large bodies and answers |
 //! | `forwarding` | requests to nodes without a ledger |
@@ -42,6 +43,7 @@ mod leases;
 mod metrics;
 mod nodes;
 mod page;
+mod premises;
 mod probes;
 mod queue_access;
 mod queues;
@@ -60,7 +62,6 @@ mod workers;
 mod workflows;
 
 pub use apply::offline::check_documents;
-pub use auth::logins::is_closed;
 pub use jobs::batch::{parse_job_spec, parse_job_specs};
 pub use jobs::webhook::message as webhook_message;
 pub use nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;
@@ -109,6 +110,7 @@ pub struct Api {
     config: HttpConfig,
     tokens: auth::TokenCache,
     catch_up: auth::CatchUp,
+    guard_support: premises::GuardSupport,
     policy: auth::logins::PolicyCache,
     provider: sign_on::ProviderAccess,
     local_access: parking_lot::Mutex<Option<auth::LocalAccess>>,
@@ -160,6 +162,7 @@ impl Api {
             config,
             tokens: auth::TokenCache::default(),
             catch_up: auth::CatchUp::new(),
+            guard_support: premises::GuardSupport::default(),
             policy: auth::logins::PolicyCache::default(),
             provider: sign_on::ProviderAccess::default(),
             local_access: parking_lot::Mutex::default(),
@@ -230,6 +233,7 @@ async fn call_handler(api: &Arc<Api>, mut request: Request) -> HandlerResult {
     let allowed = queue_access::check(api, &mut request).await;
     let action = || audit::Action::of(request.route, &request.object);
     let handler = std::pin::pin!(routes::call(api, &request));
+    let handler = premises::with(premises::of_access(&request), handler);
     let handler = read::outdated::marked(api, request.route, handler);
     let handler = auth::long_requests::watch(api, &request, queue_access::scope(&request.caller, handler));
     let result = match allowed {

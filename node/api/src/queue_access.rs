@@ -7,12 +7,12 @@
 //!
 //! Each route says what such a token may do with it ([`QueueAccess`]). For routes about many jobs, the handler has to
 //! leave out those of other queues. A test sends a request to every route and finds those that show or change them.
-//! What a handler commits passes the guards of [`commits`].
+//! What a handler commits passes the checks of [`commits`].
 
 mod commits;
 mod sql;
 
-pub(crate) use commits::{check_reach, hide_foreign_jobs, limited_caller, scope};
+pub(crate) use commits::{check_reach, hide_foreign_jobs, limited_caller, premises_of, scope};
 pub(crate) use sql::check_sql;
 
 use crate::http::problem::{Problem, ProblemKind};

@@ -31,6 +31,7 @@ mod memory_limits;
 mod nodes;
 mod outdated;
 mod pipelines;
+mod premises;
 mod queue_access;
 mod queues;
 mod repairs;

@@ -228,7 +228,7 @@ async fn create_api_token(
     let mut token = token(api, role, name, hash_of(&secret), ttl_ms);
     token.set_grants(grants);
 
-    let is_first = !logins::is_closed(&api.backend.ledger());
+    let is_first = !api.backend.ledger().needs_token();
     let next = if role == TokenRole::Admin { "" } else { NO_ADMIN_TOKEN };
     let warning = is_first.then(|| format!("{FIRST_TOKEN}{next}"));
     commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;

@@ -2,6 +2,7 @@
 //! and the leases of external workers.
 
 mod bulk;
+mod guards;
 mod leases;
 mod submits;
 mod workers;
@@ -15,6 +16,7 @@ use relais_core::dispatcher::Rejection;
 use relais_host::failure::{DispatcherUnavailable, ProposeFailed};
 use relais_journal::Journal;
 use relais_protocol::codec;
+use relais_protocol::guard::Guard;
 use relais_protocol::ids::{Index, NodeId};
 use relais_protocol::message::{Call, ProposeCall, Reply};
 use relais_protocol::record::{Committed, Outcome, Outcomes, RECORD_BYTES_MAX, Record, Refusal, split};
@@ -119,26 +121,27 @@ impl DispatcherClient {
 
     /// Commits records, in as many entries as they need. Each entry has the time limit of a single request.
     pub(crate) async fn propose(self: Arc<Self>, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
-        let parts = split(records);
-        // Only a part with a single record, and perhaps its entry in the audit trail, can be too long.
-        let short = parts.iter().filter(|part| part.len() <= 2);
+        self.propose_guarded(Guard::default(), records).await
+    }
+
+    /// Like [`DispatcherClient::propose`], with a guard in each entry.
+    async fn propose_guarded(self: Arc<Self>, guard: Guard, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
+        let parts: Vec<Vec<Record>> = split(records).into_iter().map(|part| guards::guard_all(&guard, part)).collect();
+        // Only a part with a single record, and perhaps its guard and its entry in the audit trail, can be too long.
+        let short = parts.iter().filter(|part| part.len() <= 3);
         let mut bytes = short.map(|part| part.iter().map(codec::encoded_len).sum::<usize>());
         if let Some(bytes) = bytes.find(|bytes| *bytes > RECORD_BYTES_MAX) {
             return Err(ProposeFailed::TooLong(bytes));
         }
         let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
         for part in parts {
-            let deadline = self.hold_until() + self.transfer_time(&part);
-            append(&mut all, self.propose_entry(part, deadline).await?);
+            append(&mut all, self.propose_entry(part).await?);
         }
         Ok(all)
     }
 
-    async fn propose_entry(
-        self: &Arc<Self>,
-        records: Vec<Record>,
-        deadline: Instant,
-    ) -> Result<Committed, ProposeFailed> {
+    async fn propose_entry(self: &Arc<Self>, records: Vec<Record>) -> Result<Committed, ProposeFailed> {
+        let deadline = self.hold_until() + self.transfer_time(&records);
         loop {
             if !self.shortages.space().takes(&records) {
                 return Err(ProposeFailed::DiskFull);
@@ -151,7 +154,8 @@ impl DispatcherClient {
                 () = self.shortages.until_refused(&records) => return Err(ProposeFailed::DiskFull),
             };
             match result {
-                Ok(Some(Reply::Committed { index, outcomes })) if !is_stale(&outcomes) => {
+                Ok(Some(Reply::Committed { index, mut outcomes })) if !is_stale(&outcomes) => {
+                    guards::remove_outcomes(&records, &mut outcomes.each);
                     return Ok(Committed { index, outcomes });
                 }
                 Ok(Some(Reply::Refused(why))) => return Err(ProposeFailed::Refused(why)),

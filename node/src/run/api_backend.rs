@@ -19,6 +19,7 @@ use relais_host::encryption::PUBLIC_KEY_BYTES;
 use relais_host::entropy;
 use relais_host::failure::{BackupFailed, DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_journal::Journal;
+use relais_protocol::guard::Guard;
 use relais_protocol::ids::{Fence, Index, JobId, NodeId};
 use relais_protocol::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest, OutputReport};
 use relais_protocol::message::{Call, DrillFault, JournalSummary, Reply};
@@ -122,12 +123,12 @@ impl Backend for ApiBackend {
         self.try_on_runtime(DispatcherUnavailable, self.0.forwarding.clone().token_status(hex))
     }
 
-    fn propose(&self, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>> {
+    fn propose(&self, guard: Guard, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>> {
         let client = self.0.client.clone();
         match <[Record; 1]>::try_from(records) {
             // A single record needs no task on another thread: it is only passed on and waited for.
-            Ok([record]) => client.propose_one(record).boxed(),
-            Err(records) => self.try_on_runtime(ProposeFailed::NoDispatcher, client.propose_many(records)),
+            Ok([record]) => client.propose_one(guard, record).boxed(),
+            Err(records) => self.try_on_runtime(ProposeFailed::NoDispatcher, client.propose_many(guard, records)),
         }
     }
 

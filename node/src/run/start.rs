@@ -412,7 +412,7 @@ async fn knows_tokens(services: &Services) -> bool {
         return false;
     }
 
-    let is_closed = relais_api::is_closed(&services.node.ledger.read());
+    let is_closed = services.node.ledger.read().needs_token();
     is_closed || !services.replica.has_ledger() || services.client.clone().wait_until_fresh().await.is_ok()
 }
 
@@ -429,7 +429,7 @@ fn start_http(
     let node = &services.node;
     // A node without a journal that finds no dispatcher does not know the tokens. It may serve other machines all the
     // same, because it asks another node about each token.
-    let has_tokens = !is_new_cluster && lacks_metadata(node) || relais_api::is_closed(&node.ledger.read());
+    let has_tokens = !is_new_cluster && lacks_metadata(node) || node.ledger.read().needs_token();
     relais_api::may_bind(config.http, has_tokens, config.insecure_http).map_err(StartFailed)?;
     let http_config = relais_api::HttpConfig {
         addr: config.http,

@@ -29,6 +29,11 @@ const GATHER_FROM: usize = 4;
 /// The most records that [`Batches::next_few`] returns.
 const FEW_RECORDS: usize = 64;
 
+/// Counts records without their guards, whose number depends on how the nodes have bundled their requests.
+fn count_changes(records: &[Record]) -> usize {
+    records.iter().filter(|record| !record.is_guard()).count()
+}
+
 struct Proposal {
     /// `None` for the dispatcher's own records.
     ticket: Option<Ticket>,
@@ -44,6 +49,8 @@ struct Proposal {
 struct Flight {
     /// Its tickets, and the number of records of each.
     tickets: Vec<(Option<Ticket>, usize)>,
+    /// The number of its records, without guards.
+    changes: usize,
     /// The encoded size of its records.
     bytes: usize,
 }
@@ -61,7 +68,7 @@ pub(super) enum Overlap {
 #[derive(Default)]
 pub(super) struct Batches {
     waiting: VecDeque<Proposal>,
-    /// The total number of records in `waiting`.
+    /// The total number of records in `waiting`, without guards.
     waiting_records: usize,
     promote: Option<Vec<Record>>,
     /// A `Promote` record that waits until an empty entry is committed.
@@ -103,7 +110,7 @@ impl Batches {
         let bytes = records.iter().map(codec::encoded_len).sum();
         let fits = bytes <= RECORD_BYTES_MAX;
         if fits {
-            self.waiting_records += records.len();
+            self.waiting_records += count_changes(&records);
             self.waiting.push_back(Proposal { ticket, records, bytes, is_checked: false });
         }
         fits
@@ -140,7 +147,8 @@ impl Batches {
     /// Returns the records of the next batch if it is about to be sent and is short. Otherwise it returns none.
     pub(super) fn next_few(&self) -> impl Iterator<Item = &Record> {
         let is_next = !self.in_flight() && self.waiting_records <= FEW_RECORDS;
-        self.waiting.iter().take_while(move |_| is_next).flat_map(|proposal| &proposal.records)
+        let records = self.waiting.iter().take_while(move |_| is_next).flat_map(|proposal| &proposal.records);
+        records.filter(|record| !record.is_guard())
     }
 
     pub(super) fn hold(&mut self, hold: bool) {
@@ -157,7 +165,7 @@ impl Batches {
             effects.extend(refused.map(|ticket| Effect::Reply(ticket, Err(Rejection::Full))));
             refused.is_none()
         });
-        self.waiting_records = self.waiting.iter().map(|proposal| proposal.records.len()).sum();
+        self.waiting_records = self.waiting.iter().map(|proposal| count_changes(&proposal.records)).sum();
     }
 
     /// Rejects the waiting proposals with a record that `is_allowed` does not accept.
@@ -173,7 +181,7 @@ impl Batches {
                 Some(ticket) => effects.push(Effect::Reply(ticket, Err(Rejection::TooNew))),
                 None => tracing::error!("records of the dispatcher were dropped because some nodes can't read them"),
             }
-            self.waiting_records -= proposal.records.len();
+            self.waiting_records -= count_changes(&proposal.records);
             false
         });
     }
@@ -241,7 +249,7 @@ impl Batches {
         self.stop_gathering();
         if let Some(records) = self.promote.take() {
             self.promoting = true;
-            self.flights.push_back(Flight { tickets: vec![(None, records.len())], bytes: 0 });
+            self.flights.push_back(Flight { tickets: vec![(None, records.len())], ..Flight::default() });
             return Some(records);
         }
         let mut records = Vec::new();
@@ -257,7 +265,8 @@ impl Batches {
             flight.tickets.push((proposal.ticket, proposal.records.len()));
             records.extend(proposal.records);
         }
-        self.waiting_records -= records.len();
+        flight.changes = count_changes(&records);
+        self.waiting_records -= flight.changes;
         let is_last = |record: &Record| matches!(record, Record::Merge(_) | Record::CorrectClock { .. });
         self.blocks_next = records.iter().any(is_last);
         self.flights.push_back(flight);
@@ -275,7 +284,7 @@ impl Batches {
     pub(super) fn commit(&mut self, committed: &Committed) -> Vec<(Ticket, Committed)> {
         self.promoting = false;
         let shared = self.flights.front().filter(|flight| flight.tickets.len() >= GATHER_FROM);
-        self.awaited_records = shared.into_iter().flat_map(|flight| &flight.tickets).map(|(_, records)| records).sum();
+        self.awaited_records = shared.map_or(0, |flight| flight.changes);
         let mut rest = committed.outcomes.each.as_slice();
         let mut replies = Vec::new();
         for (ticket, count) in self.end_flight().tickets {

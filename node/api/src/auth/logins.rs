@@ -6,13 +6,9 @@
 use parking_lot::Mutex;
 use relais_core::ledger::Ledger;
 use relais_protocol::document::DocumentKind;
-use relais_protocol::token::{Grant, Person, Token, TokenRole};
+use relais_protocol::token::{Grant, Person, SIGN_ON, Token};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// The document of the cluster's state that has the [`Policy`]. When sign-on is turned off, it becomes empty. It is never
-/// deleted, because it keeps the cluster closed.
-pub(crate) const DOCUMENT: &str = "sign_on";
 
 /// Who gets which grants.
 #[derive(Default, Serialize, Deserialize)]
@@ -86,19 +82,13 @@ impl PolicyCache {
     }
 }
 
-/// Returns the text of the [`DOCUMENT`].
+/// Returns the text of the document [`SIGN_ON`], which has the [`Policy`].
 pub(crate) fn stored_text(ledger: &Ledger) -> Option<&str> {
     // A node without a replica gets the cluster's state in the form of settings.
-    let as_setting = || ledger.setting_row(DOCUMENT).map(|row| row.value.as_str());
-    ledger.own_document(&DocumentKind::State.named(DOCUMENT)).or_else(as_setting)
+    let as_setting = || ledger.setting_row(SIGN_ON).map(|row| row.value.as_str());
+    ledger.own_document(&DocumentKind::State.named(SIGN_ON)).or_else(as_setting)
 }
 
 pub(crate) fn is_login(token: &Token) -> bool {
     token.fields.person().is_some()
-}
-
-/// Returns whether every request needs a token: the cluster has one, or sign-on was ever set up.
-#[must_use]
-pub fn is_closed(ledger: &Ledger) -> bool {
-    ledger.tokens().any(|token| token.role != TokenRole::Join) || stored_text(ledger).is_some()
 }

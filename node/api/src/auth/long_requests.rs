@@ -4,7 +4,6 @@
 //! The node that answers does this, also for a forwarded request. It looks into its ledger after it has produced each
 //! piece of a response, so nothing that follows a revocation in the journal gets out.
 
-use super::logins;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{Body, HandlerResult, Response};
@@ -51,7 +50,7 @@ fn has_access(api: &Api, caller: &Caller) -> bool {
 
     match caller.details.token {
         Some(id) => tokens.any(|token| token.id == id && is_valid(token)),
-        None if caller.name.is_empty() => !logins::is_closed(&ledger),
+        None if caller.name.is_empty() => !ledger.needs_token(),
         // Nodes before version 0.5.0 forward only the name and the role.
         None => tokens.any(|token| token.name == caller.name && token.role == caller.role && is_valid(token)),
     }

@@ -1,10 +1,10 @@
 //! The cluster's certificate authority, its replacement, and the certificates of all nodes.
 
-use crate::Api;
 use crate::http::problem::Problem;
 use crate::http::response::{HandlerResult, Response};
 use crate::read::NodeNames;
 use crate::schema::{self, Time};
+use crate::{Api, premises};
 use relais_protocol::message::NodeCertificates;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -69,6 +69,7 @@ pub(crate) async fn show(api: &Api) -> HandlerResult {
 /// `POST /v1/cluster:rotate-ca`. If the authority is being replaced already, nothing changes.
 pub(crate) async fn rotate(api: &Api) -> HandlerResult {
     let refused = |why| Problem::of_operation(&why, format!("the authority was not replaced: {why}"));
+    premises::confirm(api, refused).await?;
     api.backend.rotate_ca().await.map_err(refused)?;
     show(api).await
 }

@@ -446,6 +446,14 @@ impl From<Refusal> for Problem {
             Refusal::RunChanged => {
                 conflict("the run has just changed; look at it, and send the request again".to_owned())
             }
+            Refusal::AccessEnded => Self::new(
+                ProblemKind::Unauthorized,
+                "the token was revoked or has expired, or the cluster has got its first token. What the request had \
+                 stored before that stays; use a valid token",
+            ),
+            Refusal::PremiseChanged => {
+                conflict("the runs or rights that this request depends on have just changed; send it again".to_owned())
+            }
             of_group => Self::of_group(of_group),
         }
     }

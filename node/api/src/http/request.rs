@@ -5,6 +5,7 @@ use crate::http::query::Query;
 use crate::http::route::{Permission, Route};
 use actix_web::http::header::HeaderMap;
 use bytes::Bytes;
+use relais_protocol::guard::Premise;
 use relais_protocol::ids::{AuditId, JobId};
 use relais_protocol::lease::EXTERNAL;
 use relais_protocol::queue::{QueuePattern, selects};
@@ -41,6 +42,12 @@ pub(crate) struct CallerDetails {
     pub(crate) grants: Vec<Grant>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) person: Option<Person>,
+    /// For a login: that the rules of sign-on are those from which its grants were taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) same_rules: Option<Box<Premise>>,
+    /// Whether the caller has shown the secret of a data directory in place of a token.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) owns_data_dir: bool,
     /// The address of the client.
     pub(crate) address: Option<IpAddr>,
     /// The id of the request's entry in the audit trail. A request that is forwarded twice has one entry.

@@ -13,7 +13,7 @@ use crate::jobs::files::commit_sealed;
 use crate::jobs::secrets::{self, Authorizer};
 use crate::jobs::submit::record;
 use crate::jobs::{dry_run, trace};
-use crate::{Api, forwarding, queue_access};
+use crate::{Api, forwarding, premises, queue_access};
 use actix_web::http::StatusCode;
 use notes::Notes;
 use relais_protocol::codec;
@@ -290,7 +290,7 @@ async fn cancel_submitted(api: &Api, outcomes: &[Outcome]) -> Result<(), Problem
         }
         _ => None,
     });
-    propose(api, made.collect(), &[]).await.map(drop)
+    premises::without(propose(api, made.collect(), &[])).await.map(drop)
 }
 
 /// The response. Its body is written directly as text, because it may have 10,000 items.

@@ -4,7 +4,7 @@ use crate::backend::RemoveOptions;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::{Api, audit, read};
+use crate::{Api, audit, premises, read};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -25,6 +25,7 @@ pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerR
         dry_run: request.query.boolean("dry_run")?,
     };
     let node = read::find_node(api, name).await?;
+    premises::confirm(api, Problem::of_removal).await?;
     if options.dry_run {
         audit::nothing_changed();
     } else if api.backend.response_metadata().node == name {

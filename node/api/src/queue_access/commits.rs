@@ -1,23 +1,26 @@
-//! The guards on what the request of a limited token commits. Keys and files are the same for all queues, so a record
+//! The checks of what the request of a limited token commits. Keys and files are the same for all queues, so a record
 //! about one queue can reach the jobs of another.
 //!
-//! The functions that commit call these guards, and the guards find the caller by themselves. So no route can forget
+//! The functions that commit call these checks, and the checks find the caller by themselves. So no route can forget
 //! them.
 
 use super::{is_foreign, refused};
 use crate::http::problem::{FOREIGN_JOB, Problem};
 use crate::http::request::Caller;
 use crate::{Api, read};
+use relais_protocol::guard::Premise;
 use relais_protocol::ids::JobId;
 use relais_protocol::record::{Outcome, Record, Refusal};
+use relais_protocol::schedule::ScheduleName;
 use relais_protocol::workflow::RunChange;
+use std::collections::BTreeSet;
 
 tokio::task_local! {
     /// The caller whose handler runs, if its token is limited.
     static LIMITED: Option<Caller>;
 }
 
-/// Runs the handler of a request with the guards for its caller.
+/// Runs the handler of a request with the checks for its caller.
 pub(crate) async fn scope<T>(caller: &Caller, handler: impl Future<Output = T>) -> T {
     LIMITED.scope(caller.is_limited().then(|| caller.clone()), handler).await
 }
@@ -42,6 +45,26 @@ pub(crate) fn check_reach(api: &Api, records: &[Record]) -> Result<(), Problem> 
 
     let is_allowed = records.iter().filter_map(run_of).all(|run| caller.may_use_all(&ledger.reached_queues(&run)));
     if is_allowed { Ok(()) } else { Err(refused(&caller)) }
+}
+
+/// Returns the premises that the schedules, workflows and services of these records are within the caller's queues. Unlike the id
+/// of a job, a name can pass to another queue before the commit.
+pub(crate) fn premises_of(records: &[Record]) -> Vec<Premise> {
+    let names: BTreeSet<&ScheduleName> = records.iter().filter_map(schedule_of).collect();
+    let within = |name: &ScheduleName| Some(Premise::WithinQueues(name.clone(), limited_caller()?.details.queues));
+    names.into_iter().filter_map(within).collect()
+}
+
+fn schedule_of(record: &Record) -> Option<&ScheduleName> {
+    match record {
+        Record::ScheduleSet(set) => Some(&set.schedule.name),
+        Record::ScheduleTriggered { name, .. }
+        | Record::SchedulePaused { name, .. }
+        | Record::ScheduleRemoved(name)
+        | Record::ServiceRestarted(name)
+        | Record::ServiceRolledBack(name, _) => Some(name),
+        _ => None,
+    }
 }
 
 /// The job that an outcome names besides the one of its record.

@@ -7,8 +7,9 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{Id, Time};
-use crate::{Api, audit, queue_access, read};
+use crate::{Api, audit, premises, queue_access, read};
 use relais_core::ledger::Ledger;
+use relais_protocol::guard::Premise;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;
 use relais_protocol::record::{Outcome, Record};
@@ -17,7 +18,7 @@ use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json};
 use relais_workflow::params;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use utoipa::ToSchema;
 
 const RUNS_MAX: usize = 1_000;
@@ -192,6 +193,19 @@ async fn select(api: &Api, request: &Request, ids: Option<&[String]>) -> Result<
     Ok(selected)
 }
 
+/// Returns the premises that no other request, such as a backfill, takes over the times of these runs.
+fn times_stay_free(ledger: &Ledger, selected: &BTreeSet<JobId>) -> Vec<Premise> {
+    let mut by_time: BTreeMap<(&str, UnixMs), Vec<JobId>> = BTreeMap::new();
+    for id in selected {
+        if let Some(run) = ledger.run_entry(*id) {
+            by_time.entry((run.workflow.as_str(), run.time)).or_default().push(*id);
+        }
+    }
+
+    let seen = by_time.into_iter().map(|((workflow, time), own)| ledger.seen_runs(workflow, time..=time, own));
+    seen.map(Box::new).map(Premise::SameRuns).collect()
+}
+
 pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
     let ContinueManyBody { ids, from, latest, keep_succeeded, despite_warnings } = json::read_optional(&request.body)?;
     let dry_run = request.query.boolean("dry_run")?;
@@ -200,9 +214,13 @@ pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
     let wish = ContinueBody { from, latest, keep_succeeded, version: None };
     let mut planner =
         Planner { api, request, wish, accepts_warnings: despite_warnings == Some(true), taken: HashSet::new() };
+    let selected = select(api, request, ids.as_deref()).await?;
+    let same_runs =
+        if planner.accepts_warnings { Vec::new() } else { times_stay_free(&api.backend.ledger(), &selected) };
+
     let mut runs = Vec::new();
     let mut records: Vec<Record> = Vec::new();
-    for id in select(api, request, ids.as_deref()).await? {
+    for id in selected {
         let mut report = ContinuedRun {
             id: Id(id),
             time: None,
@@ -223,7 +241,7 @@ pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
     if dry_run || records.is_empty() {
         audit::nothing_changed();
     } else {
-        let committed = commit_all(api, records).await?;
+        let committed = premises::with(same_runs, commit_all(api, records)).await?;
         wait_until_applied(api, committed.index).await;
         for (report, outcome) in runs.iter_mut().filter(|run| run.refusal.is_none()).zip(committed.outcomes.each) {
             if let Outcome::Refused(refusal) = outcome {

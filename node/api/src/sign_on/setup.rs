@@ -2,7 +2,7 @@
 
 use super::settings::{Settings, Stored};
 use super::{not_set_up, provider};
-use crate::auth::logins::{DOCUMENT, is_login};
+use crate::auth::logins::is_login;
 use crate::commit::{commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
@@ -10,7 +10,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::token::{Token, TokenRole};
+use relais_protocol::token::{SIGN_ON, Token, TokenRole};
 use relais_spec::access::missing;
 use relais_spec::json;
 use serde::Serialize;
@@ -78,7 +78,7 @@ fn revocations(api: &Api, ends: impl Fn(&Token) -> bool) -> Vec<Record> {
 
 async fn store(api: &Api, text: String, mut records: Vec<Record>) -> Result<(), Problem> {
     // The document comes last. If only a part is committed, a repeated request still sees what it has to end.
-    records.push(Record::put_state(DOCUMENT, text));
+    records.push(Record::put_state(SIGN_ON, text));
     let mut committed = commit_all(api, records).await?;
 
     // A revocation is refused only if its login has ended meanwhile.

@@ -1,19 +1,21 @@
 //! `POST /v1/workflows/{name}:backfill`: starts the runs of past times.
 //!
-//! It leaves out the [work](Work) that is done or under way.
+//! It leaves out the [work](Work) that is done or under way. If another request starts some of that work before the commit,
+//! the ledger refuses the plan, and the node makes a new one.
 
 use super::find_current;
-use crate::commit::commit_or_fail;
+use crate::commit::commit_guarded;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::runs::work::{Work, timetable_of};
 use crate::schema::{self, Id, Time};
-use crate::{Api, audit, runs};
+use crate::{Api, audit, premises, read, runs};
 use relais_core::timetable::Timetable;
 use relais_protocol::fields::{Fields, field};
+use relais_protocol::guard::{Premise, SeenRuns};
 use relais_protocol::ids::JobId;
-use relais_protocol::record::Record;
+use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json, Object};
 use relais_workflow::params;
@@ -24,8 +26,10 @@ use utoipa::ToSchema;
 const BACKFILL_MAX: usize = 1_000;
 /// The most times that it looks at.
 const TIMES_MAX: usize = 100_000;
+/// The most plans for one request. Each backfill of the same dates at another node can outdate one.
+const PLANS_MAX: usize = 20;
 
-/// A node plans one backfill at a time, so a request that is sent twice finds the runs of the first one.
+/// A node plans one backfill at a time, so that its own requests don't outdate each other's plans.
 static PLANNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 #[derive(Deserialize, ToSchema)]
@@ -85,16 +89,32 @@ fn past_times(timetable: &Timetable, zone: &str, body: &BackfillBody, now: UnixM
     if times.len() == TIMES_MAX { Err(too_many()) } else { Ok(times) }
 }
 
-/// Each run waits for an earlier one, so that only `parallel` of them go on at a time.
 pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
     let body = json::read::<BackfillBody>(&request.body)?;
+    // The guard sees only runs from the first to the last time. The plan must also know a manual run later on the last day.
+    if !request.query.boolean("dry_run")? {
+        read::refresh(api, false).await.require_current()?;
+    }
+
+    let _turn = PLANNING.lock().await;
+    for _ in 0..PLANS_MAX {
+        if let Some(backfill) = try_start(api, request, &body).await? {
+            return Response::json(&backfill);
+        }
+    }
+    Err(Refusal::PremiseChanged.into())
+}
+
+/// Plans the runs and commits them. Returns `None` if the plan was outdated, so that it has started nothing.
+///
+/// Each run waits for an earlier one, so that only `parallel` of them go on at a time.
+async fn try_start(api: &Api, request: &Request, body: &BackfillBody) -> Result<Option<Backfill>, Problem> {
     let dry_run = request.query.boolean("dry_run")?;
     let parallel = body.parallel.unwrap_or(1);
     if !(1..=BACKFILL_MAX).contains(&parallel) {
         return Err(Problem::invalid_field("/parallel", "must be from 1 to 1000"));
     }
 
-    let _turn = PLANNING.lock().await;
     let schedule = find_current(api, request).await?.schedule;
     let workflow = runs::definition(api, &schedule.job)?;
     let of_schedule = params::stored(&schedule.job);
@@ -102,7 +122,14 @@ pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
     let params = params::resolve(&workflow.params, &given).map_err(Problem::invalid_fields)?;
 
     let timetable = timetable_of(&schedule)?;
-    let all = past_times(&timetable, &schedule.time_zone, &body, api.backend.now())?;
+    let all = past_times(&timetable, &schedule.time_zone, body, api.backend.now())?;
+    let (Some(first), Some(last)) = (all.first(), all.last()) else {
+        audit::nothing_changed();
+        return Ok(Some(Backfill { runs: Vec::new(), left_out: 0, dry_run }));
+    };
+
+    // Before the plan, so that a run which the plan misses is missing here, too.
+    let seen = api.backend.ledger().seen_runs(schedule.name.as_str(), *first..=*last, Vec::new());
     let work =
         Work { schedule: &schedule, workflow: &workflow, params: &params, repeats_successes: body.again == Some(true) };
     let times = work.missing(api, &timetable, &all);
@@ -121,10 +148,29 @@ pub(crate) async fn start(api: &Api, request: &Request) -> HandlerResult {
     if dry_run || times.is_empty() {
         audit::nothing_changed();
     } else {
-        commit_or_fail(api, times.iter().enumerate().map(record).collect()).await?;
+        let records = times.iter().enumerate().map(record).collect();
+        if !commit_plan(api, SeenRuns { own: ids.clone(), ..seen }, records).await? {
+            return Ok(None);
+        }
     }
 
     let runs =
         ids.iter().zip(&times).map(|(id, time)| BackfillRun { id: (!dry_run).then_some(Id(*id)), time: Time(*time) });
-    Response::json(&Backfill { runs: runs.collect(), left_out: all.len() - times.len(), dry_run })
+    Ok(Some(Backfill { runs: runs.collect(), left_out: all.len() - times.len(), dry_run }))
+}
+
+/// Returns `false` if the whole plan was outdated.
+async fn commit_plan(api: &Api, seen: SeenRuns, records: Vec<Record>) -> Result<bool, Problem> {
+    let same_runs = vec![Premise::SameRuns(Box::new(seen))];
+    let outcomes = premises::with(same_runs, commit_guarded(api, records)).await?.outcomes.each;
+    if outcomes.iter().all(|outcome| *outcome == Outcome::Refused(Refusal::PremiseChanged)) {
+        return Ok(false);
+    }
+
+    for outcome in outcomes {
+        if let Outcome::Refused(refusal) = outcome {
+            return Err(refusal.into());
+        }
+    }
+    Ok(true)
 }

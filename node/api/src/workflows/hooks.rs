@@ -7,7 +7,7 @@ use crate::http::request::{Request, Signed};
 use crate::http::response::{HandlerResult, Response};
 use crate::jobs::hidden::ask_dispatcher;
 use crate::schema::Id;
-use crate::{Api, audit, runs};
+use crate::{Api, audit, premises, runs};
 use actix_web::http::StatusCode;
 use relais_protocol::document::DocumentKind;
 use relais_protocol::record::Outcome;
@@ -84,12 +84,12 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
     let workflow = runs::definition(api, &row.schedule.job)?;
     let hook = workflow.hook.as_ref().ok_or_else(none)?;
     let unusable = || Problem::new(ProblemKind::Conflict, "the secret of this webhook can't be used; set it again");
-    let stored = api
-        .backend
-        .ledger()
-        .document(&DocumentKind::Secret.named(&hook.secret))
-        .map(|(row, secret)| (row.version, secret.text.clone()));
-    let (version, sealed) = stored.ok_or_else(unusable)?;
+    let (version, sealed, same_secret) = {
+        let id = DocumentKind::Secret.named(&hook.secret);
+        let ledger = api.backend.ledger();
+        let (stored, secret) = ledger.document(&id).ok_or_else(unusable)?;
+        (stored.version, secret.text.clone(), ledger.same_document(id))
+    };
     let Some(secret) = api.backend.open_sealed(SealedFor::Secret(hook.secret.clone(), version), sealed).await else {
         return ask_dispatcher(api, request).await;
     };
@@ -116,7 +116,8 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
     let params = hook.params(&body, &headers).map_err(|why| Problem::invalid_field("", why))?;
     let by = format!("hook/{}", row.schedule.name);
     let key = format!("{by}/{}", signed.id);
-    match trigger(api, request, &workflow, RunBody::of(params), by, Some(key)).await? {
+    let start = trigger(api, request, &workflow, RunBody::of(params), by, Some(key));
+    match premises::with(vec![same_secret], start).await? {
         (Outcome::Submitted { id, deduplicated, .. }, _) => {
             let status = if deduplicated { StatusCode::OK } else { StatusCode::CREATED };
             Response::json_with_status(status, &HookAnswer { id: Some(Id(id)), deduplicated, ignored: None })

@@ -4,6 +4,7 @@
 use super::{DispatcherClient, append};
 use relais_host::failure::ProposeFailed;
 use relais_protocol::codec;
+use relais_protocol::guard::Guard;
 use relais_protocol::ids::Index;
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
 use std::sync::Arc;
@@ -21,9 +22,10 @@ fn is_bulk(records: &[Record]) -> bool {
 }
 
 impl DispatcherClient {
-    /// Like [`DispatcherClient::propose`]. The records are split at once, on the caller's thread.
+    /// Like [`DispatcherClient::propose_guarded`]. The records are split at once, on the caller's thread.
     pub(crate) fn propose_many(
         self: Arc<Self>,
+        guard: Guard,
         records: Vec<Record>,
     ) -> impl Future<Output = Result<Committed, ProposeFailed>> {
         // Between distant nodes, each further entry would cost a round trip.
@@ -36,7 +38,7 @@ impl DispatcherClient {
         async move {
             let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
             for part in parts {
-                append(&mut all, self.clone().propose(part).await?);
+                append(&mut all, self.clone().propose_guarded(guard.clone(), part).await?);
             }
             Ok(all)
         }

@@ -1,10 +1,11 @@
 //! Sends the single submits that wait at this node to the dispatcher in one call, and answers them together. A call
 //! wakes four threads on two nodes, which costs more than a small job itself.
 
-use super::DispatcherClient;
+use super::{DispatcherClient, guards};
 use parking_lot::Mutex;
 use relais_host::failure::ProposeFailed;
 use relais_protocol::codec;
+use relais_protocol::guard::Guard;
 use relais_protocol::record::{BATCH_BYTES_MAX, Committed, Outcomes, Record};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -23,7 +24,7 @@ const SUBMIT_BYTES_MAX: usize = BATCH_BYTES_MAX / (SUBMITS_MAX + 1);
 
 type Answer = Result<Committed, ProposeFailed>;
 /// The submits of one call. It is empty once they are sent.
-type Gathered = Mutex<Vec<(Record, oneshot::Sender<Answer>)>>;
+type Gathered = Mutex<Vec<((Guard, Record), oneshot::Sender<Answer>)>>;
 
 /// The submits that wait for a call.
 pub(super) struct Submits {
@@ -40,16 +41,16 @@ impl Default for Submits {
 
 impl Submits {
     /// Adds a submit to the next call. Returns that call if it is new: then the caller must send it.
-    fn add(&self, record: Record, reply: oneshot::Sender<Answer>) -> Option<Arc<Gathered>> {
+    fn add(&self, submit: (Guard, Record), reply: oneshot::Sender<Answer>) -> Option<Arc<Gathered>> {
         let mut open = self.open.lock();
         if let Some(gathered) = open.upgrade() {
             let mut submits = gathered.lock();
             if (1..SUBMITS_MAX).contains(&submits.len()) {
-                submits.push((record, reply));
+                submits.push((submit, reply));
                 return None;
             }
         }
-        let new = Arc::new(Mutex::new(vec![(record, reply)]));
+        let new = Arc::new(Mutex::new(vec![(submit, reply)]));
         *open = Arc::downgrade(&new);
         Some(new)
     }
@@ -57,13 +58,13 @@ impl Submits {
 
 impl DispatcherClient {
     /// Commits one record. A short submit may share its call with others.
-    pub(crate) async fn propose_one(self: Arc<Self>, record: Record) -> Answer {
+    pub(crate) async fn propose_one(self: Arc<Self>, guard: Guard, record: Record) -> Answer {
         if !matches!(record, Record::Submit(_)) || codec::encoded_len(&record) > SUBMIT_BYTES_MAX {
             // On the heap, because each request carries this future with it.
-            return Box::pin(self.propose(vec![record])).await;
+            return Box::pin(self.propose_guarded(guard, vec![record])).await;
         }
         let (reply, answer) = oneshot::channel();
-        if let Some(gathered) = self.submits.add(record, reply) {
+        if let Some(gathered) = self.submits.add((guard, record), reply) {
             tokio::spawn(self.send_together(gathered));
         }
         answer.await.unwrap_or_else(|_| Err(ProposeFailed::NoDispatcher("the node is stopping".to_owned())))
@@ -77,11 +78,12 @@ impl DispatcherClient {
             // The call itself counts as one.
             self.node.counters.forwarded.fetch_add(records.len() as u64 - 1, Ordering::Relaxed);
         }
-        let answers = match self.clone().propose(records.clone()).await {
+        let answers = match self.propose_entry(guards::guard_each(&records)).await {
             Ok(committed) => apart(committed).map(Ok).collect(),
             // The reason may lie in one of them, and nothing was stored.
             Err(ProposeFailed::Refused(_)) if records.len() > 1 => {
-                futures::future::join_all(records.into_iter().map(|record| self.clone().propose(vec![record]))).await
+                let alone = |(guard, record): (Guard, Record)| self.clone().propose_guarded(guard, vec![record]);
+                futures::future::join_all(records.into_iter().map(alone)).await
             }
             Err(failed) => vec![Err(failed); records.len()],
         };
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     fn add(submits: &Submits) -> Option<Arc<Gathered>> {
-        submits.add(Record::Tick, oneshot::channel().0)
+        submits.add((Guard::default(), Record::Tick), oneshot::channel().0)
     }
 
     #[test]
@@ -120,7 +122,7 @@ mod tests {
     #[test]
     fn submits_do_not_wait_for_a_task_that_is_gone() {
         let (submits, (reply, mut answer)) = (Submits::default(), oneshot::channel());
-        drop(submits.add(Record::Tick, reply));
+        drop(submits.add((Guard::default(), Record::Tick), reply));
         assert!(matches!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed)));
         assert!(add(&submits).is_some());
     }

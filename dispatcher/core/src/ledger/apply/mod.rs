@@ -2,6 +2,7 @@
 
 mod due;
 mod event;
+mod guards;
 mod metrics;
 mod records;
 
@@ -72,7 +73,9 @@ impl Ledger {
         self.convert_incidents();
         // A merge can raise the epoch in the middle of its batch. The records after it are still valid.
         let mut merges = false;
-        for (position, record) in batch.records.into_iter().enumerate() {
+        let mut records = batch.records.into_iter().enumerate();
+        while let Some((position, record)) = records.next() {
+            let guarded = if let Record::Guard(_, count) = &record { *count as usize } else { 0 };
             let starts_term = starts_term(&record);
             let of_this_term = proposed == self.dispatcher_term() || merges;
             merges |= of_this_term && matches!(record, Record::Merge(_));
@@ -82,6 +85,10 @@ impl Ledger {
             } else {
                 Outcome::Refused(Refusal::StaleTerm)
             };
+            // The records of a refused guard are passed over, and get its outcome.
+            if matches!(outcome, Outcome::Refused(_)) {
+                effects.outcomes.each.extend(records.by_ref().take(guarded).map(|_| outcome.clone()));
+            }
             effects.outcomes.each.push(outcome);
         }
         self.move_settings_to_documents();

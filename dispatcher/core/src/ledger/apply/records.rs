@@ -9,6 +9,7 @@ impl Ledger {
     pub(super) fn apply_record(&mut self, position: JobPosition, record: Record, before: &[Outcome]) -> Outcome {
         match record {
             Record::Tick => Outcome::Done,
+            Record::Guard(guard, _) => self.check_guard(&guard).map_or_else(Outcome::Refused, |()| Outcome::Done),
             Record::Bootstrap { cluster, name } => self.create_cluster(cluster, name),
             Record::Promote { node, incarnation } => self.promote(node, incarnation),
             Record::Submit(submit) => self.submit(position, *submit),

@@ -10,13 +10,25 @@ use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::merge::{MergeRow, Merged, TombstoneId};
 use relais_protocol::record::{Outcome, Refusal};
-use relais_protocol::token::{Token, TokenRow};
+use relais_protocol::token::{SIGN_ON, Token, TokenRole, TokenRow};
 use std::ops::Bound::{Excluded, Unbounded};
 
 impl Ledger {
     /// Returns all tokens that were not revoked.
     pub fn tokens(&self) -> impl Iterator<Item = &Token> {
         self.cluster.tokens.values().map(|row| &row.token)
+    }
+
+    /// Returns whether every request needs a token: the cluster has one, or sign-on was ever set up.
+    #[must_use]
+    pub fn needs_token(&self) -> bool {
+        // A node without a replica gets the cluster's state in the form of settings.
+        let has_sign_on = || self.state(SIGN_ON).is_some() || self.setting_row(SIGN_ON).is_some();
+        self.tokens().any(|token| token.role != TokenRole::Join) || has_sign_on()
+    }
+
+    pub(in crate::ledger) fn is_token_valid(&self, id: u64) -> bool {
+        self.cluster.tokens.get(&id).is_some_and(|row| row.token.expires_at.is_none_or(|end| end > self.now()))
     }
 
     pub(in crate::ledger) fn create_token(&mut self, token: Token) -> Outcome {

@@ -30,6 +30,7 @@ mod documents;
 mod due;
 mod files;
 mod groups;
+mod guards;
 mod index;
 mod isolation;
 mod job_checkpoints;

@@ -15,6 +15,7 @@ use relais_core::rows::MemoryRows;
 use relais_host::failure::{DispatcherUnavailable, OperationFailed, OutputFailed, ProposeFailed};
 use relais_protocol::authority::RotationStep;
 use relais_protocol::feature::RULES;
+use relais_protocol::guard::Guard;
 use relais_protocol::ids::{ClusterId, Fence, Incarnation, Index, JobId, NodeId, RaftId};
 use relais_protocol::job::{AttemptOutcome, ErrorKind, JobError};
 use relais_protocol::lease::{HeartbeatAnswer, Lease, LeaseGrant, LeaseHeartbeat, LeaseRequest};
@@ -54,6 +55,8 @@ pub(crate) struct TestNode {
     pub(crate) after_grant: Mutex<Vec<Record>>,
     /// Records that the cluster has committed. This node applies them when it waits until it is current.
     pub(crate) unapplied: Mutex<Vec<Record>>,
+    /// Records of other nodes that are committed just before the next proposal.
+    pub(crate) before_commit: Mutex<Vec<Record>>,
     is_rotating: AtomicBool,
     events: broadcast::Sender<Arc<(Index, Vec<Event>)>>,
     pub(crate) outputs: Mutex<Outputs>,
@@ -79,6 +82,7 @@ impl TestNode {
             lease_gate: Arc::default(),
             after_grant: Mutex::default(),
             unapplied: Mutex::default(),
+            before_commit: Mutex::default(),
             is_rotating: AtomicBool::new(false),
             events: broadcast::channel(64).0,
             outputs: Mutex::default(),
@@ -303,21 +307,25 @@ impl Backend for TestNode {
         async move { Ok(held.unwrap_or(HeartbeatAnswer::Over)) }.boxed()
     }
 
-    fn propose(&self, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>> {
+    fn propose(&self, guard: Guard, records: Vec<Record>) -> BoxFuture<'static, Result<Committed, ProposeFailed>> {
         let answer = match self.no_dispatcher() {
             Some(why) => Err(ProposeFailed::NoDispatcher(why)),
             None if self.disk_full.load(Ordering::SeqCst) => Err(ProposeFailed::DiskFull),
             None => {
+                for record in std::mem::take(&mut *self.before_commit.lock()) {
+                    self.apply(vec![record]);
+                }
                 let mut all = Committed { index: Index(0), outcomes: Outcomes::default() };
                 let mut records = records.into_iter().peekable();
                 while records.peek().is_some() {
-                    let part: Vec<Record> = records.by_ref().take(BATCH_RECORDS_MAX).collect();
+                    let mut part: Vec<Record> = records.by_ref().take(BATCH_RECORDS_MAX).collect();
+                    part.insert(0, Record::Guard(Box::new(guard.clone()), part.len() as u32));
                     if self.repeats_proposals.load(Ordering::SeqCst) {
                         self.apply(part.clone());
                     }
                     let committed = self.apply(part);
                     all.index = committed.index;
-                    all.outcomes.each.extend(committed.outcomes.each);
+                    all.outcomes.each.extend(committed.outcomes.each.into_iter().skip(1));
                 }
                 Ok(all)
             }
@@ -382,7 +390,7 @@ impl Backend for TestNode {
         if options.dry_run {
             return async { Ok(None) }.boxed();
         }
-        let committed = self.propose(vec![Record::NodeRemoved(node)]);
+        let committed = self.propose(Guard::default(), vec![Record::NodeRemoved(node)]);
         async move { committed.await.map(|_| None).map_err(|why| OperationFailed::Unavailable(why.to_string())) }
             .boxed()
     }

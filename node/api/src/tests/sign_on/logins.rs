@@ -4,6 +4,8 @@ use super::provider::signed;
 use super::{World, assert_refused, token_of, with};
 use crate::backend::Backend;
 use crate::tests::auth;
+use relais_protocol::record::Record;
+use relais_protocol::token::SIGN_ON;
 use serde_json::{Value, json};
 
 fn job_in(queue: &str) -> Value {
@@ -25,6 +27,15 @@ async fn a_person_acts_by_name_with_the_grants_of_all_their_groups() {
     for (action, name) in [("setSignOn", "root"), ("logIn", "ada@example.com")] {
         assert!(entries.iter().any(|entry| entry["action"] == action && entry["token"] == name), "{trail}");
     }
+}
+
+#[actix_web::test]
+async fn a_login_commits_nothing_by_rules_that_were_replaced() {
+    let world = World::start().await;
+    let token = world.login().await;
+    world.server.node.before_commit.lock().push(Record::put_state(SIGN_ON, String::new()));
+    world.send(&token, "POST", "/v1/jobs", job_in("etl")).await.problem(409);
+    assert_eq!(world.server.node.jobs(), 0);
 }
 
 #[actix_web::test]

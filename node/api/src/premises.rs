@@ -1,0 +1,105 @@
+//! Collects the premises of a request for the [guard](relais_protocol::guard) of its records.
+//!
+//! Each handler runs with the premises of its caller's access, and the functions that commit find them here. So no route can
+//! forget them. A handler that decides by other data of the ledger adds premises with [`with`].
+
+use crate::Api;
+use crate::http::problem::Problem;
+use crate::http::request::Request;
+use crate::http::route::Permission;
+use parking_lot::Mutex;
+use relais_host::failure::OperationFailed;
+use relais_protocol::feature::Feature;
+use relais_protocol::guard::{Guard, Premise};
+use std::time::Duration;
+use tokio::task::futures::TaskLocalFuture;
+use tokio::time::{Instant, sleep};
+
+/// How long an answer of [`GuardSupport`] is used.
+const CACHE_TIME: Duration = Duration::from_millis(100);
+/// How long [`confirm`] waits for the end of an election.
+const HOLD_TIME: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+tokio::task_local! {
+    /// The premises of the handler that runs.
+    static CURRENT: Vec<Premise>;
+}
+
+/// Whether all nodes can read guards. It is cached, since each submit would otherwise lock the ledger and look at all nodes.
+#[derive(Default)]
+pub(crate) struct GuardSupport(Mutex<Option<(Instant, bool)>>);
+
+fn are_guards_supported(api: &Api) -> bool {
+    let cached = *api.guard_support.0.lock();
+    if let Some((read_at, is_supported)) = cached
+        && read_at.elapsed() < CACHE_TIME
+    {
+        return is_supported;
+    }
+
+    let now = api.backend.now();
+    let ledger = api.backend.ledger();
+    // A node that has just joined knows of no older node, although the dispatcher may be one.
+    let knows_versions = ledger.nodes().any(|row| !row.facts.version.is_empty());
+    let is_supported = knows_versions && ledger.check_feature(Feature::ChecksAtCommit, now).is_ok();
+    *api.guard_support.0.lock() = Some((Instant::now(), is_supported));
+    is_supported
+}
+
+/// Returns the premises on which the caller was let in.
+pub(crate) fn of_access(request: &Request) -> Vec<Premise> {
+    let details = &request.caller.details;
+    if request.route.permission < Permission::Read || details.owns_data_dir {
+        return Vec::new();
+    }
+
+    let access = details.token.map_or(Premise::NoTokenNeeded, Premise::TokenValid);
+    std::iter::once(access).chain(details.same_rules.as_deref().cloned()).collect()
+}
+
+fn current() -> Vec<Premise> {
+    CURRENT.try_with(Vec::clone).unwrap_or_default()
+}
+
+/// Runs `work` with further premises for all that it commits.
+pub(crate) fn with<F: Future>(mut more: Vec<Premise>, work: F) -> TaskLocalFuture<Vec<Premise>, F> {
+    more.extend(current());
+    CURRENT.scope(more, work)
+}
+
+/// Runs `work` without premises. The node must clean up after a request even if its token has ended.
+pub(crate) fn without<F: Future>(work: F) -> TaskLocalFuture<Vec<Premise>, F> {
+    CURRENT.scope(Vec::new(), work)
+}
+
+/// Returns the guard for records of the current request, which have `more` premises of their own.
+pub(crate) fn guard(api: &Api, more: Vec<Premise>) -> Guard {
+    if !are_guards_supported(api) {
+        return Guard::default();
+    }
+
+    let mut premises = current();
+    premises.extend(more);
+    Guard { premises, request: None }
+}
+
+/// Checks the premises with a current ledger. This is for operations that the dispatcher carries out, and that the request
+/// commits no record for. `failed` makes the problem if there is no dispatcher.
+pub(crate) async fn confirm(api: &Api, failed: fn(OperationFailed) -> Problem) -> Result<(), Problem> {
+    // Such a node has just asked another one about the token.
+    if !api.backend.has_ledger() {
+        return Ok(());
+    }
+
+    let deadline = Instant::now() + api.backend.limit(HOLD_TIME);
+    while let Err(why) = api.backend.wait_until_current().await {
+        if Instant::now() >= deadline {
+            return Err(failed(OperationFailed::Unavailable(why.to_string())));
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+
+    let guard = Guard { premises: current(), request: None };
+    api.backend.ledger().check_guard(&guard).map_err(Problem::from)
+}
