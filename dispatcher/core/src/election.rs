@@ -20,6 +20,7 @@
 //! what counts in the end: this module can't create two dispatchers with the same epoch.
 
 mod fitness;
+mod histories;
 mod patience;
 mod prevote;
 mod ranking;
@@ -263,10 +264,9 @@ impl Election {
         if self.dispatcher == Some(heartbeat.from) && !heartbeat.dispatcher {
             self.was_dispatching = false;
         }
-        // The journal can have a higher generation than all known dispatcher terms: it was just forked, or this node
-        // has just started. A dispatcher with a lower generation gives way when it hears of this one.
-        let is_lower = heartbeat.dispatcher_term < self.dispatcher_term
-            || heartbeat.dispatcher_term.generation < self.journal.history;
+        // A dispatcher with a lower generation gives way when it hears of this one.
+        let is_lower =
+            heartbeat.dispatcher_term < self.dispatcher_term || self.is_of_earlier_history(heartbeat.dispatcher_term);
         if is_lower || !heartbeat.dispatcher || heartbeat.from == self.me {
             return;
         }
@@ -330,6 +330,9 @@ impl Election {
     fn on_journal(&mut self, now: Mono, view: JournalView, effects: &mut Vec<Effect>) {
         let led = self.journal.leads;
         self.journal = view;
+        if self.is_of_earlier_history(self.dispatcher_term) {
+            self.forget_dispatcher();
+        }
         self.patience.saw_term(now, self.journal.term, self.config.election_ms);
         let begins = !matches!(self.phase, Phase::Promoting | Phase::Leading) && !self.overtaken;
         if self.journal.leads && !led && begins {
@@ -366,7 +369,13 @@ impl Election {
         effects: &mut Vec<Effect>,
     ) {
         if dispatcher_term <= self.dispatcher_term {
+            if ours && self.overtaken {
+                effects.push(Effect::Resign("the dispatcher term started after a higher generation was heard"));
+            }
             return;
+        }
+        if dispatcher_term.generation > self.dispatcher_term.generation {
+            self.forget_dispatcher();
         }
         // Two `Promote` records of this node can be committed together if the result of the first was unknown for a
         // while.
@@ -384,7 +393,7 @@ impl Election {
         } else if ours {
             // The journal already had another leader when the term started.
             effects.push(Effect::Resign("the dispatcher term started too late"));
-        } else if node != self.me {
+        } else if node != self.me && !self.is_of_earlier_history(dispatcher_term) {
             self.follow(now, node);
         }
     }
@@ -425,32 +434,8 @@ impl Election {
 
     fn on_handed_over(&mut self, now: Mono) {
         self.phase = Phase::Following;
-        self.dispatcher = None;
-        self.was_dispatching = false;
+        self.forget_dispatcher();
         self.heard_at = now;
-    }
-
-    fn on_overtaken(&mut self, overtaken: bool, effects: &mut Vec<Effect>) {
-        self.overtaken = overtaken;
-        if overtaken && matches!(self.phase, Phase::Leading | Phase::Promoting | Phase::Resigned) {
-            effects.push(Effect::Resign("another node has a higher generation, which this journal does not follow"));
-        }
-        if overtaken {
-            self.phase = Phase::Following;
-        }
-    }
-
-    fn on_forked(&mut self, cause: Cause, suspected_at: Mono) {
-        self.overtaken = false;
-        self.phase = Phase::Following;
-        self.dispatcher = None;
-        self.was_dispatching = false;
-        self.cause = cause;
-        self.suspected_at = Some(suspected_at);
-        self.promised = None;
-        self.back_off_until = Mono(0);
-        self.patience.reset(self.journal.term);
-        self.failures = 0;
     }
 
     /// Does what the passage of time requires.

@@ -261,9 +261,10 @@ impl Replica {
     /// Forks the journal: it becomes a history of this node alone, and the first dispatcher term of it begins.
     ///
     /// # Errors
-    /// The journal refuses the fork. Nothing has changed then.
+    /// The journal is being changed, or refuses the fork. Nothing has changed then.
     pub(crate) async fn fork(&self, generation: Generation, cause: Cause, suspected_at: Mono) -> Result<(), String> {
-        let _guard = self.change.lock().await;
+        // A fork that waited for a rejoin would begin its history from the new journal, which has not caught up.
+        let _guard = self.change.try_lock().map_err(|_| "a merge or another takeover is under way")?;
         let journal = self.node.journal().ok_or("the journal has not started")?;
         let number = self.next_journal_number().await?;
         let held = self.history.hold();
@@ -343,6 +344,15 @@ impl Replica {
             return RETRY_INTERVAL;
         }
         let status = journal.status().borrow().clone();
+        let dispatcher_term = match &news {
+            Some(news) => news.dispatcher_term,
+            None => self.metadata.last.lock().metadata.dispatcher_term,
+        };
+        // The other side of a split does not list this journal. A sole voter that believed it would never lead again.
+        if status.history.is_some_and(|own| own != dispatcher_term.generation) {
+            return RETRY_INTERVAL;
+        }
+
         let is_news = news.is_some();
         let (metadata, before) = {
             let mut last = self.metadata.last.lock();

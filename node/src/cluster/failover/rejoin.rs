@@ -110,9 +110,15 @@ impl Rejoin {
         let _guard = self.replica.change.lock().await;
         let journal = self.node.journal().ok_or("the journal has not started")?;
         let follows = self.replica.history.follows();
+        if follows.is_none_or(|own| own >= dispatcher_term.generation) {
+            // A takeover has held the lock. Now the other node has to rejoin.
+            return Ok(());
+        }
+
         tracing::warn!(%dispatcher, %dispatcher_term, ?follows, "the dispatcher has a higher history; rejoining it");
         self.settle(&*journal, dispatcher_term).await?;
         let (from, since) = self.common_point_with(dispatcher).await?;
+        let exported_up_to = self.node.ledger.own().applied();
         let file = self.node.folders.path().join(format!("heal-{}-{}", from.generation, from.epoch));
         let (rejoin, path) = (self.clone(), file.clone());
         let written = tokio::task::spawn_blocking(move || rejoin.export(&path, from, since)).await;
@@ -120,6 +126,10 @@ impl Rejoin {
         // The rows may be sealed with a key that only this side has.
         self.keys.spread([dispatcher].into()).await?;
         let merged = self.send_export(dispatcher, &file).await?;
+        // A batch that was on its way to the journal when this node resigned is still acknowledged.
+        if self.node.ledger.own().applied() != exported_up_to {
+            return Err("this node has applied further entries since its export".to_owned());
+        }
         std::fs::rename(&file, file.with_extension("done")).map_err(|e| format!("the export can't be renamed: {e}"))?;
         tracing::warn!(chunks, jobs = merged.jobs, duplicates = merged.duplicates, aliases = merged.aliases,
             conflicts = merged.conflicts, file = %file.with_extension("done").display(),

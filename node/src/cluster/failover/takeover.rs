@@ -118,7 +118,8 @@ impl PairTakeover {
         };
         rule.terms(takeover_settings);
         let progress = JournalProgress {
-            voters: status.voters.iter().map(|raft| raft.node()).collect(),
+            // A new journal that catches up passes through old memberships. It must not take over by its predecessor's vote.
+            voters: status.voting_nodes(),
             is_joint: status.is_joint,
             leads: self.node.election.view().is_dispatcher,
             generation: status.history.unwrap_or_default(),

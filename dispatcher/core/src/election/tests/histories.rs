@@ -59,3 +59,72 @@ fn a_dispatcher_resigns_if_its_voters_follow_another_one() {
     }
     assert!(matches!(effects[..], [Effect::Resign(_)]), "{effects:?}");
 }
+
+fn term_of(generation: u64) -> DispatcherTerm {
+    DispatcherTerm { generation: Generation(generation), epoch: Epoch(1 + 8 * generation) }
+}
+
+/// Returns the journal of node 2 after its takeover.
+fn forked_journal() -> JournalView {
+    JournalView { voters: [NodeId(2)].into(), term: 5, history: Generation(2), ..JournalView::default() }
+}
+
+fn other_side_dispatches(generation: u64) -> Input {
+    Input::Heartbeat(Heartbeat {
+        from: NodeId(1),
+        incarnation: Incarnation(1),
+        dispatcher_term: term_of(generation),
+        dispatcher: true,
+        goodbye: false,
+        voter: true,
+        ready: true,
+        last_log: LogPosition::new(4, 90),
+        hears: Some(NodeId(1)),
+    })
+}
+
+#[test]
+fn a_restarted_survivor_follows_no_dispatcher_of_an_earlier_history() {
+    let replayed =
+        |generation, node| Input::Promoted { dispatcher_term: term_of(generation), node: NodeId(node), ours: false };
+    let opened = || Input::Journal(forked_journal());
+    let starts = [
+        vec![replayed(0, 1), replayed(2, 2), opened()],
+        vec![replayed(0, 1), opened()],
+        vec![opened(), replayed(0, 1)],
+        vec![other_side_dispatches(1), opened()],
+        vec![other_side_dispatches(1), replayed(2, 2), opened()],
+    ];
+
+    for (number, inputs) in starts.into_iter().enumerate() {
+        let mut survivor = Election::new(ElectionConfig::default(), NodeId(2), 2, Mono(0));
+        for input in inputs {
+            survivor.handle(Mono(10), input);
+        }
+        assert_eq!(survivor.heard_dispatcher(Mono(10)), None, "start {number}");
+    }
+}
+
+#[test]
+fn a_node_that_hears_a_higher_history_during_its_fork_follows_that_history() {
+    let mut node = Election::new(ElectionConfig::default(), NodeId(2), 2, Mono(0));
+    node.handle(Mono(10), Input::Overtaken(true));
+    node.handle(Mono(20), other_side_dispatches(3));
+    node.handle(Mono(30), Input::Forked { cause: Cause::Takeover, suspected_at: Mono(0) });
+
+    let effects = node.handle(Mono(40), Input::Journal(JournalView { leads: true, ..forked_journal() }));
+    assert!(!effects.contains(&Effect::Promote), "{effects:?}");
+    node.handle(Mono(1_000), other_side_dispatches(3));
+    assert_eq!(node.heard_dispatcher(Mono(1_000)), Some(NodeId(1)));
+}
+
+#[test]
+fn a_term_that_starts_after_a_higher_history_was_heard_ends_at_once() {
+    let mut node = Election::new(ElectionConfig::default(), NodeId(2), 2, Mono(0));
+    node.handle(Mono(10), Input::Journal(JournalView { leads: true, ..forked_journal() }));
+    node.handle(Mono(20), other_side_dispatches(3));
+    node.handle(Mono(20), Input::Overtaken(true));
+
+    let effects = node.handle(Mono(30), Input::Promoted { dispatcher_term: term_of(2), node: NodeId(2), ours: true });
+    assert!(matches!(effects[..], [Effect::Resign(_)]), "{effects:?}");
+}
