@@ -412,6 +412,7 @@ impl DispatcherCore {
     fn applied(&mut self, now: Now, ledger: &Ledger, events: &[Event], effects: &mut Vec<Effect>) {
         if self.dispatcher_term.is_some() && events.iter().any(|event| matches!(event, Event::Merged { .. })) {
             self.recorder.explain("healed", now.unix, None);
+            self.workers.renew_after_merge(now.mono, self.longer_lease.longest_ms(now.mono), ledger);
         }
         for event in events {
             if let Event::Promoted { dispatcher_term, node, incarnation, before } = event {

@@ -135,6 +135,11 @@ impl Batches {
         !self.flights.is_empty()
     }
 
+    /// Returns whether a merge or a correction of the time is in flight.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocks_next
+    }
+
     /// Returns whether nothing is waiting or in flight.
     pub(super) fn is_idle(&self) -> bool {
         !self.in_flight() && self.is_empty()

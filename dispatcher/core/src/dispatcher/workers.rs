@@ -51,6 +51,15 @@ impl Worker {
         }
     }
 
+    fn renew(&mut self, now: Mono, lease_ms: u64) {
+        self.heard_at = now;
+        // A lease is never shortened after it was granted.
+        self.lease_until = self.lease_until.max(now.plus(lease_ms));
+        self.state_proposed = false;
+        self.giving_up = None;
+        self.expiring.clear();
+    }
+
     fn suspect_at(&self, suspect_after_ms: u64) -> Mono {
         self.heard_at.plus(suspect_after_ms.max(self.allowed_silence_ms))
     }
@@ -76,6 +85,16 @@ impl Workers {
             let mut worker = Worker::leased(now, lease_ms);
             worker.ordered = ledger.running_on(row.id).map(|(job, fence)| (job, (fence, now))).collect();
             self.workers.insert(row.id, worker);
+        }
+    }
+
+    /// Gives a full lease to each node that is not offline after a chunk of a merge. The nodes of the other side were silent here
+    /// because they reported to their own dispatcher, and they report here only after the last chunk.
+    pub(super) fn renew_after_merge(&mut self, now: Mono, lease_ms: u64, ledger: &Ledger) {
+        for row in ledger.nodes().filter(|row| row.node_state != NodeState::Offline) {
+            if let Some(worker) = self.workers.get_mut(&row.id) {
+                worker.renew(now, lease_ms);
+            }
         }
     }
 
@@ -255,13 +274,8 @@ impl DispatcherCore {
         let lease_ms = self.config.lease_ms;
         let fresh = || Worker::leased(now, lease_ms);
         let worker = self.workers.workers.entry(report.node).or_insert_with(fresh);
-        worker.heard_at = now;
         worker.allowed_silence_ms = self.config.suspect_after_ms;
-        // A lease is never shortened after it was granted.
-        worker.lease_until = worker.lease_until.max(now.plus(lease_ms));
-        worker.state_proposed = false;
-        worker.giving_up = None;
-        worker.expiring.clear();
+        worker.renew(now, lease_ms);
     }
 
     /// Compares the attempts that the worker runs with those in the ledger. Repeats orders that the worker never
@@ -331,7 +345,8 @@ impl DispatcherCore {
     /// Suspects nodes that are silent, and gives up the attempts of nodes whose lease has expired. Repeats this if the
     /// records fail. Does nothing if there is no disk space for the records.
     pub(super) fn give_up_silent_nodes(&mut self, now: Now, ledger: &Ledger) {
-        if self.batches.is_stopped() {
+        // The ledger can show a node that a merge has brought back before the events of that merge have renewed its lease.
+        if self.batches.is_stopped() || self.batches.is_blocked() {
             return;
         }
         let lost_after_ms = self.lost_after_ms();

@@ -1,9 +1,9 @@
-//! Tests of merges that raise the epoch while other records are in flight. None of them may be lost.
+//! Tests of merges: the records that are in flight beside them, and the leases of the nodes that they bring back.
 
 use super::*;
 use relais_protocol::ids::LeaseRequestId;
 use relais_protocol::lease::{EXTERNAL, LeasePoll, LeaseRequest};
-use relais_protocol::merge::Merge;
+use relais_protocol::merge::{Merge, MergeRow};
 use relais_protocol::spec::{JobOptions, Labels};
 use std::collections::VecDeque;
 
@@ -133,4 +133,47 @@ fn records_rejected_for_their_term_are_proposed_again() {
     assert!(OWN.into_iter().all(|job| fixture.state_of(job) == StateName::Succeeded));
     assert!(matches!(fixture.answers()[..], [ReportAnswer::Taken { settled, .. }] if settled.len() == 3));
     assert_eq!(fixture.state_of(EXTERNAL_WORKER), StateName::Queued, "its lease has expired");
+}
+
+/// Returns a dispatcher that had given its node up long ago, just after a merge has brought the node back without a new epoch.
+fn with_returned_node() -> Fixture {
+    let mut fixture = Fixture::new();
+    let online = fixture.ledger.node(NodeId(1)).unwrap().clone();
+    assert_eq!(node_state_after(&mut fixture, 5_000), NodeState::Offline);
+    fixture.ms += 60_000;
+
+    let rows = vec![MergeRow::Node(Box::new(online))];
+    let since = (Generation(0), Index(0));
+    let merge = Merge { from: DispatcherTerm::default(), since, rows, last: true, now: UnixMs(0) };
+    let mut journal = VecDeque::new();
+    fixture.take(Input::Propose(Ticket(7), vec![Record::Merge(Box::new(merge))]), &mut journal);
+    fixture.take(Input::Tick, &mut journal);
+
+    fixture.index += 1;
+    let index = Index(fixture.index);
+    let applied = fixture.ledger.apply_batch(index, journal.pop_front().unwrap());
+    // On a node, a tick can see the merged ledger before the events arrive.
+    fixture.input(Input::Tick);
+    fixture.input(Input::Applied(applied.events));
+    fixture.input(Input::Committed(Committed { index, outcomes: applied.outcomes }));
+    fixture.effects.clear();
+    fixture
+}
+
+fn node_state_after(fixture: &mut Fixture, ms: u64) -> NodeState {
+    fixture.ms += ms;
+    fixture.input(Input::Tick);
+    fixture.ledger.node(NodeId(1)).unwrap().node_state
+}
+
+#[test]
+fn a_node_that_a_merge_brings_back_has_one_lease_to_report() {
+    let mut silent = with_returned_node();
+    assert_eq!(node_state_after(&mut silent, 1_000), NodeState::Online);
+    assert_eq!(node_state_after(&mut silent, 2_900), NodeState::Suspect);
+    assert_eq!(node_state_after(&mut silent, 200), NodeState::Offline);
+
+    let mut reporting = with_returned_node();
+    reporting.report(8, vec![], vec![]);
+    assert!(matches!(reporting.answers()[..], [ReportAnswer::Taken { .. }]), "{:?}", reporting.effects);
 }
