@@ -153,6 +153,7 @@ impl Status {
         let survival_nodes = rows.iter().map(|row| survival_node(row, &view.voters, &up)).collect();
         let survival = fitness::survival_without(&stalled, survival_nodes, &links, &settings);
         let mut warnings: Vec<String> = self.clocks.cluster_time_warning().into_iter().chain(backup_warning).collect();
+        warnings.extend(self.merge_warnings());
         warnings.extend(of_alerts);
         warnings.extend(fitness::warnings(&rows, &up, &stalled));
         warnings.extend(self.network_warnings(&links));
@@ -179,6 +180,26 @@ impl Status {
             succession: self.successors(&view.candidates, &rows),
             nodes,
         }
+    }
+
+    /// Describes the merges that are due.
+    fn merge_warnings(&self) -> Vec<String> {
+        let highest = self.node.election.view().dispatcher_term.generation;
+        if self.replica.history.follows().is_some_and(|own| own < highest) {
+            let warning = "a merge is due: the cluster has continued without this node, which has not rejoined yet; if \
+                           this lasts, see the node's log";
+            return vec![warning.to_owned()];
+        }
+
+        let describe = |row: &NodeRow| {
+            let name = &row.name;
+            format!(
+                "a merge is due: any jobs that `{name}` has accepted alone are unknown here; start `{name}` or repair the \
+                 network. If it is gone for good, run `relais node remove {name}`"
+            )
+        };
+        let ledger = self.node.ledger.read();
+        ledger.nodes().filter(|row| ledger.awaits_merge_with(row)).map(describe).collect()
     }
 
     /// Describes the first problems of the network, and counts the others.

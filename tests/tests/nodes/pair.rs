@@ -3,6 +3,7 @@
 
 use relais_tests::cluster::wait::stays;
 use relais_tests::cluster::{Cluster, Options};
+use relais_tests::network_proxy::Rule;
 use relais_tests::tier;
 use serde_json::{Value, json};
 use std::net::TcpListener;
@@ -138,6 +139,48 @@ fn a_planned_stop_does_not_fork_the_history() {
     cluster.nodes[rest].start();
     let whole = cluster.await_whole();
     assert_eq!(whole.dispatcher, Some(rest));
+}
+
+/// Returns whether the status and the open alerts of a node say that a merge is due.
+fn tells_of_merge(cluster: &Cluster, node: usize) -> Option<[bool; 2]> {
+    let status = cluster.nodes[node].cluster()?;
+    let alerts = cluster.nodes[node].read("/v1/alerts")?;
+    Some([&status["warnings"], &alerts["alerts"]].map(|list| list.to_string().contains("merge is due")))
+}
+
+#[test]
+fn a_split_pair_says_that_a_merge_is_due_and_merges_after_a_reboot() {
+    let options = Options { proxy: true, ..Options::tolerating(2, STALL) };
+    let mut cluster = Cluster::with_settings(2, options, &json!({"takeover_after": "1s", "pair_lease": "3500ms"}));
+    let receiver = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}/", receiver.local_addr().expect("an address"));
+    cluster.retry_until_accepted("PUT", "/v1/channels/ops", &json!({"type": "webhook", "url": url}));
+    cluster.nodes[0].set(&json!({"alert_to": "ops"}));
+
+    cluster.proxy.as_ref().expect("a network proxy").set_all(Rule::cut());
+    let jobs = [0, 1].map(|node| {
+        cluster
+            .until("a warning and an alert", |cluster| tells_of_merge(cluster, node).filter(|told| *told == [true; 2]));
+        cluster.nodes[node].submit(&json!({"kind": "noop", "payload": {}, "delay": "1h"}))
+    });
+
+    // `n2` has the higher generation. With its longer journal, `n1` looks like the node that knows better.
+    cluster.nodes[1].kill();
+    for number in 0..20 {
+        assert_eq!(cluster.nodes[0].submit_noop(&format!("job {number}")).0, 201);
+    }
+    cluster.proxy.as_ref().expect("a network proxy").set_all(Rule::pass());
+    cluster.nodes[1].start();
+    cluster.await_whole();
+
+    for node in [0, 1] {
+        for id in &jobs {
+            cluster.until("the job of each side", |cluster| cluster.nodes[node].job(id));
+        }
+        cluster.until("no warning and no alert", |cluster| {
+            tells_of_merge(cluster, node).filter(|told| *told == [false; 2])
+        });
+    }
 }
 
 #[test]

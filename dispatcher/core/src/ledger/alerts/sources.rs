@@ -223,8 +223,15 @@ impl Ledger {
     /// Follows a node that is lost, or that is back.
     pub(in crate::ledger) fn alert_on_node(&mut self, node: NodeId, is_lost: bool) {
         let Some(row) = self.nodes.row(node) else { return };
-        let why = is_lost
-            .then(|| "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned());
+        let why = is_lost.then(|| {
+            let mut text = "it has not answered for a lease; its jobs run again on other nodes, if any fit".to_owned();
+            if self.entry_has(Feature::MergeKeepsWork) && self.awaits_merge_with(row) {
+                text.push_str(
+                    ". A merge is due: any jobs that it has accepted alone are unknown here until it is back",
+                );
+            }
+            text
+        });
         self.note_condition(Subject::Node(row.name.clone()), WorkKind::Subject, why);
     }
 

@@ -10,6 +10,19 @@ use relais_protocol::node::{NodeRow, NodeState};
 use relais_protocol::state::JobState;
 
 impl Ledger {
+    /// Returns whether a takeover or a recovery has left this node behind, and its changes are still to be merged.
+    #[must_use]
+    pub fn awaits_merge_with(&self, row: &NodeRow) -> bool {
+        let is_survivor = self.lineage().last().is_some_and(|history| history.node == row.id);
+        if !self.is_merge_pending() || is_survivor || row.is_worker_only() || row.node_state == NodeState::Joining {
+            return false;
+        }
+
+        // A takeover clears the numbers of the other journals. But a merge that was interrupted may have brought one back.
+        let is_pair = || self.nodes().filter(|other| !other.is_worker_only()).count() == 2;
+        row.facts.journal == 0 || (row.node_state == NodeState::Offline && is_pair())
+    }
+
     pub(in crate::ledger) fn merge_node(&mut self, row: NodeRow, since: Stamp, merged: &mut Merged) {
         let id = row.id;
         if self.nodes.removed.contains_key(&id) {
