@@ -20,6 +20,7 @@ mod old_data;
 mod old_versions;
 mod package;
 mod pair;
+mod pair_rounds;
 mod planted;
 mod released;
 mod removal;
