@@ -208,6 +208,7 @@ impl Cluster {
             join: self.join_line(),
             program: self.options.programs.iter().find(|(of, _)| *of == number).map(|(_, file)| file.clone()),
             under: place.map(|place| place.under.clone()).unwrap_or_default(),
+            token: None,
             child: None,
             name,
         }

@@ -5,6 +5,7 @@ mod backup;
 mod certificates;
 mod clock;
 mod copies;
+mod crossing;
 mod damage;
 mod distance;
 mod drill;

@@ -48,6 +48,8 @@ pub struct Node {
     pub program: Option<PathBuf>,
     /// A program that starts it, with arguments.
     pub under: Vec<String>,
+    /// The API token that [`Node::ask`] sends.
+    pub token: Option<String>,
     pub(crate) child: Option<Child>,
 }
 
@@ -84,6 +86,7 @@ impl Node {
             join: None,
             program: self.program.clone(),
             under: self.under.clone(),
+            token: self.token.clone(),
             child: None,
         }
     }
@@ -214,12 +217,20 @@ impl Node {
     /// Sends one request, and returns `None` if there is no answer.
     #[must_use]
     pub fn ask(&self, method: &str, target: &str, body: &str) -> Option<Answer> {
-        let json = [("Content-Type", "application/json")];
+        let bearer = self.token.as_ref().map(|token| format!("Bearer {token}"));
+        let mut headers: Vec<(&str, &str)> = Vec::new();
+        if let Some(bearer) = &bearer {
+            headers.push(("Authorization", bearer.as_str()));
+        }
+        if !body.is_empty() {
+            headers.push(("Content-Type", "application/json"));
+        }
+
         let status =
             self.child.as_ref().and_then(|child| std::fs::read_to_string(format!("/proc/{}/status", child.id())).ok());
         let is_awake = status.is_some_and(|status| !status.contains("State:\tT"));
         Http::new(self.http, if is_awake { BUSY_LIMIT } else { REQUEST_LIMIT })
-            .send(method, target, if body.is_empty() { &[] } else { &json }, body.as_bytes())
+            .send(method, target, &headers, body.as_bytes())
             .ok()
     }
 

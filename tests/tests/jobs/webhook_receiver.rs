@@ -16,6 +16,8 @@ pub(crate) struct Message {
     path: String,
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) body: String,
+    /// True if it came after [`Receiver::open`].
+    pub(crate) found_it_open: bool,
 }
 
 /// A webhook receiver. It refuses `/later` until it is opened, always refuses `/gone`, never answers `/never`, and asks
@@ -63,7 +65,8 @@ impl Receiver {
 
 fn serve(stream: &TcpStream, open: &AtomicBool, messages: &Mutex<Vec<Message>>) {
     let mut reader = BufReader::new(stream);
-    while let Some(message) = read(&mut reader) {
+    while let Some(message) = read(&mut reader, open) {
+        let is_open = message.found_it_open;
         let path = message.path.clone();
         let is_spam = message.body.contains("lottery");
         messages.lock().expect("no panic").push(message);
@@ -74,7 +77,7 @@ fn serve(stream: &TcpStream, open: &AtomicBool, messages: &Mutex<Vec<Message>>) 
             }
             "/picky" if is_spam => "400 Bad Request",
             "/gone" => "410 Gone",
-            "/later" if !open.load(Ordering::SeqCst) => "503 Service Unavailable",
+            "/later" if !is_open => "503 Service Unavailable",
             "/busy" => "429 Too Many Requests\r\nRetry-After: 3600",
             _ => "204 No Content",
         };
@@ -85,7 +88,7 @@ fn serve(stream: &TcpStream, open: &AtomicBool, messages: &Mutex<Vec<Message>>) 
     }
 }
 
-fn read(reader: &mut BufReader<&TcpStream>) -> Option<Message> {
+fn read(reader: &mut BufReader<&TcpStream>, open: &AtomicBool) -> Option<Message> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|bytes| *bytes > 0)?;
     let path = line.split(' ').nth(1)?.to_owned();
@@ -98,7 +101,7 @@ fn read(reader: &mut BufReader<&TcpStream>) -> Option<Message> {
     }
     let mut body = vec![0; headers.get("content-length").map_or(Some(0), |bytes| bytes.parse().ok())?];
     reader.read_exact(&mut body).ok()?;
-    Some(Message { path, headers, body: String::from_utf8(body).ok()? })
+    Some(Message { path, headers, body: String::from_utf8(body).ok()?, found_it_open: open.load(Ordering::SeqCst) })
 }
 
 /// Returns the job that a webhook is about, and checks its signature, id and type.
