@@ -175,6 +175,15 @@ pub struct GroupRow {
     pub changed: Stamp,
 }
 
+impl GroupRow {
+    /// Lets the group go on if it was stopped automatically.
+    pub fn take_back_abort(&mut self) {
+        if self.halt.take_if(|halt| halt.aborted).is_some() {
+            self.swept = self.id.as_job();
+        }
+    }
+}
+
 /// The template for the members of a group. It never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSpec {

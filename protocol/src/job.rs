@@ -44,7 +44,7 @@ pub struct Job {
     pub finished_at: Option<UnixMs>,
     /// Its state.
     pub state: JobState,
-    /// All attempts, oldest first.
+    /// All attempts, oldest first. After a merge, the attempt that runs or has ended the job is the last one, whatever its age.
     pub attempts: Vec<Attempt>,
     /// The number of failed and timed-out attempts that count towards the limit of the retry policy.
     pub failures: u16,
@@ -118,6 +118,12 @@ impl Job {
     pub fn weight(&self) -> usize {
         let result = self.result.as_ref().map_or(0, String::len);
         1 + (self.spec.input_bytes() + self.spec.options().metadata.len() + result) / PLAIN_BYTES
+    }
+
+    /// Returns whether a person or a newer job has asked to cancel it.
+    #[must_use]
+    pub fn is_cancelled_on_purpose(&self) -> bool {
+        self.cancel.as_ref().is_some_and(|cancel| !cancel.follows_failure())
     }
 
     /// Returns the current ending, if the job has ended.
@@ -236,6 +242,22 @@ pub struct Cancel {
     pub at: UnixMs,
     /// The reason that the client gave.
     pub reason: String,
+}
+
+impl Cancel {
+    /// The reason of a run that has timed out.
+    pub const TIMED_OUT: &str = "its timeout has passed";
+    /// The reason of the steps of such a run.
+    pub const RUN_TIMED_OUT: &str = "its run has timed out";
+    /// The reason of the members of a group with too many failures begins with this.
+    pub const GROUP_GIVEN_UP: &str = "its group was given up";
+
+    /// Returns whether nobody has asked for it, and it only follows from a failure. The released formats say that by the reason
+    /// alone.
+    #[must_use]
+    pub fn follows_failure(&self) -> bool {
+        [Self::TIMED_OUT, Self::RUN_TIMED_OUT, Self::GROUP_GIVEN_UP].iter().any(|own| self.reason.starts_with(own))
+    }
 }
 
 /// The job that was submitted with an idempotency key.

@@ -412,6 +412,7 @@ impl Record {
             Self::TokenCreated(token) if token.role == TokenRole::Work => Some(Feature::Teams),
             Self::TokenCreated(token) => (token.role == TokenRole::Run).then_some(Feature::Workflows),
             Self::Run(record) if matches!(record.change, RunChange::Contest(_)) => Some(Feature::StepBases),
+            Self::Run(record) if matches!(record.change, RunChange::Discard(..)) => Some(Feature::MergeKeepsWork),
             Self::Run(_) | Self::Approval(_) | Self::FilesKept(..) => Some(Feature::Workflows),
             Self::ServiceRestarted(_) | Self::InstanceHealthy(..) | Self::DrainWithin(..) => Some(Feature::Services),
             Self::LeaseOutputAt(..) | Self::LeaseEndWith(..) => Some(Feature::Tasks),

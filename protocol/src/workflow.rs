@@ -11,7 +11,7 @@
 use crate::fields::{Fields, of};
 use crate::group::{GroupId, GroupSubmit};
 use crate::ids::JobId;
-use crate::job::JobError;
+use crate::job::{Job, JobError};
 use crate::link::LinkedRun;
 use crate::state::StateName;
 use crate::submit::Submit;
@@ -26,6 +26,16 @@ pub const WORKFLOW: &str = "workflow";
 pub const APPROVAL: &str = "approval";
 /// The `body_hash` of a step that the two sides of a split have decided differently, or for which they had different inputs.
 pub const CONTESTED: u64 = u64::MAX;
+/// The `body_hash` of a step whose decision was [taken back](RunChange::Discard).
+pub const DISCARDED: u64 = u64::MAX - 1;
+
+impl Job {
+    /// Returns whether it is a step that will be decided again.
+    #[must_use]
+    pub fn is_discarded(&self) -> bool {
+        self.body_hash == DISCARDED && self.role().step().is_some()
+    }
+}
 
 /// A change of a run. It has no effect if the run is in another round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +67,9 @@ pub enum RunChange {
     Continue(Fields<of::NextRound>),
     /// The step with this job or group becomes [`CONTESTED`], because a merge has replaced its [`Basis`].
     Contest(JobId),
+    /// The step with this job becomes undecided, because a merge has changed the steps before it. The number is the job's
+    /// [`rerun`](crate::job::Job::rerun), so that a repeated record does not hit the next decision.
+    Discard(JobId, u16),
 }
 
 /// A change of a [wait](crate::link). It has no effect if the wait has ended.

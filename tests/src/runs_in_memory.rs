@@ -5,8 +5,10 @@ use relais_core::rows::MemoryRows;
 use relais_protocol::feature::RULES;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::file::{JobFile, cut};
+use relais_protocol::history::{Side, Takeover, TakeoverCause, common_point};
 use relais_protocol::ids::{ClusterId, Incarnation, Index, JobId, NodeId};
 use relais_protocol::job::{AttemptOutcome, Job};
+use relais_protocol::merge::Merge;
 use relais_protocol::node::NodeFacts;
 use relais_protocol::record::{Batch, Finish, Record, Submit};
 use relais_protocol::spec::{JobSpec, QueueName};
@@ -85,23 +87,58 @@ impl RunsInMemory {
         self.ledger.running_on(NODE).filter_map(|(id, _)| self.ledger.job(id)).collect()
     }
 
+    /// Calls the driver until it has nothing to do.
+    pub fn decide_all(&mut self) {
+        while self.driver.has_work() {
+            self.decide();
+        }
+    }
+
+    /// Continues as one side of a split. The even side wins.
+    pub fn take_over(&mut self, side: Side) {
+        let cause = TakeoverCause::Takeover;
+        let generation = self.ledger.dispatcher_term().generation.after(cause, side);
+        let takeover = Takeover { node: NODE, generation, side, cause, common: self.ledger.applied(), at: NOW };
+        self.apply(vec![
+            Record::Takeover(Box::new(takeover)),
+            Record::Promote { node: NODE, incarnation: Incarnation(1) },
+        ]);
+    }
+
+    /// Merges the other side row by row, and calls the driver after each row.
+    pub fn merge(&mut self, other: &Self) {
+        let [ours, theirs] = [&*self, other].map(|side| (side.ledger.lineage(), side.ledger.applied()));
+        let since = common_point(ours, theirs);
+        let from = other.ledger.dispatcher_term();
+
+        for row in other.ledger.export_since(since, None).rows.into_iter().map(Some).chain([None]) {
+            let chunk = Merge { from, since, last: row.is_none(), rows: Vec::from_iter(row), now: NOW };
+            self.apply(vec![Record::Merge(Box::new(chunk))]);
+            self.decide_all();
+        }
+    }
+
+    /// Returns the record that ends the attempt of a running job.
+    #[must_use]
+    pub fn end_of(job: &Job, outcome: AttemptOutcome, result: Option<String>) -> Record {
+        Record::Finish(Box::new(Finish {
+            job: job.id,
+            fence: job.attempts[job.attempts.len() - 1].fence,
+            node: NODE,
+            outcome,
+            exit_code: Some(i32::from(outcome != AttemptOutcome::Succeeded)),
+            signal: None,
+            error: None,
+            result,
+            progress: None,
+            output_tail: Vec::new(),
+        }))
+    }
+
     /// Lets all jobs that have a slot succeed, each with the JSON text that `result` returns. Returns whether there were any.
     pub fn finish_running(&mut self, mut result: impl FnMut(&Job) -> String) -> bool {
-        let finish = |job: &Job| {
-            Some(Record::Finish(Box::new(Finish {
-                job: job.id,
-                fence: job.attempts.last()?.fence,
-                node: NODE,
-                outcome: AttemptOutcome::Succeeded,
-                exit_code: Some(0),
-                signal: None,
-                error: None,
-                result: Some(result(job)),
-                progress: None,
-                output_tail: Vec::new(),
-            })))
-        };
-        let records: Vec<Record> = self.running().iter().filter_map(finish).collect();
+        let finish = |job: &Job| Self::end_of(job, AttemptOutcome::Succeeded, Some(result(job)));
+        let records: Vec<Record> = self.running().iter().map(finish).collect();
         let has_any = !records.is_empty();
         self.apply(records);
         has_any

@@ -1,5 +1,7 @@
 //! The driver of workflows on a ledger in memory: stored versions, large results, and records that are too long.
 
+mod merges;
+
 use relais_protocol::codec::encoded_len;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::Job;

@@ -39,6 +39,7 @@ pub use cluster::isolation::queues_to_isolate;
 pub use cluster::{ClockCorrection, ClockError, RestoredNode, TOLERANCE_MS};
 pub use groups::GroupView;
 pub use jobs::{CountBy, JobFilter, JobSearch, RetentionPass};
+pub use merge::has_used_its_only_start;
 pub use nodes::{RemovedNodes, Resources};
 pub use queues::{Hold, QueueView, ShareView, Unschedulable, WaitStatus};
 pub use relais_protocol::node::NodeRow;
@@ -55,7 +56,7 @@ use cluster::isolation::Isolation;
 use documents::Documents;
 use groups::Groups;
 use jobs::Jobs;
-use merge::Tombstones;
+use merge::{Review, Tombstones};
 use nodes::Nodes;
 use queues::ReadyQueues;
 use relais_protocol::ids::Index;
@@ -79,6 +80,7 @@ pub struct Ledger {
     alerts: Alerts,
     documents: Documents,
     tombstones: Tombstones,
+    review: Review,
 
     applied: Index,
     overlay: Overlay,
@@ -107,6 +109,7 @@ impl Ledger {
             alerts: Alerts::default(),
             documents: Documents::default(),
             tombstones: Tombstones::default(),
+            review: Review::default(),
             applied: Index(0),
             overlay: Overlay::new(rows),
             events: Vec::new(),

@@ -8,7 +8,6 @@ use relais_protocol::ids::JobId;
 use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::AttemptInput;
 use relais_protocol::secret::Plaintext;
-use relais_protocol::state::StateName;
 use relais_worker::executor::InputError;
 use relais_workflow::receipts;
 
@@ -22,7 +21,7 @@ pub(crate) async fn input(node: &Node, access: &mut Access<'_>) -> Result<Attemp
     let TestTask { connection, secrets } = access.connection(&spec.connection).await?;
     let masked = secrets.values().cloned().map(Plaintext).collect();
 
-    let found = receipts::of_job(&node.ledger.read(), job, &[], |id| receipt_key(job, id));
+    let found = receipts::of_job(&node.ledger.read(), job, &[], receipt_key);
     let (receipt, receipt_check) = found.map_err(InputError::Unavailable)?;
     let task = Task::Sql(SqlTask {
         payload: job.spec.payload.clone(),
@@ -41,15 +40,9 @@ pub(crate) async fn input(node: &Node, access: &mut Access<'_>) -> Result<Attemp
     })
 }
 
-/// A job that is retried after a success runs its statements again. One that has only seemed to fail does not.
-fn receipt_key(job: &Job, id: JobId) -> String {
-    // A job forgets its oldest attempts, but none of its endings.
-    let successes = job.endings.iter().filter(|end| end.state == StateName::Succeeded && end.rerun < job.rerun);
-    let turn = match successes.filter_map(|end| end.fence).map(|fence| fence.number()).max() {
-        Some(number) => format!("after-{number}"),
-        None => "first".to_owned(),
-    };
-    format!("{:013}-{id}-{turn}", id.unix_ms())
+/// The key has the form that 0.7.0 has written into databases. It begins with the time, by which old receipts are deleted.
+fn receipt_key(id: JobId) -> String {
+    format!("{:013}-{id}-first", id.unix_ms())
 }
 
 fn follows_loss(job: &Job) -> bool {

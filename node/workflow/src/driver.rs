@@ -16,7 +16,7 @@ use relais_core::planted::is_planted;
 use relais_protocol::codec;
 use relais_protocol::group::GroupId;
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job};
+use relais_protocol::job::{Cancel, ErrorKind, Job};
 use relais_protocol::record::{BATCH_BYTES_MAX, Record};
 use relais_protocol::role::JobRole;
 use relais_protocol::state::StateName;
@@ -185,6 +185,9 @@ impl Driver {
         let known = self.runs.remove(&id);
         let job = known.as_ref().map(|run| run.job.clone()).or_else(|| source.ledger().job(id));
         let Some(job) = job.filter(|job| job.state.name() == StateName::Running) else { return };
+        if source.ledger().waits_for_merge(id) {
+            return;
+        }
 
         let (workflow, params) = match self.definition(source, &job) {
             Ok(found) => found,
@@ -244,7 +247,7 @@ impl OpenRun {
             let state = StepState::read(&source.ledger(), &job, step);
             if state.progress == Progress::Open && job.cancels() > u8::from(step.cleans_up()) {
                 let reason =
-                    if job.has_timed_out() { "its run has timed out" } else { "its run was cancelled" }.to_owned();
+                    if job.has_timed_out() { Cancel::RUN_TIMED_OUT } else { "its run was cancelled" }.to_owned();
                 match (&state.group, &state.job) {
                     (Some(group), _) if group.row.halt.is_some() && step.wait().is_some() => {}
                     (Some(group), _) => decisions.push(Record::CancelGroup { group: group.row.id, reason }),
@@ -258,7 +261,26 @@ impl OpenRun {
         }
 
         let changed = (0..steps.len()).filter(|at| steps[*at].has_ended()).collect();
-        Self { job, steps, positions, changed, unconfirmed: BTreeSet::new(), execution_hashes: BTreeMap::new() }
+        let mut run =
+            Self { job, steps, positions, changed, unconfirmed: BTreeSet::new(), execution_hashes: BTreeMap::new() };
+        if basis::is_needed(&source.ledger()) {
+            run.discard_open_steps(source, workflow, decisions);
+        }
+        run
+    }
+
+    /// A step that rolls back must not go on after a merge has overruled the failure.
+    fn discard_open_steps(&mut self, source: &impl Source, workflow: &Workflow, decisions: &mut Decisions) {
+        for (at, step) in workflow.steps.iter().enumerate() {
+            if self.steps[at] != Progress::Open {
+                continue;
+            }
+            let state = StepState::read(&source.ledger(), &self.job, step);
+            if let Some(discard) = self.executions(source, workflow).discard(step, &state) {
+                decisions.push(record(&self.job, discard));
+            }
+        }
+        self.execution_hashes.clear();
     }
 
     fn executions<'a, S>(&'a mut self, source: &'a S, workflow: &'a Workflow) -> Executions<'a, S> {
@@ -274,6 +296,12 @@ impl OpenRun {
             }
 
             let state = StepState::read(&source.ledger(), &self.job, step);
+            if let Some(discard) = self.executions(source, workflow).discard(step, &state) {
+                self.unconfirmed.remove(&at);
+                decisions.push(record(&self.job, discard));
+                continue;
+            }
+
             let is_outdated =
                 state.progress != Progress::Broken && self.executions(source, workflow).is_outdated(step, &state);
             self.unconfirmed.remove(&at);

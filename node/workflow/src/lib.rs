@@ -35,6 +35,7 @@ mod followers;
 mod kept_files;
 mod long_numbers;
 mod masked;
+mod merges;
 mod names;
 mod rules;
 mod run_clock;

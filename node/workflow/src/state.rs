@@ -91,7 +91,7 @@ impl StepState {
         let round = run.round_of(&step.name);
         let (group, job) = step_ids(run.id, round, &step.name);
         let group = ledger.group(group);
-        let job = if group.is_none() { ledger.job(job) } else { None };
+        let job = if group.is_none() { ledger.job(job).filter(|job| !job.is_discarded()) } else { None };
         let body_hash = group.as_ref().map(|group| group.row.body_hash).or(job.as_ref().map(|job| job.body_hash));
         let progress = match (&group, &job) {
             (Some(group), _) => of_group(group),

@@ -62,7 +62,9 @@ pub enum Reporter<'a> {
 /// How the versions of a job from the two sides of a split become one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MergeRule {
-    /// A success beats any other end, because later work may have built on it. Otherwise the earlier end wins.
+    /// Another job takes its place when it ends, so a merge must not open it again.
+    pub is_replaced_when_it_ends: bool,
+    /// A success beats an earlier end even by the rules of 0.7.0.
     pub success_wins: bool,
     /// Each side has decided the job's work by itself, so the two can be [contested](crate::workflow::CONTESTED).
     pub can_be_contested: bool,
@@ -181,13 +183,13 @@ impl<'a> JobRole<'a> {
     /// Returns how it is merged after a split.
     #[must_use]
     pub fn merge_rule(self) -> MergeRule {
+        let plain = MergeRule { is_replaced_when_it_ends: false, success_wins: false, can_be_contested: false };
         match self {
-            Self::Plain(_) | Self::Instance(_) | Self::Scan(_) => {
-                MergeRule { success_wins: false, can_be_contested: false }
-            }
-            Self::Run(_) => MergeRule { success_wins: true, can_be_contested: false },
+            Self::Plain(_) => plain,
+            Self::Instance(_) | Self::Scan(_) => MergeRule { is_replaced_when_it_ends: true, ..plain },
+            Self::Run(_) => MergeRule { success_wins: true, ..plain },
             Self::Step(_) | Self::Approval(_) | Self::Wait(..) => {
-                MergeRule { success_wins: true, can_be_contested: true }
+                MergeRule { success_wins: true, can_be_contested: true, ..plain }
             }
         }
     }

@@ -11,7 +11,7 @@ use grown_leases::Growth;
 use relais_protocol::codec;
 use relais_protocol::feature::rules_of;
 use relais_protocol::ids::{DispatcherTerm, Fence, Incarnation, JobId, NodeId};
-use relais_protocol::job::AttemptOutcome;
+use relais_protocol::job::{AttemptOutcome, Job};
 use relais_protocol::message::{Order, Report, ReportAnswer};
 use relais_protocol::node::NodeState;
 use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Finish, Outcomes, Record};
@@ -402,16 +402,24 @@ impl DispatcherCore {
     }
 }
 
-/// Returns whether a cancelled attempt can never start, because its worker runs another job of the same instance. A merge brings
-/// such attempts. No worker would report their end, and the next deploy of their service would wait for it.
+/// Returns whether a cancelled attempt can't start, because its worker runs another job with the same instance or the same unit,
+/// such as a GPU. A merge brings such attempts. No worker would report their end.
 fn is_displaced(ledger: &Ledger, attempt: (JobId, Fence), running: &BTreeSet<(JobId, Fence)>) -> bool {
-    let instance_of = |(job, fence): (JobId, Fence)| {
-        let (job, _) = ledger.running_job(job, fence)?;
-        job.role().instance().map(|instance| (&instance.service, instance.number))
-    };
+    let job_of = |(job, fence): (JobId, Fence)| ledger.running_job(job, fence).map(|(job, _)| job);
+    let Some(own) = job_of(attempt).filter(|job| job.cancel.is_some()) else { return false };
 
-    let Some(own) = instance_of(attempt) else { return false };
-    ledger.is_cancel_requested(attempt.0) && running.iter().any(|other| instance_of(*other) == Some(own))
+    running.iter().copied().filter_map(job_of).any(|other| {
+        let [own_instance, instance] =
+            [own, other].map(|job| job.role().instance().map(|one| (&one.service, one.number)));
+        let shares_unit = units_of(own).any(|unit| units_of(other).any(|taken| taken == unit));
+        shares_unit || own_instance.is_some() && own_instance == instance
+    })
+}
+
+/// Returns the units of a running job, each after the name of its resource.
+fn units_of(job: &Job) -> impl Iterator<Item = (&String, &String)> {
+    let resources = job.attempts.last().and_then(|last| last.fields.units()).into_iter().flatten();
+    resources.flat_map(|(name, units)| units.iter().map(move |unit| (name, unit)))
 }
 
 fn cancelled_before_start(job: JobId, fence: Fence, node: NodeId) -> Record {

@@ -73,6 +73,9 @@ pub(crate) const DELETED_RUN: u8 = b'X';
 pub(crate) const UNFOLLOWED_RUN: u8 = b'Y';
 /// The last turns and recent starts of the shares in queues.
 pub(crate) const SHARE_USAGE: u8 = b'H';
+/// The phase of the current merge. The groups and jobs that it has yet to review.
+pub(crate) const MERGE_PHASE: u8 = b'P';
+pub(crate) const MERGE_FINDINGS: u8 = b'M';
 
 /// The maximum size of a row, in bytes. A job with its payload, result and messages is always smaller.
 const ROW_BYTES_MAX: usize = 16 << 20;

@@ -132,6 +132,9 @@ fn try_at(source: &impl Source, versions: &Versions, wait: &Job) -> Result<Look,
     let JobRole::Wait(step, wait_for) = wait.role() else { return Ok(Look::default()) };
     // A merge can bring a step before its run.
     let Some(run) = source.ledger().job(step.run.id) else { return Ok(Look::default()) };
+    if source.ledger().waits_for_merge(run.id) {
+        return Ok(Look::default());
+    }
 
     // After a split, a wait can be open although the other side has ended its run, or has begun the next round.
     let is_current = step_ids(run.id, run.round_of(&step.name), &step.name).0 == GroupId::of(wait.id);

@@ -1,6 +1,8 @@
 //! Tests of merges: the records that are in flight beside them, and the leases of the nodes that they bring back.
 
 use super::*;
+use relais_protocol::fields::field;
+use relais_protocol::history::Stamp;
 use relais_protocol::ids::LeaseRequestId;
 use relais_protocol::lease::{EXTERNAL, LeasePoll, LeaseRequest};
 use relais_protocol::merge::{Merge, MergeRow};
@@ -176,4 +178,28 @@ fn a_node_that_a_merge_brings_back_has_one_lease_to_report() {
     let mut reporting = with_returned_node();
     reporting.report(8, vec![], vec![]);
     assert!(matches!(reporting.answers()[..], [ReportAnswer::Taken { .. }]), "{:?}", reporting.effects);
+}
+
+#[test]
+fn a_cancelled_job_whose_unit_is_taken_ends_without_a_start() {
+    let [mut own, other] = [1, 2].map(|job| {
+        let mut side = Fixture::new();
+        side.input(Input::Propose(
+            Ticket(5),
+            vec![Record::Setting { key: "resources".into(), value: "card=1".into() }],
+        ));
+        let mut options = JobOptions::default();
+        options.requires.fields.set(field::Resources([("card".to_owned(), 1)].into()));
+        side.submit_with(job, options);
+        side
+    });
+    let rows = vec![MergeRow::Job(Box::new(other.ledger.job(JobId(2)).unwrap()))];
+    let merge = Merge { from: DispatcherTerm::default(), since: Stamp::default(), rows, last: true, now: UnixMs(0) };
+    let cancel = Record::Cancel { job: JobId(2), reason: String::new() };
+    own.input(Input::Propose(Ticket(7), vec![Record::Merge(Box::new(merge)), cancel]));
+    assert_eq!([1, 2].map(|job| own.state_of(job)), [StateName::Running; 2]);
+
+    let holder = own.ledger.running_on(NodeId(1)).next().unwrap();
+    own.report(8, vec![holder], vec![]);
+    assert_eq!([1, 2].map(|job| own.state_of(job)), [StateName::Running, StateName::Cancelled]);
 }

@@ -1,9 +1,11 @@
 //! Keeps alerts true after the merge of a split pair, and after the clock was ahead.
 
 use crate::ledger::Ledger;
+use crate::ledger::merge::Rank;
 use relais_protocol::alert::{AlertEvent, Subject, from_text};
 use relais_protocol::alert_state::{AlertState, ClosedBy, WorkKind};
 use relais_protocol::document::{DocumentKind, DocumentRow};
+use relais_protocol::feature::Feature;
 use relais_protocol::node::NodeState;
 use relais_protocol::state::StateName;
 
@@ -83,8 +85,24 @@ impl Ledger {
                 let time = state.facts.time;
                 self.recover_run(state, whole, time);
             }
+            (WorkKind::Job | WorkKind::Run | WorkKind::ScheduledRuns, _) if self.is_overruled(&state) => {
+                self.close_alert(state, ClosedBy::Lapse, "only one side of a split has seen it fail");
+            }
             _ => {}
         }
+    }
+
+    /// Returns whether the only failure of an alert no longer counts. An alert with more failures waits for a success.
+    fn is_overruled(&self, state: &AlertState) -> bool {
+        let Some(job) = state.alert.cause.job.and_then(|id| self.job(id)) else { return false };
+        let had_other_end = job.endings.iter().any(|ending| ending.rerun == job.rerun);
+        let whole = state.facts.whole.and_then(|id| self.state_of_work(id));
+
+        self.entry_has(Feature::MergeKeepsWork)
+            && (state.alert.event, state.alert.count) == (AlertEvent::Failed, 1)
+            && had_other_end
+            && !Rank::of(&job).is_failure()
+            && whole != Some(StateName::Failed)
     }
 
     /// Times in the future would hold back all messages of their group.

@@ -58,6 +58,7 @@ impl Ledger {
             self.next_alert_due(),
             self.next_retry_wait_end(),
             self.next_probe_due(),
+            self.next_review_due(),
         ];
         times.into_iter().flatten().min()
     }

@@ -93,6 +93,7 @@ impl Ledger {
         }
         self.move_settings_to_documents();
         self.continue_clock_correction();
+        self.continue_review();
         self.process_due();
         self.supervise_services();
         self.process_follow_ups();

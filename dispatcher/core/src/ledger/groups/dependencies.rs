@@ -20,7 +20,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{ErrorKind, Job, JobError};
 use relais_protocol::record::Refusal;
-use relais_protocol::spec::{Condition, Dependency};
+use relais_protocol::spec::{Condition, Dependency, Origin};
 use relais_protocol::state::{JobState, StateName};
 use std::collections::BTreeMap;
 
@@ -134,7 +134,7 @@ impl Ledger {
             && let Some(id) = self.groups.dependencies.ready.pop_first()
         {
             let Some(mut job) = self.take_job(id) else { continue };
-            if job.state != JobState::Blocked {
+            if job.state != JobState::Blocked || self.waits_for_merge(id) {
                 self.jobs.put_back(job);
                 continue;
             }
@@ -152,6 +152,7 @@ impl Ledger {
                     vec![Dependency { job: earlier, on: Condition::Finished }];
                 self.change_state(job, JobState::Blocked);
             } else if counts.unfinished == 0 && !self.waits_for_turn(&job) {
+                self.tell_final_state(&mut job);
                 let state = self.unblocked_state(&job);
                 self.change_state(job, state);
             } else {
@@ -159,6 +160,16 @@ impl Ledger {
                 continue;
             }
             self.use_transition();
+        }
+    }
+
+    /// After a merge, an `on_complete` job can [wait](Ledger::review_completion) for the real end of its job or group.
+    fn tell_final_state(&self, job: &mut Job) {
+        if let Some(Origin::Completion { of, .. }) = job.spec.options().origin
+            && job.spec.options().depends_on.iter().any(|parent| parent.job == of)
+            && let Some(state) = self.state_of(of)
+        {
+            job.spec_mut().options.get_or_insert_default().origin = Some(Origin::Completion { of, state });
         }
     }
 

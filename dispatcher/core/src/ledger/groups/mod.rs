@@ -188,7 +188,7 @@ impl Groups {
     }
 
     /// Returns the group of which this job is a member.
-    fn group_of(&self, id: JobId) -> Option<GroupId> {
+    pub(in crate::ledger) fn group_of(&self, id: JobId) -> Option<GroupId> {
         self.entry_of(id).map(|entry| entry.row.id)
     }
 

@@ -4,6 +4,7 @@ use super::{Completion, Entry, inputs_key, row_key, spec_key};
 use crate::ledger::jobs::blocked_job;
 use crate::ledger::{Event, Ledger};
 use crate::planted::is_planted;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::ids::JobId;
@@ -273,13 +274,21 @@ impl Ledger {
 
     pub(in crate::ledger) fn cancel_group(&mut self, id: GroupId, reason: String) -> Outcome {
         let Some(entry) = self.groups.entries.get(&id) else { return Outcome::Refused(Refusal::NoSuchGroup) };
-        if let Some((_, state)) = entry.row.ended {
+        // During a merge, the end and the abort of one side may not hold.
+        let is_in_doubt = entry.row.healing && self.entry_has(Feature::MergeKeepsWork);
+        if let Some((_, state)) = entry.row.ended.filter(|_| !is_in_doubt) {
             return Outcome::Refused(Refusal::GroupEnded(state));
         }
         let stamp = self.stamp();
         if entry.row.healing {
             // The merge may never be completed, so don't wait for it.
-            self.groups.change(id, stamp, |row| row.healing = false);
+            self.groups.change(id, stamp, |row| {
+                row.healing = false;
+                row.ended = None;
+                if is_in_doubt {
+                    row.take_back_abort();
+                }
+            });
         }
         if self.groups.entries.get(&id).is_some_and(|entry| entry.row.halt.is_none()) {
             self.halt(id, reason, false);
@@ -316,8 +325,8 @@ impl Ledger {
     }
 }
 
-fn halt_text(halt: &GroupCancellation) -> String {
-    let what = if halt.aborted { "its group was given up" } else { "its group was cancelled" };
+pub(super) fn halt_text(halt: &GroupCancellation) -> String {
+    let what = if halt.aborted { Cancel::GROUP_GIVEN_UP } else { "its group was cancelled" };
     if halt.wish.reason.is_empty() { what.to_owned() } else { format!("{what}: {}", halt.wish.reason) }
 }
 

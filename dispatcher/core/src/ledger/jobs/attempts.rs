@@ -207,6 +207,8 @@ impl Ledger {
         external_worker: Option<Box<ExternalWorker>>,
     ) -> Fence {
         let id = job.id;
+        // After a merge, the last attempt need not have the highest fencing token.
+        job.attempts.sort_by_key(|attempt| attempt.fence);
         let number = match job.role().starter() {
             Starter::Service => self.next_attempt_of_services(),
             Starter::Queue | Starter::Itself => job.attempts.last().map_or(1, |last| last.number.saturating_add(1)),

@@ -82,7 +82,7 @@ impl Ledger {
     }
 
     /// Must be called when a job is deleted.
-    pub(super) fn delete_job_checkpoint(&mut self, job: JobId) {
+    pub(in crate::ledger) fn delete_job_checkpoint(&mut self, job: JobId) {
         if self.jobs.checkpoints.remove(&job) {
             self.overlay.write(row_key(job), None);
         }

@@ -57,7 +57,8 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn submit(&mut self, position: JobPosition, mut submit: Submit) -> Outcome {
-        if let Some(known) = self.jobs.read(&self.overlay, submit.id) {
+        let known = self.jobs.read(&self.overlay, submit.id);
+        if let Some(known) = known.as_ref().filter(|known| !known.is_discarded()) {
             return Outcome::Submitted { id: known.id, deduplicated: true, state: known.state.name() };
         }
         if let Some(known) = self.find_by_idempotency_key(&submit.spec, submit.body_hash) {
@@ -80,7 +81,10 @@ impl Ledger {
         self.debounce(&mut submit);
         self.set_late_at(&mut submit.spec);
         self.add_reached_queues(&mut submit.spec);
-        let job = self.new_job(position, submit);
+        let mut job = self.new_job(position, submit);
+        if known.is_some() {
+            job = self.replace_discarded(job);
+        }
         if let Some(replaced) = replaced {
             self.replace_key_holder(replaced, job.id);
         }
@@ -207,21 +211,26 @@ impl Ledger {
         job.endings.extend(job.ending());
         job.replaced_by = None;
         job.rerun = job.rerun.saturating_add(1);
-        job.failures = 0;
-        job.losses = 0;
-        job.cancel = None;
-        job.error = None;
-        job.finished_at = None;
         let now = self.now();
         if let Some(options) = job.spec_mut().options.as_mut()
             && options.expires_at.is_some_and(|end| end <= now)
         {
             options.expires_at = None;
         }
+        self.begin_anew(job, JobState::Queued);
+    }
+
+    /// Clears the end of a job. It gets the state `ready`, unless it must wait for other jobs.
+    pub(super) fn begin_anew(&mut self, mut job: Job, ready: JobState) {
+        job.failures = 0;
+        job.losses = 0;
+        job.cancel = None;
+        job.error = None;
+        job.finished_at = None;
         job.clear_late_at();
         self.acquire_unique_key(&job);
         self.forget_deleted_parents(&mut job);
-        let state = if self.has_unfinished_parent(&job) { JobState::Blocked } else { JobState::Queued };
+        let state = if self.has_unfinished_parent(&job) { JobState::Blocked } else { ready };
         self.change_state(job, state);
     }
 
@@ -356,7 +365,7 @@ impl Ledger {
         self.nodes.add_job(job);
     }
 
-    pub(super) fn unindex(&mut self, job: &Job) {
+    pub(in crate::ledger) fn unindex(&mut self, job: &Job) {
         self.queues.remove(job);
         self.jobs.index.remove(job);
         self.jobs.last_runs.remove(job);

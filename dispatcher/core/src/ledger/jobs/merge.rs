@@ -1,18 +1,20 @@
 //! Exports and merges jobs and their idempotency keys after a split.
 
 use super::idempotency::KEY_KEPT_MS;
-use crate::ledger::merge::join::{end_superseded_attempts, join_jobs, join_keys};
-use crate::ledger::merge::{ChunkBuilder, parse_key};
+use crate::ledger::merge::join::{end_superseded_attempts, join_keys};
+use crate::ledger::merge::{ChunkBuilder, MergeOrder, Rank, Split, has_used_its_only_start, parse_key};
 use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
+use relais_protocol::group::completion_of;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
 use relais_protocol::job::{Cancel, Job, KeyRow};
 use relais_protocol::merge::{MergeRow, Merged};
-use relais_protocol::state::JobState;
+use relais_protocol::spec::{Condition, Dependency, Origin};
+use relais_protocol::state::{JobState, StateName};
 
 impl Ledger {
-    pub(in crate::ledger) fn merge_job(&mut self, incoming: Job, merged: &mut Merged) {
+    pub(in crate::ledger) fn merge_job(&mut self, incoming: Job, split: Split, merged: &mut Merged) {
         let id = incoming.id;
         if crate::planted::is_planted("merge-drops-rows") && id.0 % 7 == 0 {
             return;
@@ -21,9 +23,17 @@ impl Ledger {
             return;
         }
         let before = match self.take_job(id) {
-            None => None,
+            // The other side has not touched the job, and here retention has deleted it.
+            None if incoming.changed <= split.since && split.order == MergeOrder::WorkFirst => return,
+            None => {
+                self.note_merged_job(&incoming, None, split);
+                None
+            }
             Some(own) => {
-                let joined = join_jobs(&own, &incoming);
+                let joined = self.combine(&own, &incoming, split);
+                if joined != own || split.has_two_histories {
+                    self.note_merged_job(&joined, Some([&own, &incoming].map(Rank::of)), split);
+                }
                 if joined == own {
                     self.jobs.put_back(own);
                     return;
@@ -49,6 +59,9 @@ impl Ledger {
         merged.jobs += 1;
         merged.duplicates += job.duplicate_executions().saturating_sub(duplicates);
         self.groups.mark_healing(id, job.changed);
+        if split.order == MergeOrder::WorkFirst && job.rerun == 0 && job.cancel.is_none() && !job.state.is_terminal() {
+            job.cancel = self.groups.cancel_of_member(id);
+        }
         self.keep_waiting(&job);
         self.index_and_store(job);
         self.after_merge(id, merged);
@@ -82,6 +95,58 @@ impl Ledger {
             }
             _ => self.jobs.put_back(job),
         }
+    }
+
+    /// Opens a job again that has failed during the split, unless the other side has ended it, too. Returns whether it did.
+    pub(in crate::ledger) fn reopen_if_one_sided(&mut self, id: JobId, since: Stamp) -> bool {
+        let is_in_split = |stamp: Stamp| stamp.0 > since.0;
+        let is_one_sided = self.job(id).is_some_and(|job| {
+            let has_other_end = job.rerun > 0 || job.endings.iter().any(|ending| is_in_split(ending.at));
+            Rank::of(&job) == Rank::Failed && is_in_split(job.state_stamp) && !has_other_end
+        });
+
+        if is_one_sided {
+            self.reopen_job(id);
+        }
+        is_one_sided
+    }
+
+    /// Takes back the failure of a job. Unlike a retry, this is no decision that would win the next merge.
+    pub(in crate::ledger) fn reopen_job(&mut self, id: JobId) {
+        let Some(mut job) = self.take_job(id) else { return };
+        job.endings.extend(job.ending());
+        job.endings.sort();
+        let ready = if self.failed_parent(&job).is_some() { JobState::Blocked } else { self.unblocked_state(&job) };
+        self.begin_anew(job, ready);
+    }
+
+    /// Lets an `on_complete` job that was told of an overruled failure run again, when its job or group has really ended.
+    pub(in crate::ledger) fn review_completion(&mut self, of: JobId) {
+        let state = self.state_of_work(of);
+        let was_retried = self.job(of).is_some_and(|job| job.rerun > 0);
+        let Some(mut job) = self.take_job(completion_of(of)) else { return };
+
+        let was_misled = matches!(
+            job.spec.options().origin,
+            Some(Origin::Completion { state: told, .. }) if told != StateName::Succeeded && Some(told) != state
+        );
+        let must_stay =
+            job.state == JobState::Blocked || job.is_cancelled_on_purpose() || has_used_its_only_start(&job);
+        if !was_misled || was_retried || must_stay {
+            return self.jobs.put_back(job);
+        }
+        self.unindex(&job);
+        self.queues.count_out(&job);
+
+        job.endings.extend(job.ending());
+        job.spec_mut().options.get_or_insert_default().depends_on =
+            vec![Dependency { job: of, on: Condition::Finished }];
+        let rerun = job.rerun.saturating_add(1);
+        let mut job =
+            Job { rerun, state: JobState::Blocked, failures: 0, losses: 0, error: None, finished_at: None, ..job };
+
+        end_superseded_attempts(&mut job, self.now());
+        self.enter_state(job, JobState::Blocked);
     }
 
     pub(in crate::ledger) fn merge_key(&mut self, key: &str, row: KeyRow, merged: &mut Merged) {
@@ -198,8 +263,9 @@ impl Ledger {
             Some(last) => JobId(last - 1),
             None => JobId(u128::MAX),
         };
+        let with_open_work = self.exports_open_work(since);
         self.jobs.newest_first(&self.overlay, JobId(0), to, |job| {
-            if job.changed > since {
+            if job.changed > since || with_open_work && !job.state.is_terminal() {
                 is_complete = chunk.push(job.id.0.to_be_bytes().to_vec(), MergeRow::Job(Box::new(job.clone())));
             }
             is_complete

@@ -4,6 +4,7 @@ use super::tombstones;
 use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::AuditId;
 use relais_protocol::merge::{MERGE_BYTES_MAX, MERGE_ROWS_MAX, MergeChunk, MergeCursor, MergeRow};
@@ -70,6 +71,11 @@ impl Ledger {
     #[must_use]
     pub fn export_since(&self, since: Stamp, from: Option<&MergeCursor>) -> MergeChunk {
         self.export_chunk(since, from, MERGE_ROWS_MAX)
+    }
+
+    /// Returns whether open work is exported although it has not changed. The other side may have failed it.
+    pub(in crate::ledger) fn exports_open_work(&self, since: Stamp) -> bool {
+        self.dispatcher_term().generation > since.0 && Feature::MergeKeepsWork.is_in(self.rules())
     }
 
     /// Like [`Ledger::export_since`], with a maximum number of rows.

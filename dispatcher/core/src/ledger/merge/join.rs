@@ -3,16 +3,10 @@
 //! Each join is commutative, associative and idempotent. So the result does not depend on which side merges the other,
 //! in which order, or how often. The functions are pure. The ledger itself updates indexes, sends cancellations and
 //! ends superseded attempts.
-//!
-//! The state of a joined job is chosen as follows:
-//!
-//! 1. The version that was retried more often wins, so a retry is not lost to the end that it followed.
-//! 2. An ended job beats an unfinished one. Of two ends, the earlier one wins. But the success of a run or a
-//!    step beats any other end, because later steps may have built on it.
-//! 3. Of two unfinished jobs, the one with the newest attempt wins. Older fencing tokens are no longer valid, so an
-//!    attempt with an older token is superseded, even if the newer attempt was already lost.
 
+use super::order::{MergeOrder, running_attempt};
 use relais_protocol::codec;
+use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::fields::field;
 use relais_protocol::group::{GroupCancellation, GroupRow};
 use relais_protocol::history::Stamp;
@@ -33,8 +27,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Joins two versions of a job.
 #[must_use]
-pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job) -> Job {
-    let winner = if compare_states(a, b) == Ordering::Less { b } else { a };
+pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job, order: MergeOrder) -> Job {
+    let puts_work_first = order == MergeOrder::WorkFirst;
+    let winner = if order.compare(a, b) == Ordering::Less { b } else { a };
     let first = if creation_order(a) <= creation_order(b) { a } else { b };
     let mut joined = winner.clone();
     joined.place = first.place;
@@ -43,6 +38,7 @@ pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job) -> Job {
     joined.submit_stamp = first.submit_stamp;
     joined.body_hash = match (a.body_hash, b.body_hash) {
         _ if !a.role().merge_rule().can_be_contested => first.body_hash,
+        _ if puts_work_first && a.rerun != b.rerun => winner.body_hash,
         // A step without work has none.
         (0, hash) | (hash, 0) => hash,
         (one, other) => {
@@ -54,13 +50,20 @@ pub(in crate::ledger) fn join_jobs(a: &Job, b: &Job) -> Job {
         }
     };
     joined.changed = a.changed.max(b.changed);
-    joined.attempts = join_attempts(&a.attempts, &b.attempts);
+    joined.attempts = join_attempts(&a.attempts, &b.attempts, order);
+    if puts_work_first {
+        // Results, output and leases go by the last attempt, and the other side may have failed with a higher fencing token.
+        let counting = running_attempt(winner).or(winner.ended_by);
+        joined.attempts.sort_by_key(|attempt| Some(attempt.fence) == counting);
+    }
     joined.endings = join_endings(a, b, winner);
     joined.alias_of = [a.alias_of, b.alias_of].into_iter().flatten().min();
     if a.rerun == b.rerun {
         joined.replaced_by = [a.replaced_by, b.replaced_by].into_iter().flatten().min();
-        joined.cancel =
-            [&a.cancel, &b.cancel].into_iter().flatten().min_by(|a, b| cancel_order(a).cmp(&cancel_order(b))).cloned();
+        joined.cancel = [&a.cancel, &b.cancel]
+            .into_iter()
+            .min_by_key(|cancel| cancel_order(cancel.as_ref(), order))
+            .and_then(Clone::clone);
     }
     joined
 }
@@ -71,48 +74,35 @@ fn creation_order(job: &Job) -> (Stamp, relais_protocol::job::JobPosition, UnixM
     (job.submit_stamp, job.place, job.created_at, &job.submitted_by)
 }
 
-fn cancel_order(cancel: &Cancel) -> (UnixMs, &str) {
-    (cancel.at, &cancel.reason)
+/// Whether a job or a group is to stop. The lower one is kept.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Stop {
+    Asked,
+    No,
+    AfterFailure,
 }
 
-/// Compares two versions of a job. The state of the greater one is kept. This is a total order.
-fn compare_states(a: &Job, b: &Job) -> Ordering {
-    let by_life = a.rerun.cmp(&b.rerun);
-    let end =
-        |job: &Job| (job.state.is_terminal(), job.role().merge_rule().success_wins && job.state == JobState::Succeeded);
-    let by_end = end(a).cmp(&end(b));
-    let by_state = || {
-        if a.state.is_terminal() && b.state.is_terminal() {
-            // The earlier end wins.
-            Reverse(a.state_stamp).cmp(&Reverse(b.state_stamp))
-        } else {
-            latest_attempt(a).cmp(&latest_attempt(b))
+impl Stop {
+    fn of(follows_failure: Option<bool>, order: MergeOrder) -> Self {
+        match follows_failure {
+            None => Self::No,
+            Some(true) if order == MergeOrder::WorkFirst => Self::AfterFailure,
+            Some(_) => Self::Asked,
         }
-    };
-    let by_bytes = || state_bytes(a).cmp(&state_bytes(b));
-    by_life.then(by_end).then_with(by_state).then_with(by_bytes).then_with(|| a.notice.cmp(&b.notice))
+    }
 }
 
-/// For unfinished jobs: the fencing token of the newest attempt, whether it has ended, and when the job came into its
-/// state.
-fn latest_attempt(job: &Job) -> (Option<Fence>, bool, Stamp) {
-    let last = job.attempts.last();
-    (last.map(|attempt| attempt.fence), last.is_some_and(|attempt| attempt.end.is_some()), job.state_stamp)
+fn cancel_order(cancel: Option<&Cancel>, order: MergeOrder) -> (Stop, Option<(UnixMs, &str)>) {
+    (Stop::of(cancel.map(Cancel::follows_failure), order), cancel.map(|cancel| (cancel.at, cancel.reason.as_str())))
 }
 
-/// Encodes all fields that belong to the state. This only decides between versions that no real journal produces.
-fn state_bytes(job: &Job) -> Vec<u8> {
-    let state = (&job.state, job.state_stamp, job.queued_at, job.finished_at, job.ended_by);
-    codec::encode(codec::FORMAT, &(state, job.failures, job.losses, &job.error, &job.result, &job.spec))
-}
-
-fn join_attempts(a: &[Attempt], b: &[Attempt]) -> Vec<Attempt> {
+fn join_attempts(a: &[Attempt], b: &[Attempt], order: MergeOrder) -> Vec<Attempt> {
     let mut joined: BTreeMap<Fence, Attempt> = BTreeMap::new();
     for attempt in a.iter().chain(b) {
         joined
             .entry(attempt.fence)
             .and_modify(|known| {
-                if attempt_order(attempt) < attempt_order(known) {
+                if attempt_order(attempt, order) < attempt_order(known, order) {
                     known.clone_from(attempt);
                 }
             })
@@ -123,11 +113,13 @@ fn join_attempts(a: &[Attempt], b: &[Attempt]) -> Vec<Attempt> {
 
 /// Orders two versions of an attempt. The lower one is kept: a reported end, then a lost attempt, then one without an
 /// end. If both have the same kind of end, the earlier one is kept. Then the longer lease is kept, since a worker may hold it.
-fn attempt_order(attempt: &Attempt) -> impl Ord + use<> {
+fn attempt_order(attempt: &Attempt, order: MergeOrder) -> impl Ord + use<> {
     let rank = match attempt.end.as_ref().map(|end| end.outcome) {
-        Some(AttemptOutcome::Lost) => 1,
-        Some(_) => 0,
-        None => 2,
+        // The attempt of a run can end on both sides.
+        Some(AttemptOutcome::Succeeded) if order == MergeOrder::WorkFirst => 0,
+        Some(AttemptOutcome::Lost) => 2,
+        Some(_) => 1,
+        None => 3,
     };
     let end = attempt.end.as_ref().map(|end| (end.finished_at, end.outcome));
     let lease_ms = attempt.fields.grown_lease().copied();
@@ -234,12 +226,17 @@ pub(in crate::ledger) fn join_keys(a: &KeyRow, b: &KeyRow) -> KeyRow {
     KeyRow { ends_at: a.ends_at.max(b.ends_at), ..*first }
 }
 
-/// Joins two versions of a schedule. The later definition wins, or else the one whose deploy has come further.
+/// Joins two versions of a schedule. The later definition wins, then a deploy that has succeeded, then the one that has
+/// come further.
 #[must_use]
-pub(in crate::ledger) fn join_schedules(a: &ScheduleRow, b: &ScheduleRow) -> ScheduleRow {
+pub(in crate::ledger) fn join_schedules(a: &ScheduleRow, b: &ScheduleRow, order: MergeOrder) -> ScheduleRow {
     let order = |row: &ScheduleRow| {
+        let has_succeeded = order == MergeOrder::WorkFirst
+            && row.deploys().last().is_some_and(|last| {
+                last.state == DeployState::Succeeded && !matches!(last.cause, DeployCause::AutomaticRollback(_))
+            });
         let definition = codec::encode(codec::FORMAT, &(&row.schedule, row.paused));
-        (row.fields.set_at().copied(), row.defined, row.deploys().to_vec(), definition)
+        (row.fields.set_at().copied(), row.defined, has_succeeded, row.deploys().to_vec(), definition)
     };
     let (later, other) = if order(a) >= order(b) { (a, b) } else { (b, a) };
     ScheduleRow {
@@ -295,21 +292,28 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
 
 /// Joins two versions of a group. Whether the group has ended is decided again after the last row of the merge.
 #[must_use]
-pub(in crate::ledger) fn join_groups(a: &GroupRow, b: &GroupRow) -> GroupRow {
+pub(in crate::ledger) fn join_groups(a: &GroupRow, b: &GroupRow, order: MergeOrder) -> GroupRow {
     let first = if (a.submit_stamp, a.place) <= (b.submit_stamp, b.place) { a } else { b };
     // Only the group of a step can have other members on each side.
     let contested = (a.body_hash != b.body_hash).then(|| {
         let reason = "the two sides of a split have given it different items".to_owned();
         GroupCancellation { wish: Cancel { at: UnixMs(0), reason }, aborted: true }
     });
-    let halts = [&a.halt, &b.halt, &contested].into_iter().flatten();
+    let halt_order = |halt: &Option<&GroupCancellation>| {
+        let stop = Stop::of(halt.map(|halt| halt.aborted), order);
+        (stop, halt.map(|halt| (halt.wish.at, halt.aborted, halt.wish.reason.clone())))
+    };
+    let halt = contested.as_ref().or(std::cmp::min_by_key(a.halt.as_ref(), b.halt.as_ref(), halt_order));
+    let stop = halt_order(&halt).0;
+    let sweeps = [a, b].into_iter().filter(|row| halt_order(&row.halt.as_ref()).0 == stop).map(|row| row.swept);
+
     GroupRow {
         count: a.count.max(b.count),
         body_hash: if contested.is_some() { CONTESTED } else { first.body_hash },
         made: a.made.max(b.made),
-        halt: halts.min_by_key(|halt| (halt.wish.at, halt.aborted, halt.wish.reason.clone())).cloned(),
+        halt: halt.cloned(),
         // Members that one side has cancelled are also marked in their own rows.
-        swept: a.swept.max(b.swept),
+        swept: sweeps.max().unwrap_or(a.id.as_job()),
         ended: [a.ended, b.ended].into_iter().flatten().min(),
         completed: a.completed || b.completed,
         healing: a.healing || b.healing,

@@ -2,7 +2,7 @@
 //!
 //! The dispatcher of the winning side proposes the rows of the other side in chunks, and every replica applies them.
 //! [`export`] selects the rows, [`join`] combines two versions of a row, and each subject updates everything that
-//! depends on them.
+//! depends on them. After the last row, the [`review`] lets groups and runs follow their parts.
 //!
 //! The first chunk raises the epoch above that of both sides. So every new fencing token is higher than all tokens that
 //! the other side has issued. The dispatcher continues in the new epoch and gives every worker a full lease, including
@@ -11,18 +11,49 @@
 mod conflicts;
 pub(in crate::ledger) mod export;
 pub(in crate::ledger) mod join;
+mod order;
+mod review;
 mod tombstones;
+mod versions;
 
 pub(in crate::ledger) use export::{ChunkBuilder, parse_key};
+pub use order::has_used_its_only_start;
+pub(in crate::ledger) use order::{MergeOrder, Rank};
+pub(in crate::ledger) use review::{Affected, Findings, Review};
 pub(in crate::ledger) use tombstones::Tombstones;
 
 use crate::ledger::{Event, Ledger};
 use relais_protocol::document::DocumentKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::history::Stamp;
 use relais_protocol::merge::{Merge, MergeRow, Merged, Tombstone, TombstoneId};
 use relais_protocol::record::{Outcome, Refusal};
 
+/// The facts of a merge that are the same for all its rows.
+#[derive(Clone, Copy)]
+pub(in crate::ledger) struct Split {
+    /// The last point at which both sides were the same.
+    pub(in crate::ledger) since: Stamp,
+    pub(in crate::ledger) order: MergeOrder,
+    /// Whether the other side has worked alone, and that work is not merged yet. A node that was only down has no open work of
+    /// its own, so the failures of this side stand.
+    pub(in crate::ledger) has_two_histories: bool,
+}
+
 impl Ledger {
+    fn split_of(&self, merge: &Merge) -> Split {
+        let keeps_work = self.entry_has(Feature::MergeKeepsWork);
+        let has_taken_over = merge.from.generation > merge.since.0;
+        let other = Some((merge.from.generation, merge.from.epoch));
+        let is_merged = self.lineage().iter().any(|own| own.healed == other);
+
+        Split {
+            since: merge.since,
+            order: if keeps_work { MergeOrder::WorkFirst } else { MergeOrder::EndsFirst },
+            has_two_histories: has_taken_over && !is_merged,
+        }
+    }
+
     pub(in crate::ledger) fn merge(&mut self, merge: Merge) -> Outcome {
         if merge.from.generation > self.dispatcher_term().generation {
             return Outcome::Refused(Refusal::StaleTerm);
@@ -30,6 +61,7 @@ impl Ledger {
         if merge.from.epoch >= self.dispatcher_term().epoch {
             self.raise_epoch(merge.from.epoch);
         }
+        let split = self.split_of(&merge);
         let mut merged = Merged::default();
         // If the clock of the other side was ahead, its rows are corrected to the time of this side. If the difference
         // is small, or by earlier rules, the time continues from the later of the two.
@@ -41,15 +73,26 @@ impl Ledger {
             if let Some(error) = error {
                 error.correct_merged_row(&mut row, merge.since);
             }
-            self.merge_row(row, merge.since, &mut merged);
+            self.merge_row(row, split, &mut merged);
         }
-        if merge.last {
-            self.resolve_contested_keys(&mut merged);
-            self.finish_healing();
-            self.give_turns();
-            self.delete_documents_without_owner();
-            self.review_alerts_after_merge();
+
+        match (merge.last, split.order) {
+            (false, MergeOrder::WorkFirst) => self.await_next_chunk(),
+            (false, MergeOrder::EndsFirst) => {}
+            (true, MergeOrder::WorkFirst) => {
+                self.resolve_contested_keys(&mut merged);
+                self.delete_documents_without_owner();
+                self.begin_review(merge.since);
+            }
+            (true, MergeOrder::EndsFirst) => {
+                self.resolve_contested_keys(&mut merged);
+                self.groups.healing().into_iter().for_each(|group| self.finish_healing(group));
+                self.give_turns();
+                self.delete_documents_without_owner();
+                self.review_alerts_after_merge();
+            }
         }
+
         self.count_duplicates(merged.duplicates);
         if merge.last {
             self.end_split(merge.from);
@@ -58,7 +101,8 @@ impl Ledger {
         Outcome::Merged(merged)
     }
 
-    fn merge_row(&mut self, row: MergeRow, since: Stamp, merged: &mut Merged) {
+    fn merge_row(&mut self, row: MergeRow, split: Split, merged: &mut Merged) {
+        let since = split.since;
         match row {
             MergeRow::Node(row) => self.merge_node(*row, since, merged),
             MergeRow::Setting(row) => self.merge_setting(row, since, merged),
@@ -66,12 +110,12 @@ impl Ledger {
             MergeRow::Failover(row) => self.merge_failover(*row),
             MergeRow::Tombstone(tombstone) => self.merge_tombstone(tombstone, merged),
             MergeRow::Key(key, row) => self.merge_key(&key, row, merged),
-            MergeRow::Job(job) => self.merge_job(*job, merged),
+            MergeRow::Job(job) => self.merge_job(*job, split, merged),
             MergeRow::Queue(row) => self.merge_queue(*row, since, merged),
-            MergeRow::Schedule(row, log) => self.merge_schedule(*row, *log, since, merged),
+            MergeRow::Schedule(row, log) => self.merge_schedule(*row, *log, split, merged),
             MergeRow::GroupSpec(row) => self.store_group_spec(&row),
             MergeRow::GroupInputs(row) => self.store_group_inputs(&row),
-            MergeRow::Group(row) => self.merge_group(*row),
+            MergeRow::Group(row) => self.merge_group(*row, split),
             MergeRow::FilePiece(piece) => drop(self.store_file_piece(*piece)),
             MergeRow::RemovedNode(row) => self.merge_removed_node(row),
             MergeRow::AuditEntry(row) => self.merge_audit_row(*row),

@@ -167,6 +167,22 @@ impl Ledger {
         });
     }
 
+    /// Follows a merge that has overruled a failure in `part` of a run.
+    pub(in crate::ledger) fn take_back_failure(&mut self, run: &Run, part: JobId) {
+        let Ok(name) = ScheduleName::parse(&run.schedule) else { return };
+        let has_failed = |id| matches!(self.state_of_work(id), Some(StateName::Failed | StateName::Expired));
+        if has_failed(run.id) || has_failed(completion_of(run.id)) {
+            return;
+        }
+
+        self.change_health(&name, |health, _| {
+            if health.failed_time == run.time {
+                health.failures = 0;
+            }
+        });
+        self.note_outcome(&name, run, part);
+    }
+
     /// Follows the dismissal of a schedule's last failure.
     pub(in crate::ledger) fn forget_failures(&mut self, name: &str) {
         if let Ok(name) = ScheduleName::parse(name) {

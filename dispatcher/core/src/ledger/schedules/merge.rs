@@ -1,8 +1,8 @@
 //! Exports and merges schedules after a split.
 
 use super::Entry;
-use crate::ledger::merge::ChunkBuilder;
 use crate::ledger::merge::join::{join_logs, join_schedules};
+use crate::ledger::merge::{ChunkBuilder, Split};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::history::Stamp;
 use relais_protocol::merge::{MergeRow, Merged};
@@ -13,9 +13,10 @@ impl Ledger {
         &mut self,
         row: ScheduleRow,
         log: FiringLog,
-        since: Stamp,
+        split: Split,
         merged: &mut Merged,
     ) {
+        let since = split.since;
         let name = row.schedule.name.clone();
         if self.tombstones.has_schedule(&name, row.defined) {
             return;
@@ -25,7 +26,8 @@ impl Ledger {
             None => Entry { row, log },
             Some(own) => {
                 let both_changed = own.row.defined > since && row.defined > since && own.row.defined != row.defined;
-                let mut joined = Entry { row: join_schedules(&own.row, &row), log: join_logs(&own.log, &log) };
+                let mut joined =
+                    Entry { row: join_schedules(&own.row, &row, split.order), log: join_logs(&own.log, &log) };
                 (joined.row.changed, joined.log.changed) = (own.row.changed, own.log.changed);
                 let is_news = joined.row != own.row || joined.log != own.log;
                 if both_changed {

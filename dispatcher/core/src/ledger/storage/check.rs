@@ -19,7 +19,7 @@ impl Ledger {
 
         let violation = jobs
             .iter()
-            .find_map(|job| check_job(job).or_else(|| self.check_unique_key(job)))
+            .find_map(|job| check_job(job, !self.lineage().is_empty()).or_else(|| self.check_unique_key(job)))
             .or_else(|| self.check_dependencies(&jobs))
             .or_else(|| self.schedules.check(self.ahead_until()))
             .or_else(|| self.check_groups(&jobs))
@@ -34,7 +34,7 @@ impl Ledger {
     }
 }
 
-fn check_job(job: &Job) -> Option<String> {
+fn check_job(job: &Job, may_be_merged: bool) -> Option<String> {
     let last = job.attempts.last();
     let runs = last.is_some_and(|attempt| attempt.end.is_none());
     match job.state {
@@ -45,7 +45,13 @@ fn check_job(job: &Job) -> Option<String> {
         _ if runs => return Some(format!("job {} is not running, but its last attempt is", job.id)),
         _ => {}
     }
-    if job.attempts.windows(2).any(|pair| pair[0].fence >= pair[1].fence) {
+
+    // A merge puts the attempt that counts last.
+    let mut fences: Vec<_> = job.attempts.iter().map(|attempt| attempt.fence).collect();
+    if let Some(last) = fences.pop_if(|_| may_be_merged) {
+        fences.insert(fences.partition_point(|fence| *fence < last), last);
+    }
+    if fences.windows(2).any(|pair| pair[0] >= pair[1]) {
         return Some(format!("the fencing tokens of job {} do not increase", job.id));
     }
     let has_end_time = job.finished_at.is_some();

@@ -7,7 +7,7 @@ pub use check::Violation;
 
 use crate::ledger::cluster::Cluster;
 use crate::ledger::groups::Groups;
-use crate::ledger::merge::Tombstones;
+use crate::ledger::merge::{Review, Tombstones};
 use crate::ledger::nodes::Nodes;
 use crate::ledger::schedules::Schedules;
 use crate::ledger::workflows::Workflows;
@@ -33,6 +33,7 @@ impl Ledger {
         ledger.load_documents(&*rows)?;
         ledger.update_typed_settings();
         ledger.tombstones = Tombstones::load(&*rows)?;
+        ledger.review = Review::load(&*rows)?;
         ledger.schedules = Schedules::load(&*rows)?;
         ledger.groups = Groups::load(&*rows)?;
         ledger.workflows = Workflows::load(&*rows)?;

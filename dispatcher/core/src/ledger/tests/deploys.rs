@@ -2,6 +2,7 @@
 
 use super::schedules::name;
 use super::*;
+use crate::ledger::merge::MergeOrder;
 use crate::ledger::merge::join::join_schedules;
 use relais_protocol::deploy::{DeployCause, DeployState};
 use relais_protocol::job::Job;
@@ -227,17 +228,19 @@ fn an_instance_that_goes_on_while_cut_off_is_still_replaced() {
 }
 
 #[test]
-fn in_a_merge_a_failure_beats_a_success_and_a_person_beats_both() {
+fn in_a_merge_a_success_beats_a_failure_and_a_person_beats_both() {
     let [mut failed, mut other] = [Fixture::with_web(1), Fixture::with_web(1)];
     failed.deploy(2, 1);
     other.deploy(2, 1);
     failed.now += 5_000;
     failed.crash_unproven();
     other.prove_all();
-    assert_eq!(join_schedules(&other.web_row(), &failed.web_row()).schedule.job.payload, "1");
+    for (order, kept) in [(MergeOrder::WorkFirst, "2"), (MergeOrder::EndsFirst, "1")] {
+        assert_eq!(join_schedules(&other.web_row(), &failed.web_row(), order).schedule.job.payload, kept);
+    }
 
     other.deploy(3, 1);
-    assert_eq!(join_schedules(&failed.web_row(), &other.web_row()).schedule.job.payload, "3");
+    assert_eq!(join_schedules(&failed.web_row(), &other.web_row(), MergeOrder::WorkFirst).schedule.job.payload, "3");
 }
 
 #[test]

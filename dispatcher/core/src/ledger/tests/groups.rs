@@ -13,7 +13,7 @@ pub(super) fn submit_group(number: u128, size: GroupSize, options: JobOptions) -
     submit_limited(number, size, options, None, 1_000)
 }
 
-fn submit_limited(
+pub(super) fn submit_limited(
     number: u128,
     size: GroupSize,
     options: JobOptions,

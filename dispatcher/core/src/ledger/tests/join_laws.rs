@@ -3,6 +3,7 @@
 use super::super::merge::join::*;
 use super::*;
 use crate::ledger::JobFilter;
+use crate::ledger::merge::MergeOrder;
 use relais_protocol::history::{Side, Takeover, TakeoverCause};
 use relais_protocol::job::Job;
 use relais_protocol::spec::{Concurrency, OnConflict, OnLost, Requires, Unique};
@@ -157,12 +158,19 @@ pub(super) fn split_histories<const N: usize>(past: &[Step], lives: [&[Step]; N]
     })
 }
 
+fn orders() -> impl Strategy<Value = MergeOrder> {
+    proptest::sample::select(vec![MergeOrder::EndsFirst, MergeOrder::WorkFirst])
+}
+
 proptest! {
-    #![proptest_config(cases(256))]
+    #![proptest_config(cases(512))]
 
     #[test]
-    fn job_joins_are_commutative_associative_and_idempotent(past in steps(24), one in steps(24), two in steps(24), three in steps(24)) {
+    fn job_joins_are_commutative_associative_and_idempotent(
+        past in steps(24), one in steps(24), two in steps(24), three in steps(24), order in orders(),
+    ) {
         let sides = split_histories(&past, [&one, &two, &three]);
+        let join_jobs = |a: &Job, b: &Job| join_jobs(a, b, order);
         let rows: Vec<Vec<Job>> = sides.iter().map(Fixture::jobs).collect();
         let of = |side: usize, id: JobId| rows[side].iter().find(|job| job.id == id);
         for a in &rows[0] {
@@ -175,7 +183,10 @@ proptest! {
             let fences = |job: &Job| job.attempts.iter().map(|attempt| attempt.fence).collect::<Vec<_>>();
             let all = fences(&ab);
             prop_assert!(fences(a).iter().chain(&fences(b)).all(|fence| all.contains(fence)), "an attempt is dropped");
-            if a.rerun == b.rerun && (a.state.is_terminal() || b.state.is_terminal()) {
+            if a.rerun == b.rerun && order == MergeOrder::WorkFirst {
+                prop_assert!([a, b].iter().all(|job| job.state.name() != StateName::Succeeded || ab.state == job.state
+                    || job.spec.options().origin != ab.spec.options().origin));
+            } else if a.rerun == b.rerun && (a.state.is_terminal() || b.state.is_terminal()) {
                 prop_assert!(ab.state.is_terminal());
             }
             let Some(c) = of(2, a.id) else { continue };
@@ -196,6 +207,13 @@ proptest! {
             let (Some(b), Some(c)) = (b.ledger.setting_row(key), c.ledger.setting_row(key)) else { continue };
             prop_assert_eq!(join_settings(row, b), join_settings(b, row));
             prop_assert_eq!(join_settings(&join_settings(row, b), c), join_settings(row, &join_settings(b, c)));
+        }
+        for id in a.ledger.groups() {
+            let [Some(a), Some(b), Some(c)] = [&a, &b, &c].map(|side| side.ledger.groups.row(id)) else { continue };
+            let join = |a: &_, b: &_| join_groups(a, b, MergeOrder::WorkFirst);
+            prop_assert_eq!(join(a, b), join(b, a));
+            prop_assert_eq!(join(&join(a, b), c), join(a, &join(b, c)));
+            prop_assert_eq!(&join(a, a), a);
         }
         schedules::check_join_laws([&a.ledger, &b.ledger, &c.ledger])?;
         for key in (0..4).map(|key| format!("k{key}")) {

@@ -223,7 +223,7 @@ fn keyed(key: &str) -> JobOptions {
 }
 
 #[test]
-fn the_earlier_end_wins() {
+fn a_success_beats_an_earlier_failure() {
     let ends = |fixture: &mut Fixture, outcome| {
         let offline =
             Record::NodeStateChanged { node: NodeId(1), incarnation: Incarnation(1), node_state: NodeState::Offline };
@@ -237,9 +237,9 @@ fn the_earlier_end_wins() {
         |fixture| ends(fixture, AttemptOutcome::Succeeded),
     );
     let job = winner.ledger.job(JobId(1)).unwrap();
-    assert_eq!((job.state.name(), job.attempts.len()), (StateName::Failed, 3), "lost, and one on each side");
+    assert_eq!((job.state.name(), job.attempts.len()), (StateName::Succeeded, 3), "lost, and one on each side");
     assert_eq!((job.duplicate_executions(), merged.duplicates), (1, 1));
-    assert_eq!(job.endings[0].state, StateName::Succeeded);
+    assert_eq!(job.endings[0].state, StateName::Failed);
 }
 
 #[test]

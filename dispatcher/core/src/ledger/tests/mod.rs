@@ -37,6 +37,7 @@ mod job_checkpoints;
 mod join_laws;
 mod leases;
 mod merge;
+mod merge_order;
 mod metrics;
 mod own_documents;
 mod queues;

@@ -3,6 +3,7 @@
 use super::super::merge::join::{join_logs, join_schedules};
 use super::join_laws::Step;
 use super::*;
+use crate::ledger::merge::MergeOrder;
 use proptest::test_runner::TestCaseError;
 use relais_protocol::history::Stamp;
 use relais_protocol::schedule::{
@@ -62,6 +63,7 @@ pub(super) fn visible_state(ledger: &Ledger) -> Vec<(ScheduleRow, FiringLog)> {
 
 /// The joins of schedules are commutative, associative and idempotent.
 pub(super) fn check_join_laws(sides: [&Ledger; 3]) -> Result<(), TestCaseError> {
+    let join_schedules = |a: &ScheduleRow, b: &ScheduleRow| join_schedules(a, b, MergeOrder::WorkFirst);
     for text in ["s0", "s1", "s2"] {
         let [Some((a, log_a)), Some((b, log_b)), Some((c, log_c))] = sides.map(|side| side.schedule(&name(text)))
         else {

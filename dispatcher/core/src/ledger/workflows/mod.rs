@@ -5,6 +5,7 @@
 
 mod backfills;
 mod links;
+mod merge;
 mod scans;
 mod steps;
 mod summaries;
@@ -194,6 +195,7 @@ impl Ledger {
             return state;
         }
 
+        job.attempts.sort_by_key(|attempt| attempt.fence);
         let number = job.attempts.last().map_or(1, |last| last.number.saturating_add(1));
         let node = NodeId::EXTERNAL_WORKER;
         let epoch = self.dispatcher_term().epoch;
@@ -224,7 +226,9 @@ impl Ledger {
             let is_running = matches!(job.role(), JobRole::Run(_)) && job.state.name() == StateName::Running;
             is_running && job.rerun == round && (job.cancels() == cancels || change == RunChange::Abort)
         };
-        if !self.jobs.in_memory(run).is_some_and(is_as_seen) {
+        // The end of the merge has the run looked at again.
+        let is_held = self.waits_for_merge(run) && change != RunChange::Abort;
+        if is_held || !self.jobs.in_memory(run).is_some_and(is_as_seen) {
             return Outcome::Refused(Refusal::RunChanged);
         }
 
@@ -253,6 +257,7 @@ impl Ledger {
             }
             RunChange::Abort => self.abort_run(run),
             RunChange::Contest(step) => self.contest_step(run, step),
+            RunChange::Discard(step, rerun) => self.discard_step(step, rerun),
             _ => {}
         }
         Outcome::Done
@@ -261,7 +266,8 @@ impl Ledger {
     /// Returns whether the step with this id has a job or a group.
     fn is_decided(&self, id: JobId) -> bool {
         let group = GroupId::of(id);
-        [group.as_job(), single_job_of(group)].into_iter().any(|id| self.state_of_work(id).is_some())
+        self.state_of_work(group.as_job()).is_some()
+            || self.job(single_job_of(group)).is_some_and(|job| !job.is_discarded())
     }
 
     /// A step whose job was not created must still end, or its run would wait for ever.
@@ -299,6 +305,7 @@ impl Ledger {
         let (state, _) = final_state(verdict.state);
         let result = submit.spec.fields.mark().and_then(|mark| mark.result.clone());
         let job = Job { error: verdict.error, result, ..self.new_job(position, submit) };
+        let job = self.replace_discarded(job);
         self.metrics.job_created(self.now(), &job);
         self.enter_state(job, state);
     }

@@ -3,7 +3,7 @@
 use crate::ledger::Ledger;
 use relais_protocol::group::{GroupId, GroupSize};
 use relais_protocol::ids::JobId;
-use relais_protocol::job::{ErrorKind, Job, JobError, JobPosition};
+use relais_protocol::job::{Cancel, ErrorKind, Job, JobError, JobPosition};
 use relais_protocol::link::{DEPTH_MAX, DESCENDANTS_MAX, WaitFor};
 use relais_protocol::record::{Outcome, Refusal, Submit};
 use relais_protocol::role::JobRole;
@@ -119,7 +119,7 @@ impl Ledger {
         self.jobs.put(job);
 
         if is_run {
-            self.cancel(id, "its timeout has passed".to_owned());
+            self.cancel(id, Cancel::TIMED_OUT.to_owned());
         }
     }
 }

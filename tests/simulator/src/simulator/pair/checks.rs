@@ -59,7 +59,7 @@ impl Pair {
         let merges = self.merges(generation);
         let steps = self.with_ancestors(generation, |history| &history.steps, |step| step.index);
         let mut reopened = self.with_ancestors(generation, |history| &history.reopened, |(index, _)| *index);
-        // After a merge the earlier end wins, but the `on_complete` job may have been created for the other one.
+        // A merge keeps one of two ends, but the `on_complete` job may have been created for the other one.
         reopened.extend(steps.iter().filter(|step| merges.contains(&step.index)).map(|step| (step.index, step.job)));
         let digests = self.histories.get(&generation).map(|history| history.digests.clone()).unwrap_or_default();
         let terms = self.with_ancestors(generation, |history| &history.terms, |began| began.index);

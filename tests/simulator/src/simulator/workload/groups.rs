@@ -180,7 +180,7 @@ impl Simulation {
             }
         }
         if self.pair.is_some() {
-            // After a merge the earlier end wins, but the `on_complete` job may have been created for the other one.
+            // A merge keeps one of two ends, but the `on_complete` job may have been created for the other one.
             follows.values_mut().flatten().for_each(|state| *state = StateName::Succeeded);
         }
         let forgotten = self.history.deleted();

@@ -1,0 +1,114 @@
+//! A run follows its merged steps, although one side of a split has failed it.
+
+use super::{job, start, step};
+use relais_protocol::history::Side;
+use relais_protocol::ids::JobId;
+use relais_protocol::job::AttemptOutcome;
+use relais_protocol::record::Record;
+use relais_protocol::state::StateName;
+use relais_tests::runs_in_memory::RunsInMemory;
+use serde_json::{Value, json};
+
+/// The steps that succeed on one side, and those that fail. Any other step runs until the merge.
+type Outcomes<'a> = (&'a [&'a str], &'a [&'a str]);
+
+fn deploy() -> Value {
+    json!({
+        "deploy": {"run": ":"},
+        "announce": {"run": ":", "needs": ["deploy"]},
+        "roll_back": {"run": ":", "needs": {"deploy": "failed"}},
+        "tidy": {"run": ":", "needs": {"deploy": "finished"}},
+    })
+}
+
+fn work(side: &mut RunsInMemory, (succeeding, failing): Outcomes<'_>) {
+    loop {
+        side.decide_all();
+        let ended = side.running().into_iter().find_map(|job| {
+            let name = job.role().step()?.name.as_str();
+            let success = succeeding.contains(&name).then_some(AttemptOutcome::Succeeded);
+            let outcome = success.or(failing.contains(&name).then_some(AttemptOutcome::Failed))?;
+            Some((job, outcome))
+        });
+        let Some((job, outcome)) = ended else { return };
+        side.apply(vec![RunsInMemory::end_of(&job, outcome, None)]);
+    }
+}
+
+fn split(steps: &Value) -> ([RunsInMemory; 2], JobId) {
+    let mut run = JobId(0);
+    let sides = [Side::Odd, Side::Even].map(|side| {
+        let mut cluster = RunsInMemory::default();
+        run = start(&mut cluster, steps);
+        cluster.take_over(side);
+        cluster
+    });
+    (sides, run)
+}
+
+/// Merges in both directions, and lets all work succeed. Checks which steps end after the merge, and how the run ends.
+#[track_caller]
+fn assert_merge(steps: &Value, one: Outcomes<'_>, other: Outcomes<'_>, rest: &[&str], end: StateName) {
+    for (of_loser, of_winner) in [(one, other), (other, one)] {
+        let ([mut loser, mut winner], run) = split(steps);
+        work(&mut loser, of_loser);
+        work(&mut winner, of_winner);
+        winner.merge(&loser);
+
+        let mut finished = Vec::new();
+        winner.settle(|job| {
+            finished.push(job.role().step().unwrap().name.clone());
+            "null".to_owned()
+        });
+        finished.sort();
+
+        let run = job(&winner, run);
+        assert_eq!(run.state.name(), end, "the winner had {of_winner:?}: {:?}", run.error);
+        assert_eq!(finished, rest, "the winner had {of_winner:?}");
+        winner.ledger.check_invariants().unwrap();
+    }
+}
+
+#[test]
+fn the_steps_after_an_overruled_failure_are_decided_again() {
+    let cut_off: [Outcomes<'_>; 3] =
+        [(&[], &["deploy", "roll_back", "tidy"]), (&["roll_back", "tidy"], &["deploy"]), (&[], &["deploy"])];
+
+    for cut_off in cut_off {
+        assert_merge(&deploy(), (&[], &[]), cut_off, &["announce", "deploy", "tidy"], StateName::Succeeded);
+        assert_merge(&deploy(), (&["deploy"], &[]), cut_off, &["announce", "tidy"], StateName::Succeeded);
+        assert_merge(&deploy(), (&["deploy", "announce", "tidy"], &[]), cut_off, &[], StateName::Succeeded);
+    }
+}
+
+#[test]
+fn a_run_succeeds_if_each_step_has_succeeded_on_some_side() {
+    let steps = json!({"a": {"run": ":"}, "b": {"run": ":"}, "c": {"run": ":", "needs": ["a", "b"]}});
+    assert_merge(&steps, (&["a"], &["b"]), (&["b"], &["a"]), &["c"], StateName::Succeeded);
+    assert_merge(&steps, (&["a"], &["b"]), (&[], &["a", "b"]), &[], StateName::Failed);
+}
+
+#[test]
+fn a_step_that_the_good_side_has_not_reached_is_open_work() {
+    let steps = json!({
+        "a": {"run": ":"},
+        "b": {"run": ":", "needs": ["a"]},
+        "each": {"run": ":", "needs": ["a"], "for_each": [1, 2]},
+    });
+    assert_merge(&steps, (&[], &[]), (&["a"], &["b", "each"]), &["b", "each", "each"], StateName::Succeeded);
+}
+
+#[test]
+fn a_cancel_stops_the_steps_of_the_other_side() {
+    let steps = json!({"a": {"run": ":"}});
+    for cancelling in [0, 1] {
+        let (mut sides, run) = split(&steps);
+        sides[cancelling].apply(vec![Record::Cancel { job: run, reason: String::new() }]);
+        sides.iter_mut().for_each(RunsInMemory::decide_all);
+
+        let [loser, mut winner] = sides;
+        winner.merge(&loser);
+        assert_eq!(job(&winner, run).state.name(), StateName::Cancelled);
+        assert!(step(&winner, run, "a").cancel.is_some());
+    }
+}
