@@ -91,7 +91,7 @@ impl Ledger {
     }
 
     /// Lets a group follow its merged members. Returns the findings to go on with, if the entry is full before that.
-    pub(in crate::ledger) fn review_group(
+    pub(in crate::ledger) fn review_merged_group(
         &mut self,
         id: JobId,
         mut findings: Findings,

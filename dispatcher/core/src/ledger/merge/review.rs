@@ -168,7 +168,7 @@ impl Ledger {
             }
 
             let rest = match work {
-                Affected::Group(id) => self.review_group(id, findings, since),
+                Affected::Group(id) => self.review_merged_group(id, findings, since),
                 Affected::Job(id) => {
                     self.review_job(id, findings, since);
                     None

@@ -11,6 +11,8 @@ use relais_checkers::{Violation, dispatcher, executions, jobs};
 use relais_core::ledger::{JobFilter, Ledger};
 use relais_protocol::ids::{Epoch, Fence, Generation, Index, JobId};
 use relais_protocol::job::Job;
+use relais_protocol::role::JobRole;
+use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +29,7 @@ impl Simulation {
         };
         for generation in pair.histories.keys() {
             let with_ancestors = pair.history(*generation);
-            report("job-history", illegal_changes(&with_ancestors.steps, &pair.merges(*generation)));
+            report("job-history", illegal_changes(&with_ancestors.steps, &pair.changes_by_merges(*generation)));
             report("one-terminal", jobs::one_terminal_state(&with_ancestors));
             report("replicas-agree", relais_checkers::replicas::replicas_agree(&with_ancestors));
             report("one-dispatcher-per-epoch", dispatcher::order(&with_ancestors.terms));
@@ -45,6 +47,7 @@ impl Simulation {
         let merged = MergedHistory { history: &self.history, pair, ledger: &process.ledger, jobs: &jobs };
         report("acked-is-kept", merged.lost());
         report("tombstones-hold", merged.resurrected());
+        report("successes-hold", merged.lost_successes());
         report("cancels-hold", merged.lost_cancels());
         report("one-key-one-job", merged.keys());
         report("duplicates-shown", merged.duplicates());
@@ -56,18 +59,21 @@ impl Simulation {
 impl Pair {
     /// Returns one history together with its ancestors.
     fn history(&self, generation: Generation) -> History {
-        let merges = self.merges(generation);
         let steps = self.with_ancestors(generation, |history| &history.steps, |step| step.index);
         let mut reopened = self.with_ancestors(generation, |history| &history.reopened, |(index, _)| *index);
-        // A merge keeps one of two ends, but the `on_complete` job may have been created for the other one.
-        reopened.extend(steps.iter().filter(|step| merges.contains(&step.index)).map(|step| (step.index, step.job)));
+        reopened.extend(self.changes_by_merges(generation));
         let digests = self.histories.get(&generation).map(|history| history.digests.clone()).unwrap_or_default();
         let terms = self.with_ancestors(generation, |history| &history.terms, |began| began.index);
         History { steps, reopened, digests, terms, ..History::default() }
     }
 
-    fn merges(&self, generation: Generation) -> BTreeSet<Index> {
-        self.with_ancestors(generation, |history| &history.merges, |index| *index).into_iter().collect()
+    fn changes_by_merges(&self, generation: Generation) -> BTreeSet<(Index, JobId)> {
+        let merges = BTreeSet::from_iter(self.with_ancestors(generation, |history| &history.merges, |index| *index));
+        let steps = self.with_ancestors(generation, |history| &history.steps, |step| step.index);
+        let taken_back = self.with_ancestors(generation, |history| &history.taken_back, |(index, _)| *index);
+
+        let merged = steps.iter().filter(|step| merges.contains(&step.index));
+        merged.map(|step| (step.index, step.job)).chain(taken_back).collect()
     }
 
     fn in_all_histories<T: Copy + Ord>(&self, of: impl Fn(&super::ObservedHistory) -> &[T]) -> BTreeSet<T> {
@@ -76,12 +82,12 @@ impl Pair {
 }
 
 /// Returns illegal state changes, except those that a merge caused.
-fn illegal_changes(steps: &[StateChange], merges: &BTreeSet<Index>) -> Vec<String> {
+fn illegal_changes(steps: &[StateChange], by_merges: &BTreeSet<(Index, JobId)>) -> Vec<String> {
     let mut last: BTreeMap<JobId, StateName> = BTreeMap::new();
     let mut seen = Vec::new();
     for step in steps {
         let before = last.insert(step.job, step.state);
-        if !merges.contains(&step.index) && !jobs::is_legal(before, step.state) {
+        if !by_merges.contains(&(step.index, step.job)) && !jobs::is_legal(before, step.state) {
             seen.push(format!("{} went from {before:?} to {:?} at index {}", step.job, step.state, step.index));
         }
     }
@@ -135,6 +141,22 @@ impl MergedHistory<'_> {
         resurrected
             .map(|(row, life)| format!("{} was deleted in life {life}, and is there in {}", row.id, row.rerun))
             .collect()
+    }
+
+    /// Returns the jobs that have succeeded on some side, but not in the record. Only work after a failure can be taken back.
+    fn lost_successes(&self) -> Vec<String> {
+        let deleted: BTreeSet<JobId> = self.deleted().into_iter().map(|(job, _)| job).collect();
+        let succeeded = self.pair.in_all_histories(|history| &history.succeeded);
+        let rows =
+            succeeded.into_iter().filter(|(id, _)| !deleted.contains(id)).filter_map(|(id, _)| self.ledger.job(id));
+
+        let is_final = |job: &Job| match job.role() {
+            JobRole::Plain(_) => !matches!(job.spec.options().origin, Some(Origin::Completion { .. })),
+            JobRole::Instance(_) | JobRole::Scan(_) => false,
+            _ => job.rerun == 0,
+        };
+        let lost = rows.filter(|job| is_final(job) && job.state.name() != StateName::Succeeded);
+        lost.map(|job| format!("{} has succeeded on one side, and is {:?}", job.id, job.state)).collect()
     }
 
     /// Returns accepted cancels that are missing from the record.

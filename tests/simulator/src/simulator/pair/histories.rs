@@ -6,9 +6,12 @@ use crate::simulator::Simulation;
 use relais_checkers::history::{Digest, StateChange, TermActionKind, TermStart};
 use relais_core::ledger::{Effects, Event, Ledger};
 use relais_protocol::ids::{DispatcherTerm, Fence, Generation, Index, JobId, NodeId};
+use relais_protocol::job::Job;
 use relais_protocol::merge::{MergeRow, TombstoneId};
 use relais_protocol::record::{Batch, Outcome, Record};
+use relais_protocol::spec::Origin;
 use relais_protocol::state::StateName;
+use relais_protocol::workflow::RunChange;
 
 /// One history of a pair, as observed.
 #[derive(Default)]
@@ -23,6 +26,8 @@ pub(crate) struct ObservedHistory {
     pub(crate) digests: Vec<Digest>,
     /// The entries with a merge.
     pub(crate) merges: Vec<Index>,
+    /// The changes by which an end or a decision was taken back after a merge.
+    pub(crate) taken_back: Vec<(Index, JobId)>,
     /// Deleted jobs, each with its life.
     pub(crate) deleted: Vec<(JobId, u16)>,
     /// Accepted cancels, each with the life of its job.
@@ -114,6 +119,14 @@ impl ObservedHistory {
             (Record::Merge(_), Outcome::Merged(_)) => {
                 self.merges.push(index);
             }
+            (Record::Run(record), Outcome::Done) => match &record.change {
+                RunChange::Discard(job, _) => self.taken_back.push((index, *job)),
+                RunChange::Job(step) | RunChange::NoWork(step, _) => {
+                    let replaces_discarded = ledger.job(step.id).is_some_and(|job| job.rerun > 0);
+                    self.taken_back.extend(replaces_discarded.then_some((index, step.id)));
+                }
+                _ => {}
+            },
             (Record::Delete { job }, Outcome::Done) => self.deleted.push((*job, life_of_deleted(ledger, *job, index))),
             (Record::Cancel { job, .. }, Outcome::Cancelled { .. }) => {
                 self.cancelled.extend(ledger.job(*job).map(|row| (*job, row.rerun)));
@@ -126,6 +139,9 @@ impl ObservedHistory {
         match *event {
             Event::State { job, state } => {
                 self.steps.push(StateChange { index, job, state });
+                if ledger.job(job).is_some_and(|row| is_reopened_by_review(&row, state)) {
+                    self.taken_back.push((index, job));
+                }
                 if state == StateName::Succeeded && !self.merges.contains(&index) {
                     let fence = ledger.job(job).and_then(|row| row.ended_by);
                     self.succeeded.extend(fence.map(|fence| (job, fence)));
@@ -137,6 +153,15 @@ impl ObservedHistory {
             _ => {}
         }
     }
+}
+
+/// The review of a merge can take several entries. It opens failed jobs, and lets `on_complete` jobs wait again.
+fn is_reopened_by_review(job: &Job, state: StateName) -> bool {
+    let ends = || job.endings.iter().filter(|ending| ending.rerun == job.rerun);
+    let has_only_failed = ends().next().is_some() && ends().all(|ending| ending.state != StateName::Succeeded);
+    let is_completion = matches!(job.spec.options().origin, Some(Origin::Completion { .. }));
+
+    has_only_failed && !state.is_terminal() || is_completion && state == StateName::Blocked
 }
 
 /// Returns the life of the job that the entry at `index` deleted.
