@@ -16,7 +16,7 @@ use relais_protocol::workflow::{RunChange, Skip};
 impl<S: Source> Executions<'_, S> {
     /// Returns the change that discards a step, if its decision no longer holds.
     pub(crate) fn discard(&mut self, step: &Step, state: &StepState) -> Option<RunChange> {
-        let job = state.job.as_ref().filter(|job| self.may_discard(step, job))?;
+        let job = state.job.as_ref().filter(|job| self.may_discard(step, job) && !state.is_rejected())?;
         let gate = gate(self.workflow, step, self.all, 0);
         let may_start_again = !has_used_its_only_start(job);
 
