@@ -94,8 +94,8 @@ struct Claim {
     rank: Rank,
     earliest_end: Option<Reverse<Stamp>>,
     is_in_time: bool,
-    fewest_failures: Reverse<u16>,
     running_attempt: Option<Fence>,
+    fewest_failures: Reverse<u16>,
     latest_change: Stamp,
 }
 
@@ -107,8 +107,8 @@ impl Claim {
             rank: Rank::of(job),
             earliest_end: job.state.is_terminal().then_some(Reverse(job.state_stamp)),
             is_in_time: !job.has_timed_out(),
-            fewest_failures: Reverse(job.failures),
             running_attempt: running_attempt(job),
+            fewest_failures: Reverse(job.failures),
             latest_change: job.state_stamp,
         }
     }

@@ -32,6 +32,11 @@ impl Ledger {
         {
             attempt.end = None;
         }
+        // A higher fencing token that is in use invalidates the running attempt, which is then superseded.
+        if running_attempt(&joined).is_some_and(|fence| versions.iter().any(|one| running_attempt(one) > Some(fence))) {
+            joined.attempts.sort_by_key(|attempt| attempt.fence);
+        }
+
         // The side that has released the job may have gone by a failure that no longer counts.
         let is_in_doubt = |version: &Job| version.rerun == joined.rerun && is_held_by_parent(version);
         if Rank::of(&joined) == Rank::Waiting && versions.iter().any(is_in_doubt) {
