@@ -316,6 +316,7 @@ impl Ledger {
         self.metrics.job_entered(self.now(), &job);
         if job.state.is_terminal() {
             job.finished_at = Some(self.now());
+            self.count_if_duplicate(&job);
             self.release_unique_key(&job);
             self.groups.job_ended(&job);
             self.alert_on_end(&job);

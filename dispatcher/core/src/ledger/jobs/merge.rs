@@ -111,6 +111,12 @@ impl Ledger {
         is_one_sided
     }
 
+    /// Counts the end of a job that another attempt had failed before a merge opened it again.
+    pub(super) fn count_if_duplicate(&mut self, job: &Job) {
+        let had_other_end = job.endings.iter().any(|ending| ending.rerun == job.rerun && ending.fence.is_some());
+        self.count_duplicates(u32::from(had_other_end && job.ended_by.is_some()));
+    }
+
     /// Takes back the failure of a job. Unlike a retry, this is no decision that would win the next merge.
     pub(in crate::ledger) fn reopen_job(&mut self, id: JobId) {
         let Some(mut job) = self.take_job(id) else { return };
