@@ -3,7 +3,7 @@
 use super::steps::single_job_of;
 use crate::ledger::Ledger;
 use crate::ledger::merge::join::end_superseded_attempts;
-use crate::ledger::merge::{Findings, Rank};
+use crate::ledger::merge::{Affected, Findings, Rank};
 use relais_protocol::group::GroupId;
 use relais_protocol::history::Stamp;
 use relais_protocol::ids::JobId;
@@ -26,6 +26,9 @@ impl Ledger {
             steps.into_iter().for_each(|step| self.reopen_step(&run, step, since));
         }
 
+        if !run.state.is_terminal() && run.cancel.is_none() {
+            self.reopen_children(&run, since);
+        }
         if findings.has_overruled_failure && (is_reopened || !Rank::of(&run).is_failure()) {
             self.reopen_wait_for(&run);
         }
@@ -50,6 +53,22 @@ impl Ledger {
             self.reopen_new_group(step, since);
         } else if !job.attempts.is_empty() {
             self.reopen_if_one_sided(single, since);
+        }
+    }
+
+    /// Opens the children again that one side has failed while they waited for their turn on the other side.
+    fn reopen_children(&mut self, run: &Job, since: Stamp) {
+        let waits = self.open_waits_of(run.id, None).filter_map(|wait| self.open_wait(wait));
+        let children: Vec<Job> = waits.filter_map(|wait| self.job(wait.child_id()?)).collect();
+
+        for child in children {
+            let is_of_this_round = child.parent().is_some_and(|parent| parent.round >= run.rerun);
+            if is_of_this_round && child.cancel.is_none() && self.reopen_if_one_sided(child.id, since) {
+                self.note_for_review(Affected::Job(child.id), |findings| {
+                    findings.has_overruled_failure = true;
+                    findings.is_open_on_one_side = true;
+                });
+            }
         }
     }
 
